@@ -176,7 +176,9 @@ fn stopped_machine_ends_with_status_6() {
     let server = Server::start(dir.path());
     let url = server.url.clone();
     let running = start(&["bench", "put", "-u", &url, "--duration", "10m"]);
-    eventually("the run writes", || server.get("/v1/keys/bench").status == 200);
+    // The first key is that of a check before the run.
+    let keys = || server.get("/v1/keys/bench?recursive=true");
+    eventually("the run writes", || keys().status == 200 && keys().body.lines().count() > 1);
     server.kill();
     // The run gives up long before its end, and reports what it has measured.
     let output = running.wait_with_output().unwrap();
