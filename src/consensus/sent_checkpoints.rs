@@ -9,8 +9,8 @@
 //! Then a follower would get one checkpoint after the other and never catch up. So the entries after
 //! the sent checkpoint are not purged until the follower has them.
 //!
-//! Retention cannot delete them either. So only the log of the last few checkpoints is kept for this,
-//! however long a follower takes.
+//! Retention cannot delete them either. So only the newest part of the log is kept for this, however
+//! long a follower takes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -19,8 +19,12 @@ use etcd_log::{NodeId, RaftIndex};
 
 use crate::util::lock::lock;
 
-/// For how many checkpoints entries are kept: 1 GiB of log by default.
-const MOST_CHECKPOINTS: usize = 16;
+/// About how much log is kept. It does not depend on the distance between checkpoints: the smaller that
+/// is, the more of them are written during one transfer.
+const KEPT_BYTES: usize = 1 << 30;
+
+/// The least and the most checkpoints whose log is kept. The latter bounds the memory of their list.
+const KEPT_CHECKPOINTS: (usize, usize) = (2, 4096);
 
 /// The last entry in the last checkpoint that each follower got. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -28,9 +32,21 @@ pub(super) struct SentCheckpoints {
     last: Arc<Mutex<BTreeMap<NodeId, RaftIndex>>>,
 }
 
-/// The last entries in the newest checkpoints of this machine, oldest first.
-#[derive(Debug, Default)]
-pub(super) struct OwnCheckpoints(VecDeque<RaftIndex>);
+/// The newest checkpoints of this machine, as many as their log may be kept.
+#[derive(Debug)]
+pub(super) struct OwnCheckpoints {
+    /// The last entry in each, oldest first.
+    last_entries: VecDeque<RaftIndex>,
+    most: usize,
+}
+
+impl OwnCheckpoints {
+    /// Returns the empty list of a machine that writes a checkpoint after this many bytes of log.
+    pub(super) fn every(bytes: usize) -> Self {
+        let (least, most) = KEPT_CHECKPOINTS;
+        Self { last_entries: VecDeque::new(), most: (KEPT_BYTES / bytes.max(1)).clamp(least, most) }
+    }
+}
 
 impl SentCheckpoints {
     /// Notes that a follower gets the state after an entry.
@@ -39,23 +55,24 @@ impl SentCheckpoints {
     }
 
     /// Adds a checkpoint of this machine. Returns the last entry that can be purged then. `has` returns
-    /// the last entry that a follower is known to have.
+    /// the last entry that a follower is known to have, and `None` for one that is unreachable.
     pub(super) fn purgeable(
         &self,
         own: &mut OwnCheckpoints,
         newest: RaftIndex,
         has: impl Fn(NodeId) -> Option<RaftIndex>,
     ) -> Option<RaftIndex> {
-        let previous = own.0.back().copied();
-        own.0.push_back(newest);
-        let oldest = (own.0.len() > MOST_CHECKPOINTS).then(|| own.0.pop_front()).flatten();
+        let OwnCheckpoints { last_entries, most } = own;
+        let previous = last_entries.back().copied();
+        last_entries.push_back(newest);
+        let oldest = (last_entries.len() > *most).then(|| last_entries.pop_front()).flatten();
         let previous = previous?;
         let mut last = lock(&self.last);
         last.retain(|node, upto| {
-            let has = has(*node).unwrap_or_default();
+            let Some(has) = has(*node) else { return false };
             *upto = has.max(*upto);
-            // It has caught up, or will need another checkpoint.
-            has < previous && Some(*upto) >= oldest
+            // A follower that has caught up stays: on a slow link, it soon falls behind again.
+            Some(*upto) >= oldest
         });
         Some(last.values().copied().fold(previous, RaftIndex::min))
     }
@@ -69,7 +86,7 @@ mod tests {
 
     #[test]
     fn entries_after_a_sent_checkpoint_are_kept_until_the_follower_has_them() {
-        let (sent, mut own) = (SentCheckpoints::default(), OwnCheckpoints::default());
+        let (sent, mut own) = (SentCheckpoints::default(), OwnCheckpoints::every(64 << 20));
         let mut written = |newest, has| {
             let purgeable = sent.purgeable(&mut own, RaftIndex(newest), |_| Some(RaftIndex(has)));
             purgeable.map(|upto| upto.0)
@@ -80,17 +97,23 @@ mod tests {
             [written(30, 7), written(40, 7), written(50, 27)],
             [Some(20), Some(20), Some(27)]
         );
-        assert_eq!(written(60, 55), Some(50));
+        assert_eq!([written(60, 55), written(70, 55)], [Some(50), Some(55)]);
+        let unreachable = sent.purgeable(&mut own, RaftIndex(80), |_| None);
+        assert_eq!(unreachable, Some(RaftIndex(70)));
     }
 
     #[test]
-    fn follower_that_does_not_catch_up_keeps_a_limited_part_of_the_log() {
-        let (sent, mut own) = (SentCheckpoints::default(), OwnCheckpoints::default());
-        sent.note(FOLLOWER, RaftIndex(0));
-        let mut written =
-            |at| sent.purgeable(&mut own, RaftIndex(at), |_| None).unwrap_or_default().0;
-        let most = MOST_CHECKPOINTS as u64;
-        assert!((1..=most).all(|at| written(at) == 0));
-        assert_eq!([written(most + 1), written(most + 2)], [most, most + 1]);
+    fn follower_that_does_not_catch_up_keeps_a_gigabyte_of_the_log() {
+        for (bytes, most) in [(64 << 20, 16), (1 << 20, 1024)] {
+            let (sent, mut own) = (SentCheckpoints::default(), OwnCheckpoints::every(bytes));
+            sent.note(FOLLOWER, RaftIndex(0));
+            let mut written = |at| {
+                sent.purgeable(&mut own, RaftIndex(at), |_| Some(RaftIndex(0)))
+                    .unwrap_or_default()
+                    .0
+            };
+            assert!((1..=most).all(|at| written(at) == 0));
+            assert_eq!([written(most + 1), written(most + 2)], [most, most + 1]);
+        }
     }
 }

@@ -24,6 +24,7 @@ use super::liveness::Liveness;
 use super::log_store::{LogStore, Start};
 use super::message_validation::{MessageValidator, check_stored_vote};
 use super::network::Network;
+use super::send_checkpoint::PIECE_LIMIT;
 use super::sent_checkpoints::OwnCheckpoints;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
@@ -95,6 +96,7 @@ impl Consensus {
         let network = Network::new(peers.clone(), liveness.clone(), entries, clock.clone());
         let (config, sent_checkpoints) = (config(&timing), network.sent_checkpoints.clone());
         let connections = Connections(Arc::new(network));
+        let own = OwnCheckpoints::every(options.state_machine.checkpoint_bytes);
         let raft = Raft::new(me.0, config, connections, store, options.state_machine).await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
         let note_checkpoints = Box::new(move || stored.note_checkpoints(|_| true));
@@ -137,18 +139,19 @@ impl Consensus {
         }
         consensus.check_no_duplicate(address).await?;
         let hints = Hints { address: address.into(), others: hints };
-        consensus.spawn_tasks(options.written, unreadable, hints);
+        consensus.spawn_tasks(own, options.written, unreadable, hints);
         Ok(consensus)
     }
 
     /// Starts the background tasks, which end with the engine.
     fn spawn_tasks(
         &self,
+        own: OwnCheckpoints,
         written: mpsc::UnboundedReceiver<CheckpointFile>,
         unreadable: Unreadable,
         hints: Hints,
     ) {
-        task::spawn(self.clone().purge_behind_checkpoints(written));
+        task::spawn(self.clone().purge_behind_checkpoints(own, written));
         task::spawn(self.clone().replace_unreadable(unreadable));
         task::spawn(election::run(self.clone(), hints));
         task::spawn(heartbeat::run(self.clone()));
@@ -180,13 +183,19 @@ impl Consensus {
 
     /// Tells openraft of each new checkpoint, and purges the entries up to the previous one, unless a
     /// follower needs them after its last checkpoint. One that is further behind gets a checkpoint.
-    async fn purge_behind_checkpoints(self, mut written: mpsc::UnboundedReceiver<CheckpointFile>) {
-        let mut own = OwnCheckpoints::default();
+    async fn purge_behind_checkpoints(
+        self,
+        mut own: OwnCheckpoints,
+        mut written: mpsc::UnboundedReceiver<CheckpointFile>,
+    ) {
         while let Some(file) = written.recv().await {
             // This fails only if openraft has failed, which `failure` reports.
             let _triggered = self.raft.trigger().snapshot().await;
             let known = self.raft.metrics().borrow().replication.clone().unwrap_or_default();
-            let has = |node: NodeId| Some(RaftIndex((*known.get(&node.0)?)?.index));
+            let has = |node: NodeId| {
+                let last = RaftIndex(known.get(&node.0)?.map_or(0, |id| id.index));
+                self.liveness.has_reached(node, PIECE_LIMIT).then_some(last)
+            };
             let newest = file.raft_index;
             if let Some(upto) = self.sent_checkpoints.purgeable(&mut own, newest, has) {
                 let _purged = self.raft.trigger().purge_log(upto.0).await;

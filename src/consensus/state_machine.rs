@@ -54,7 +54,7 @@ pub struct StateMachine {
     /// The size of the batches applied since the last checkpoint.
     uncovered_bytes: usize,
     /// The size of applied batches at which the next checkpoint is due.
-    checkpoint_bytes: usize,
+    pub(super) checkpoint_bytes: usize,
     writer: CheckpointWriter,
 }
 
