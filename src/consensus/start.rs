@@ -131,16 +131,22 @@ impl Consensus {
         if identity.founds {
             consensus.found(address.to_owned()).await?;
         }
-        // After this answer openraft's metrics hold the membership.
-        let answered = consensus.raft.is_initialized().await;
-        answered.map_err(|error| failed("start", error, &consensus.permanent_failure))?;
-        for (node, address) in &consensus.membership().nodes {
-            consensus.peers.learn(*node, address);
-        }
+        consensus.learn_addresses().await?;
         consensus.check_no_duplicate(address).await?;
         let hints = Hints { address: address.into(), others: hints };
         consensus.spawn_tasks(own, options.written, unreadable, hints);
         Ok(consensus)
+    }
+
+    /// Passes the addresses of the members in the log to the connections.
+    async fn learn_addresses(&self) -> Result<(), ConsensusError> {
+        // After this answer openraft's metrics hold the membership.
+        let answered = self.raft.is_initialized().await;
+        answered.map_err(|error| failed("start", error, &self.permanent_failure))?;
+        for (node, address) in &self.membership().nodes {
+            self.peers.learn(*node, address);
+        }
+        Ok(())
     }
 
     /// Starts the background tasks, which end with the engine.
