@@ -68,6 +68,7 @@ const FOLDERS_OF_THE_LOG: Order<'_> = &[
 const FILES_OF_FOLLOW: Order<'_> = &[
     &["error"],
     &["line"],
+    &["listing"],
     &["messages"],
     &["addresses"],
     &["connection"],

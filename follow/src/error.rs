@@ -15,8 +15,8 @@ pub enum FollowError {
     /// An address is invalid, or none was given.
     #[error("{0:?} is not the address of a machine; expected http://HOST:PORT")]
     Address(String),
-    /// No available machine has the next event, because its history was deleted: events have been
-    /// missed.
+    /// No available machine has the next event, because its history was deleted, or the cluster was
+    /// restored since: events have been missed.
     #[error("events after {after} are no longer kept; {url} answered: {said}")]
     Gone {
         /// The last received event, or the one given as the start.

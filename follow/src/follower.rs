@@ -18,6 +18,7 @@ use crate::addresses::Addresses;
 use crate::connection::Access;
 use crate::error::{Fault, FollowError};
 use crate::following::{Following, OnFault};
+use crate::listing::Listing;
 
 /// The default time limit without data. Machines send a heartbeat every 15 seconds.
 const SILENCE: Duration = Duration::from_secs(45);
@@ -115,18 +116,23 @@ impl Follower {
 
     /// Returns the stream of events. It connects when it is first polled.
     pub fn events(self) -> Events {
-        let following = self.following();
-        let events = stream::unfold(Some(following), |state| async {
-            let mut following = match state? {
-                Ok(following) => following,
-                Err(error) => return Some((Err(error), None)),
-            };
-            match following.next().await {
-                Ok(event) => Some((Ok(event), Some(Ok(following)))),
-                Err(error) => Some((Err(error), None)),
-            }
-        });
-        Events { events: Box::pin(events) }
+        Events::of(self.following())
+    }
+
+    /// Reads the current keys, and returns them with the stream of the events after them. The
+    /// [start](Self::start) is ignored.
+    ///
+    /// After [`FollowError::Gone`] or [`FollowError::OtherCluster`], as when the cluster was restored from a
+    /// backup, a client replaces what it has with these keys. It must not [require](Self::cluster) the
+    /// former cluster then.
+    ///
+    /// # Errors
+    ///
+    /// If an address is invalid, or the machines refuse the request. While they are unreachable, it waits.
+    pub async fn listing_and_events(self) -> Result<(Listing, Events), FollowError> {
+        let mut following = self.following()?;
+        let listing = following.list().await?;
+        Ok((listing, Events::of(Ok(following))))
     }
 
     fn following(self) -> Result<Following, FollowError> {
@@ -151,6 +157,22 @@ impl Follower {
             said_in: 0,
             all_answered: true,
         })
+    }
+}
+
+impl Events {
+    fn of(following: Result<Following, FollowError>) -> Self {
+        let events = stream::unfold(Some(following), |state| async {
+            let mut following = match state? {
+                Ok(following) => following,
+                Err(error) => return Some((Err(error), None)),
+            };
+            match following.next().await {
+                Ok(event) => Some((Ok(event), Some(Ok(following)))),
+                Err(error) => Some((Err(error), None)),
+            }
+        });
+        Self { events: Box::pin(events) }
     }
 }
 

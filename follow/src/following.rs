@@ -25,6 +25,7 @@ use crate::addresses::{Addresses, SOCKET_SCHEME, TLS_SCHEME};
 use crate::connection::{Access, Answer, Stream};
 use crate::error::{Fault, FollowError};
 use crate::line;
+use crate::listing::Listing;
 use crate::messages::Message;
 
 /// The characters that are encoded in a path.
@@ -71,6 +72,44 @@ impl Following {
         }
     }
 
+    /// Reads the current keys. The next event is the one after them.
+    ///
+    /// # Errors
+    ///
+    /// If no machine can provide them.
+    pub(crate) async fn list(&mut self) -> Result<Listing, FollowError> {
+        loop {
+            match self.try_list().await {
+                Ok(listing) => return Ok(listing),
+                Err(fault) => self.go_on_elsewhere(fault).await?,
+            }
+        }
+    }
+
+    async fn try_list(&mut self) -> Result<Listing, Fault> {
+        let path = utf8_percent_encode(self.prefix.as_str(), ENCODED);
+        let path = format!("/v1/keys{path}?recursive=true&stream=true");
+        let answer = self.ask(Method::GET, &path, true).await?;
+        if answer.status() != 200 {
+            return Err(refusal(answer).await);
+        }
+        let (mut stream, mut keys) = (answer.into_stream(self.silence), Vec::new());
+        loop {
+            match stream.next().await? {
+                Message::Listed(data) => {
+                    let key = serde_json::from_slice(&data);
+                    keys.push(key.map_err(|error| Fault::Unreadable(error.to_string()))?);
+                }
+                // The first message with a number ends the listing.
+                Message::Event { id: event, .. } => {
+                    self.after = Some(event);
+                    return Ok(Listing { cluster: self.cluster.unwrap_or_default(), event, keys });
+                }
+                Message::Seen(_) | Message::Comment => {}
+            }
+        }
+    }
+
     /// Switches to the next machine after a fault. Fails if the fault is permanent.
     async fn go_on_elsewhere(&mut self, fault: Fault) -> Result<(), FollowError> {
         self.stream = None;
@@ -105,6 +144,9 @@ impl Following {
             };
             match stream.next().await? {
                 Message::Comment => self.look_around().await?,
+                Message::Listed(_) => {
+                    return Err(Fault::Unreadable("a message has no id".to_owned()));
+                }
                 Message::Seen(id) => self.pass(id)?,
                 Message::Event { id, data } => return self.take(id, &data).map(Arc::new),
             }

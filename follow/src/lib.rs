@@ -25,6 +25,7 @@
 //! |---|---|
 //! | `error` | the errors that end the stream, and the faults of a connection |
 //! | `line` | the JSON form of an event |
+//! | `listing` | the current keys |
 //! | `messages` | the parser for server-sent events |
 //! | `connection` | a single HTTP request and its answer |
 //! | `addresses` | the machines, and the order and timing of connection attempts |
@@ -33,8 +34,8 @@
 //!
 //! # Limits
 //!
-//! * The stream contains events only. To get the state before them, start at the beginning, or read
-//!   the keys first.
+//! * The stream contains events only. To get the state before them, start at the beginning, or use
+//!   [`Follower::listing_and_events`].
 //! * A machine that lags behind but still answers is left only when it reports itself unhealthy.
 //!   The client checks this while there are no events.
 
@@ -42,6 +43,8 @@
 mod error;
 
 mod line;
+
+mod listing;
 
 mod messages;
 
@@ -56,3 +59,4 @@ mod follower;
 pub use error::{Fault, FollowError};
 pub use follower::{Events, Follower, Start};
 pub use line::read as read_event;
+pub use listing::{ListedKey, Listing};

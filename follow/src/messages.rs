@@ -22,6 +22,8 @@ const LINE_BYTES: usize = 16 << 20;
 pub(crate) enum Message {
     /// An event in JSON, and its number.
     Event { id: EventNumber, data: Vec<u8> },
+    /// A key of a listing, in JSON. It has no number.
+    Listed(Vec<u8>),
     /// All matching events up to this number have been sent. The event with the number itself need
     /// not match.
     Seen(EventNumber),
@@ -71,7 +73,7 @@ impl Messages {
         };
         let value = value.strip_prefix(b" ").unwrap_or(value);
         match name {
-            b"" => self.end_message()?,
+            b"" => self.end_message(),
             b"id" => self.id = Some(number(value)?),
             b"data" if self.data.is_none() => self.data = Some(value.to_vec()),
             b"data" => return Err(Fault::Unreadable("two lines in one message".to_owned())),
@@ -81,15 +83,14 @@ impl Messages {
         Ok(())
     }
 
-    fn end_message(&mut self) -> Result<(), Fault> {
+    fn end_message(&mut self) {
         match (self.id.take(), self.data.take()) {
             (Some(id), Some(data)) => self.whole.push_back(Message::Event { id, data }),
             // The empty line after a heartbeat.
             (None, None) => {}
-            (None, Some(_)) => return Err(Fault::Unreadable("a message has no id".to_owned())),
+            (None, Some(data)) => self.whole.push_back(Message::Listed(data)),
             (Some(id), None) => self.whole.push_back(Message::Seen(id)),
         }
-        Ok(())
     }
 }
 

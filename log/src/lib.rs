@@ -126,13 +126,14 @@ pub use stream::EntryStream;
 #[doc(hidden)]
 pub use testing::crashing;
 pub use types::{
-    AddressedCommand, AuthenticatedCommand, Batch, Check, ClusterId, Command, Comparison,
-    Condition, Digest, Entry, EventNumber, Grant, IdempotentCommand, Index, IndexedBatch,
-    InvalidKey, InvalidName, InvalidRange, InvalidRequestId, InvalidRight, KeyPath, KeyRange,
-    LaterWord, LeaseChange, LeaseId, LogFormat, LogId, LogTime, Machine, Membership, NodeId,
-    Payload, PutLease, RaftIndex, RequestHash, RequestId, Restore, RestoreChange, Revision, Right,
-    RoleChange, RoleName, SecretHash, Target, Term, TestAndSet, TokenChange, TokenId, TokenOf, Ttl,
-    Txn, TxnStep, UserChange, UserName, Vote, WRITTEN_LATER, decode_value, encode_value,
+    AddressedCommand, Alarm, AlarmKind, AuthenticatedCommand, Batch, Check, ClusterId, Command,
+    Comparison, Condition, Digest, Entry, EventNumber, Grant, IdempotentCommand, Index,
+    IndexedBatch, InvalidKey, InvalidName, InvalidRange, InvalidRequestId, InvalidRight, KeyPath,
+    KeyRange, LaterWord, LeaseChange, LeaseId, LogFormat, LogId, LogTime, Machine, Membership,
+    NodeId, Payload, PutLease, RaftIndex, RequestHash, RequestId, Restore, RestoreChange, Revision,
+    Right, RoleChange, RoleName, SecretHash, Target, Term, TestAndSet, TokenChange, TokenId,
+    TokenOf, Ttl, Txn, TxnStep, UserChange, UserName, Vote, WRITTEN_LATER, decode_value,
+    encode_value,
 };
 pub use wal::Wal;
 pub use wal::backfill::{Backfill, BackfillError};

@@ -90,6 +90,11 @@ impl Access {
         self.roles.get(name)
     }
 
+    /// Returns the names of all roles, sorted. The role `root` is not among them.
+    pub fn roles(&self) -> impl Iterator<Item = &RoleName> {
+        self.roles.keys()
+    }
+
     /// Returns a token; `None` if it does not exist or has expired.
     pub fn token(&self, id: TokenId) -> Option<&Token> {
         self.tokens.get(&id)
@@ -163,6 +168,7 @@ impl Access {
             | Command::ExtendLeases { .. }
             | Command::Join(_)
             | Command::Sync { .. }
+            | Command::Skip {}
             | Command::Upgrade { .. } => None,
             Command::Leave { .. } => by.map(|_| Permission::Everything),
             Command::User { name, change: UserChange::Password(_) } if by == Some(name) => None,
@@ -173,6 +179,7 @@ impl Access {
             | Command::Token { .. }
             | Command::Auth { .. }
             | Command::Compact { .. }
+            | Command::Alarm { .. }
             | Command::Quota { .. } => Some(Permission::Everything),
             _ => later(command),
         };

@@ -16,6 +16,7 @@ use etcd_log::{
 };
 
 use crate::access::Access;
+use crate::alarms::decide_alarm;
 use crate::cluster::ClusterValue;
 use crate::decide_accounts::{AccountChanges, Before};
 use crate::decide_leases::{LeaseEffect, decide_lease, extend_leases, keys_of_lease};
@@ -111,6 +112,9 @@ pub fn decide<'c>(
             changes => return Ok(Decided::Accounts(AccountChanges { changes, secret: None })),
         },
         Command::Compact { revision } => compact(tree, *revision)?,
+        Command::Alarm { alarm, raised } => decide_alarm(tree, *alarm, *raised)?,
+        // It only has an effect as a batch of its own.
+        Command::Skip {} => return Err(Rejection::NothingToDo),
         Command::Join(machine) => join(tree, machine)?,
         Command::Leave { name } => leave(tree, name)?,
         _ => later(command),

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use etcd_log::{EventNumber, Index, KeyPath, LogTime, Ttl, UserName};
+use etcd_log::{Command, EventNumber, Index, KeyPath, LogTime, Ttl, UserName};
 use serde::{Deserialize, Serialize};
+
+use crate::system_keys::SKIPPED_KEY;
 
 /// A change of a key, with its position in history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Event {
-    /// The number of the event, from 1, without gaps.
+    /// The number of the event, from 1: see [`Self::follows`].
     pub number: EventNumber,
     /// The index of the command that caused it; for an expiry, that of the last command before it.
     pub index: Index,
@@ -26,6 +28,13 @@ pub struct Event {
 }
 
 impl Event {
+    /// Returns whether this is the next event after a number. Numbers are consecutive, except at a
+    /// [`Command::Skip`].
+    pub fn follows(&self, last: EventNumber) -> bool {
+        let step = if self.key.as_str() == SKIPPED_KEY { Command::SKIPPED } else { 1 };
+        self.number.0.checked_sub(last.0) == Some(step)
+    }
+
     /// Returns the approximate size of the event in memory, in bytes.
     pub fn size(&self) -> usize {
         128 + self.key.as_str().len() + self.change.values()

@@ -78,6 +78,10 @@ mod key_tree;
 
 mod cluster;
 
+mod skipped;
+
+mod alarms;
+
 mod watch_ring;
 
 mod expiry;
@@ -112,6 +116,7 @@ pub mod replay;
 
 pub use access::{Access, Token, User};
 pub use accounts::{NoAccount, RoleValue, TokenValue, UserValue};
+pub use alarms::alarms;
 pub use cluster::ClusterValue;
 pub use decide::{Decided, decide, decide_step};
 pub use decide_accounts::AccountChanges;
@@ -131,6 +136,7 @@ pub use quotas::{Quota, Quotas};
 pub use replay::{ReplayError, Resuming, replay, replay_with};
 pub use requests::Requests;
 pub use revisions::{BatchRevisions, EventRevisions, KeyRevisions};
+pub use skipped::Skipped;
 pub use snapshot::{RestoreError, SnapshotHeader, SnapshotItem, StateItem};
 pub use state::{Diverged, State};
 pub use system_keys::{Account, CLUSTER_KEY, is_reserved, lease_key, machine_key, quota_key};

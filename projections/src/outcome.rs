@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use etcd_log::{
-    EventNumber, Index, KeyPath, LeaseId, LogTime, RequestHash, RequestId, Revision, SecretHash,
-    UserName,
+    Command, EventNumber, Index, KeyPath, LeaseId, LogTime, RequestHash, RequestId, Revision,
+    SecretHash, UserName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -408,6 +408,16 @@ impl Position {
         Self { index, ..self.after_clock(time, makes_event) }
     }
 
+    /// Returns the position after a [`Command::Skip`].
+    pub fn after_skip(self, time: LogTime) -> Self {
+        let skipped = |number: u64| number.saturating_add(Command::SKIPPED);
+        Self {
+            index: Index(skipped(self.index.0)),
+            event: EventNumber(skipped(self.event.0)),
+            time,
+        }
+    }
+
     /// Returns the position after the clock advances, with an expiry or without.
     pub fn after_clock(self, time: LogTime, makes_event: bool) -> Self {
         let event = if makes_event { self.event.next() } else { self.event };
@@ -423,9 +433,10 @@ impl Position {
         let next = outcome.position;
         let events = u64::from(matches!(outcome.what, OutcomeKind::Event(_)));
         // Every projection checks this for every outcome, so it builds no positions to compare with.
+        let is_next = next.event.0 == self.event.0.saturating_add(events)
+            && (next.index == self.index || next.index == self.index.next());
         assert!(
-            next.event.0 == self.event.0.saturating_add(events)
-                && (next.index == self.index || next.index == self.index.next())
+            (is_next || next == self.after_skip(next.time))
                 && next.time >= self.time
                 && next != *self,
             "outcome at {next:?} does not follow {self:?}"

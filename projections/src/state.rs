@@ -28,6 +28,8 @@ use crate::outcome::{Outcome, OutcomeKind, Position, Projection as _, Rejection,
 use crate::quotas::Quotas;
 use crate::requests::Requests;
 use crate::revisions::BatchRevisions;
+use crate::skipped::Skipped;
+use crate::system_keys::skipped_key;
 use crate::trail::Trail;
 use crate::watch_ring::WatchRing;
 
@@ -251,15 +253,19 @@ impl State {
     ///
     /// # Panics
     ///
-    /// If a command does not take exactly one index, which would be a bug.
+    /// If the batch does not take its [number of indexes](Batch::indexes), which would be a bug.
     pub fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
         let time = batch.time.max(self.position.time);
         let before = self.position.index;
         (self.revisions, self.txn_views) = Default::default();
         let mut outcomes = Vec::with_capacity(batch.commands.len().max(1));
         while self.expire(time, &mut outcomes) {}
-        for command in &batch.commands {
-            self.apply_command(command, time, &mut outcomes);
+        if batch.is_skip() {
+            outcomes.push(self.skip(time));
+        } else {
+            for command in &batch.commands {
+                self.apply_command(command, time, &mut outcomes);
+            }
         }
         if outcomes.is_empty() && time > self.position.time {
             let position = self.position.after_clock(time, false);
@@ -267,7 +273,7 @@ impl State {
         }
         // Clients wait for the outcome with the index of their command.
         let decided = self.position.index.0 - before.0;
-        assert_eq!(decided, batch.commands.len() as u64, "outcomes after {before}");
+        assert_eq!(decided, batch.indexes(), "outcomes after {before}");
         outcomes
     }
 
@@ -353,6 +359,15 @@ impl State {
             Err(rejection) => rejection.by(commanded.by.as_ref()),
         };
         outcomes.push(self.refuse(commanded, rejection));
+    }
+
+    /// Skips numbers, and records that in a key.
+    fn skip(&mut self, time: LogTime) -> Outcome {
+        let position = self.position.after_skip(time);
+        let times = Skipped::of(&self.tree).times + 1;
+        let skipped = Skipped { times, index: position.index, event: position.event };
+        let (key, change) = self.tree.overwriting(skipped_key(), skipped.to_string());
+        self.fold(event(position, key, change, None))
     }
 
     /// Applies the outcome of a command that makes no event.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! /_etcd
+//! ├─ alarms/a1-noSpace   an alarm about the machine `a1`
 //! ├─ auth                users, roles and tokens
 //! │  ├─ enabled          whether authentication is enabled
 //! │  ├─ roles/dev        the role `dev`
@@ -14,7 +15,8 @@
 //! ├─ machines
 //! │  ├─ node1            the machine `node1`
 //! │  └─ node2
-//! └─ quotas/%2Fapp       the quota of the subtree `/app`
+//! ├─ quotas/%2Fapp       the quota of the subtree `/app`
+//! └─ skipped             where numbers were last skipped, after a restore
 //! ```
 //!
 //! Not here: the format of the values (`machines`, `accounts`).
@@ -30,6 +32,12 @@ pub const CLUSTER_KEY: &str = "/_etcd/cluster";
 
 /// The key with the first revision that clients of etcd v3 can read.
 const COMPACTED_KEY: &str = "/_etcd/compacted";
+
+/// The key that records the last skip of numbers.
+pub(crate) const SKIPPED_KEY: &str = "/_etcd/skipped";
+
+/// The directory with a key for each raised alarm.
+const ALARMS_KEY: &str = "/_etcd/alarms";
 
 /// The directory with a key for each lease, which is also a directory.
 const LEASES_KEY: &str = "/_etcd/leases";
@@ -128,6 +136,16 @@ pub(crate) fn system_key() -> KeyPath {
 /// Returns the key with the identity of the cluster.
 pub(crate) fn cluster_key() -> KeyPath {
     KeyPath::clean(CLUSTER_KEY).expect("the system's keys are short")
+}
+
+/// Returns the key that records the last skip of numbers.
+pub(crate) fn skipped_key() -> KeyPath {
+    KeyPath::clean(SKIPPED_KEY).expect("the system's keys are short")
+}
+
+/// Returns the directory with the alarms.
+pub(crate) fn alarms_key() -> KeyPath {
+    KeyPath::clean(ALARMS_KEY).expect("the system's keys are short")
 }
 
 /// Returns the directory with the leases.

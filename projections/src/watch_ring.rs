@@ -211,11 +211,18 @@ impl Projection for WatchRing {
     }
 
     fn fold(&mut self, outcome: &Outcome) {
+        let next = self.position.event.next();
         self.position.follow(outcome);
         if let OutcomeKind::Event(event) = &outcome.what {
             // Lookups depend on consecutive numbers.
             assert_eq!(event.number, self.position.event, "the number of {event:?}");
             self.revisions.clear();
+            if event.number != next {
+                // Numbers were skipped: the ring begins anew.
+                (self.events, self.bytes) = (Vector::new(), 0);
+                self.dropped = event.index;
+                return;
+            }
             self.push(Arc::clone(event));
         }
     }

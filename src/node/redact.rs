@@ -22,6 +22,8 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         // Its outcome has no values.
         | Command::Txn(_)
         | Command::Compact { .. }
+        | Command::Alarm { .. }
+        | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
         | Command::DeleteDir { .. }

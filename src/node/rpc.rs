@@ -113,10 +113,15 @@ impl Node {
             return Err(Refusal::Proposal(ProposalError::NoMajority));
         }
         let is_for_leader = |command: &Command| {
-            use Command::{ExtendLeases, Join, Leave, Sync, Upgrade};
+            use Command::{ExtendLeases, Join, Leave, Skip, Sync, Upgrade};
             matches!(
                 command.wanted(),
-                Sync { .. } | Join(_) | Leave { .. } | Upgrade { .. } | ExtendLeases { .. }
+                Sync { .. }
+                    | Skip {}
+                    | Join(_)
+                    | Leave { .. }
+                    | Upgrade { .. }
+                    | ExtendLeases { .. }
             )
         };
         if commands.iter().any(is_for_leader) {

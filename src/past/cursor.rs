@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, Index};
-use etcd_projections::{Denied, Position};
+use etcd_projections::{Denied, Position, Skipped};
 
 use crate::state::replay::ReplayError;
 
@@ -23,6 +23,14 @@ pub enum WatchError {
         cursor: Cursor,
         /// The oldest command that is kept.
         oldest: Index,
+    },
+    /// The cluster was restored since: the client may know of changes that are lost.
+    #[error("{cursor} is from before the cluster was restored; it continues with {first}")]
+    Restored {
+        /// The requested position.
+        cursor: Cursor,
+        /// The first position after the restore.
+        first: Cursor,
     },
     /// The event is not stored, and the log from which to restore it cannot be read.
     #[error("cannot read the log")]
@@ -45,6 +53,16 @@ pub enum Cursor {
 }
 
 impl Cursor {
+    /// Checks that the cursor is after all skipped numbers.
+    pub(super) fn check_after(self, skipped: Skipped) -> Result<(), WatchError> {
+        let first = match self {
+            Self::Index(index) if index <= skipped.index => Self::Index(skipped.index.next()),
+            Self::Number(number) if number <= skipped.event => Self::Number(skipped.event.next()),
+            Self::Index(_) | Self::Number(_) => return Ok(()),
+        };
+        Err(WatchError::Restored { cursor: self, first })
+    }
+
     /// Returns whether the event is between two positions, if it exists.
     pub(super) fn is_within(self, part: &Range<Position>) -> bool {
         match self {

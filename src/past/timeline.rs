@@ -1,10 +1,10 @@
 //! The timeline: the kept history in parts with equally many commands, and the number of changes in
-//! each.
+//! each. It is linear in the index, so it begins after the numbers that a restore has skipped.
 
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogTime};
-use etcd_projections::Position;
+use etcd_projections::{Position, Skipped};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -44,9 +44,14 @@ impl Past {
         let Present { events, view } = self.present(deadline).await?;
         let (past, newest) = (self.clone(), view.position);
         let dividing = deadline.within(move || {
+            let skipped = Skipped::of(&view.tree).index;
             let _place = view.into_place();
-            let oldest = past.position_before_all(&events)?;
             let reached = Reached::new(newest, newest.time);
+            let oldest = if skipped < past.oldest() {
+                past.position_before_all(&events)?
+            } else {
+                past.position_at(&events, PointInTime::Index(skipped), reached)?
+            };
             let commands = newest.index.0 - oldest.index.0;
             let parts = (parts as u64).min(commands);
             let mut ends = vec![oldest];

@@ -22,7 +22,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, Index, KeyRange};
-use etcd_projections::{Change, Event, Position, WatchRing};
+use etcd_projections::{Change, Event, Position, Skipped, WatchRing};
 use futures_util::TryFutureExt as _;
 use tokio::sync::futures::Notified;
 
@@ -303,6 +303,8 @@ impl Watch {
         &mut self,
         rung: Pin<&mut Notified<'_>>,
     ) -> Result<Option<WithRevisions>, WatchError> {
+        // The ring begins after skipped numbers, so each watch from before them gets here.
+        self.cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
         let now = self.past.published.position();
         let behind = self.behind.get_or_insert_with(|| {
             let prefix = self.filter.prefix.clone();

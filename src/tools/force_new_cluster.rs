@@ -6,7 +6,7 @@
 //! acknowledged but did not reach the survivor are lost.
 //!
 //! ```text
-//! … committed │ maybe committed │ membership: this machine │ sync of a new cluster, leaves
+//! … committed │ maybe committed │ membership: this machine │ skip │ sync of a new cluster, leaves
 //! ```
 //!
 //! The cluster gets a new ID, so that lost machines that come back are not taken for members.
@@ -17,11 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{
-    Batch, ClusterId, Command, Entry, Index, LogError, LogId, LogStorage as _, Machine, Membership,
-    NodeId, Payload, RaftIndex, Term, Vote, Wal, WalOptions, Write,
+    ClusterId, Entry, Index, LogError, LogId, LogStorage as _, Machine, Membership, Payload,
+    RaftIndex, Term, Vote, Wal, WalOptions, Write,
 };
 use etcd_projections::State;
 
+use super::new_cluster::Founding;
 use crate::state::replay::{Replay, ReplayError};
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
@@ -65,6 +66,8 @@ pub(super) struct SurvivingLog {
     pub(super) state: State,
     /// The last command that is known to be committed.
     certain: Index,
+    /// The number of commands after it.
+    uncertain: usize,
     last: Option<LogId>,
     vote: Option<Vote>,
 }
@@ -89,15 +92,17 @@ pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), RecoverError> {
     let runtime = runtime.map_err(system("start threads"))?;
     let survived = runtime.block_on(replay(&data_dir, &wal))?;
     let cluster = ClusterId::random();
+    let founding = Founding::Replacement { reached: survived.state.position().index };
     // Write the identity before the log. After a crash in between, the machine has a new cluster ID
     // and no other members, and can be recovered again. In the other order, it would continue under
     // the old ID.
     let (joined, removed) = (false, false);
-    data_dir.update_identity(&Identity { cluster, joined, removed, ..identity.clone() })?;
-    append(&wal, &survived, (&identity, cluster))?;
+    let identity = Identity { cluster, joined, removed, ..identity };
+    data_dir.update_identity(&identity.clone().requiring(founding.format(&survived.state)))?;
+    append(&wal, &survived, &identity, founding)?;
     wal.close()?;
     data_dir.restore_ownership();
-    report(out, &survived, &identity, (dir, cluster)).map_err(RecoverError::Output)
+    report(out, &survived, &identity, dir).map_err(RecoverError::Output)
 }
 
 fn open(data_dir: &DataDir, identity: &Identity) -> Result<Wal, RecoverError> {
@@ -114,7 +119,7 @@ pub(super) async fn replay(data_dir: &DataDir, wal: &Wal) -> Result<SurvivingLog
     let store = CheckpointStore::new(data_dir.checkpoints(), 1);
     let log = wal.state();
     let (start, _) = start_state(data_dir, &store, wal, 1)?;
-    let mut certain = start.state.position().index;
+    let (mut certain, mut uncertain) = (start.state.position().index, 0);
     let next = start.applied.map_or(RaftIndex(0), |id| id.index.next());
     let reader = wal.reader();
     let entries = reader.iter(next..RaftIndex(u64::MAX));
@@ -122,16 +127,25 @@ pub(super) async fn replay(data_dir: &DataDir, wal: &Wal) -> Result<SurvivingLog
     while let Some(step) = replay.next().await? {
         if Some(step.entry.id) <= log.committed {
             certain = replay.state().position().index;
+        } else if let Some(batch) = step.entry.batch() {
+            uncertain += batch.commands.len();
         }
     }
-    Ok(SurvivingLog { state: replay.into_state(), certain, last: log.last, vote: log.vote })
+    Ok(SurvivingLog {
+        state: replay.into_state(),
+        certain,
+        uncertain,
+        last: log.last,
+        vote: log.vote,
+    })
 }
 
 /// Appends the entries that make this machine the only member.
 pub(super) fn append(
     wal: &Wal,
     survived: &SurvivingLog,
-    (identity, cluster): (&Identity, ClusterId),
+    identity: &Identity,
+    founding: Founding,
 ) -> Result<(), RecoverError> {
     let node = identity.node;
     let term = survived.vote.map(|vote| vote.term).max(survived.last.map(|id| id.term));
@@ -143,14 +157,12 @@ pub(super) fn append(
     let address = me.map_or("127.0.0.1:7001", Machine::peer_address);
     let membership =
         Membership { voters: vec![[node].into()], nodes: [(node, Arc::from(address))].into() };
-    let commands = new_cluster_commands(&survived.state, node, cluster);
-    // With the clock's time, keys and leases would end before the new leader can extend them.
-    let batch = Batch::new(survived.state.position().time, commands);
-    let entry = |index, payload| Arc::new(Entry { id: LogId { term, node, index }, payload });
-    let entries = vec![
-        entry(next, Payload::Membership(membership)),
-        entry(next.next(), Payload::Batch(Arc::new(batch))),
-    ];
+    let batches = founding.batches(&survived.state, identity).into_iter().map(Payload::Batch);
+    let payloads = [Payload::Membership(membership)].into_iter().chain(batches);
+    let entry = |(payload, index)| {
+        Arc::new(Entry { id: LogId { term, node, index: RaftIndex(index) }, payload })
+    };
+    let entries = payloads.zip(next.0..).map(entry).collect();
     if let Some(upto) = wal.state().missing {
         // The machines that had the missing entries are lost.
         wal.write_and_wait(Write::Forget { upto }, Duration::MAX)?;
@@ -161,34 +173,22 @@ pub(super) fn append(
     Ok(())
 }
 
-/// Returns the commands that continue a history as that of a new cluster with this machine only.
-pub(crate) fn new_cluster_commands(
-    state: &State,
-    node: NodeId,
-    cluster: ClusterId,
-) -> Vec<Command> {
-    let others = state.machines().iter().filter(|machine| machine.node != node);
-    let leaves = others.map(|machine| Command::Leave { name: Arc::clone(&machine.name) });
-    let format = state.format();
-    std::iter::once(Command::Sync { cluster, format }).chain(leaves).collect()
-}
-
 fn report(
     out: &mut impl io::Write,
     survived: &SurvivingLog,
     identity: &Identity,
-    (dir, cluster): (&Path, ClusterId),
+    dir: &Path,
 ) -> io::Result<()> {
-    let SurvivingLog { state, certain, .. } = survived;
-    let (last, name) = (state.position().index, Printable(&identity.name));
+    let SurvivingLog { state, certain, uncertain, .. } = survived;
+    let (last, name, cluster) =
+        (state.position().index, Printable(&identity.name), identity.cluster);
     writeln!(out, "all commands of machine {name} up to {certain} are known to be committed")?;
-    let after = last.0 - certain.0;
-    match after {
+    match uncertain {
         0 => {}
         1 => writeln!(out, "kept 1 later command, which may not have been acknowledged")?,
         _ => writeln!(
             out,
-            "kept {after} later commands, up to {last}, which may not have been acknowledged"
+            "kept {uncertain} later commands, up to {last}, which may not have been acknowledged"
         )?,
     }
     writeln!(

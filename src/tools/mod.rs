@@ -11,6 +11,7 @@ pub mod joining;
 pub mod keys;
 pub mod log;
 pub mod machines;
+mod new_cluster;
 mod port;
 pub mod quotas;
 pub mod restore;

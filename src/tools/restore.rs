@@ -1,7 +1,7 @@
 //! `etcd restore`: creates a machine from a backup, when all others are lost.
 //!
 //! ```text
-//! backup ─▶ fetched and verified ─▶ entire log │ membership: this machine │ sync of a new cluster
+//! backup ─▶ fetched and verified ─▶ entire log │ membership: this machine │ skip │ sync of a new cluster
 //!                              └──▶ or forked at a point in time
 //! ```
 //!
@@ -22,6 +22,7 @@ use etcd_projections::Position;
 use super::backup::{BackupCommandError, Found, Purpose, fetch, found};
 use super::force_new_cluster::{RecoverError, SurvivingLog, append, replay};
 use super::log::{Fork, LogPath, ToolError, fork_into};
+use super::new_cluster::Founding;
 use crate::backup::{BackupError, BackupStore, BackupUrl, Series};
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::util::error_chain::ErrorChain;
@@ -101,7 +102,7 @@ pub enum RestoreError {
 pub async fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreError> {
     let destination = restore.from.open()?;
     let all = found(&*destination, &restore.from)?;
-    let newest = all.iter().map(|found| found.last).max();
+    let newest = all.iter().map(|found| found.last).max().unwrap_or_default();
     let all = best_first(all, restore)?;
     if !is_free(&restore.into) {
         return Err(DataDirError::NotEmpty(restore.into.clone()).into());
@@ -109,8 +110,7 @@ pub async fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), Rest
     let data_dir = DataDir::open(&restore.into)?;
     let mut skipped = Vec::new();
     for found in &all {
-        let is_outdated = Some(found.last) < newest;
-        match restore_from(&*destination, (found, is_outdated), &data_dir, restore).await {
+        match restore_from(&*destination, (found, newest), &data_dir, restore).await {
             Ok((identity, position)) => {
                 for (folder, error) in skipped {
                     let location = restore.from.below(folder);
@@ -144,20 +144,22 @@ fn is_of_backup(error: &RestoreError) -> bool {
     is_of_kind && !refused.into_iter().any(|kind| DISK_FULL.contains(&kind))
 }
 
-/// Creates a machine from one backup. `is_outdated` tells whether another backup has later
-/// commands. Removes all files if that fails.
+/// Creates a machine from one backup. `newest` is the last command in any of the backups.
+/// Removes all files if that fails.
 async fn restore_from(
     destination: &dyn BackupStore,
-    (found, is_outdated): (&Found, bool),
+    (found, newest): (&Found, Index),
     data_dir: &DataDir,
     restore: &Restore,
 ) -> Result<(Identity, Position), RestoreError> {
-    let fetched = data_dir.drafts();
+    let (fetched, founding) = (data_dir.drafts(), Founding::Replacement { reached: newest });
     let restored = async {
         fetch(destination, &found.folder, &fetched, Purpose::Keep)?;
         match restore.at {
-            Some(at) => restore_to((at, is_outdated), data_dir, &fetched, restore),
-            None => restore_all(data_dir, &fetched, found, restore).await,
+            Some(at) => {
+                restore_to((at, found.last < newest), data_dir, &fetched, restore, founding)
+            }
+            None => restore_all(data_dir, &fetched, found, restore, founding).await,
         }
     };
     let restored = restored.await;
@@ -213,6 +215,7 @@ async fn restore_all(
     fetched: &Path,
     found: &Found,
     restore: &Restore,
+    founding: Founding,
 ) -> Result<(Identity, Position), RestoreError> {
     for (from, to) in [("archive", data_dir.archive()), ("checkpoints", data_dir.checkpoints())] {
         fs::rename(fetched.join(from), &to).map_err(IoError::at("create", &to))?;
@@ -227,10 +230,10 @@ async fn restore_all(
         restore.name.as_deref().map(Arc::from).or_else(|| name_of(&survived, &found.machine));
     let identity = Identity { name: name.unwrap_or_else(|| Arc::clone(&founder.name)), ..founder };
     let position = survived.state.position();
-    append(&wal, &survived, (&identity, identity.cluster))?;
+    append(&wal, &survived, &identity, founding)?;
     wal.close()?;
     // Write the identity last: it marks the directory as complete.
-    data_dir.claim(&identity, survived.state.format())?;
+    data_dir.claim(&identity, founding.format(&survived.state))?;
     Ok((identity, position))
 }
 
@@ -240,10 +243,11 @@ fn restore_to(
     data_dir: &DataDir,
     fetched: &Path,
     restore: &Restore,
+    founding: Founding,
 ) -> Result<(Identity, Position), RestoreError> {
     let from = LogPath { path: fetched.to_owned(), without_end: false };
     let (into, name) = (restore.into.clone(), restore.name.clone());
-    Ok(fork_into(data_dir, &Fork { from, at, into, name, is_outdated })?)
+    Ok(fork_into(data_dir, &Fork { from, at, into, name, is_outdated }, founding)?)
 }
 
 /// Returns the name of the machine that the backup was made of.

@@ -16,6 +16,7 @@ mod full_disk;
 mod imported;
 mod locks;
 mod recorded;
+mod skipped_numbers;
 mod storage_suite;
 #[path = "../support/mod.rs"]
 mod support;

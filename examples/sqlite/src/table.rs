@@ -65,7 +65,7 @@ impl Table {
         let mut last = self.position()?;
         let transaction = self.database.transaction()?;
         for event in events.iter().map(AsRef::as_ref) {
-            if event.number != last.next() {
+            if !event.follows(last) {
                 return Err(TableError::Gap { found: event.number, last });
             }
             apply(&transaction, event)?;

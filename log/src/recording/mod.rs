@@ -68,6 +68,13 @@
 //! | `lease` | `id`, and `change`: `grant` with seconds, `keepAlive` or `revoke` |
 //! | `extendLeases` | `from`: the time from which all leases have their whole lifetime |
 //!
+//! Format 8 adds these commands:
+//!
+//! | command | fields |
+//! |---|---|
+//! | `skip` | none. As the only command of its batch, it takes 1,000,000,000 indexes and event numbers |
+//! | `alarm` | `alarm`, with `machine` and `kind`; `raised` |
+//!
 //! Keys are clean paths: one slash before each part, and none at the end. Since format 7 they can be
 //! any text. Identities have 16 hexadecimal digits, digests 32.
 //!

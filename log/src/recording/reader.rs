@@ -107,8 +107,8 @@ impl<R: BufRead> RecordingReader<R> {
                 Err(RecordingError::Gap { line, found, expected })
             }
             Line::Batch(batch) => {
-                self.last = Index(last.0 + batch.commands.len() as u64);
                 let (index, batch) = (batch.index, Arc::new(batch.into_batch()));
+                self.last = Index(last.0 + batch.indexes());
                 Ok(Some(IndexedBatch { index, entry: None, batch }))
             }
             Line::Part(Part { from }) => Err(RecordingError::Part { line, from }),

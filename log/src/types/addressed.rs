@@ -40,6 +40,7 @@ impl TryFrom<Read> for AddressedCommand {
         match *command {
             Command::By(_) | Command::From(_) => Err("a command has one user or address"),
             Command::Sync { .. }
+            | Command::Skip {}
             | Command::Upgrade { .. }
             | Command::ExtendLeases { .. }
             | Command::Join(_) => Err("only machines send this command"),

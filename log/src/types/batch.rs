@@ -59,6 +59,16 @@ impl Batch {
         Self { time, commands, check: None }
     }
 
+    /// Returns whether the batch skips numbers: see [`Command::Skip`].
+    pub fn is_skip(&self) -> bool {
+        matches!(self.commands[..], [Command::Skip {}])
+    }
+
+    /// Returns how many indexes the batch takes: one for each command, unless it is a skip.
+    pub fn indexes(&self) -> u64 {
+        if self.is_skip() { Command::SKIPPED } else { self.commands.len() as u64 }
+    }
+
     /// Returns a batch with the first `commands` commands only, for a replay that stops within it.
     pub fn first(&self, commands: usize) -> Self {
         self.part(0, commands)

@@ -24,6 +24,7 @@ use super::access::{
     AuthenticatedCommand, RoleChange, RoleName, SecretHash, TokenChange, UserChange, UserName,
 };
 use super::addressed::AddressedCommand;
+use super::alarm::Alarm;
 use super::format::LogFormat;
 use super::json_text::written;
 use super::key_path::KeyPath;
@@ -181,6 +182,18 @@ pub enum Command {
         /// The time from which the lifetimes count.
         from: LogTime,
     },
+    /// Takes [`Command::SKIPPED`] indexes and event numbers instead of one (format 8), so that a restored
+    /// cluster reuses none that the lost one has shown to its clients. Its event has the last of them.
+    ///
+    /// It must be the only command of its batch, and is rejected otherwise.
+    Skip {},
+    /// Raises or clears an alarm (format 8).
+    Alarm {
+        /// The alarm.
+        alarm: Alarm,
+        /// Whether it is raised afterwards.
+        raised: bool,
+    },
     /// Registers a machine, or updates its addresses.
     Join(Machine),
     /// Removes a machine from the registry.
@@ -227,6 +240,9 @@ impl Machine {
 }
 
 impl Command {
+    /// How many numbers [`Self::Skip`] takes: more than a lost cluster has used after its last backup.
+    pub const SKIPPED: u64 = 1_000_000_000;
+
     /// Returns the oldest log format that supports the command.
     pub fn format(&self) -> LogFormat {
         if self.has_unclean_key() {
@@ -260,6 +276,7 @@ impl Command {
             | Self::Compact { .. }
             | Self::Lease { .. }
             | Self::ExtendLeases { .. } => LogFormat(7),
+            Self::Skip {} | Self::Alarm { .. } => LogFormat(8),
         }
     }
 
@@ -401,6 +418,8 @@ impl Command {
             | Self::Upgrade { .. }
             | Self::Compact { .. }
             | Self::Lease { .. }
+            | Self::Skip {}
+            | Self::Alarm { .. }
             | Self::ExtendLeases { .. } => [""; 3],
             Self::Restore(restore) => return restore.sum(size),
             Self::Txn(txn) => return txn.sum(&size),

@@ -93,9 +93,9 @@ pub struct IndexedBatch {
 }
 
 impl Entry {
-    /// Returns the number of commands in the entry. Each takes an index.
+    /// Returns how many indexes the commands of the entry take: see [`Batch::indexes`].
     pub fn commands(&self) -> u64 {
-        self.batch().map_or(0, |batch| batch.commands.len() as u64)
+        self.batch().map_or(0, |batch| batch.indexes())
     }
 
     /// Returns the batch, if the entry contains one.

@@ -2,6 +2,7 @@
 
 mod access;
 mod addressed;
+mod alarm;
 mod batch;
 mod command;
 mod decode;
@@ -24,6 +25,7 @@ pub use access::{
     SecretHash, TokenChange, TokenOf, UserChange, UserName,
 };
 pub use addressed::AddressedCommand;
+pub use alarm::{Alarm, AlarmKind};
 pub use batch::{Batch, Check};
 pub use command::{Command, Machine, TestAndSet, Ttl};
 pub use entry::{Entry, IndexedBatch, LogId, Membership, Payload, Vote};

@@ -36,13 +36,14 @@ macro_rules! counter {
 }
 
 counter! {
-    /// The number of a command, from 1, without gaps; 0 means before the first. Clients see it as
-    /// `index`.
+    /// The number of a command, from 1; 0 means before the first. Clients see it as `index`. Only
+    /// [`Command::Skip`](super::Command::Skip) leaves a gap.
     Index, "#{}"
 }
 
 counter! {
-    /// The number of an event, from 1, without gaps; 0 means before the first.
+    /// The number of an event, from 1; 0 means before the first. Only
+    /// [`Command::Skip`](super::Command::Skip) leaves a gap.
     EventNumber, "e{}"
 }
 

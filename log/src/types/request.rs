@@ -160,6 +160,8 @@ fn said(command: &Command) -> Option<RequestHash> {
         Command::Restore(_)
         | Command::Txn(_)
         | Command::Compact { .. }
+        | Command::Alarm { .. }
+        | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
         | Command::From(_)

@@ -208,11 +208,21 @@ impl Unavailable {
 
 /// Describes that a watch starts before the oldest kept event.
 pub(in crate::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {
-    let (from, wanted) = match cursor {
+    let (from, wanted) = start_of(cursor);
+    format!("Watch {from}: {wanted} Is No Longer Kept; The Oldest Is {}", oldest.0)
+}
+
+/// Describes a watch that begins before the cluster was restored.
+pub(in crate::api) fn before_restore(cursor: Cursor, first: Cursor) -> String {
+    let ((from, wanted), (_, first)) = (start_of(cursor), start_of(first));
+    format!("Watch {from}: {wanted} Is From Before The Cluster Was Restored; The Oldest Is {first}")
+}
+
+fn start_of(cursor: Cursor) -> (&'static str, u64) {
+    match cursor {
         Cursor::Index(index) => ("From Index", index.0),
         Cursor::Number(number) => ("From Event", number.0),
-    };
-    format!("Watch {from}: {wanted} Is No Longer Kept; The Oldest Is {}", oldest.0)
+    }
 }
 
 /// Describes which permission is missing.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::json;
 use super::watch::problem;
 use crate::api::http::answer::Pieces;
-use crate::api::http::problem::{Problem, history_expired, not_permitted};
+use crate::api::http::problem::{Problem, before_restore, history_expired, not_permitted};
 use crate::node::{Seen, Watch, WatchError};
 use crate::util::error_chain::ErrorChain;
 
@@ -207,6 +207,7 @@ pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String
     Some(match error {
         WatchError::Shutdown => return None,
         WatchError::Gone { cursor, oldest } => history_expired(*cursor, *oldest),
+        WatchError::Restored { cursor, first } => before_restore(*cursor, *first),
         WatchError::Denied(denied) => not_permitted(denied),
         WatchError::NoStore => "This Machine Stores No Events".to_owned(),
         WatchError::Log(error) => {

@@ -18,7 +18,7 @@ use super::{Reply, json};
 use crate::api::http::answer::Answer;
 use crate::api::http::api_request::ApiRequest;
 use crate::api::http::error_code::ErrorCode;
-use crate::api::http::problem::{Problem, history_expired};
+use crate::api::http::problem::{Problem, before_restore, history_expired};
 use crate::api::http::request::{Fields, REQUEST_LIMIT, event_number};
 use crate::node::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError};
 use crate::state::filter::Filter;
@@ -75,6 +75,9 @@ pub(super) fn problem(error: WatchError) -> Problem {
     match error {
         WatchError::Gone { cursor, oldest } => {
             Problem::new(ErrorCode::HistoryExpired, history_expired(cursor, oldest))
+        }
+        WatchError::Restored { cursor, first } => {
+            Problem::new(ErrorCode::HistoryExpired, before_restore(cursor, first))
         }
         WatchError::Shutdown => Unavailable::NoLeader.into(),
         WatchError::Denied(denied) => denied.into(),

@@ -386,7 +386,9 @@ impl WatchStream<'_> {
 fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchResponse, Failure> {
     let reason = match error {
         WatchError::Shutdown => return Err(error::STOPPED),
-        WatchError::Gone { .. } => return Ok(is_compacted(id, client.revision())),
+        WatchError::Gone { .. } | WatchError::Restored { .. } => {
+            return Ok(is_compacted(id, client.revision()));
+        }
         WatchError::Denied(_) => error::PERMISSION_DENIED.to_string(),
         error => error.to_string(),
     };

@@ -71,6 +71,8 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::Auth { .. }
         | Command::Quota { .. }
         | Command::Compact { .. }
+        | Command::Alarm { .. }
+        | Command::Skip {}
         | Command::ExtendLeases { .. }
         | Command::Join(_)
         | Command::Leave { .. } => false,

@@ -21,6 +21,8 @@
 //! the last one. If the key had or has a lease, a byte of 7, the kind 5, and both leases follow, with 0 for
 //! none.
 //!
+//! The event of a skip (log format 8) has a byte of 7 and the kind 6.
+//!
 //! Numbers are varints: seven bits per byte, lowest first. Positions are not stored: each follows
 //! from the previous one, and gives the event's number, index and time. Deadlines are relative to
 //! the event's time.
@@ -151,6 +153,9 @@ const CLIENT: u8 = 1;
 const RESTORED: u8 = 2;
 const MACHINE: u8 = 3;
 
+/// Marks the event of a skip. It has no value.
+const SKIP: u8 = 6;
+
 const TAKES_INDEX: u8 = 8;
 const IS_LATER: u8 = 16;
 const HAD_VALUE: u8 = 32;
@@ -179,6 +184,9 @@ pub(super) fn encode(
 ) {
     let Position { index, time, .. } = outcome.position;
     let later = time.0 - before.time.0;
+    if index > before.index.next() {
+        out.extend([ORIGIN, SKIP]);
+    }
     encode_origin(out, origin);
     if revisions != EventRevisions::default() {
         encode_revisions(out, outcome, revisions);
@@ -310,11 +318,12 @@ impl<'a> Records<'a> {
     /// Decodes the next record; `None` if it is not of interest.
     pub(super) fn next(&mut self, interest: &Interest) -> Result<Option<StoredOutcome>, Malformed> {
         let (mut tag, mut origin) = (self.byte()?, Origin::default());
-        let (mut revisions, mut leases) = (None, [None; 2]);
+        let (mut revisions, mut leases, mut is_skip) = (None, [None; 2], false);
         while tag == ORIGIN {
             match self.byte()? {
                 REVISIONS => revisions = Some(StoredRevisions::decode(|| self.number())?),
                 LEASES => leases = decode_leases(|| self.number())?,
+                SKIP => is_skip = true,
                 part => self.origin(part, &mut origin)?,
             }
             tag = self.byte()?;
@@ -326,7 +335,9 @@ impl<'a> Records<'a> {
         let later = if tag & IS_LATER == 0 { 0 } else { self.number()? };
         let time = LogTime(self.position.time.0.checked_add(later).ok_or(Malformed)?);
         let makes_event = tag & KIND < REFUSED;
-        self.position = if tag & TAKES_INDEX == 0 {
+        self.position = if is_skip {
+            self.position.after_skip(time)
+        } else if tag & TAKES_INDEX == 0 {
             self.position.after_clock(time, makes_event)
         } else {
             self.position.after_command(time, makes_event)

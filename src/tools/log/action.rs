@@ -33,9 +33,11 @@ pub enum Action {
     Token,
     Auth,
     Quota,
+    Alarm,
+    Skip,
 }
 
-const NAMES: [(Action, &str); 23] = [
+const NAMES: [(Action, &str); 25] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -59,6 +61,8 @@ const NAMES: [(Action, &str); 23] = [
     (Action::Token, "token"),
     (Action::Auth, "auth"),
     (Action::Quota, "quota"),
+    (Action::Alarm, "alarm"),
+    (Action::Skip, "skip"),
 ];
 
 impl Action {
@@ -87,6 +91,8 @@ impl Action {
             Command::Token { .. } => Self::Token,
             Command::Auth { .. } => Self::Auth,
             Command::Quota { .. } => Self::Quota,
+            Command::Alarm { .. } => Self::Alarm,
+            Command::Skip {} => Self::Skip,
             Command::As(asked) => Self::of_command(&asked.command),
             Command::By(authored) => Self::of_command(&authored.command),
             Command::From(addressed) => Self::of_command(&addressed.command),

@@ -78,14 +78,14 @@ pub fn bisect(
     if state.holds() {
         return Err(ToolError::HoldsAlready { what: condition.to_string(), oldest: begun.index });
     }
-    let mut before = begun;
+    let (mut before, mut replayed) = (begun, 0);
     while let Some(step) = walk.next(None)? {
         let Payload::Batch(batch) = &step.payload else { continue };
         for shown in command_outcomes(batch, before, &step.outcomes) {
+            replayed += u64::from(shown.command.is_some());
             state.follow(shown.outcome);
             if state.holds() {
                 let position = shown.outcome.position;
-                let replayed = position.index.0 - begun.index.0;
                 let found = Found { position, replayed, checkpoints: search.checkpoints };
                 return if json {
                     write_json(out, &found)

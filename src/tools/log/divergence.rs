@@ -187,16 +187,18 @@ impl<'a> Search<'a> {
     fn scan(&mut self, end: Index) -> Result<Divergence, ToolError> {
         let [mut left, mut right] = self.at_last_common()?;
         left = left.shown(Progress::new("bisect", end));
-        for index in self.same.next().0..=end.0 {
-            let bound = Some(Bound::Index(Index(index)));
+        while self.same < end {
+            let index = self.same.next();
+            let bound = Some(Bound::Index(index));
             left.go(bound)?;
             right.go(bound)?;
             let digests = [&left, &right].map(|walk| walk.state().digest());
             self.replayed += 2;
             if digests[0] != digests[1] {
-                return Ok(self.first_difference(Some(Index(index)), Some(digests)));
+                return Ok(self.first_difference(Some(index), Some(digests)));
             }
-            self.same = Index(index);
+            // A skip takes more than one index.
+            self.same = index.max(left.position().index);
         }
         Ok(self.first_difference(None, None))
     }
@@ -220,9 +222,9 @@ impl<'a> Search<'a> {
     /// Replays one of the logs up to a command.
     fn at(&mut self, which: usize, index: Index) -> Result<Walk, ToolError> {
         let mut walk = self.before(which, index)?;
-        let start = walk.position().index;
+        let start = walk.commands();
         walk.go(Some(Bound::Index(index)))?;
-        self.replayed += walk.position().index.0 - start.0;
+        self.replayed += walk.commands() - start;
         Ok(walk)
     }
 

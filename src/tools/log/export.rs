@@ -133,7 +133,7 @@ impl Lines<'_> {
     }
 
     /// Writes the commands of a batch that are inside a span. `before` is the position before the
-    /// first command, with the batch's time. Returns the number of commands in the batch before the
+    /// first command, with the batch's time. Returns the number of indexes in the batch before the
     /// end of the span.
     fn part_of(&mut self, span: &Span, before: Position, batch: &Batch) -> Result<u64, ToolError> {
         let Position { index, time, .. } = before;
@@ -146,7 +146,12 @@ impl Lines<'_> {
             Some(Bound::Index(to)) => to.0.saturating_sub(index.0),
             Some(Bound::Time(_)) | None => u64::MAX,
         };
-        let taken = limit.min(batch.commands.len() as u64);
+        let (skipped, taken) = if batch.is_skip() && skipped < batch.indexes() {
+            // Each of its indexes stands for the whole command.
+            (0, batch.indexes())
+        } else {
+            (skipped, limit.min(batch.indexes()))
+        };
         if skipped < taken.max(1) {
             self.begin_part(Index(index.0 + skipped))?;
             let count = |count| usize::try_from(count).unwrap_or(usize::MAX);
@@ -159,7 +164,7 @@ impl Lines<'_> {
         let without = (!self.with_secrets).then(|| without_secrets(batch));
         let batch = without.as_ref().unwrap_or(batch);
         self.write(&RecordedBatch::new(self.last.next(), batch))?;
-        self.last = Index(self.last.0 + batch.commands.len() as u64);
+        self.last = Index(self.last.0 + batch.indexes());
         self.time = self.time.max(batch.time);
         self.is_empty &= batch.commands.is_empty();
         Ok(())

@@ -19,7 +19,7 @@ use super::progress::Progress;
 use super::source::{LogPath, Source};
 use super::walk::Read;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
-use crate::tools::force_new_cluster::new_cluster_commands;
+use crate::tools::new_cluster::Founding;
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::Printable;
 
@@ -47,7 +47,7 @@ pub struct Fork {
 /// directory is in use or not empty. The directory is then left unchanged.
 pub fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
     let data_dir = DataDir::open(&fork.into)?;
-    match fork_into(&data_dir, fork) {
+    match fork_into(&data_dir, fork, Founding::Copy) {
         Ok((identity, position)) => report(&identity, position, &fork.into, out),
         Err(error) => {
             data_dir.remove_created();
@@ -60,6 +60,7 @@ pub fn fork(fork: &Fork, out: &mut dyn Write) -> Result<(), ToolError> {
 pub(in crate::tools) fn fork_into(
     data_dir: &DataDir,
     fork: &Fork,
+    founding: Founding,
 ) -> Result<(Identity, Position), ToolError> {
     let source = &Source::open(&fork.from)?;
     if data_dir.identity()?.is_some() || data_dir.wal().exists() || data_dir.archive().exists() {
@@ -76,7 +77,7 @@ pub(in crate::tools) fn fork_into(
     if fork.is_outdated {
         walk = walk.reject_times_after_end();
     }
-    let mut is_over = false;
+    let (mut is_over, mut last_batches) = (false, Vec::new().into_iter());
     let batches = std::iter::from_fn(|| {
         while !is_over {
             match walk.next(Some(bound)) {
@@ -91,9 +92,10 @@ pub(in crate::tools) fn fork_into(
                     if state.position().index == Index(0) {
                         return Some(Err(ToolError::BeforeAll(fork.at)));
                     }
-                    let begin = new_cluster_commands(state, identity.node, identity.cluster);
-                    let last = Arc::new(Batch::new(state.position().time, begin));
-                    return Some(reached.map(|()| last));
+                    if let Err(error) = reached {
+                        return Some(Err(error));
+                    }
+                    last_batches = founding.batches(state, &identity).into_iter();
                 }
                 Err(error) => {
                     is_over = true;
@@ -101,11 +103,11 @@ pub(in crate::tools) fn fork_into(
                 }
             }
         }
-        None
+        last_batches.next().map(Ok)
     });
     write_log(data_dir, identity.node, batches)?;
     // Write the identity last: it marks the directory as complete.
-    data_dir.claim(&identity, walk.state().format())?;
+    data_dir.claim(&identity, founding.format(walk.state()))?;
     Ok((identity, walk.position()))
 }
 

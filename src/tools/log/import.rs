@@ -14,14 +14,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd_log::Batch;
-use etcd_projections::Position;
+use etcd_projections::{Position, Skipped, State};
 
 use super::ToolError;
 use super::new_log::write_log;
 use super::recorded::Recorded;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
-use crate::tools::force_new_cluster::new_cluster_commands;
+use crate::tools::new_cluster::Founding;
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::Printable;
 
@@ -47,10 +46,11 @@ pub struct Import {
 pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), ToolError> {
     let data_dir = DataDir::open(dir)?;
     match import_into(&data_dir, import) {
-        Ok((identity, recorded)) => {
-            let Position { index, time, .. } = recorded;
+        Ok((identity, state)) => {
+            let Position { index, time, .. } = state.position();
+            let commands = index.0 - Skipped::of(state.tree()).unused_numbers();
             let Identity { name, cluster, .. } = identity;
-            writeln!(out, "imported {} commands; the last is {index} at {time}", index.0)?;
+            writeln!(out, "imported {commands} commands; the last is {index} at {time}")?;
             let what = "is the first machine of new cluster";
             let name = Printable(name);
             Ok(writeln!(out, "machine {name} {what} {cluster}, which others can join")?)
@@ -62,9 +62,9 @@ pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), To
     }
 }
 
-/// Imports into a locked directory. Returns the new identity, and the position at which the import
+/// Imports into a locked directory. Returns the new identity, and the state at which the import
 /// ended.
-fn import_into(data_dir: &DataDir, import: &Import) -> Result<(Identity, Position), ToolError> {
+fn import_into(data_dir: &DataDir, import: &Import) -> Result<(Identity, State), ToolError> {
     if data_dir.identity()?.is_some() || data_dir.wal().exists() || data_dir.archive().exists() {
         return Err(DataDirError::NotEmpty(data_dir.path().to_owned()).into());
     }
@@ -78,20 +78,12 @@ fn import_into(data_dir: &DataDir, import: &Import) -> Result<(Identity, Positio
         }
         let next = recorded.next().transpose();
         is_over = !matches!(next, Some(Ok(_)));
-        next.or_else(|| Some(Ok(last_batch(&recorded, &founder))))
+        next.or_else(|| Some(Ok(Founding::Copy.last_batch(recorded.state(), &founder))))
     });
     write_log(data_dir, founder.node, batches)?;
     let name = import.name.as_deref().map(Arc::from).or_else(|| recorded.first_name());
     let identity = Identity { name: name.unwrap_or_else(|| Arc::clone(&founder.name)), ..founder };
     // Write the identity last: it marks the directory as complete.
     data_dir.claim(&identity, recorded.state().format())?;
-    Ok((identity, recorded.state().position()))
-}
-
-/// Returns the batch that makes this machine the only member of a new cluster. It has the time of
-/// the last batch, so that nothing expires during the import.
-fn last_batch(recorded: &Recorded, identity: &Identity) -> Arc<Batch> {
-    let state = recorded.state();
-    let commands = new_cluster_commands(state, identity.node, identity.cluster);
-    Arc::new(Batch::new(state.position().time, commands))
+    Ok((identity, recorded.state().clone()))
 }

@@ -303,7 +303,11 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         Command::Auth { .. } => Some(Account::Enabled.key()),
         Command::Quota { prefix, .. } => quota_key(prefix),
         // The events that follow have its keys.
-        Command::Txn(_) | Command::Compact { .. } | Command::ExtendLeases { .. } => None,
+        Command::Txn(_)
+        | Command::Compact { .. }
+        | Command::ExtendLeases { .. }
+        | Command::Alarm { .. }
+        | Command::Skip {} => None,
         Command::Lease { id, .. } => Some(lease_key(*id)),
         Command::Join(Machine { name, .. }) | Command::Leave { name } => machine_key(name),
         _ => later(command),

@@ -131,7 +131,7 @@ impl Source {
         let mut end = (Index(0), LogTime(0));
         for read in self.reads()? {
             if let Read::Entry { payload: Payload::Batch(batch), .. } = read? {
-                end.0 = Index(end.0.0 + batch.commands.len() as u64);
+                end.0 = Index(end.0.0 + batch.indexes());
                 end.1 = end.1.max(batch.time);
             }
         }

@@ -43,6 +43,7 @@ impl Formatter for PrintableJson {
 pub(super) struct CommandText<'a>(pub(super) &'a Command);
 
 impl fmt::Display for CommandText<'_> {
+    #[expect(clippy::too_many_lines, reason = "one short arm for each command")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ttl = |f: &mut fmt::Formatter<'_>, ttl: &Option<Ttl>| match ttl {
             Some(ttl) => write!(f, " for {ttl} s"),
@@ -71,6 +72,9 @@ impl fmt::Display for CommandText<'_> {
                 write!(f, "{}, request {id}", CommandText(command))
             }
             Command::Txn(_) => f.write_str("transaction"),
+            Command::Alarm { alarm, raised: true } => write!(f, "raise alarm {alarm}"),
+            Command::Alarm { alarm, raised: false } => write!(f, "clear alarm {alarm}"),
+            Command::Skip {} => write!(f, "skip {} numbers", Command::SKIPPED),
             Command::Compact { revision } => write!(f, "compact up to {revision}"),
             Command::Lease { id, change, .. } => LeaseText(*id, *change).fmt(f),
             Command::ExtendLeases { .. } => f.write_str("extend all leases"),

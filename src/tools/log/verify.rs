@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use etcd_log::{Index, IoError, LogError, LogTime};
-use etcd_projections::{FirstAnswer, Position, State, WatchRing};
+use etcd_projections::{FirstAnswer, Position, Skipped, State, WatchRing};
 use serde::Serialize;
 
 use super::ToolError;
@@ -167,7 +167,9 @@ fn is_missing_file(error: &ToolError) -> bool {
 impl Report {
     fn of(state: &State) -> Self {
         let Position { index, event, time } = state.position();
-        let (commands, events, digest) = (index.0, event.0, state.digest().to_string());
+        let unused = Skipped::of(state.tree()).unused_numbers();
+        let (commands, events, digest) =
+            (index.0 - unused, event.0 - unused, state.digest().to_string());
         Self { commands, events, index, time, digest, ..Self::default() }
     }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use etcd_log::{Batch, End, IndexedBatch, LogId, LogTime, Payload};
-use etcd_projections::{Outcome, Position, State};
+use etcd_projections::{Outcome, Position, Skipped, State};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -80,6 +80,11 @@ impl Walk {
     /// Returns the current position.
     pub(super) fn position(&self) -> Position {
         self.state.position()
+    }
+
+    /// Returns the number of commands from the beginning of the history to the current position.
+    pub(super) fn commands(&self) -> u64 {
+        self.position().index.0 - Skipped::of(self.state.tree()).unused_numbers()
     }
 
     /// Replays up to a bound, or to the end.

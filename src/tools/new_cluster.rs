@@ -1,0 +1,64 @@
+//! The batches with which a history becomes that of a new cluster with one machine.
+//!
+//! ```text
+//! copy          history │ sync, leaves
+//! replacement   history │ skip │ sync, leaves
+//! ```
+//!
+//! They have the last logged time. With the clock's time, keys and leases would end before the new leader
+//! can extend them.
+
+use std::sync::Arc;
+
+use etcd_log::{Batch, ClusterId, Command, Index, LogFormat};
+use etcd_projections::State;
+
+use crate::storage::data_dir::Identity;
+
+/// How a new cluster relates to the one whose history it has.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Founding {
+    /// It has clients of its own, so its numbers simply continue.
+    Copy,
+    /// It gets the clients of a lost cluster, which must never see a number a second time.
+    Replacement {
+        /// The last index that the lost cluster is known to have used.
+        reached: Index,
+    },
+}
+
+impl Founding {
+    /// Returns the log format of the new cluster.
+    pub(super) fn format(self, state: &State) -> LogFormat {
+        match self {
+            Self::Copy => state.format(),
+            Self::Replacement { .. } => state.format().max(Command::Skip {}.format()),
+        }
+    }
+
+    /// Returns all batches that follow the history up to a state.
+    pub(super) fn batches(self, state: &State, founder: &Identity) -> Vec<Arc<Batch>> {
+        let position = state.position();
+        let alone = |command| Arc::new(Batch::new(position.time, vec![command]));
+        let mut batches = Vec::new();
+        if let Self::Replacement { reached } = self {
+            // The state may be from before earlier restores, whose numbers are skipped too. Revisions
+            // skip with each new identity.
+            for _ in 0..reached.0.saturating_sub(position.index.0) / Command::SKIPPED {
+                let (cluster, format) = (ClusterId::random(), self.format(state));
+                batches.extend([Command::Skip {}, Command::Sync { cluster, format }].map(alone));
+            }
+            batches.push(alone(Command::Skip {}));
+        }
+        batches.push(self.last_batch(state, founder));
+        batches
+    }
+
+    /// Returns the batch that gives the cluster its identity, and removes all other machines.
+    pub(super) fn last_batch(self, state: &State, founder: &Identity) -> Arc<Batch> {
+        let sync = Command::Sync { cluster: founder.cluster, format: self.format(state) };
+        let others = state.machines().iter().filter(|machine| machine.node != founder.node);
+        let leaves = others.map(|machine| Command::Leave { name: Arc::clone(&machine.name) });
+        Arc::new(Batch::new(state.position().time, [sync].into_iter().chain(leaves).collect()))
+    }
+}
