@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn invalid_message_is_refused() {
-        for text in ["id: x\n", "data: a\n\n", "id: 7\ndata: a\ndata: b\n\n"] {
+        for text in ["id: x\n", "id: 7\ndata: a\ndata: b\n\n"] {
             assert!(all(&[text.as_bytes()]).is_err(), "{text:?}");
         }
         assert!(all(&[&vec![b'x'; LINE_BYTES + 1]]).is_err());

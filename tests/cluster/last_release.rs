@@ -102,7 +102,7 @@ fn last_release_reads_the_data_of_this_version() {
     let server = Server::start(&dir);
     assert!(server.get("/v1/keys/again/set").body.contains("\"value\":\"x\""));
     eventually("the new log format is in force", || {
-        server.get("/v1/keys/_etcd/cluster?stale=true").body.contains(" format=7\"")
+        server.get("/v1/keys/_etcd/cluster?stale=true").body.contains(" format=8\"")
     });
     assert!(server.stop("-TERM").0.success());
     let refused = program(released, &["-c", "0", "-s", "0", "-d"]).arg(&dir).output().unwrap();
