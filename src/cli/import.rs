@@ -44,6 +44,7 @@ impl From<FormatArg> for Format {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Import the keys of etcd 3, Consul and etcd 2:
+  etcdctl snapshot save keys.db && etcd import keys.db
   etcdctl get --prefix '' -w json | etcd import -
   consul kv export | etcd import - --prefix /consul
   curl -L 'http://HOST:2379/v2/keys/?recursive=true' | etcd import -

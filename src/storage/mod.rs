@@ -1,10 +1,11 @@
-//! The files of a data directory other than the log itself, and the log as a stream.
+//! The files of a data directory other than the log itself, the log as a stream, and snapshots of etcd.
 
 pub mod backfill;
 pub mod checkpoint;
 pub mod clock_file;
 pub mod data_dir;
 pub mod disk_space;
+pub(crate) mod etcd_snapshot;
 pub mod events;
 pub mod founding_file;
 pub mod identity;

@@ -40,6 +40,11 @@ impl KeyRange {
         is_range.then(range).ok_or(InvalidRange)
     }
 
+    /// Returns the range that contains all keys.
+    pub fn all() -> Self {
+        Self { start: Arc::from([]), end: None }
+    }
+
     /// Returns the range that contains this key only.
     pub fn of(key: &KeyPath) -> Self {
         let text = key.as_str().as_bytes();

@@ -140,6 +140,13 @@ identity! {
     LeaseId
 }
 
+impl LeaseId {
+    /// Generates a random identity that clients see as a positive number, as they expect.
+    pub fn random_positive() -> Self {
+        Self((Self::random().0 >> 1) | 1)
+    }
+}
+
 identity! {
     /// The public identity of a token. It is not secret.
     TokenId

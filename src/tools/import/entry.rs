@@ -20,7 +20,7 @@ pub enum Format {
     Consul,
     /// The JSON of etcd 2's `/v2/keys/?recursive=true`.
     Etcd2,
-    /// The JSON of `etcdctl get -w json`, or of the gateway of etcd 3.
+    /// The JSON of `etcdctl get -w json`, or of the gateway of etcd 3. Also its snapshots.
     Etcd3,
 }
 
@@ -41,6 +41,8 @@ impl fmt::Display for Format {
 pub(super) enum Place {
     /// A line, from 1.
     Line(u64),
+    /// A revision in a snapshot.
+    Revision(u64),
     /// An element of JSON: `.kvs[3]`, `.node.nodes[0].nodes[2]`.
     Json {
         /// The path of the outermost value that contains entries.
@@ -56,6 +58,7 @@ impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
+            Self::Revision(revision) => write!(f, "revision {revision}"),
             Self::Json { root, field, at } => {
                 f.write_str(root)?;
                 at.iter().try_for_each(|at| write!(f, "{field}[{at}]"))

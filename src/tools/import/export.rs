@@ -10,12 +10,13 @@
 //!
 //! Only one entry is in memory at a time.
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Seek};
 
 use chrono::{DateTime, Utc};
 
 use super::entry::{Entry, Format};
-use super::{json, lines, listing};
+use super::{json, lines, listing, snapshot};
+use crate::storage::etcd_snapshot::is_snapshot;
 use crate::util::text_file::without_mark;
 
 /// Receives the entries of an export, in their order.
@@ -38,6 +39,19 @@ pub(super) enum ReadError {
     Line { line: u64, why: String },
     #[error(transparent)]
     Closed(#[from] Closed),
+}
+
+/// Reads a snapshot of etcd 3, or a text as [`read`] does.
+pub(super) fn read_file(
+    mut input: impl BufRead + Seek,
+    format: Option<Format>,
+    now: DateTime<Utc>,
+    each: Each<'_>,
+) -> Result<(), ReadError> {
+    if is_snapshot(input.fill_buf()?) {
+        return Ok(snapshot::read(input, now, each)?);
+    }
+    read(input, format, now, each)
 }
 
 /// Passes each entry to `each`. Without a `format`, recognizes it by the first characters.

@@ -16,6 +16,7 @@ mod json;
 mod lines;
 mod listing;
 mod report;
+mod snapshot;
 mod tree;
 mod writer;
 
@@ -136,7 +137,7 @@ pub async fn import(
     let (sender, steps) = mpsc::channel(STEPS_AHEAD);
     let reading = tokio::task::spawn_blocking(move || {
         let mut each = |entry| sender.blocking_send(step(entry, &mut checker)).map_err(|_| Closed);
-        export::read(input.reader(&bar)?, import.format, Utc::now(), &mut each)
+        export::read_file(input.reader(&bar)?, import.format, Utc::now(), &mut each)
     });
     let written = match cluster {
         Some(cluster) => Writer::new(cluster, import.if_absent).run(steps, &mut report).await,
@@ -166,7 +167,7 @@ fn survey(
         }
         Ok(())
     };
-    let read = export::read(input.reader(&bar)?, format, now, &mut each);
+    let read = export::read_file(input.reader(&bar)?, format, now, &mut each);
     bar.finish_and_clear();
     read.map(|()| has_keys || !has_text)
 }

@@ -1,0 +1,55 @@
+//! Snapshots of etcd 3: the file of `etcdctl snapshot save`, with which keys move to etcd and from it.
+//!
+//! ```text
+//! a database of bbolt (`page`) │ its SHA-256
+//!
+//! bucket   key                                        value
+//! key      revision │ _ │ number within the revision   a version of a key; a deletion if `t` follows
+//!             8       1              8
+//! lease    id                                         id and lifetime
+//! meta     finishedCompactRev, …                      a revision
+//! ```
+//!
+//! Numbers in keys are big-endian, values are protobuf. Only whole files are written and read, once and in
+//! order, which needs a small part of what a database does.
+
+mod page;
+mod page_reader;
+mod page_writer;
+mod reader;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub(crate) use page::is_database as is_snapshot;
+pub(crate) use reader::{SnapshotKey, read_snapshot};
+pub(crate) use writer::SnapshotWriter;
+
+const KEYS: &str = "key";
+const LEASES: &str = "lease";
+
+/// A version of a key (`mvccpb.KeyValue`).
+#[derive(prost::Message)]
+struct KeyRecord {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    created: u64,
+    #[prost(uint64, tag = "3")]
+    modified: u64,
+    #[prost(uint64, tag = "4")]
+    version: u64,
+    #[prost(bytes = "vec", tag = "5")]
+    value: Vec<u8>,
+    #[prost(uint64, tag = "6")]
+    lease: u64,
+}
+
+/// A lease (`leasepb.Lease`).
+#[derive(prost::Message)]
+struct LeaseRecord {
+    #[prost(uint64, tag = "1")]
+    id: u64,
+    #[prost(uint64, tag = "2")]
+    ttl: u64,
+}

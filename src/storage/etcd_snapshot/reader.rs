@@ -1,0 +1,82 @@
+//! Reads the current keys of a snapshot. It has all versions since the last compaction, oldest first.
+
+use std::collections::HashMap;
+use std::io::{self, Read, Seek, SeekFrom};
+
+use prost::Message;
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::page_reader::{PageReader, damaged};
+use super::{KEYS, KeyRecord, LEASES, LeaseRecord};
+
+/// The length of a revision as a key. That of a deletion is longer.
+const REVISION_BYTES: usize = 17;
+
+/// Divides every size of pages.
+const SECTOR: u64 = 512;
+
+/// A key of a snapshot.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct SnapshotKey {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+    /// The revision that has set it.
+    pub(crate) revision: u64,
+    /// The lifetime of its lease, in seconds.
+    pub(crate) ttl: Option<u64>,
+}
+
+/// Passes each key that exists at the end of a snapshot to a function.
+pub(crate) fn read_snapshot(
+    mut file: impl Read + Seek,
+    each: &mut dyn FnMut(SnapshotKey) -> io::Result<()>,
+) -> io::Result<()> {
+    let bytes = verify(&mut file)?;
+    let mut database = PageReader::open(file, bytes)?;
+    let mut lifetimes = HashMap::new();
+    database.bucket(LEASES, &mut |_, value| {
+        let LeaseRecord { id, ttl } = decode(value)?;
+        lifetimes.insert(id, ttl);
+        Ok(())
+    })?;
+    // The last revision of each key, by its hash; `None` if that has deleted it.
+    let mut last = HashMap::<u128, Option<[u8; REVISION_BYTES]>>::new();
+    database.bucket(KEYS, &mut |revision, value| {
+        last.insert(xxh3_128(&decode::<KeyRecord>(value)?.key), revision.try_into().ok());
+        Ok(())
+    })?;
+    database.bucket(KEYS, &mut |revision, value| {
+        let KeyRecord { key, value, modified, lease, .. } = decode(value)?;
+        if !matches!(last.get(&xxh3_128(&key)), Some(Some(last)) if last == revision) {
+            return Ok(());
+        }
+        each(SnapshotKey { key, value, revision: modified, ttl: lifetimes.get(&lease).copied() })
+    })
+}
+
+fn decode<M: Message + Default>(value: &[u8]) -> io::Result<M> {
+    M::decode(value).map_err(|error| damaged(&error.to_string()))
+}
+
+/// Verifies the hash at the end, and returns the length of the database before it. The file `member/snap/db`
+/// of a stopped etcd has none.
+fn verify(file: &mut (impl Read + Seek)) -> io::Result<u64> {
+    let length = file.seek(SeekFrom::End(0))?;
+    match length % SECTOR {
+        0 => return Ok(length),
+        rest if rest == SHA256_OUTPUT_LEN as u64 => file.rewind()?,
+        _ => return Err(damaged("it is truncated")),
+    }
+    let (mut hash, mut sector) = (Context::new(&SHA256), [0; 512]);
+    for _ in 0..length / SECTOR {
+        file.read_exact(&mut sector)?;
+        hash.update(&sector);
+    }
+    let mut expected = [0; SHA256_OUTPUT_LEN];
+    file.read_exact(&mut expected)?;
+    if hash.finish().as_ref() != expected {
+        return Err(damaged("its SHA-256 differs"));
+    }
+    Ok(length - length % SECTOR)
+}

@@ -1,0 +1,120 @@
+//! Writes the current keys as a snapshot, with their revisions and leases.
+//!
+//! Earlier revisions count as compacted. Users are left out: etcd cannot verify their passwords, which are
+//! hashed with Argon2.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::iter::empty;
+
+use etcd_log::{KeyRange, LeaseId, LogTime, Revision, decode_value};
+use etcd_projections::{KeyRevisions, KeyTree, KeyValue, lease, leases};
+use prost::Message as _;
+use ring::digest::{Context, SHA256};
+
+use super::page_writer::{Layout, PAGE, PageWriter, Pair};
+use super::{KEYS, KeyRecord, LEASES, LeaseRecord};
+
+/// The other buckets that etcd expects.
+const EMPTY_BUCKETS: [&str; 7] =
+    ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
+
+/// The snapshot of a tree. Values are only copied while they are written.
+pub(crate) struct SnapshotWriter<'t> {
+    revision: Revision,
+    /// In the order of their last revisions.
+    keys: Vec<KeyValue<'t>>,
+    /// The lifetime of each lease, in seconds.
+    leases: BTreeMap<LeaseId, u64>,
+    layout: Layout,
+}
+
+impl<'t> SnapshotWriter<'t> {
+    /// Plans a snapshot. A key with a TTL of the v1 API gets a lease for what remains of it at `now`.
+    pub(crate) fn new(tree: &'t KeyTree, now: LogTime) -> io::Result<Self> {
+        let lifetime = |id| Some((id, lease(tree, id)?.ttl.get()));
+        let mut leases: BTreeMap<_, _> = leases(tree).filter_map(lifetime).collect();
+        let mut keys: Vec<_> = tree.range(&KeyRange::all()).collect();
+        keys.sort_by_key(|found| found.revisions.modified);
+        let mut by_lifetime = BTreeMap::new();
+        for found in keys.iter_mut().filter(|found| found.lease.is_none()) {
+            let Some(deadline) = found.deadline else { continue };
+            let ttl = deadline.0.saturating_sub(now.0).div_ceil(1_000_000_000).max(1);
+            let id = *by_lifetime.entry(ttl).or_insert_with(LeaseId::random_positive);
+            leases.insert(id, ttl);
+            found.lease = Some(id);
+        }
+        let planned = Self { revision: tree.revision(), keys, leases, layout: Layout::default() };
+        Ok(Self { layout: planned.write_database(&mut io::sink())?, ..planned })
+    }
+
+    /// Returns the length of the file without its hash.
+    pub(crate) fn database_bytes(&self) -> u64 {
+        self.layout.pages * PAGE as u64
+    }
+
+    /// Writes the file. The hash is flushed separately, as etcd does.
+    pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut hashing = Hashing { out, hash: Context::new(&SHA256) };
+        self.write_database(&mut hashing)?;
+        hashing.flush()?;
+        let hash = hashing.hash.finish();
+        out.write_all(hash.as_ref())?;
+        out.flush()
+    }
+
+    fn write_database(&self, out: &mut dyn Write) -> io::Result<Layout> {
+        let mut database = PageWriter::begin(out, self.layout)?;
+        let revisions = self.keys.chunk_by(|a, b| a.revisions.modified == b.revisions.modified);
+        database.bucket(KEYS, revisions.flat_map(|keys| (0..).zip(keys).map(key_pair)))?;
+        let lease = |(&LeaseId(id), &ttl)| {
+            (id.to_be_bytes().into(), LeaseRecord { id, ttl }.encode_to_vec())
+        };
+        database.bucket(LEASES, self.leases.iter().map(lease))?;
+        // etcd continues after the compacted revision, even if the last one has only deleted keys.
+        let compacted = |name: &str| (name.into(), revision_key(self.revision, 0));
+        database.bucket(
+            "meta",
+            ["finishedCompactRev", "scheduledCompactRev"].into_iter().map(compacted),
+        )?;
+        for name in EMPTY_BUCKETS {
+            database.bucket(name, empty())?;
+        }
+        database.finish()
+    }
+}
+
+fn key_pair((number, found): (u64, &KeyValue<'_>)) -> Pair {
+    let KeyRevisions { created, modified, version } = found.revisions;
+    let record = KeyRecord {
+        key: found.key.as_str().into(),
+        created: created.0,
+        modified: modified.0,
+        version,
+        value: decode_value(found.value).into_owned(),
+        lease: found.lease.unwrap_or(LeaseId::NONE).0,
+    };
+    (revision_key(modified, number), record.encode_to_vec())
+}
+
+fn revision_key(revision: Revision, number: u64) -> Vec<u8> {
+    [&revision.0.to_be_bytes()[..], b"_", &number.to_be_bytes()].concat()
+}
+
+/// Hashes what is written.
+struct Hashing<'w> {
+    out: &'w mut dyn Write,
+    hash: Context,
+}
+
+impl Write for Hashing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.hash.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
