@@ -23,11 +23,12 @@ use super::http::headers::Headers;
 use super::http::idempotency::X_REQUEST_ID;
 use super::v1::below;
 use crate::metrics::Metrics;
+use crate::node::Client;
 use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-const ROUTES: [&str; 28] = [
+const ROUTES: [&str; 31] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -47,6 +48,9 @@ const ROUTES: [&str; 28] = [
     "/etcdserverpb.Lease",
     "/etcdserverpb.Cluster",
     "/etcdserverpb.Maintenance",
+    "/etcdserverpb.Auth",
+    "/v3lockpb.Lock",
+    "/v3electionpb.Election",
     "/v3",
     "/leader",
     "/version",
@@ -99,7 +103,7 @@ pub(super) struct AccessLogEntry {
     /// Whether the request waits for an event, and may take any time.
     pub(super) may_wait: bool,
     /// When the proposer queued the command, and when it took it from the queue.
-    pub(super) proposed_at: Option<(Instant, Instant)>,
+    proposed_at: Option<(Instant, Instant)>,
 }
 
 struct Ids {
@@ -124,6 +128,11 @@ impl AccessLogEntry {
             may_wait: false,
             proposed_at: None,
         }
+    }
+
+    /// Notes when the write of a client was proposed, if there was one.
+    pub(super) fn note_proposal(&mut self, client: &Client) {
+        self.proposed_at = client.proposed_at().map(|at| (at.0.into_std(), at.1.into_std()));
     }
 }
 

@@ -8,13 +8,13 @@ use std::future::Future;
 use std::sync::Arc;
 
 use hyper::body::Incoming;
-use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use tokio::sync::Notify;
 
 use super::access_log::AccessLogEntry;
-use super::clients::{Clients, NotAdmitted};
+use super::clients::Clients;
 use super::http::body::read_message;
 use super::http::call_counter::CallCounter;
 use super::http::grpc::{self, Code, Failure, GrpcBody};
@@ -22,11 +22,8 @@ use super::http::headers::Headers;
 use super::http::http2::serve_http2;
 use super::http::http2_stream::Http2Stream;
 use super::http::unsent::{Connection, Transport};
-use super::v3::{self, Call, Protobuf};
+use super::v3::{self, Call, Protobuf, WatchSettings};
 use crate::node::Shutdown;
-
-/// The header with the token of etcd's clients.
-const TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// The header with which a client ends its streams when there is no leader.
 const REQUIRES_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -40,8 +37,6 @@ const CROSS_SITE: Failure = Failure(
     Code::PermissionDenied,
     "host name or origin not allowed: see --allowed-hosts and --cors",
 );
-const WRONG_TOKEN: Failure = Failure(Code::Unauthenticated, "etcdserver: invalid auth token");
-const TOO_MANY: Failure = Failure(Code::ResourceExhausted, "etcdserver: too many requests");
 
 /// Serves an HTTP/2 connection until it ends.
 pub(super) async fn serve_calls(
@@ -100,30 +95,23 @@ async fn call(
     let checked = clients.check_origin(request.method(), Headers::of(headers));
     checked.map_err(|_| CROSS_SITE)?;
     let limit = grpc::time_limit(headers);
-    let client = clients.admit(credentials(headers).as_deref(), false, true).await;
-    let client = client.map_err(|error| match error {
-        NotAdmitted::Login(_) => WRONG_TOKEN,
-        NotAdmitted::Rate(_) => TOO_MANY,
-    })?;
-    let requires_leader = headers.contains_key(&REQUIRES_LEADER);
+    let shown = v3::credentials(request.uri().path(), headers);
+    let client = clients.admit(shown.as_deref(), false, true).await?;
+    let settings = WatchSettings {
+        notify_interval: clients.port.config.watch_progress_interval,
+        requires_leader: headers.contains_key(&REQUIRES_LEADER),
+    };
     let (head, body) = request.into_parts();
     let path = head.uri.path();
-    let mut body = match v3::route_stream(&client, path, body, &connection, requires_leader) {
+    let mut body = match v3::route_stream(&client, path, body, &connection, settings) {
         Ok(response) => return Ok(response),
         Err(body) => body,
     };
     let body = read_message(&mut body, MESSAGE_BYTES).await;
     let (body, _memory) = body.ok_or(TOO_LARGE)?;
-    let call = Call { body, limit, form: Protobuf { connection } };
-    let response = v3::route(&client, path, call).await;
-    let proposed_at = client.proposed_at();
-    entry.proposed_at = proposed_at.map(|at| (at.0.into_std(), at.1.into_std()));
+    entry.may_wait = v3::may_wait(path);
+    let call = Call { client: &client, body, limit, form: Protobuf { connection } };
+    let response = v3::route(path, call).await;
+    entry.note_proposal(&client);
     Ok(response)
-}
-
-/// Returns the credentials of a call in the form of an `Authorization` header.
-fn credentials(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let token = headers.get(&TOKEN).filter(|token| !token.is_empty());
-    let bearer = token.map(|token| [b"Bearer ", token.as_bytes()].concat());
-    bearer.or_else(|| Some(headers.get(header::AUTHORIZATION)?.as_bytes().to_vec()))
 }

@@ -33,6 +33,7 @@ use super::http::answer::Body;
 use super::http::connection::connection;
 use super::http::connection_budget::ConnectionBudget;
 use super::http::error_code::ErrorCode;
+use super::http::grpc::Failure;
 use super::http::handler_allocation::{HandlerAllocation, HandlerResult};
 use super::http::headers::Headers;
 use super::http::http2_stream::Http2Stream;
@@ -44,6 +45,7 @@ use super::http::same_origin::{AllowedOrigin, SameOrigin};
 use super::http::socket::Socket;
 use super::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
 use super::reserve_slots::ReserveSlots;
+use super::v3;
 use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};
 use crate::security::{LoginError, Principal, Proof};
@@ -183,6 +185,8 @@ pub struct ClientPort {
     pub limits: Limits,
     /// The duration from which a request is logged as slow.
     pub slow: Duration,
+    /// The interval at which idle watches of etcd v3 report their progress, if they are asked to.
+    pub watch_progress_interval: Duration,
     /// Whether the web page is served.
     pub has_page: bool,
     /// The use of `X-Request-Id` in writes.
@@ -196,6 +200,7 @@ impl Default for ClientPort {
             tls: None,
             limits: Limits::default(),
             slow: Duration::MAX,
+            watch_progress_interval: Duration::from_mins(10),
             has_page: false,
             request_id_use: RequestIdUse::default(),
         }
@@ -409,6 +414,15 @@ pub(super) enum NotAdmitted {
     Login(LoginError),
     /// It has sent too many requests, and has to wait.
     Rate(Duration),
+}
+
+impl From<NotAdmitted> for Failure {
+    fn from(error: NotAdmitted) -> Self {
+        match error {
+            NotAdmitted::Login(error) => error.into(),
+            NotAdmitted::Rate(_) => v3::TOO_MANY_REQUESTS,
+        }
+    }
 }
 
 impl From<NotAdmitted> for Problem {

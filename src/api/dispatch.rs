@@ -68,20 +68,40 @@ async fn route(
     if let Some(answer) = clients.port.config.has_page.then(|| page::answer(request)).flatten() {
         return Ok(Reply::Answer(answer));
     }
+    if let Some(method) = v3::gateway_method(request.uri().path()) {
+        let answer = Box::pin(call_gateway(clients, method, request, &mut framing.entry));
+        return answer.await.map(Reply::Answer);
+    }
     let shown = request.rare_headers().get(&header::AUTHORIZATION).map(HeaderValue::as_bytes);
     let (is_health_check, is_counted) = (is_health_check(request), !is_monitoring(request));
     let client = clients.admit(shown, is_health_check, is_counted).await?;
     let path = request.uri().path();
     let reply = if clients.is_etcd_port && path == "/version" {
         Ok(Reply::Answer(v3::version()))
-    } else if v3::is_gateway(path) {
-        Box::pin(v3::gateway(&client, request)).await.map(Reply::Answer)
     } else {
         v1::route(&client, request).await
     };
-    let proposed_at = client.proposed_at();
-    framing.entry.proposed_at = proposed_at.map(|at| (at.0.into_std(), at.1.into_std()));
+    framing.entry.note_proposal(&client);
     reply
+}
+
+/// Answers a request to the gateway of etcd v3, whose credentials and errors have other forms.
+async fn call_gateway(
+    clients: &Clients,
+    method: &str,
+    request: &mut ApiRequest,
+    entry: &mut AccessLogEntry,
+) -> Result<Answer, Problem> {
+    let shown = v3::credentials(method, request.headers());
+    let client = match clients.admit(shown.as_deref(), false, true).await {
+        Ok(client) => client,
+        Err(error) => return Ok(v3::failed(error.into())),
+    };
+    entry.may_wait = v3::may_wait(method);
+    let answer =
+        v3::gateway(&client, method, request, clients.port.config.watch_progress_interval).await;
+    entry.note_proposal(&client);
+    answer
 }
 
 /// The parts of a response that do not depend on the route.

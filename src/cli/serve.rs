@@ -194,6 +194,12 @@ pub(super) struct ServeArgs {
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_wait)]
     slow: Duration,
 
+    /// Report the progress of idle watches of
+    /// etcd v3 this often
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_interval)]
+    #[arg(alias = "watch-progress-notify-interval", verbatim_doc_comment)]
+    watch_progress: Duration,
+
     /// Use the X-Request-Id of a write as its
     /// Idempotency-Key; deprecated
     #[arg(long, verbatim_doc_comment)]
@@ -272,6 +278,7 @@ impl ServeArgs {
             allowed_hosts: self.allowed_hosts,
             limits: Limits { connections: self.connections_per_ip, requests: self.rate_limit },
             slow: self.slow,
+            watch_progress_interval: self.watch_progress,
             has_page: !self.no_ui,
             request_id_use,
             page_port: self.web_port,

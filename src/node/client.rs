@@ -48,7 +48,7 @@ pub struct Client {
     pub(super) node: Node,
     pub(super) principal: Principal,
     /// The address that the log names if there is no user.
-    address: Option<IpAddr>,
+    pub(super) address: Option<IpAddr>,
     proposed: Proposed,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_projections::Access;
 
-use super::Node;
+use super::handle::{Inner, Node};
 use crate::security::{LoginError, Principal};
 
 /// How long to wait for users that other machines know, if this one does not know the credentials.
@@ -27,10 +27,17 @@ impl Node {
         let access = now.state.access();
         match shown.filter(|_| visitor.principal != Principal::Owner) {
             None => Some(visitor.principal.clone()),
-            Some(shown) if access.is_enabled() => self.inner.logins.recall(access, shown),
+            Some(shown) if access.is_enabled() => self.recall_in(access, shown),
             // This machine may not have applied yet that authentication is enabled.
             Some(_) => None,
         }
+    }
+
+    /// Returns the user of credentials for which no password must be hashed.
+    fn recall_in(&self, access: &Access, shown: &[u8]) -> Option<Principal> {
+        let Inner { logins, log_clock, published, .. } = &*self.inner;
+        let now = || log_clock.now(published.position().time);
+        logins.recall(access, shown).or_else(|| logins.resume(access, shown, now))
     }
 
     /// Authenticates a request with credentials. If this machine does not accept them, it first
@@ -49,7 +56,7 @@ impl Node {
             if !access.is_enabled() {
                 return Ok(Principal::Anonymous);
             }
-            if let Some(principal) = logins.recall(&access, shown) {
+            if let Some(principal) = self.recall_in(&access, shown) {
                 return Ok(principal);
             }
         }
@@ -58,7 +65,9 @@ impl Node {
         let Err(LoginError::Wrong) = first else { return first };
         let _passed = self.inner.reads.barrier.pass(BARRIER_LIMIT).await;
         let newer = self.access();
-        let told = if newer.changed() == access.changed() {
+        let told = if let Some(principal) = self.recall_in(&newer, shown) {
+            Ok(principal)
+        } else if newer.changed() == access.changed() {
             first
         } else {
             logins.log_in(&newer, shown, visitor.address).await

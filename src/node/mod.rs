@@ -3,6 +3,7 @@
 //!
 //! The API (`api`) uses only the handles that this module exports.
 
+mod accounts;
 pub mod assemble;
 mod certificate_authority;
 mod client;
@@ -49,6 +50,7 @@ pub use crate::past::{
     RangeChange, RangeWatch, RestoreQuery, Restored, Seen, Start, TimelinePart, Watch, WatchError,
 };
 
+pub(crate) use accounts::Accounts;
 pub(crate) use permit::{Permit, authored};
 pub(crate) use proposed::Proposed;
 pub(crate) use proposer::{Proposer, concerns, is_confirmed};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{KeyPath, Machine};
-use etcd_projections::{Denied, Permission};
+use etcd_log::{Alarm, KeyPath, Machine};
+use etcd_projections::{Denied, Permission, alarms};
 
 use super::certificate_authority::RotateError;
 use super::client::Client;
@@ -152,6 +152,22 @@ impl Client {
     /// permission.
     pub fn damaged_file(&self) -> Option<String> {
         self.node.inner.log.damaged_file()
+    }
+
+    /// Returns the raised alarms, if the client is authenticated.
+    pub(crate) async fn alarms(&self, limit: Duration) -> Result<Vec<Alarm>, ReadError> {
+        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+        self.require_user()?;
+        Ok(alarms(now.state.tree()).collect())
+    }
+
+    /// Waits for a state that is fresh enough, and checks that the client is `root` in it.
+    pub(crate) async fn require_root(
+        &self,
+        freshness: Freshness,
+        limit: Duration,
+    ) -> Result<(), ReadError> {
+        self.read_permitted(|_| Permission::Everything, freshness, limit).await.map(drop)
     }
 
     /// Fails if authentication is enabled and the client is not a user. Every user may list the

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{TokenId, TokenOf, UserName};
+use etcd_log::{LogTime, TokenId, TokenOf, UserName};
 use etcd_projections::{Access, later};
 
 use super::credentials::{Credentials, is_password};
 use super::login_throttle::LoginThrottle;
 use super::password::{Busy, verify_password, verify_token};
 use super::principal::{Principal, Proof};
+use super::session_token;
 use super::verified_passwords::VerifiedPasswords;
 use crate::util::rate_limit::RateLimit;
 
@@ -58,6 +59,18 @@ impl Logins {
         }
     }
 
+    /// Returns the user of a request with a valid session token.
+    pub(crate) fn resume(
+        &self,
+        access: &Access,
+        shown: &[u8],
+        now: impl FnOnce() -> LogTime,
+    ) -> Option<Principal> {
+        let (token, verified) = (session_token::in_header(shown)?, &self.0.verified);
+        let first_use = || Some(verified.note(shown, session_token::verify(token, access, now())?));
+        verified.find(access, shown).or_else(first_use)
+    }
+
     /// Authenticates a request.
     ///
     /// # Errors
@@ -92,7 +105,7 @@ impl Logins {
             return Err(LoginError::Wrong);
         };
         attempt.record_success();
-        Ok(verified.note(shown, &name, hash))
+        Ok(verified.note(shown, Principal::user(name, Proof::Password(hash))))
     }
 
     /// Returns whether refused credentials may be logged now, and records it.

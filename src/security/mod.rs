@@ -17,10 +17,12 @@ mod login_throttle;
 mod logins;
 mod password;
 mod principal;
+mod session_token;
 mod verified_passwords;
 
 pub use credentials::Credentials;
 pub use join_token::{InvalidJoinToken, JoinToken};
 pub use logins::{LoginError, Logins, is_valid_join_token};
-pub use password::{generate_token, hash_password};
+pub use password::{PASSWORD_BYTES, generate_token, hash_password};
 pub use principal::{Principal, Proof};
+pub use session_token::issue_session_token;

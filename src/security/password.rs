@@ -97,6 +97,9 @@ fn matches_hash(password: &str, known: &str) -> Option<bool> {
     Some(hash.as_bytes().ct_eq(known.hash?.as_bytes()).into())
 }
 
+/// The maximum length of a password.
+pub const PASSWORD_BYTES: usize = 1024;
+
 /// Hashes a new password.
 ///
 /// # Errors

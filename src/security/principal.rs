@@ -22,6 +22,8 @@ pub enum Principal {
 pub enum Proof {
     /// A password with this hash.
     Password(SecretHash),
+    /// A session token, for a password with this hash.
+    Session(SecretHash),
     /// A token.
     Token(TokenId),
     /// A client certificate. The connection ends when it is no longer valid.
@@ -65,7 +67,7 @@ impl Principal {
         match self {
             Self::Anonymous => false,
             Self::Owner => true,
-            Self::User(shown) => !matches!(shown.1, Proof::Token(_)),
+            Self::User(shown) => !matches!(shown.1, Proof::Token(_) | Proof::Session(_)),
         }
     }
 
@@ -86,7 +88,7 @@ impl Proof {
     /// Returns whether the credentials are still valid for the user.
     fn is_valid(&self, name: &UserName, access: &Access) -> bool {
         match self {
-            Self::Password(hash) => {
+            Self::Password(hash) | Self::Session(hash) => {
                 access.user(name.as_str()).is_some_and(|user| user.password.as_ref() == Some(hash))
             }
             Self::Token(id) => {

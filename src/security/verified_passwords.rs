@@ -8,12 +8,11 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use etcd_log::{SecretHash, UserName};
 use etcd_projections::Access;
 use ring::{digest, hmac};
 use tokio::time::Instant;
 
-use super::principal::{Principal, Proof};
+use super::principal::Principal;
 
 /// How long an entry is kept after its last use.
 const LIFE: Duration = Duration::from_mins(5);
@@ -54,9 +53,8 @@ impl VerifiedPasswords {
         Some(found.principal.clone())
     }
 
-    /// Adds a verified password.
-    pub(super) fn note(&self, shown: &[u8], user: &UserName, hash: SecretHash) -> Principal {
-        let principal = Principal::user(user.clone(), Proof::Password(hash));
+    /// Adds a verified password or session token.
+    pub(super) fn note(&self, shown: &[u8], principal: Principal) -> Principal {
         let (code, now) = (self.code(shown), Instant::now());
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= MOST {

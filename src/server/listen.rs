@@ -63,7 +63,16 @@ impl Ports {
         let same_origin = SameOrigin::new(cors, hosts, is_loopback);
         let (limits, slow) = (options.limits, options.slow);
         let (has_page, request_id_use) = (options.has_page, options.request_id_use);
-        Ok(ClientPort { same_origin, tls, limits, slow, has_page, request_id_use })
+        let watch_progress_interval = options.watch_progress_interval;
+        Ok(ClientPort {
+            same_origin,
+            tls,
+            limits,
+            slow,
+            watch_progress_interval,
+            has_page,
+            request_id_use,
+        })
     }
 }
 

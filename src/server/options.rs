@@ -73,6 +73,8 @@ pub struct Options {
     pub limits: Limits,
     /// The duration from which a request is logged as slow.
     pub slow: Duration,
+    /// The interval at which idle watches of etcd v3 report their progress, if they are asked to.
+    pub watch_progress_interval: Duration,
     /// Whether the client port serves the web page.
     pub has_page: bool,
     /// The use of `X-Request-Id` in writes.

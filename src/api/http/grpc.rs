@@ -62,8 +62,9 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 /// A status code of gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::api) enum Code {
-    DeadlineExceeded = 4,
+    Unknown = 2,
     InvalidArgument = 3,
+    DeadlineExceeded = 4,
     NotFound = 5,
     PermissionDenied = 7,
     ResourceExhausted = 8,
@@ -87,7 +88,7 @@ impl Code {
             Self::PermissionDenied => StatusCode::FORBIDDEN,
             Self::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
             Self::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-            Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Unknown | Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unauthenticated => StatusCode::UNAUTHORIZED,
         }
@@ -96,6 +97,9 @@ impl Code {
 
 /// The requests of a stream.
 pub(in crate::api) type Requests<M> = Pin<Box<dyn Stream<Item = Result<M, Failure>> + Send>>;
+
+/// The other end of [`Answers`].
+pub(in crate::api) type SentAnswers<M> = ReceiverStream<Result<(M, Option<Unsent>), Failure>>;
 
 /// Takes the answers of a stream. It holds only one, so that a slow client delays those that follow.
 pub(in crate::api) struct Answers<M> {
@@ -217,15 +221,9 @@ where
 }
 
 /// Returns the answer with the messages that a task sends, until it ends.
-pub(in crate::api) fn answer_stream<M, F>(
-    connection: Connection,
-    serve: impl FnOnce(Answers<M>) -> F,
-) -> Response<GrpcBody>
-where
-    M: Message + 'static,
-    F: Future<Output = Result<(), Failure>> + Send + 'static,
-{
-    let messages = answers(connection, serve);
+pub(in crate::api) fn answer_stream<M: Message + 'static>(
+    messages: SentAnswers<M>,
+) -> Response<GrpcBody> {
     let messages = messages.map(|answer| {
         let (message, unsent) = answer?;
         Ok((framed(&message).ok_or(TOO_LARGE)?, unsent))
@@ -237,7 +235,7 @@ where
 pub(in crate::api) fn answers<M, F>(
     connection: Connection,
     serve: impl FnOnce(Answers<M>) -> F,
-) -> ReceiverStream<Result<(M, Option<Unsent>), Failure>>
+) -> SentAnswers<M>
 where
     M: Send + 'static,
     F: Future<Output = Result<(), Failure>> + Send + 'static,

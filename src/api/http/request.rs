@@ -18,6 +18,7 @@ use super::head::number;
 use super::problem::Problem;
 use crate::backup::{BackupUrl, InvalidUrl};
 use crate::node::{Client, Freshness, LivesOn, PointInTime};
+use crate::security::PASSWORD_BYTES;
 use crate::state::filter::Actions;
 use crate::util::blocking::{LONG_BYTES, busy, busy_limited};
 
@@ -29,9 +30,6 @@ const LONGEST_LIMIT: f64 = 365.0 * 24.0 * 3600.0;
 
 /// The maximum time to live, in seconds: a thousand years.
 const LONGEST_TTL: u64 = 1000 * 365 * 24 * 3600;
-
-/// The maximum length of a password, in bytes.
-const PASSWORD_BYTES: usize = 1024;
 
 /// How much of an unknown name is stored: more than is ever shown.
 const NOTED_BYTES: usize = 512;

@@ -80,6 +80,8 @@ pub(in crate::api) struct ConnectionState {
     /// Notified when a response is aborted.
     aborted: Notify,
     is_aborted: AtomicBool,
+    /// Whether a client that closes its sending side counts as gone.
+    pub(in crate::api) ends_at_half_close: AtomicBool,
 }
 
 impl ConnectionState {
@@ -483,8 +485,13 @@ impl AsyncWrite for RequestGuard {
 
     /// hyper calls this after each wakeup.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.wakes_on_disconnect(cx) && self.is_check_due(cx) {
-            self.check_client()?;
+        if !self.wakes_on_disconnect(cx) {
+            if self.state.ends_at_half_close.load(Ordering::Relaxed) && self.is_half_closed() {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            }
+            if self.is_check_due(cx) {
+                self.check_client()?;
+            }
         }
         Pin::new(&mut self.socket).poll_flush(cx)
     }

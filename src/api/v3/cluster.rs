@@ -1,50 +1,42 @@
-//! The status of this machine, and the members of the cluster.
+//! The service `Cluster`: listing and removing machines.
 
 use std::time::Duration;
 
+use super::Reply;
 use super::kv::header;
-use super::range::signed;
-use super::wire::{
-    AlarmAction, AlarmRequest, AlarmResponse, Member, MemberListRequest, MemberListResponse,
-    StatusResponse,
-};
-use super::{ETCD_VERSION, Reply, error};
-use crate::api::http::grpc::Failure;
-use crate::node::{Client, Freshness};
+use super::message::{self, messages};
+use super::wire::ResponseHeader;
+use crate::api::http::grpc::{Code, Failure};
+use crate::node::{Client, Freshness, LeaveError};
 
-/// Returns the status of this machine.
-pub(super) fn status(client: &Client) -> Reply<StatusResponse> {
-    let (status, revision) = (client.raft_status(), client.revision());
-    let header = header(client, revision);
-    // Tools divide by the size.
-    let bytes = signed(status.bytes.max(1));
-    let errors =
-        if status.leader.is_none() { vec!["etcdserver: no leader".to_owned()] } else { Vec::new() };
-    StatusResponse {
-        header,
-        version: ETCD_VERSION.to_owned(),
-        db_size: bytes,
-        leader: status.leader.map_or(0, |leader| leader.0),
-        raft_index: status.last,
-        raft_term: header.map_or(0, |header| header.raft_term),
-        raft_applied_index: status.applied,
-        errors,
-        db_size_in_use: bytes,
-        is_learner: status.is_learner,
+pub(super) const JOINS_BY_ITSELF: Failure =
+    Failure(Code::Unimplemented, "machines join by themselves: start one with -C");
+const MEMBER_NOT_FOUND: Failure = Failure(Code::NotFound, "etcdserver: member not found");
+const TOO_FEW_MEMBERS: Failure = Failure(
+    Code::FailedPrecondition,
+    "etcdserver: re-configuration failed due to not enough started members",
+);
+
+messages! {
+    MemberListRequest {
+        "1" linearizable: bool,
     }
-    .into()
-}
 
-/// Returns the alarms. There are none: a machine with a full disk refuses writes by itself.
-pub(super) fn alarms(
-    client: &Client,
-    request: &AlarmRequest,
-) -> Result<Reply<AlarmResponse>, Failure> {
-    match AlarmAction::try_from(request.action) {
-        Ok(AlarmAction::Get | AlarmAction::Deactivate) => {
-            Ok(AlarmResponse { header: header(client, client.revision()) }.into())
-        }
-        Ok(AlarmAction::Activate) | Err(_) => Err(error::UNKNOWN_METHOD),
+    MemberListResponse {
+        "1" header: ResponseHeader,
+        "2" members: repeated Member,
+    }
+
+    Member {
+        "1" id as "ID": uint64,
+        "2" name: string,
+        "3" peer_urls as "peerURLs": repeated string,
+        "4" client_urls as "clientURLs": repeated string,
+        "5" is_learner as "isLearner": bool,
+    }
+
+    MemberRemoveRequest {
+        "1" id as "ID": uint64,
     }
 }
 
@@ -65,4 +57,26 @@ pub(super) async fn member_list(
     });
     Ok(MemberListResponse { header: header(client, client.revision()), members: members.collect() }
         .into())
+}
+
+/// Removes a machine, and returns the others.
+pub(super) async fn member_remove(
+    client: &Client,
+    request: MemberRemoveRequest,
+    limit: Duration,
+) -> Result<Reply<MemberListResponse>, Failure> {
+    client.require_root(Freshness::Linearizable, limit).await?;
+    // Listed before, since this may be the machine that stops.
+    let mut list = member_list(client, MemberListRequest::default(), limit).await?;
+    let members = &mut list.message.members;
+    let at = members.iter().position(|member| member.id == request.id).ok_or(MEMBER_NOT_FOUND)?;
+    match client.leave(&members.remove(at).name.into(), limit).await {
+        Ok(()) => Ok(list),
+        Err(LeaveError::NotFound(_)) => Err(MEMBER_NOT_FOUND),
+        Err(LeaveError::Denied(denied)) => Err(denied.into()),
+        Err(LeaveError::Write(error)) => Err(error.into()),
+        Err(LeaveError::Last | LeaveError::NoMajority(_) | LeaveError::Refused(_)) => {
+            Err(TOO_FEW_MEMBERS)
+        }
+    }
 }

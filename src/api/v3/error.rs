@@ -7,7 +7,7 @@ use crate::api::http::grpc::Code::{
     ResourceExhausted, Unauthenticated, Unavailable as IsUnavailable, Unimplemented,
 };
 use crate::api::http::grpc::Failure;
-use crate::node::{PastError, ReadError, TxnError, Unavailable, WriteError};
+use crate::node::{PastError, ReadError, TxnError, Unavailable, WatchError, WriteError};
 use crate::security::LoginError;
 
 pub(super) const EMPTY_KEY: Failure = Failure(InvalidArgument, "etcdserver: key is not provided");
@@ -32,6 +32,7 @@ pub(super) const PERMISSION_DENIED: Failure =
     Failure(PermissionDenied, "etcdserver: permission denied");
 pub(super) const INVALID_TOKEN: Failure =
     Failure(Unauthenticated, "etcdserver: invalid auth token");
+const NO_USER: Failure = Failure(Unauthenticated, "etcdserver: user name is empty");
 
 pub(super) const TTL_TOO_LARGE: Failure = Failure(OutOfRange, "etcdserver: too large lease TTL");
 pub(super) const STOPPED: Failure = Failure(IsUnavailable, "etcdserver: server stopped");
@@ -56,7 +57,7 @@ const LEASE_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: lease alr
 const TOO_MANY_LEASES: Failure =
     Failure(ResourceExhausted, "etcdserver: more than 100000 leases, or keys of a lease");
 const NO_SPACE: Failure = Failure(ResourceExhausted, "etcdserver: mvcc: database space exceeded");
-pub(super) const TOO_MANY_REQUESTS: Failure =
+pub(in crate::api) const TOO_MANY_REQUESTS: Failure =
     Failure(ResourceExhausted, "etcdserver: too many requests");
 pub(super) const NO_LEADER: Failure = Failure(IsUnavailable, "etcdserver: no leader");
 const NOT_CAPABLE: Failure = Failure(FailedPrecondition, "etcdserver: not capable");
@@ -76,7 +77,7 @@ impl From<Unavailable> for Failure {
 
 impl From<Denied> for Failure {
     fn from(denied: Denied) -> Self {
-        if denied.by.is_some() { PERMISSION_DENIED } else { INVALID_TOKEN }
+        if denied.by.is_some() { PERMISSION_DENIED } else { NO_USER }
     }
 }
 
@@ -85,6 +86,17 @@ impl From<LoginError> for Failure {
         match error {
             LoginError::Wrong => INVALID_TOKEN,
             LoginError::TooManyTries(_) => TOO_MANY_REQUESTS,
+        }
+    }
+}
+
+impl From<WatchError> for Failure {
+    fn from(error: WatchError) -> Self {
+        match error {
+            WatchError::Shutdown => STOPPED,
+            WatchError::Denied(denied) => denied.into(),
+            WatchError::Gone { .. } | WatchError::Restored { .. } => COMPACTED,
+            WatchError::Log(_) | WatchError::NoStore => NOT_STORED,
         }
     }
 }

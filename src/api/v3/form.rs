@@ -22,6 +22,9 @@ use crate::util::text_file::without_mark;
 /// times as much memory once it is read.
 const MOST_FIELDS: usize = 100_000;
 
+/// The fields of requests that etcd's definition has in camel case.
+const IN_CAMEL_CASE: [&str; 3] = ["memberID", "permType", "targetID"];
+
 /// How a request is read and an answer written.
 pub(in crate::api) trait Encoding {
     type Answer;
@@ -111,7 +114,7 @@ pub(super) fn invalid(error: &impl Display) -> Answer {
 }
 
 /// Returns the answer to a call that failed.
-pub(super) fn failed(Failure(code, text): Failure) -> Answer {
+pub(in crate::api) fn failed(Failure(code, text): Failure) -> Answer {
     Answer::json_with(code.http_status(), line(&described(code, text)))
 }
 
@@ -134,7 +137,8 @@ fn described(code: Code, text: &str) -> Value {
 pub(super) fn in_snake_case(value: Value) -> Value {
     let snake = |name: String| {
         // Names in capitals, such as `ID`, are the same in both.
-        if !name.starts_with(|first: char| first.is_ascii_lowercase()) {
+        let is_lower = name.starts_with(|first: char| first.is_ascii_lowercase());
+        if !is_lower || IN_CAMEL_CASE.contains(&name.as_str()) {
             return name;
         }
         let mut snake = String::with_capacity(name.len() + 4);

@@ -6,37 +6,35 @@
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, stream};
 use hyper::Method;
-use hyper::body::Frame;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::form::{Json, check, in_snake_case, invalid, last_line, line};
-use super::{Call, ETCD_VERSION, lease, route, until_shutdown, watch};
+use super::form::{Json, check, invalid, line};
+use super::streams::route_stream;
+use super::watch::WatchSettings;
+use super::{Call, ETCD_VERSION, may_wait, route};
 use crate::api::http::answer::Answer;
 use crate::api::http::api_request::ApiRequest;
 use crate::api::http::body::read_message;
-use crate::api::http::grpc::{self, Failure, Requests};
 use crate::api::http::problem::Problem;
-use crate::api::http::unsent::{Connection, Transport, Unsent};
+use crate::api::http::unsent::{Connection, Transport};
 use crate::node::Client;
 
 /// The paths of the methods below `/v3`.
-const METHODS: [(&str, &str); 17] = [
+const METHODS: &[(&str, &str)] = &[
     ("/kv/range", "/etcdserverpb.KV/Range"),
     ("/kv/put", "/etcdserverpb.KV/Put"),
     ("/kv/deleterange", "/etcdserverpb.KV/DeleteRange"),
     ("/kv/txn", "/etcdserverpb.KV/Txn"),
     ("/kv/compaction", "/etcdserverpb.KV/Compact"),
-    ("/watch", WATCH),
+    ("/watch", "/etcdserverpb.Watch/Watch"),
     ("/lease/grant", "/etcdserverpb.Lease/LeaseGrant"),
     ("/lease/revoke", "/etcdserverpb.Lease/LeaseRevoke"),
     ("/kv/lease/revoke", "/etcdserverpb.Lease/LeaseRevoke"),
-    ("/lease/keepalive", KEEP_ALIVE),
+    ("/lease/keepalive", "/etcdserverpb.Lease/LeaseKeepAlive"),
     ("/lease/timetolive", "/etcdserverpb.Lease/LeaseTimeToLive"),
     ("/kv/lease/timetolive", "/etcdserverpb.Lease/LeaseTimeToLive"),
     ("/lease/leases", "/etcdserverpb.Lease/LeaseLeases"),
@@ -44,23 +42,49 @@ const METHODS: [(&str, &str); 17] = [
     ("/cluster/member/list", "/etcdserverpb.Cluster/MemberList"),
     ("/maintenance/alarm", "/etcdserverpb.Maintenance/Alarm"),
     ("/maintenance/status", "/etcdserverpb.Maintenance/Status"),
+    ("/maintenance/defragment", "/etcdserverpb.Maintenance/Defragment"),
+    ("/maintenance/hash", "/etcdserverpb.Maintenance/Hash"),
+    ("/maintenance/hashkv", "/etcdserverpb.Maintenance/HashKV"),
+    ("/maintenance/transfer-leadership", "/etcdserverpb.Maintenance/MoveLeader"),
+    ("/maintenance/snapshot", "/etcdserverpb.Maintenance/Snapshot"),
+    ("/cluster/member/remove", "/etcdserverpb.Cluster/MemberRemove"),
+    ("/cluster/member/add", "/etcdserverpb.Cluster/MemberAdd"),
+    ("/cluster/member/update", "/etcdserverpb.Cluster/MemberUpdate"),
+    ("/cluster/member/promote", "/etcdserverpb.Cluster/MemberPromote"),
+    ("/lock/lock", "/v3lockpb.Lock/Lock"),
+    ("/lock/unlock", "/v3lockpb.Lock/Unlock"),
+    ("/election/campaign", "/v3electionpb.Election/Campaign"),
+    ("/election/proclaim", "/v3electionpb.Election/Proclaim"),
+    ("/election/resign", "/v3electionpb.Election/Resign"),
+    ("/election/leader", "/v3electionpb.Election/Leader"),
+    ("/election/observe", "/v3electionpb.Election/Observe"),
+    ("/auth/enable", "/etcdserverpb.Auth/AuthEnable"),
+    ("/auth/disable", "/etcdserverpb.Auth/AuthDisable"),
+    ("/auth/status", "/etcdserverpb.Auth/AuthStatus"),
+    ("/auth/authenticate", "/etcdserverpb.Auth/Authenticate"),
+    ("/auth/user/add", "/etcdserverpb.Auth/UserAdd"),
+    ("/auth/user/get", "/etcdserverpb.Auth/UserGet"),
+    ("/auth/user/list", "/etcdserverpb.Auth/UserList"),
+    ("/auth/user/delete", "/etcdserverpb.Auth/UserDelete"),
+    ("/auth/user/changepw", "/etcdserverpb.Auth/UserChangePassword"),
+    ("/auth/user/grant", "/etcdserverpb.Auth/UserGrantRole"),
+    ("/auth/user/revoke", "/etcdserverpb.Auth/UserRevokeRole"),
+    ("/auth/role/add", "/etcdserverpb.Auth/RoleAdd"),
+    ("/auth/role/get", "/etcdserverpb.Auth/RoleGet"),
+    ("/auth/role/list", "/etcdserverpb.Auth/RoleList"),
+    ("/auth/role/delete", "/etcdserverpb.Auth/RoleDelete"),
+    ("/auth/role/grant", "/etcdserverpb.Auth/RoleGrantPermission"),
+    ("/auth/role/revoke", "/etcdserverpb.Auth/RoleRevokePermission"),
 ];
-
-pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-pub(super) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// The maximum size of a body: a value of 1.5 MiB takes a third more in Base64.
 const BODY_BYTES: usize = 2 << 20;
 
-/// Returns the path of a method below the gateway's own path.
-fn below_gateway(path: &str) -> Option<&str> {
-    let rest = path.strip_prefix("/v3beta").or_else(|| path.strip_prefix("/v3"))?;
-    rest.starts_with('/').then_some(rest)
-}
-
-/// Returns whether a request is for the gateway.
-pub(in crate::api) fn is_gateway(path: &str) -> bool {
-    below_gateway(path).is_some()
+/// Returns the method that a path of the gateway stands for.
+pub(in crate::api) fn gateway_method(path: &str) -> Option<&'static str> {
+    let path = path.strip_prefix("/v3")?;
+    let path = path.strip_prefix("beta").unwrap_or(path);
+    METHODS.iter().find(|(known, _)| *known == path).map(|(_, method)| *method)
 }
 
 /// Returns the version of etcd whose API this is, in the form in which its clients ask for it.
@@ -71,11 +95,10 @@ pub(in crate::api) fn version() -> Answer {
 /// Answers a request to the gateway.
 pub(in crate::api) async fn gateway(
     client: &Client,
+    method: &str,
     request: &mut ApiRequest,
+    notify_interval: Duration,
 ) -> Result<Answer, Problem> {
-    let path = below_gateway(request.uri().path()).unwrap_or_default();
-    let method = METHODS.iter().find(|(known, _)| *known == path).map(|(_, method)| *method);
-    let method = method.ok_or_else(Problem::unknown_path)?;
     if request.method() != Method::POST {
         return Err(Problem::method("POST"));
     }
@@ -87,46 +110,14 @@ pub(in crate::api) async fn gateway(
         Ok(body) => body,
         Err(error) => return Ok(invalid(&error)),
     };
-    let (client, shutdown) = (client.clone(), client.shutdown());
-    Ok(match method {
-        WATCH => answer_stream(&body, |requests| {
-            grpc::answers(Connection::new(Transport::Http1(connection)), |answers| {
-                until_shutdown(shutdown, watch::watch(client, requests, answers, false))
-            })
-        }),
-        KEEP_ALIVE => answer_stream(&body, |requests| {
-            grpc::answers(Connection::new(Transport::Http1(connection)), |answers| {
-                until_shutdown(shutdown, lease::keep_alive(client, requests, answers))
-            })
-        }),
-        method => {
-            let call = Call { body, limit: None, form: Json { connection } };
-            route(&client, method, call).await
+    // A client that has stopped waiting must not get the lock.
+    connection.ends_at_half_close.store(may_wait(method), Ordering::Relaxed);
+    let stream = Connection::new(Transport::Http1(Arc::clone(&connection)));
+    let settings = WatchSettings { notify_interval, requires_leader: false };
+    Ok(match route_stream(client, method, body, &stream, settings) {
+        Ok(answer) => answer,
+        Err(body) => {
+            route(method, Call { client, body, limit: None, form: Json { connection } }).await
         }
     })
-}
-
-/// Answers a stream of requests, all of which are in the body, with a line for each answer.
-fn answer_stream<Q, A, S>(body: &[u8], serve: impl FnOnce(Requests<Q>) -> S) -> Answer
-where
-    Q: DeserializeOwned + Send + 'static,
-    A: Serialize,
-    S: Stream<Item = Result<(A, Option<Unsent>), Failure>> + Send + 'static,
-{
-    let requests = serde_json::Deserializer::from_slice(body).into_iter();
-    let requests = requests.map(|request| serde_json::from_value(in_snake_case(request?)));
-    let requests: Vec<Q> = match requests.collect() {
-        Ok(requests) => requests,
-        Err(error) => return invalid(&error),
-    };
-    let answers = serve(Box::pin(stream::iter(requests.into_iter().map(Ok))));
-    let lines = answers.map(|answer| {
-        let mut line = match answer {
-            Ok((answer, _unsent)) => line(&json!({"result": answer})),
-            Err(failure) => last_line(failure),
-        };
-        line.push(b'\n');
-        Ok(Frame::data(Bytes::from(line)))
-    });
-    Answer::stream(Box::pin(lines), false)
 }

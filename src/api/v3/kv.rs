@@ -13,7 +13,7 @@ use super::range::{
 };
 use super::txn;
 use super::wire::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
 use crate::api::http::grpc::Failure;
@@ -30,6 +30,11 @@ pub(super) fn header(client: &Client, revision: Revision) -> Option<ResponseHead
         revision: signed(revision.0),
         raft_term: by.term.0,
     })
+}
+
+/// Returns the answer that has only the current header.
+pub(super) fn done(client: &Client) -> Reply<HeaderResponse> {
+    HeaderResponse { header: header(client, client.revision()) }.into()
 }
 
 /// Reads the keys of a range, now or at an earlier revision.
@@ -97,6 +102,12 @@ pub(super) async fn put(
     Ok(PutResponse { header: header(client, result.revision), prev_kv }.into())
 }
 
+/// Converts a key that is to be written.
+pub(super) fn key_of(bytes: &[u8]) -> Result<KeyPath, Failure> {
+    let key = str::from_utf8(bytes).ok().and_then(|key| KeyPath::exact(key).ok());
+    key.ok_or(if bytes.is_empty() { error::EMPTY_KEY } else { error::INVALID_KEY })
+}
+
 /// Checks a put, and converts it. Also returns its key.
 pub(super) fn put_step(request: &PutRequest) -> Result<(TxnStep, KeyPath), Failure> {
     if request.key.is_empty() {
@@ -108,8 +119,7 @@ pub(super) fn put_step(request: &PutRequest) -> Result<(TxnStep, KeyPath), Failu
     if request.ignore_lease && request.lease != 0 {
         return Err(error::LEASE_PROVIDED);
     }
-    let key = std::str::from_utf8(&request.key).ok().and_then(|key| KeyPath::exact(key).ok());
-    let key = key.ok_or(error::INVALID_KEY)?;
+    let key = key_of(&request.key)?;
     let value = (!request.ignore_value).then(|| encode_value(&request.value).into());
     let lease = match request.lease {
         _ if request.ignore_lease => PutLease::Keep,
@@ -194,10 +204,10 @@ pub(super) async fn compact(
     client: &Client,
     request: CompactionRequest,
     limit: Duration,
-) -> Result<Reply<CompactionResponse>, Failure> {
+) -> Result<Reply<HeaderResponse>, Failure> {
     let revision = Revision(u64::try_from(request.revision).unwrap_or_default());
     let revision = client.compact(revision, limit).await?;
-    Ok(CompactionResponse { header: header(client, revision) }.into())
+    Ok(HeaderResponse { header: header(client, revision) }.into())
 }
 
 /// A message with the permit of a large one, until it is sent.

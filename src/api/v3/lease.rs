@@ -6,11 +6,11 @@ use std::time::Duration;
 use etcd_log::{LeaseId, Ttl};
 use futures_util::StreamExt as _;
 
-use super::kv::header;
+use super::kv::{done, header};
 use super::range::signed;
 use super::wire::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use super::{DEFAULT_TIMEOUT, Reply, error};
@@ -49,9 +49,7 @@ pub(super) async fn grant(
     if request.ttl > LONGEST {
         return Err(error::TTL_TOO_LARGE);
     }
-    // Clients show and read ids as positive numbers.
-    let chosen = || LeaseId((LeaseId::random().0 >> 1) | 1);
-    let id = if request.id == 0 { chosen() } else { lease_id(request.id) };
+    let id = if request.id == 0 { LeaseId::random_positive() } else { lease_id(request.id) };
     let ttl = Ttl::new(request.ttl.max(SHORTEST).cast_unsigned()).ok_or(error::TTL_TOO_LARGE)?;
     client.grant_lease(id, ttl, limit).await?;
     let header = header(client, client.revision());
@@ -63,9 +61,9 @@ pub(super) async fn revoke(
     client: &Client,
     request: LeaseRevokeRequest,
     limit: Duration,
-) -> Result<Reply<LeaseRevokeResponse>, Failure> {
+) -> Result<Reply<HeaderResponse>, Failure> {
     client.revoke_lease(lease_id(request.id), limit).await?;
-    Ok(LeaseRevokeResponse { header: header(client, client.revision()) }.into())
+    Ok(done(client))
 }
 
 /// Extends leases, each time that the client asks for it.
@@ -111,7 +109,7 @@ pub(super) async fn time_to_live(
 /// Returns the ids of all leases.
 pub(super) async fn leases(
     client: &Client,
-    _request: LeaseLeasesRequest,
+    _request: Empty,
     limit: Duration,
 ) -> Result<Reply<LeaseLeasesResponse>, Failure> {
     let leases = client.leases(limit).await?;

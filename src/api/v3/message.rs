@@ -51,6 +51,12 @@ macro_rules! messages {
             #[serde(with = "message::number", skip_serializing_if = "message::is_zero")]
         ] [$field: u64] $($rest)* }
     };
+    (@field $head:tt $done:tt $name:tt $tag:tt $field:ident uint32, $($rest:tt)*) => {
+        messages! { @add $head $done $name [
+            #[prost(uint32, tag = $tag)]
+            #[serde(skip_serializing_if = "message::is_zero")]
+        ] [$field: u32] $($rest)* }
+    };
     (@field $head:tt $done:tt $name:tt $tag:tt $field:ident bool, $($rest:tt)*) => {
         messages! { @add $head $done $name [
             #[prost(bool, tag = $tag)]

@@ -7,36 +7,46 @@
 //! Every write becomes one transaction in the log. Codes and texts of errors are those of etcd
 //! (`error`), since its clients compare them.
 
+mod auth;
 mod cluster;
+mod election;
 mod error;
 mod form;
 mod gateway;
 mod kv;
 mod lease;
+mod lock;
+mod maintenance;
 mod message;
+mod queue;
 mod range;
+mod roles;
+mod snapshot;
+mod streams;
 mod txn;
+mod users;
 mod watch;
 mod wire;
 
 use std::future::Future;
 use std::time::Duration;
 
-use hyper::Response;
-use hyper::body::Incoming;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::error::REQUEST_TOO_LARGE;
 use self::form::Encoding;
-use self::wire::StatusRequest;
-use super::http::grpc::{self, Failure, GrpcBody};
-use super::http::unsent::Connection;
-use crate::node::{Client, ReadPermit, Shutdown};
+use self::wire::Empty;
+use super::http::grpc::Failure;
+use crate::node::{Client, ReadPermit};
 
-pub(super) use form::Protobuf;
-pub(super) use gateway::{gateway, is_gateway, version};
+pub(super) use auth::credentials;
+pub(super) use error::TOO_MANY_REQUESTS;
+pub(super) use form::{Protobuf, failed};
+pub(super) use gateway::{gateway, gateway_method, version};
+pub(super) use streams::route_stream;
+pub(super) use watch::WatchSettings;
 
 /// The maximum size of a request, as in etcd.
 const REQUEST_BYTES: usize = 3 << 19;
@@ -53,23 +63,24 @@ pub(super) struct Reply<M> {
     permit: Option<ReadPermit>,
 }
 
-/// A call: the body of its request, its time limit, and its form.
-pub(super) struct Call<F> {
+/// A call: its client, the body of its request, its time limit, and its form.
+pub(super) struct Call<'c, F> {
+    pub(super) client: &'c Client,
     pub(super) body: Vec<u8>,
     /// The time limit that the client has set.
     pub(super) limit: Option<Duration>,
     pub(super) form: F,
 }
 
-impl<F: Encoding> Call<F> {
+impl<'c, F: Encoding> Call<'c, F> {
     /// Decodes the request, and answers it with a method of the API.
-    async fn answer<Q, A, R>(self, method: impl FnOnce(Q, Duration) -> R) -> F::Answer
+    async fn answer<Q, A, R>(self, method: impl FnOnce(&'c Client, Q, Duration) -> R) -> F::Answer
     where
         Q: Message + Default + DeserializeOwned,
         A: Message + Serialize,
         R: Future<Output = Result<Reply<A>, Failure>>,
     {
-        let Self { body, limit, form } = self;
+        let Self { client, body, limit, form } = self;
         let request: Q = match form.decode(body) {
             Ok(request) => request,
             Err(answer) => return answer,
@@ -77,86 +88,78 @@ impl<F: Encoding> Call<F> {
         let answer = if request.encoded_len() > REQUEST_BYTES {
             Err(REQUEST_TOO_LARGE)
         } else {
-            method(request, limit.unwrap_or(DEFAULT_TIMEOUT)).await
+            method(client, request, limit.unwrap_or(DEFAULT_TIMEOUT)).await
         };
         form.answer(answer).await
     }
 }
 
-/// Answers a call whose requests or answers are a stream. Returns the body if it is another one.
-pub(super) fn route_stream(
-    client: &Client,
-    path: &str,
-    body: Incoming,
-    connection: &Connection,
-    requires_leader: bool,
-) -> Result<Response<GrpcBody>, Incoming> {
-    let client = client.clone();
-    match path {
-        gateway::WATCH => Ok(grpc::answer_stream(connection.clone(), |answers| {
-            until_shutdown(client.shutdown(), async move {
-                watch::watch(client, grpc::requests(body), answers, requires_leader).await
-            })
-        })),
-        gateway::KEEP_ALIVE => Ok(grpc::answer_stream(connection.clone(), |answers| {
-            until_shutdown(client.shutdown(), async move {
-                lease::keep_alive(client, grpc::requests(body), answers).await
-            })
-        })),
-        _ => Err(body),
-    }
-}
-
-/// Serves a stream until it ends, or the machine shuts down.
-async fn until_shutdown(
-    mut shutdown: Shutdown,
-    serving: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
-    tokio::select! {
-        served = serving => served,
-        () = shutdown.begun() => Err(error::STOPPED),
-    }
+/// Returns whether a method waits for other clients, and may take any time.
+pub(super) fn may_wait(method: &str) -> bool {
+    matches!(method, "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign")
 }
 
 /// Answers a call of a method, whose path is `/SERVICE/METHOD`.
-pub(super) async fn route<F: Encoding>(client: &Client, path: &str, call: Call<F>) -> F::Answer {
-    match path {
-        "/etcdserverpb.KV/Range" => {
-            call.answer(|request, limit| kv::range(client, request, limit)).await
-        }
-        "/etcdserverpb.KV/Put" => {
-            call.answer(|request, limit| kv::put(client, request, limit)).await
-        }
-        "/etcdserverpb.KV/DeleteRange" => {
-            call.answer(|request, limit| kv::delete_range(client, request, limit)).await
-        }
-        "/etcdserverpb.KV/Txn" => {
-            call.answer(|request, limit| kv::txn(client, request, limit)).await
-        }
-        "/etcdserverpb.KV/Compact" => {
-            call.answer(|request, limit| kv::compact(client, request, limit)).await
-        }
-        "/etcdserverpb.Lease/LeaseGrant" => {
-            call.answer(|request, limit| lease::grant(client, request, limit)).await
-        }
-        "/etcdserverpb.Lease/LeaseRevoke" => {
-            call.answer(|request, limit| lease::revoke(client, request, limit)).await
-        }
-        "/etcdserverpb.Lease/LeaseTimeToLive" => {
-            call.answer(|request, limit| lease::time_to_live(client, request, limit)).await
-        }
-        "/etcdserverpb.Lease/LeaseLeases" => {
-            call.answer(|request, limit| lease::leases(client, request, limit)).await
-        }
+pub(super) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Answer {
+    match method {
+        "/etcdserverpb.KV/Range" => call.answer(kv::range).await,
+        "/etcdserverpb.KV/Put" => call.answer(kv::put).await,
+        // Boxed, so that the most frequent calls need not reserve and copy the memory of the others.
+        "/etcdserverpb.KV/DeleteRange" => Box::pin(call.answer(kv::delete_range)).await,
+        "/etcdserverpb.KV/Txn" => Box::pin(call.answer(kv::txn)).await,
+        _ => Box::pin(route_rare(method, call)).await,
+    }
+}
+
+async fn route_rare<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Answer {
+    match method {
+        "/etcdserverpb.KV/Compact" => call.answer(kv::compact).await,
+        "/etcdserverpb.Lease/LeaseGrant" => call.answer(lease::grant).await,
+        "/etcdserverpb.Lease/LeaseRevoke" => call.answer(lease::revoke).await,
+        "/etcdserverpb.Lease/LeaseTimeToLive" => call.answer(lease::time_to_live).await,
+        "/etcdserverpb.Lease/LeaseLeases" => call.answer(lease::leases).await,
+        "/etcdserverpb.Cluster/MemberList" => call.answer(cluster::member_list).await,
+        "/etcdserverpb.Maintenance/Alarm" => call.answer(maintenance::alarm).await,
         "/etcdserverpb.Maintenance/Status" => {
-            call.answer(async |_: StatusRequest, _| Ok(cluster::status(client))).await
+            call.answer(async |client, _: Empty, _| Ok(maintenance::status(client))).await
         }
-        "/etcdserverpb.Maintenance/Alarm" => {
-            call.answer(async |request, _| cluster::alarms(client, &request)).await
+        "/etcdserverpb.Maintenance/Defragment" => call.answer(maintenance::defragment).await,
+        "/etcdserverpb.Maintenance/Hash" | "/etcdserverpb.Maintenance/HashKV" => {
+            call.answer(maintenance::hash).await
         }
-        "/etcdserverpb.Cluster/MemberList" => {
-            call.answer(|request, limit| cluster::member_list(client, request, limit)).await
+        "/etcdserverpb.Maintenance/MoveLeader" => call.answer(maintenance::move_leader).await,
+        "/etcdserverpb.Cluster/MemberRemove" => call.answer(cluster::member_remove).await,
+        "/v3lockpb.Lock/Lock" => call.answer(lock::lock).await,
+        "/v3lockpb.Lock/Unlock" => call.answer(lock::unlock).await,
+        "/v3electionpb.Election/Campaign" => call.answer(election::campaign).await,
+        "/v3electionpb.Election/Proclaim" => call.answer(election::proclaim).await,
+        "/v3electionpb.Election/Resign" => call.answer(election::resign).await,
+        "/v3electionpb.Election/Leader" => call.answer(election::leader).await,
+        "/etcdserverpb.Auth/AuthEnable" => call.answer(auth::enable).await,
+        "/etcdserverpb.Auth/AuthDisable" => call.answer(auth::disable).await,
+        "/etcdserverpb.Auth/AuthStatus" => call.answer(auth::status).await,
+        "/etcdserverpb.Auth/Authenticate" => call.answer(auth::authenticate).await,
+        "/etcdserverpb.Auth/UserAdd" => call.answer(users::add).await,
+        "/etcdserverpb.Auth/UserGet" => call.answer(users::get).await,
+        "/etcdserverpb.Auth/UserList" => call.answer(users::list).await,
+        "/etcdserverpb.Auth/UserDelete" => call.answer(users::delete).await,
+        "/etcdserverpb.Auth/UserChangePassword" => call.answer(users::change_password).await,
+        "/etcdserverpb.Auth/UserGrantRole" => call.answer(users::grant_role).await,
+        "/etcdserverpb.Auth/UserRevokeRole" => call.answer(users::revoke_role).await,
+        "/etcdserverpb.Auth/RoleAdd" => call.answer(roles::add).await,
+        "/etcdserverpb.Auth/RoleGet" => call.answer(roles::get).await,
+        "/etcdserverpb.Auth/RoleList" => call.answer(roles::list).await,
+        "/etcdserverpb.Auth/RoleDelete" => call.answer(roles::delete).await,
+        "/etcdserverpb.Auth/RoleGrantPermission" => call.answer(roles::grant).await,
+        "/etcdserverpb.Auth/RoleRevokePermission" => call.answer(roles::revoke).await,
+        "/grpc.health.v1.Health/Check" => {
+            call.answer(async |_, _: Empty, _| Ok(maintenance::health())).await
         }
-        _ => call.form.answer::<StatusRequest>(Err(error::UNKNOWN_METHOD)).await,
+        "/etcdserverpb.Cluster/MemberAdd"
+        | "/etcdserverpb.Cluster/MemberUpdate"
+        | "/etcdserverpb.Cluster/MemberPromote" => {
+            call.form.answer::<Empty>(Err(cluster::JOINS_BY_ITSELF)).await
+        }
+        _ => call.form.answer::<Empty>(Err(error::UNKNOWN_METHOD)).await,
     }
 }

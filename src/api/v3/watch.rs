@@ -31,9 +31,6 @@ use crate::api::http::grpc::{Answers, Failure, Requests};
 use crate::node::{Client, RangeChange, RangeWatch, WatchError};
 use crate::util::memory;
 
-/// The interval of progress notifications (`progress_notify`), as in etcd.
-const NOTIFY_INTERVAL: Duration = Duration::from_mins(10);
-
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -49,17 +46,31 @@ static WATCHES: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new(most.min(Semaphore::MAX_PERMITS))
 });
 
+/// Counts a watch, or a call that waits with one, until the result is dropped.
+pub(super) fn count_watch() -> Result<SemaphorePermit<'static>, Failure> {
+    WATCHES.try_acquire().map_err(|_| error::TOO_MANY_REQUESTS)
+}
+
+/// The settings of a stream of watches.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct WatchSettings {
+    /// The interval of progress notifications (`progress_notify`).
+    pub(in crate::api) notify_interval: Duration,
+    /// Whether the stream ends when the cluster has no leader.
+    pub(in crate::api) requires_leader: bool,
+}
+
 /// Serves a stream of watches until the client ends it.
 pub(super) async fn watch(
     client: Client,
     mut requests: Requests<WatchRequest>,
     answers: Answers<WatchResponse>,
-    requires_leader: bool,
+    WatchSettings { notify_interval, requires_leader }: WatchSettings,
 ) -> Result<(), Failure> {
     let mut leaderless = pin!(async {
         if requires_leader { until_leaderless(&client).await } else { pending().await }
     });
-    let mut notify = interval(NOTIFY_INTERVAL);
+    let mut notify = interval(notify_interval);
     notify.set_missed_tick_behavior(MissedTickBehavior::Delay);
     notify.reset();
     let mut stream = WatchStream {
@@ -206,7 +217,7 @@ impl WatchStream<'_> {
         let Some(range) = range_of(key, &request.range_end) else {
             return Ok(self.send(refused(error::EMPTY_WATCH.to_owned())).await);
         };
-        let Ok(place) = WATCHES.try_acquire() else {
+        let Ok(place) = count_watch() else {
             return Ok(self.send(refused(error::TOO_MANY_REQUESTS.to_string())).await);
         };
         let first = u64::try_from(request.start_revision).ok().filter(|first| *first > 0);
@@ -408,7 +419,7 @@ fn is_wanted(options: Options, change: &RangeChange) -> bool {
 }
 
 /// Converts a change.
-fn event(change: &RangeChange, has_previous: bool) -> Event {
+pub(super) fn event(change: &RangeChange, has_previous: bool) -> Event {
     let (key, revisions) = (change.event.key.as_str().as_bytes(), &change.revisions);
     let key_value = |value: &str, KeyRevisions { created, modified, version }, lease| KeyValue {
         key: key.to_vec(),

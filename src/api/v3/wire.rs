@@ -1,4 +1,5 @@
-//! The messages of the etcd v3 API (`etcdserverpb/rpc.proto`), as far as this program supports it.
+//! The messages of the etcd v3 API (`etcdserverpb/rpc.proto`) about keys, watches and leases. The other
+//! services declare their own.
 //!
 //! Unknown fields are skipped, as protobuf requires.
 
@@ -14,6 +15,14 @@ messages! {
         "2" member_id: uint64,
         "3" revision: int64,
         "4" raft_term: uint64,
+    }
+
+    /// Any request or answer without fields.
+    Empty {}
+
+    /// Any answer that has only a header.
+    HeaderResponse {
+        "1" header: ResponseHeader,
     }
 
     KeyValue {
@@ -108,10 +117,6 @@ messages! {
         "2" physical: bool,
     }
 
-    CompactionResponse {
-        "1" header: ResponseHeader,
-    }
-
     WatchRequest {
         "1, 2, 3" request_union: oneof "WatchRequestUnion" WatchRequestUnion,
     }
@@ -166,10 +171,6 @@ messages! {
         "1" id as "ID": int64,
     }
 
-    LeaseRevokeResponse {
-        "1" header: ResponseHeader,
-    }
-
     LeaseKeepAliveRequest {
         "1" id as "ID": int64,
     }
@@ -193,8 +194,6 @@ messages! {
         "5" keys: repeated bytes,
     }
 
-    LeaseLeasesRequest {}
-
     LeaseLeasesResponse {
         "1" header: ResponseHeader,
         "2" leases: repeated LeaseStatus,
@@ -202,47 +201,6 @@ messages! {
 
     LeaseStatus {
         "1" id as "ID": int64,
-    }
-
-    StatusRequest {}
-
-    StatusResponse {
-        "1" header: ResponseHeader,
-        "2" version: string,
-        "3" db_size as "dbSize": int64,
-        "4" leader: uint64,
-        "5" raft_index as "raftIndex": uint64,
-        "6" raft_term as "raftTerm": uint64,
-        "7" raft_applied_index as "raftAppliedIndex": uint64,
-        "8" errors: repeated string,
-        "9" db_size_in_use as "dbSizeInUse": int64,
-        "10" is_learner as "isLearner": bool,
-    }
-
-    AlarmRequest {
-        "1" action: enumeration "AlarmAction",
-    }
-
-    /// Without the alarms, since there are none.
-    AlarmResponse {
-        "1" header: ResponseHeader,
-    }
-
-    MemberListRequest {
-        "1" linearizable: bool,
-    }
-
-    MemberListResponse {
-        "1" header: ResponseHeader,
-        "2" members: repeated Member,
-    }
-
-    Member {
-        "1" id as "ID": uint64,
-        "2" name: string,
-        "3" peer_urls as "peerURLs": repeated string,
-        "4" client_urls as "clientURLs": repeated string,
-        "5" is_learner as "isLearner": bool,
     }
 }
 
@@ -263,7 +221,6 @@ enumerations! {
         Value = 3 "VALUE",
         Lease = 4 "LEASE",
     }
-    AlarmAction { Get = 0 "GET", Activate = 1 "ACTIVATE", Deactivate = 2 "DEACTIVATE", }
     FilterType { NoPut = 0 "NOPUT", NoDelete = 1 "NODELETE", }
     EventType { Put = 0 "PUT", Delete = 1 "DELETE", }
 }

@@ -1,0 +1,139 @@
+//! The service `Auth`, first part: enabling authentication, and sessions. `users` and `roles` have the
+//! rest. The accounts are those of the v1 API.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use etcd_log::{Command, UserName};
+use etcd_projections::Rejection;
+use hyper::header::{self, HeaderMap, HeaderName};
+
+use super::Reply;
+use super::kv::{done, header};
+use super::message::{self, messages};
+use super::wire::{Empty, HeaderResponse, ResponseHeader};
+use crate::api::http::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::http::grpc::Failure;
+use crate::node::{Accounts, Client};
+use crate::security::{LoginError, PASSWORD_BYTES};
+
+/// The methods that ignore credentials: a client sends its expired token when it asks for a new one.
+const WITHOUT_CREDENTIALS: [&str; 2] =
+    ["/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/AuthStatus"];
+
+/// The header in which clients of gRPC send their token.
+const TOKEN: HeaderName = HeaderName::from_static("token");
+
+pub(super) const ROOT_IS_NEEDED: Failure =
+    Failure(InvalidArgument, "etcdserver: invalid auth management");
+pub(super) const INVALID_NAME: Failure = Failure(
+    InvalidArgument,
+    "etcdserver: a name must have 1 to 64 letters, digits or -_.@+, and start with a letter or digit",
+);
+const NO_ROOT: Failure = Failure(FailedPrecondition, "etcdserver: root user does not exist");
+const NO_ROOT_ROLE: Failure =
+    Failure(FailedPrecondition, "etcdserver: root user does not have root role");
+const NO_ROOT_PASSWORD: Failure =
+    Failure(FailedPrecondition, "etcdserver: root user does not have a password");
+const NOT_ENABLED: Failure =
+    Failure(FailedPrecondition, "etcdserver: authentication is not enabled");
+const WRONG_PASSWORD: Failure =
+    Failure(InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
+
+messages! {
+    AuthenticateRequest {
+        "1" name: string,
+        "2" password: string,
+    }
+
+    AuthenticateResponse {
+        "1" header: ResponseHeader,
+        "2" token: string,
+    }
+
+    AuthStatusResponse {
+        "1" header: ResponseHeader,
+        "2" enabled: bool,
+        "3" auth_revision as "authRevision": uint64,
+    }
+}
+
+/// Returns the credentials of a call of a method, in the form of an `Authorization` header.
+pub(in crate::api) fn credentials<'h>(
+    method: &str,
+    headers: &'h HeaderMap,
+) -> Option<Cow<'h, [u8]>> {
+    let given = |name| headers.get(name).filter(|value| !value.is_empty());
+    let shown = given(TOKEN).or_else(|| given(header::AUTHORIZATION))?.as_bytes();
+    if WITHOUT_CREDENTIALS.contains(&method) {
+        return None;
+    }
+    let has_scheme = shown.contains(&b' ');
+    Some(if has_scheme { shown.into() } else { [b"Bearer ", shown].concat().into() })
+}
+
+/// Proposes a change of an account. `explain` returns etcd's error for the rejections of this change.
+pub(super) async fn change(
+    client: &Client,
+    command: Command,
+    limit: Duration,
+    explain: &(dyn Fn(&Rejection) -> Option<Failure> + Sync),
+) -> Result<Reply<HeaderResponse>, Failure> {
+    match client.propose(command, limit).await?.into_event() {
+        Ok(_) => Ok(done(client)),
+        Err(rejection) => Err(explain(&rejection).unwrap_or_else(|| rejection.into())),
+    }
+}
+
+/// Enables authentication.
+pub(super) async fn enable(
+    client: &Client,
+    _request: Empty,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let access = client.accounts(Accounts::All, limit).await?;
+    // The user needs no role here, but clients rely on this error to grant it.
+    if !access.is_enabled() && !access.user(UserName::ROOT).ok_or(NO_ROOT)?.has(UserName::ROOT) {
+        return Err(NO_ROOT_ROLE);
+    }
+    let explain = |why: &Rejection| (*why == Rejection::RootNeeded).then_some(NO_ROOT_PASSWORD);
+    change(client, Command::Auth { enabled: true }, limit, &explain).await
+}
+
+/// Disables authentication.
+pub(super) async fn disable(
+    client: &Client,
+    _request: Empty,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    change(client, Command::Auth { enabled: false }, limit, &|_| None).await
+}
+
+/// Returns whether authentication is enabled.
+pub(super) async fn status(
+    client: &Client,
+    _request: Empty,
+    limit: Duration,
+) -> Result<Reply<AuthStatusResponse>, Failure> {
+    let (enabled, changed) = client.auth_status(limit).await?;
+    let header = header(client, client.revision());
+    Ok(AuthStatusResponse { header, enabled, auth_revision: changed.0.max(1) }.into())
+}
+
+/// Returns a session token for a password.
+pub(super) async fn authenticate(
+    client: &Client,
+    request: AuthenticateRequest,
+    limit: Duration,
+) -> Result<Reply<AuthenticateResponse>, Failure> {
+    // This also waits for passwords that were changed through other machines.
+    if !client.auth_status(limit).await?.0 {
+        return Err(NOT_ENABLED);
+    }
+    let user = request.name.parse().ok().filter(|_| request.password.len() <= PASSWORD_BYTES);
+    let token = match client.begin_session(&user.ok_or(WRONG_PASSWORD)?, &request.password).await {
+        Err(LoginError::Wrong) => return Err(WRONG_PASSWORD),
+        token => token?.ok_or(NOT_ENABLED)?,
+    };
+    Ok(AuthenticateResponse { header: header(client, client.revision()), token }.into())
+}

@@ -1,0 +1,159 @@
+//! The service `Election`: the first client in a `queue` leads, and others read the value of its key.
+
+use std::future::pending;
+use std::time::Duration;
+
+use etcd_log::{KeyRange, Revision, Target, TxnStep};
+use etcd_projections::Change;
+use futures_util::StreamExt as _;
+use prost::Message as _;
+
+use super::kv::{header, key_of};
+use super::message::{self, messages};
+use super::queue::{Head, Queue, only_if, put};
+use super::range::{key_value, signed};
+use super::watch::{count_watch, event};
+use super::wire::{HeaderResponse, KeyValue, ResponseHeader};
+use super::{DEFAULT_TIMEOUT, Reply};
+use crate::api::http::grpc::{Answers, Code, Failure, Requests};
+use crate::node::Client;
+
+const NO_LEADER: Failure = Failure(Code::Unknown, "election: no leader");
+const NOT_LEADER: Failure = Failure(Code::Unknown, "election: not leader");
+const NO_LEADER_KEY: Failure = Failure(Code::Unknown, r#""leader" field must be provided"#);
+
+messages! {
+    CampaignRequest {
+        "1" name: bytes,
+        "2" lease: int64,
+        "3" value: bytes,
+    }
+
+    CampaignResponse {
+        "1" header: ResponseHeader,
+        "2" leader: LeaderKey,
+    }
+
+    /// The proof of a leadership: a key, and the revision that created it.
+    LeaderKey {
+        "1" name: bytes,
+        "2" key: bytes,
+        "3" rev: int64,
+        "4" lease: int64,
+    }
+
+    /// Also the request of `Resign`, which has no value.
+    ProclaimRequest {
+        "1" leader: LeaderKey,
+        "2" value: bytes,
+    }
+
+    LeaderRequest {
+        "1" name: bytes,
+    }
+
+    LeaderResponse {
+        "1" header: ResponseHeader,
+        "2" kv: KeyValue,
+    }
+}
+
+/// Waits until the client leads.
+pub(super) async fn campaign(
+    client: &Client,
+    request: CampaignRequest,
+    limit: Duration,
+) -> Result<Reply<CampaignResponse>, Failure> {
+    let CampaignRequest { name, lease, value } = request;
+    let Head { key, lease, created, revision } =
+        Queue::of(client, &name, limit)?.enter(lease, &value).await?;
+    let leader = LeaderKey { name, key: key.as_str().into(), rev: signed(created.0), lease };
+    Ok(CampaignResponse { header: header(client, revision), leader: Some(leader) }.into())
+}
+
+/// Changes the value of the leader.
+pub(super) async fn proclaim(
+    client: &Client,
+    request: ProclaimRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+    let key = key_of(&leader.key)?;
+    let txn = only_if(&key, Target::Created(leader.rev), put(&key, &request.value, leader.lease));
+    let result = client.execute(txn, &[], limit).await?;
+    if !result.succeeded {
+        return Err(NOT_LEADER);
+    }
+    Ok(HeaderResponse { header: header(client, result.revision) }.into())
+}
+
+/// Ends a leadership, unless it has ended.
+pub(super) async fn resign(
+    client: &Client,
+    request: ProclaimRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+    let key = key_of(&leader.key)?;
+    let txn = only_if(&key, Target::Created(leader.rev), TxnStep::Delete(KeyRange::of(&key)));
+    let result = client.execute(txn, &[], limit).await?;
+    Ok(HeaderResponse { header: header(client, result.revision) }.into())
+}
+
+/// Returns the key and the value of the leader.
+pub(super) async fn leader(
+    client: &Client,
+    request: LeaderRequest,
+    limit: Duration,
+) -> Result<Reply<LeaderResponse>, Failure> {
+    let (revision, kv) = current_leader(&Queue::of(client, &request.name, limit)?).await?;
+    Ok(LeaderResponse { header: header(client, revision), kv: Some(kv.ok_or(NO_LEADER)?) }.into())
+}
+
+/// Sends the value of the leader, and each later one. As in etcd, a leader may be left out if it is gone
+/// before it was read.
+pub(super) async fn observe(
+    client: Client,
+    mut requests: Requests<LeaderRequest>,
+    answers: Answers<LeaderResponse>,
+) -> Result<(), Failure> {
+    let Some(request) = requests.next().await.transpose()? else { return Ok(()) };
+    let (queue, _counted) = (Queue::of(&client, &request.name, DEFAULT_TIMEOUT)?, count_watch()?);
+    loop {
+        tokio::select! {
+            observed = observe_one(&client, &queue, &answers) => observed?,
+            () = answers.closed() => return Ok(()),
+        }
+    }
+}
+
+/// Sends the values of the current leader until it is gone. Without a leader, waits for a candidate.
+async fn observe_one(
+    client: &Client,
+    queue: &Queue<'_>,
+    answers: &Answers<LeaderResponse>,
+) -> Result<(), Failure> {
+    let send = |revision, kv| {
+        let answer = LeaderResponse { header: header(client, revision), kv };
+        answers.send_large(answer.encoded_len(), || answer)
+    };
+    let (revision, leader) = current_leader(queue).await?;
+    let Some(leader) = leader else {
+        queue.watch(queue.keys.clone(), revision).await?.next(pending()).await?;
+        return Ok(());
+    };
+    let mut watch = queue.watch(KeyRange::of(&key_of(&leader.key)?), revision).await?;
+    send(revision, Some(leader)).await;
+    loop {
+        for change in watch.next(pending()).await?.unwrap_or_default() {
+            if !matches!(change.event.change, Change::Set { .. }) {
+                return Ok(());
+            }
+            send(change.revisions.revision, event(&change, false).kv).await;
+        }
+    }
+}
+
+async fn current_leader(queue: &Queue<'_>) -> Result<(Revision, Option<KeyValue>), Failure> {
+    queue.read(|tree| queue.first(tree).map(|first| key_value(&first, false))).await
+}

@@ -1,0 +1,51 @@
+//! The service `Lock`: the first client in a `queue` holds the lock.
+
+use std::time::Duration;
+
+use etcd_log::{KeyRange, Txn, TxnStep};
+
+use super::Reply;
+use super::kv::{header, key_of};
+use super::message::{self, messages};
+use super::queue::{Head, Queue};
+use super::wire::{HeaderResponse, ResponseHeader};
+use crate::api::http::grpc::Failure;
+use crate::node::Client;
+
+messages! {
+    LockRequest {
+        "1" name: bytes,
+        "2" lease: int64,
+    }
+
+    LockResponse {
+        "1" header: ResponseHeader,
+        "2" key: bytes,
+    }
+
+    UnlockRequest {
+        "1" key: bytes,
+    }
+}
+
+/// Waits for a lock, and returns the key that exists as long as it is held.
+pub(super) async fn lock(
+    client: &Client,
+    request: LockRequest,
+    limit: Duration,
+) -> Result<Reply<LockResponse>, Failure> {
+    let queue = Queue::of(client, &request.name, limit)?;
+    let Head { key, revision, .. } = queue.enter(request.lease, b"").await?;
+    Ok(LockResponse { header: header(client, revision), key: key.as_str().into() }.into())
+}
+
+/// Releases a lock.
+pub(super) async fn unlock(
+    client: &Client,
+    request: UnlockRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let delete = TxnStep::Delete(KeyRange::of(&key_of(&request.key)?));
+    let result = client.execute(Txn::of(vec![delete]), &[], limit).await?;
+    Ok(HeaderResponse { header: header(client, result.revision) }.into())
+}

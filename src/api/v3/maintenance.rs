@@ -1,0 +1,214 @@
+//! The service `Maintenance`, without snapshots: the status of this machine, alarms, and hashes of the keys.
+//! Also gRPC's own health check.
+
+use std::time::Duration;
+
+use etcd_log::{Alarm, AlarmKind, Command, KeyPath, KeyRange, NodeId, Revision};
+use etcd_projections::{KeyRevisions, KeyTree, Rejection, check_readable, compacted, later};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::kv::header;
+use super::message::{self, enumerations, messages};
+use super::range::signed;
+use super::wire::{Empty, ResponseHeader};
+use super::{ETCD_VERSION, Reply};
+use crate::api::http::grpc::{Code, Failure};
+use crate::node::{Client, Freshness};
+use crate::util::blocking::busy;
+
+const NOT_LEADER: Failure = Failure(Code::FailedPrecondition, "etcdserver: not leader");
+const CANNOT_MOVE: Failure =
+    Failure(Code::Unimplemented, "the leader cannot be chosen: stop this one to get another");
+const ALARM_ACTION: Failure = Failure(Code::InvalidArgument, "unknown action of an alarm");
+
+messages! {
+    StatusResponse {
+        "1" header: ResponseHeader,
+        "2" version: string,
+        "3" db_size as "dbSize": int64,
+        "4" leader: uint64,
+        "5" raft_index as "raftIndex": uint64,
+        "6" raft_term as "raftTerm": uint64,
+        "7" raft_applied_index as "raftAppliedIndex": uint64,
+        "8" errors: repeated string,
+        "9" db_size_in_use as "dbSizeInUse": int64,
+        "10" is_learner as "isLearner": bool,
+    }
+
+    AlarmRequest {
+        "1" action: enumeration "AlarmAction",
+        "2" member_id as "memberID": uint64,
+        "3" alarm: enumeration "AlarmType",
+    }
+
+    AlarmResponse {
+        "1" header: ResponseHeader,
+        "2" alarms: repeated AlarmMember,
+    }
+
+    AlarmMember {
+        "1" member_id as "memberID": uint64,
+        "2" alarm: enumeration "AlarmType",
+    }
+
+    /// Of `HashKV`. `Hash` has no fields.
+    HashRequest {
+        "1" revision: int64,
+    }
+
+    /// Of `HashKV`. `Hash` has the first two fields.
+    HashResponse {
+        "1" header: ResponseHeader,
+        "2" hash: uint32,
+        "3" compact_revision: int64,
+        "4" hash_revision: int64,
+    }
+
+    MoveLeaderRequest {
+        "1" target_id as "targetID": uint64,
+    }
+
+    HealthResponse {
+        "1" status: enumeration "ServingStatus",
+    }
+}
+
+enumerations! {
+    AlarmAction { Get = 0 "GET", Activate = 1 "ACTIVATE", Deactivate = 2 "DEACTIVATE", }
+    AlarmType { None = 0 "NONE", NoSpace = 1 "NOSPACE", Corrupt = 2 "CORRUPT", }
+    ServingStatus { Unknown = 0 "UNKNOWN", Serving = 1 "SERVING", }
+}
+
+/// Returns the status of this machine.
+pub(super) fn status(client: &Client) -> Reply<StatusResponse> {
+    let (status, revision) = (client.raft_status(), client.revision());
+    let header = header(client, revision);
+    // Tools divide by the size.
+    let bytes = signed(status.bytes.max(1));
+    let errors =
+        if status.leader.is_none() { vec!["etcdserver: no leader".to_owned()] } else { Vec::new() };
+    StatusResponse {
+        header,
+        version: ETCD_VERSION.to_owned(),
+        db_size: bytes,
+        leader: status.leader.map_or(0, |leader| leader.0),
+        raft_index: status.last,
+        raft_term: header.map_or(0, |header| header.raft_term),
+        raft_applied_index: status.applied,
+        errors,
+        db_size_in_use: bytes,
+        is_learner: status.is_learner,
+    }
+    .into()
+}
+
+/// Returns that this machine answers calls.
+pub(super) fn health() -> Reply<HealthResponse> {
+    HealthResponse { status: ServingStatus::Serving as i32 }.into()
+}
+
+/// Lists, raises or clears alarms.
+pub(super) async fn alarm(
+    client: &Client,
+    request: AlarmRequest,
+    limit: Duration,
+) -> Result<Reply<AlarmResponse>, Failure> {
+    let action = AlarmAction::try_from(request.action).map_err(|_| ALARM_ACTION)?;
+    let kind = match request.alarm() {
+        AlarmType::None => None,
+        AlarmType::NoSpace => Some(AlarmKind::NoSpace),
+        AlarmType::Corrupt => Some(AlarmKind::Corrupt),
+    };
+    let mut alarms = Vec::new();
+    if action == AlarmAction::Get {
+        alarms = client.alarms(limit).await?;
+        // A full disk needs no stored alarm: writes resume as soon as there is space.
+        let full = Alarm { machine: client.answered_by().machine, kind: AlarmKind::NoSpace };
+        if !client.has_room() && !alarms.contains(&full) {
+            alarms.push(full);
+        }
+        alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
+    } else if let Some(kind) = kind {
+        let alarm = Alarm { machine: NodeId(request.member_id), kind };
+        let raised = action == AlarmAction::Activate;
+        match client.propose(Command::Alarm { alarm, raised }, limit).await?.into_event() {
+            Err(Rejection::NothingToDo) if !raised => {}
+            Ok(_) | Err(Rejection::NothingToDo) => alarms.push(alarm),
+            Err(rejection) => return Err(rejection.into()),
+        }
+    }
+    let alarms = alarms.into_iter().map(alarm_member).collect();
+    Ok(AlarmResponse { header: header(client, client.revision()), alarms }.into())
+}
+
+fn alarm_member(Alarm { machine, kind }: Alarm) -> AlarmMember {
+    let alarm = match kind {
+        AlarmKind::NoSpace => AlarmType::NoSpace,
+        AlarmKind::Corrupt => AlarmType::Corrupt,
+        kind => later(&kind),
+    };
+    AlarmMember { member_id: machine.0, alarm: alarm as i32 }
+}
+
+/// Succeeds at once, since a log has no fragments. As in etcd, the answer has no header.
+pub(super) async fn defragment(
+    client: &Client,
+    _request: Empty,
+    limit: Duration,
+) -> Result<Reply<Empty>, Failure> {
+    client.require_root(Freshness::Stale, limit).await?;
+    Ok(Empty {}.into())
+}
+
+/// Succeeds only if the target leads already: openraft 0.9 cannot transfer a leadership.
+pub(super) async fn move_leader(
+    client: &Client,
+    request: MoveLeaderRequest,
+    limit: Duration,
+) -> Result<Reply<Empty>, Failure> {
+    client.require_root(Freshness::Stale, limit).await?;
+    let me = client.answered_by().machine;
+    if client.raft_status().leader != Some(me) {
+        return Err(NOT_LEADER);
+    }
+    if request.target_id == me.0 { Ok(Empty {}.into()) } else { Err(CANNOT_MOVE) }
+}
+
+/// Returns a hash of the keys of this machine at a revision. It is the same on all machines.
+pub(super) async fn hash(
+    client: &Client,
+    request: HashRequest,
+    limit: Duration,
+) -> Result<Reply<HashResponse>, Failure> {
+    client.require_root(Freshness::Stale, limit).await?;
+    let mut view = client.lasting_range(&KeyRange::all(), limit).await?;
+    let (current, compacted) = (view.tree.revision(), compacted(&view.tree));
+    let revision =
+        if request.revision > 0 { Revision(request.revision.cast_unsigned()) } else { current };
+    if revision != current {
+        check_readable(&view.tree, revision)?;
+        view = client.view_at_revision(revision, &KeyPath::top(), limit).await?;
+    }
+    let answer = HashResponse {
+        header: header(client, current),
+        hash: busy(true, || hash_of(&view.tree)),
+        compact_revision: compacted.map_or(-1, |revision| signed(revision.0)),
+        hash_revision: signed(revision.0),
+    };
+    Ok(answer.into())
+}
+
+fn hash_of(tree: &KeyTree) -> u32 {
+    let mut hasher = Xxh3::new();
+    for found in tree.range(&KeyRange::all()) {
+        let KeyRevisions { created, modified, version } = found.revisions;
+        let (key, value) = (found.key.as_str(), found.value);
+        for number in [key.len() as u64, value.len() as u64, created.0, modified.0, version] {
+            hasher.update(&number.to_le_bytes());
+        }
+        hasher.update(key.as_bytes());
+        hasher.update(value.as_bytes());
+    }
+    // Clients take 0 for a missing hash.
+    ((hasher.digest() >> 32) as u32).max(1)
+}

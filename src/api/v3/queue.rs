@@ -1,0 +1,162 @@
+//! The queue behind a lock or an election. It consists of ordinary keys, the same that etcd's client
+//! libraries write, so their clients and those of the services exclude each other.
+//!
+//! ```text
+//! NAME/694d…   created at revision 7    holds the lock, or leads
+//! NAME/1a2f…   created at revision 9    waits until the key before it is deleted
+//!      └ the lease of the client, with which the key ends
+//! ```
+
+use std::future::pending;
+use std::time::Duration;
+
+use etcd_log::{
+    Comparison, Condition, KeyPath, KeyRange, PutLease, Revision, Target, Txn, TxnStep,
+    encode_value,
+};
+use etcd_projections::{KeyTree, KeyValue};
+
+use super::kv::key_of;
+use super::lease::{self, lease_id};
+use super::range::{AnswerLimits, directory_of, range_of, signed};
+use super::watch::count_watch;
+use super::wire::LeaseGrantRequest;
+use super::{DEFAULT_TIMEOUT, error};
+use crate::api::http::grpc::{Code, Failure};
+use crate::node::{Client, Freshness, RangeWatch};
+use crate::util::blocking::busy;
+use crate::util::task;
+
+/// The lifetime of the lease for a client that names none, in seconds, as in etcd.
+const DEFAULT_TTL: i64 = 60;
+
+const EXPIRED: Failure = Failure(Code::Unknown, "mutex: session is expired");
+
+/// The queue of a name.
+pub(super) struct Queue<'c> {
+    client: &'c Client,
+    name: &'c [u8],
+    pub(super) keys: KeyRange,
+    /// The time limit of each read and write. Waiting has none.
+    limit: Duration,
+}
+
+/// The first place of a queue.
+pub(super) struct Head {
+    pub(super) key: KeyPath,
+    pub(super) lease: i64,
+    pub(super) created: Revision,
+    /// A revision at which it was the first.
+    pub(super) revision: Revision,
+}
+
+impl<'c> Queue<'c> {
+    pub(super) fn of(client: &'c Client, name: &'c [u8], limit: Duration) -> Result<Self, Failure> {
+        let keys = range_of(&[name, b"/"].concat(), &[name, b"0"].concat());
+        Ok(Self { client, name, keys: keys.ok_or(error::INVALID_KEY)?, limit })
+    }
+
+    /// Takes a place, or keeps the one that the lease has, and waits until it is the first. If the call
+    /// ends while it waits, the place is removed.
+    pub(super) async fn enter(&self, mut lease: i64, value: &[u8]) -> Result<Head, Failure> {
+        let Self { client, limit, .. } = *self;
+        let _counted = count_watch()?;
+        if lease == 0 {
+            let request = LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 };
+            lease = lease::grant(client, request, limit).await?.message.id;
+        }
+        let key = key_of(&[self.name, format!("/{lease:x}").as_bytes()].concat())?;
+        let put = Txn::of(vec![put(&key, value, lease)]);
+        let modified = client.execute(put, std::slice::from_ref(&self.keys), limit).await?.revision;
+        let mut waiter = Waiter { client, key: &key, modified, is_waiting: false };
+        loop {
+            let (revision, place) = self.read(|tree| self.place_of(&key, tree)).await?;
+            let (created, before) = place.ok_or(EXPIRED)?;
+            waiter.is_waiting = before.is_some();
+            let Some(before) = before else {
+                return Ok(Head { key: key.clone(), lease, created, revision });
+            };
+            let mut before = self.watch(KeyRange::of(&before), revision).await?;
+            let mut own = self.watch(KeyRange::of(&key), revision).await?;
+            tokio::select! {
+                changes = before.next(pending()) => changes?,
+                changes = own.next(pending()) => changes?,
+            };
+        }
+    }
+
+    /// Returns when a key was created, and the key before it in the queue; `None` if it does not exist.
+    fn place_of(&self, key: &KeyPath, tree: &KeyTree) -> Option<(Revision, Option<KeyPath>)> {
+        let own = created(&tree.key_value(key)?);
+        let earlier = tree.range(&self.keys).filter(|other| created(other) < own);
+        Some((own, earlier.max_by_key(created).map(|before| before.key.clone())))
+    }
+
+    /// Returns the first key of the queue.
+    pub(super) fn first<'t>(&self, tree: &'t KeyTree) -> Option<KeyValue<'t>> {
+        tree.range(&self.keys).min_by_key(created)
+    }
+
+    /// Looks at the current keys. Also returns their revision.
+    pub(super) async fn read<T>(
+        &self,
+        look: impl FnOnce(&KeyTree) -> T,
+    ) -> Result<(Revision, T), Failure> {
+        let now = self.client.read_range(&self.keys, Freshness::Linearizable, self.limit).await?;
+        let tree = now.state.tree().clone();
+        drop(now);
+        let is_long = tree.range(&self.keys).nth(AnswerLimits::SMALL.keys).is_some();
+        Ok((tree.revision(), busy(is_long, || look(&tree))))
+    }
+
+    /// Watches keys after a revision.
+    pub(super) async fn watch(
+        &self,
+        keys: KeyRange,
+        after: Revision,
+    ) -> Result<RangeWatch, Failure> {
+        let directory = directory_of(&keys);
+        Ok(self.client.watch_range(keys, directory, Some(after.next()), self.limit).await?.0)
+    }
+}
+
+fn created(found: &KeyValue<'_>) -> Revision {
+    found.revisions.created
+}
+
+/// Returns the step that sets a key of a queue. Without a lease, the key keeps the one that it has.
+pub(super) fn put(key: &KeyPath, value: &[u8], lease: i64) -> TxnStep {
+    let lease = if lease == 0 { PutLease::Keep } else { PutLease::Lease(lease_id(lease)) };
+    TxnStep::Put { key: key.clone(), value: Some(encode_value(value).into()), lease }
+}
+
+/// Returns a transaction that takes a step only if a key has a revision.
+pub(super) fn only_if(key: &KeyPath, target: Target, step: TxnStep) -> Txn {
+    let condition = Condition { range: KeyRange::of(key), target, result: Comparison::Equal };
+    Txn { conditions: vec![condition], ..Txn::of(vec![step]) }
+}
+
+/// Removes a place that still waits when it is dropped.
+struct Waiter<'w> {
+    client: &'w Client,
+    key: &'w KeyPath,
+    /// The revision at which this call has set the key.
+    modified: Revision,
+    is_waiting: bool,
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        if !self.is_waiting {
+            return;
+        }
+        // A retry of the client sets the key again, and may hold the lock before this is applied.
+        let unchanged = Target::Modified(signed(self.modified.0));
+        let remove = only_if(self.key, unchanged, TxnStep::Delete(KeyRange::of(self.key)));
+        let client = self.client.clone();
+        task::spawn(async move {
+            // If this fails, the key ends with its lease.
+            let _removed = client.execute(remove, &[], DEFAULT_TIMEOUT).await;
+        });
+    }
+}

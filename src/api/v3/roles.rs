@@ -1,0 +1,201 @@
+//! The service `Auth`: roles, and their rights on ranges of keys.
+//!
+//! In etcd, the role `root` has to be created. Here it always exists and permits everything, so creating it
+//! and granting to it succeed without effect.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use etcd_log::{Command, Grant, KeyRange, Right, RoleChange, UserChange, UserName};
+use etcd_projections::Rejection;
+
+use super::Reply;
+use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED};
+use super::kv::{done, header};
+use super::message::{self, enumerations, messages};
+use super::range::range_of;
+use super::wire::{Empty, HeaderResponse, ResponseHeader};
+use crate::api::http::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::http::grpc::Failure;
+use crate::node::{Accounts, Client};
+
+const ROOT: &str = UserName::ROOT;
+
+pub(super) const ROLE_NOT_FOUND: Failure =
+    Failure(FailedPrecondition, "etcdserver: role name not found");
+const EMPTY_NAME: Failure = Failure(InvalidArgument, "etcdserver: role name is empty");
+const ROLE_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: role name already exists");
+const NO_PERMISSION: Failure = Failure(InvalidArgument, "etcdserver: permission not given");
+const EMPTY_RANGE: Failure =
+    Failure(InvalidArgument, "etcdserver: the range of the permission is empty");
+const NOT_GRANTED: Failure =
+    Failure(FailedPrecondition, "etcdserver: permission is not granted to the role");
+
+messages! {
+    RoleAddRequest {
+        "1" name: string,
+    }
+
+    RoleRequest {
+        "1" role: string,
+    }
+
+    GrantRequest {
+        "1" name: string,
+        "2" perm: RangePermission,
+    }
+
+    RevokeRequest {
+        "1" role: string,
+        "2" key: bytes,
+        "3" range_end: bytes,
+    }
+
+    RangePermission {
+        "1" perm_type as "permType": enumeration "PermissionType",
+        "2" key: bytes,
+        "3" range_end: bytes,
+    }
+
+    RoleResponse {
+        "1" header: ResponseHeader,
+        "2" perm: repeated RangePermission,
+    }
+
+    RolesResponse {
+        "1" header: ResponseHeader,
+        "2" roles: repeated string,
+    }
+}
+
+enumerations! {
+    PermissionType { Read = 0 "READ", Write = 1 "WRITE", ReadWrite = 2 "READWRITE", }
+}
+
+/// Creates a role.
+pub(super) async fn add(
+    client: &Client,
+    request: RoleAddRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    if request.name.is_empty() {
+        return Err(EMPTY_NAME);
+    }
+    change(client, &request.name, RoleChange::Add, limit).await
+}
+
+/// Deletes a role, and revokes it from all users.
+pub(super) async fn delete(
+    client: &Client,
+    request: RoleRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    if request.role != ROOT {
+        return change(client, &request.role, RoleChange::Remove, limit).await;
+    }
+    let access = client.accounts(Accounts::All, limit).await?;
+    if access.is_enabled() {
+        return Err(ROOT_IS_NEEDED);
+    }
+    for (name, user) in access.users() {
+        if let Some(root) = user.roles.iter().find(|role| role.as_str() == ROOT) {
+            let revoke =
+                Command::User { name: name.clone(), change: UserChange::Revoke(root.clone()) };
+            if let Err(Rejection::Denied(denied)) =
+                client.propose(revoke, limit).await?.into_event()
+            {
+                return Err(denied.into());
+            }
+        }
+    }
+    Ok(done(client))
+}
+
+/// Grants a right on a range. It replaces an earlier one on the same range.
+pub(super) async fn grant(
+    client: &Client,
+    request: GrantRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let RangePermission { perm_type, key, range_end } = request.perm.ok_or(NO_PERMISSION)?;
+    let right = match PermissionType::try_from(perm_type).map_err(|_| NO_PERMISSION)? {
+        PermissionType::Read => Right::Read,
+        PermissionType::Write => Right::Write,
+        PermissionType::ReadWrite => Right::ReadWrite,
+    };
+    let ranges = vec![range_of(&key, &range_end).ok_or(EMPTY_RANGE)?];
+    change(client, &request.name, RoleChange::Grant(Grant { right, ranges }), limit).await
+}
+
+/// Revokes the right on a range.
+pub(super) async fn revoke(
+    client: &Client,
+    request: RevokeRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    // The log has the same rejection for a missing role and for a missing right.
+    if client.accounts(Accounts::All, limit).await?.role(&request.role).is_none() {
+        return Err(if request.role == ROOT { ROOT_IS_NEEDED } else { ROLE_NOT_FOUND });
+    }
+    let range = range_of(&request.key, &request.range_end).ok_or(NOT_GRANTED)?;
+    let revoked = change(client, &request.role, RoleChange::Revoke(vec![range]), limit).await;
+    revoked.map_err(|failure| if failure == ROLE_NOT_FOUND { NOT_GRANTED } else { failure })
+}
+
+/// Returns the rights of a role.
+pub(super) async fn get(
+    client: &Client,
+    request: RoleRequest,
+    limit: Duration,
+) -> Result<Reply<RoleResponse>, Failure> {
+    let access = client.accounts(Accounts::Role(&request.role), limit).await?;
+    let perm = match access.role(&request.role) {
+        Some(role) => role.0.iter().map(|(range, right)| permission(range, *right)).collect(),
+        None if request.role == ROOT => vec![permission(&KeyRange::all(), Right::ReadWrite)],
+        None => return Err(ROLE_NOT_FOUND),
+    };
+    Ok(RoleResponse { header: header(client, client.revision()), perm }.into())
+}
+
+/// Returns the names of all roles. `root` is among them once a user has it.
+pub(super) async fn list(
+    client: &Client,
+    _request: Empty,
+    limit: Duration,
+) -> Result<Reply<RolesResponse>, Failure> {
+    let access = client.accounts(Accounts::All, limit).await?;
+    let granted = access.users().flat_map(|(_, user)| &user.roles);
+    let roles: BTreeSet<_> = access.roles().chain(granted).collect();
+    let roles = roles.into_iter().map(ToString::to_string).collect();
+    Ok(RolesResponse { header: header(client, client.revision()), roles }.into())
+}
+
+fn permission(range: &KeyRange, right: Right) -> RangePermission {
+    let kind = match right {
+        Right::Read => PermissionType::Read,
+        Right::Write => PermissionType::Write,
+        Right::ReadWrite => PermissionType::ReadWrite,
+    };
+    let end = if range.is_one_key() { b"" } else { range.end().unwrap_or(b"\0") };
+    RangePermission { perm_type: kind as i32, key: range.start().to_vec(), range_end: end.to_vec() }
+}
+
+async fn change(
+    client: &Client,
+    name: &str,
+    change: RoleChange,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    if name == ROOT {
+        client.accounts(Accounts::All, limit).await?;
+        return Ok(done(client));
+    }
+    let invalid = if change == RoleChange::Add { INVALID_NAME } else { ROLE_NOT_FOUND };
+    let name = name.parse().map_err(|_| invalid)?;
+    let explain = |why: &Rejection| match why {
+        Rejection::KeyExists(_) => Some(ROLE_EXISTS),
+        Rejection::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
+        _ => None,
+    };
+    auth::change(client, Command::Role { name, change }, limit, &explain).await
+}

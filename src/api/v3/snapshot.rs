@@ -1,0 +1,70 @@
+//! The method `Snapshot`: sends the keys as a file that etcd can restore.
+
+use std::io::{self, BufWriter, Write};
+
+use etcd_log::KeyRange;
+use tokio::runtime::Handle;
+
+use super::message::{self, messages};
+use super::wire::Empty;
+use super::{DEFAULT_TIMEOUT, ETCD_VERSION};
+use crate::api::http::grpc::{Answers, Code, Failure, Requests};
+use crate::node::{Client, Freshness};
+use crate::storage::etcd_snapshot::SnapshotWriter;
+use crate::util::blocking::blocking;
+
+/// The size of the file's piece in one answer.
+const PIECE_BYTES: usize = 256 << 10;
+
+const INCOMPLETE: Failure = Failure(Code::Internal, "the snapshot is incomplete");
+
+messages! {
+    SnapshotResponse {
+        "2" remaining_bytes: uint64,
+        "3" blob: bytes,
+        "4" version: string,
+    }
+}
+
+/// Sends a snapshot of this machine's keys. As in etcd, that needs no majority.
+pub(super) async fn snapshot(
+    client: Client,
+    _requests: Requests<Empty>,
+    answers: Answers<SnapshotResponse>,
+) -> Result<(), Failure> {
+    client.require_root(Freshness::Stale, DEFAULT_TIMEOUT).await?;
+    let view = client.lasting_range(&KeyRange::all(), DEFAULT_TIMEOUT).await?;
+    let send = move || {
+        // All of it, since its permit limits the number of snapshots in progress.
+        let view = view;
+        let writer = SnapshotWriter::new(&view.tree, view.time)?;
+        let pieces = Pieces { answers, remaining: writer.database_bytes() };
+        writer.write(&mut BufWriter::with_capacity(PIECE_BYTES, pieces))
+    };
+    blocking(send).await.map_err(|_| INCOMPLETE)
+}
+
+/// Sends what is written, and blocks until the client takes it.
+struct Pieces {
+    answers: Answers<SnapshotResponse>,
+    remaining: u64,
+}
+
+impl Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
+        self.remaining = self.remaining.saturating_sub(piece.len() as u64);
+        let answer = || SnapshotResponse {
+            remaining_bytes: self.remaining,
+            blob: piece.to_vec(),
+            version: ETCD_VERSION.to_owned(),
+        };
+        // Each piece counts as large, so that a client that stops reading is disconnected.
+        let is_sent = Handle::current().block_on(self.answers.send_large(PIECE_BYTES, answer));
+        if is_sent { Ok(piece.len()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,191 @@
+//! The service `Auth`: users, their passwords and their roles.
+
+use std::time::Duration;
+
+use etcd_log::{Command, SecretHash, UserChange, UserName};
+use etcd_projections::{Account, Rejection};
+
+use super::Reply;
+use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED};
+use super::kv::header;
+use super::message::{self, messages};
+use super::roles::{ROLE_NOT_FOUND, RolesResponse};
+use super::wire::{Empty, HeaderResponse, ResponseHeader};
+use crate::api::http::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::http::grpc::Failure;
+use crate::node::{Accounts, Client};
+use crate::security::{LoginError, PASSWORD_BYTES, hash_password};
+
+const EMPTY_NAME: Failure = Failure(InvalidArgument, "etcdserver: user name is empty");
+const USER_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: user name already exists");
+const USER_NOT_FOUND: Failure = Failure(FailedPrecondition, "etcdserver: user name not found");
+const ROLE_NOT_GRANTED: Failure =
+    Failure(FailedPrecondition, "etcdserver: role is not granted to the user");
+const INVALID_PASSWORD: Failure = Failure(
+    InvalidArgument,
+    "etcdserver: a password must have at most 1024 bytes, and not be hashed",
+);
+/// In etcd, it is a name like any other.
+const GUEST: Failure = Failure(
+    InvalidArgument,
+    "etcdserver: the rights of the user guest apply to all clients without credentials: choose another name, or run etcd user add guest",
+);
+
+messages! {
+    UserRequest {
+        "1" name: string,
+    }
+
+    UserAddRequest {
+        "1" name: string,
+        "2" password: string,
+        "3" options: UserAddOptions,
+        "4" hashed_password: string,
+    }
+
+    UserAddOptions {
+        "1" no_password: bool,
+    }
+
+    PasswordRequest {
+        "1" name: string,
+        "2" password: string,
+        "3" hashed_password: string,
+    }
+
+    GrantRoleRequest {
+        "1" user: string,
+        "2" role: string,
+    }
+
+    RevokeRoleRequest {
+        "1" name: string,
+        "2" role: string,
+    }
+
+    UsersResponse {
+        "1" header: ResponseHeader,
+        "2" users: repeated string,
+    }
+}
+
+/// Creates a user.
+pub(super) async fn add(
+    client: &Client,
+    request: UserAddRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let name: UserName = match request.name.as_str() {
+        "" => return Err(EMPTY_NAME),
+        UserName::GUEST => return Err(GUEST),
+        name => name.parse().map_err(|_| INVALID_NAME)?,
+    };
+    // The permission is checked first, since hashing is expensive.
+    client
+        .precheck(&Command::User { name, change: UserChange::Add { password: None } }, limit)
+        .await?;
+    let password = if request.options.is_some_and(|options| options.no_password) {
+        None
+    } else {
+        Some(hashed(request.password, &request.hashed_password).await?)
+    };
+    change(client, &request.name, UserChange::Add { password }, limit).await
+}
+
+/// Replaces the password of a user, which ends its sessions.
+pub(super) async fn change_password(
+    client: &Client,
+    request: PasswordRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let name = request.name.parse().map_err(|_| USER_NOT_FOUND)?;
+    let any = UserChange::Password(SecretHash::locked());
+    client.precheck(&Command::User { name, change: any }, limit).await?;
+    let password = hashed(request.password, &request.hashed_password).await?;
+    change(client, &request.name, UserChange::Password(password), limit).await
+}
+
+/// Deletes a user.
+pub(super) async fn delete(
+    client: &Client,
+    request: UserRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    change(client, &request.name, UserChange::Remove, limit).await
+}
+
+/// Grants a role to a user.
+pub(super) async fn grant_role(
+    client: &Client,
+    request: GrantRoleRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let role = request.role.parse().map_err(|_| ROLE_NOT_FOUND)?;
+    change(client, &request.user, UserChange::Grant(role), limit).await
+}
+
+/// Revokes a role from a user.
+pub(super) async fn revoke_role(
+    client: &Client,
+    request: RevokeRoleRequest,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    if [&request.name, &request.role] == [UserName::ROOT; 2]
+        && client.accounts(Accounts::All, limit).await?.is_enabled()
+    {
+        return Err(ROOT_IS_NEEDED);
+    }
+    let role = request.role.parse().map_err(|_| ROLE_NOT_GRANTED)?;
+    change(client, &request.name, UserChange::Revoke(role), limit).await
+}
+
+/// Returns the roles of a user.
+pub(super) async fn get(
+    client: &Client,
+    request: UserRequest,
+    limit: Duration,
+) -> Result<Reply<RolesResponse>, Failure> {
+    let access = client.accounts(Accounts::User(&request.name), limit).await?;
+    let user = access.user(&request.name).ok_or(USER_NOT_FOUND)?;
+    let roles = user.roles.iter().map(ToString::to_string).collect();
+    Ok(RolesResponse { header: header(client, client.revision()), roles }.into())
+}
+
+/// Returns the names of all users.
+pub(super) async fn list(
+    client: &Client,
+    _request: Empty,
+    limit: Duration,
+) -> Result<Reply<UsersResponse>, Failure> {
+    let access = client.accounts(Accounts::All, limit).await?;
+    let users = access.users().map(|(name, _)| name.to_string()).collect();
+    Ok(UsersResponse { header: header(client, client.revision()), users }.into())
+}
+
+/// Hashes a password. A hash of etcd, made with bcrypt, cannot be used instead.
+async fn hashed(password: String, hash_of_etcd: &str) -> Result<SecretHash, Failure> {
+    if password.len() > PASSWORD_BYTES || !hash_of_etcd.is_empty() {
+        return Err(INVALID_PASSWORD);
+    }
+    Ok(hash_password(password).await.map_err(LoginError::from)?)
+}
+
+async fn change(
+    client: &Client,
+    name: &str,
+    change: UserChange,
+    limit: Duration,
+) -> Result<Reply<HeaderResponse>, Failure> {
+    let name: UserName = name.parse().map_err(|_| USER_NOT_FOUND)?;
+    let (user, revokes) =
+        (Account::User(name.clone()).key(), matches!(change, UserChange::Revoke(_)));
+    let explain = |why: &Rejection| match why {
+        Rejection::KeyExists(_) => Some(USER_EXISTS),
+        Rejection::AccountNotFound(key) if *key == user => Some(USER_NOT_FOUND),
+        Rejection::AccountNotFound(_) if revokes => Some(ROLE_NOT_GRANTED),
+        Rejection::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
+        Rejection::RootNeeded => Some(ROOT_IS_NEEDED),
+        _ => None,
+    };
+    auth::change(client, Command::User { name, change }, limit, &explain).await
+}
