@@ -11,7 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use crate::gateway::call;
+use crate::caller::Caller;
 use crate::support::{Server, limit};
 
 type Client = SendRequest<Full<Bytes>>;
@@ -94,12 +94,12 @@ async fn small_request_needs_little_memory() {
     assert!(grown < 50, "{grown} MiB for a request of 1.4 MB");
     let operations = vec![serde_json::json!({"": 0}); 250_000];
     let request = serde_json::json!({"success": operations});
-    assert_eq!(call(&server.url, "kv/txn", &request).0, 400);
+    assert_eq!(Caller::of(&server.url).call("kv/txn", &request).0, 400);
     let grown = (server.peak_kib() - before) >> 10;
     assert!(grown < 100, "{grown} MiB for a request of 2 MB");
 }
 
-/// A client opens thousands of watches on one connection and reads none. Others are served.
+/// A client opens 10,000 watches on one connection and reads none. Others are served.
 #[tokio::test]
 async fn unread_streams_harm_no_other_client() {
     limit::begin();
@@ -117,7 +117,7 @@ async fn unread_streams_harm_no_other_client() {
     // All keys from revision 2 on.
     let create = framed(b"\x0a\x08\x0a\x01\0\x12\x01\0\x18\x02");
     let mut unread = Vec::new();
-    for _ in 0..5000 {
+    for _ in 0..10_000 {
         let (mut client, request) =
             (client.clone(), request(&server, "/etcdserverpb.Watch/Watch", &[], create.clone()));
         client.ready().await.unwrap();
@@ -130,6 +130,6 @@ async fn unread_streams_harm_no_other_client() {
         assert_eq!(status(answer.unwrap().unwrap()).await, "0");
     }
     let grown = server.resident_kib().saturating_sub(before) >> 10;
-    assert!(grown < 1500, "{grown} MiB for streams of 2 MiB each, which would be 10 GiB");
+    assert!(grown < 1500, "{grown} MiB for streams of 2 MiB each, which would be 20 GiB");
     drop(unread);
 }

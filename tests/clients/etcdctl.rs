@@ -8,17 +8,19 @@ use tempfile::TempDir;
 use crate::support::{Server, eventually, program};
 use crate::tools;
 
-struct Etcdctl(String);
+/// The client of the server at a URL.
+pub(crate) struct Etcdctl(pub(crate) String);
 
 impl Etcdctl {
     fn command(&self, args: &[&str]) -> Command {
         let mut command = program(&tools::folder().unwrap().join("etcdctl"), args);
         command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", &self.0);
+        command.env("ETCDCTL_DIAL_TIMEOUT", "1m").env("ETCDCTL_COMMAND_TIMEOUT", "1m");
         command
     }
 
     /// Runs a command line, whose words are separated by spaces. Returns its output.
-    fn run(&self, line: &str) -> String {
+    pub(crate) fn run(&self, line: &str) -> String {
         let args: Vec<_> = line.split(' ').collect();
         let done = self.command(&args).output().unwrap();
         let [out, err] = [done.stdout, done.stderr].map(|text| String::from_utf8(text).unwrap());
@@ -74,4 +76,35 @@ fn connections_can_have_tls() {
     let line = format!("--cacert={} put /a b", authority.display());
     assert_eq!(etcdctl.run(&line), "OK\n");
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"b""#));
+}
+
+#[test]
+fn users_and_roles_are_those_of_the_v1_api() {
+    if tools::folder().is_none() {
+        return;
+    }
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let etcdctl = Etcdctl(server.url.replace("http://", ""));
+    for (line, expected) in [
+        ("auth enable", "root user does not exist"),
+        ("user add root:r", "User root created"),
+        ("auth enable", "Authentication Enabled"),
+        ("get /app/a", "user name is empty"),
+        ("--user=root:wrong get /app/a", "authentication failed, invalid user ID or password"),
+        ("--user=root:r user add alice:a", "User alice created"),
+        ("--user=root:r role add dev", "Role dev created"),
+        ("--user=root:r role grant-permission dev readwrite /app/ --prefix", "Role dev updated"),
+        ("--user=root:r user grant-role alice dev", "Role dev is granted to user alice"),
+        ("--user=alice:a role get dev", "[/app/, /app0) (prefix /app/)"),
+        ("--user=alice:a put /app/a 1", "OK"),
+        ("--user=alice:a put /other 1", "permission denied"),
+        ("--user=root:r defrag", "Finished defragmenting"),
+    ] {
+        let output = etcdctl.run(line);
+        assert!(output.contains(expected), "{line}: {output}");
+    }
+    let alice = server.client_as("alice", "a");
+    assert!(alice.get("/v1/history/app/a").body.contains(r#""by":"alice""#));
+    assert_eq!(alice.set("other", "1").status, 403);
 }

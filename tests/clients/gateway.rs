@@ -1,56 +1,20 @@
 //! The JSON gateway: one truth for the clients of etcd and of the v1 API.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::{BufRead as _, BufReader};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Credentials, PATIENCE, Server, agent, agent_of, eventually};
-
-/// Encodes a key or a value.
-pub(crate) fn bytes(text: &str) -> String {
-    STANDARD.encode(text)
-}
-
-fn text(value: &Value) -> String {
-    String::from_utf8(STANDARD.decode(value.as_str().unwrap()).unwrap()).unwrap()
-}
-
-/// Sends a request to the gateway of a server at this URL. Returns the status and the answer.
-pub(crate) fn call(url: &str, method: &str, request: &Value) -> (u16, Value) {
-    send(&agent(PATIENCE), url, method, request)
-}
-
-/// Sends a request of a user.
-pub(crate) fn call_as(
-    url: &str,
-    user: &Credentials,
-    method: &str,
-    request: &Value,
-) -> (u16, Value) {
-    send(&agent_of(PATIENCE, None, Some(user)), url, method, request)
-}
-
-fn send(agent: &ureq::Agent, url: &str, method: &str, request: &Value) -> (u16, Value) {
-    let sent = agent.post(format!("{url}/v3/{method}")).send(request.to_string().as_bytes());
-    let mut answer = sent.unwrap_or_else(|error| panic!("{method} {request}: {error}"));
-    let body = answer.body_mut().with_config().limit(1 << 30).read_to_string().unwrap();
-    let value = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{body}: {error}"));
-    (answer.status().as_u16(), value)
-}
+use crate::caller::{Caller, bytes, text};
+use crate::support::{PATIENCE, Server, eventually};
 
 fn succeed(server: &Server, method: &str, request: &Value) -> Value {
-    let (status, answer) = call(&server.url, method, request);
-    assert_eq!(status, 200, "{method} {request}: {answer}");
-    answer
+    Caller::of(&server.url).succeed(method, request)
 }
 
 fn put(server: &Server, key: &str, value: &str) -> Value {
-    succeed(server, "kv/put", &json!({"key": bytes(key), "value": bytes(value)}))
+    Caller::of(&server.url).put(key, value)
 }
 
 fn fresh() -> (TempDir, Server) {
@@ -91,8 +55,9 @@ fn both_apis_see_the_same_keys_and_their_past() {
     assert_eq!(server.get("/v1/keys/app/port").status, 404);
     // The past of both is readable after a restart, too.
     let url = server.url.clone();
-    assert_eq!(call(&url, "kv/compaction", &json!({"revision": 3})).0, 200);
-    let (status, gone) = call(&url, "kv/range", &json!({"key": key, "revision": revision}));
+    assert_eq!(Caller::of(&url).call("kv/compaction", &json!({"revision": 3})).0, 200);
+    let (status, gone) =
+        Caller::of(&url).call("kv/range", &json!({"key": key, "revision": revision}));
     assert_eq!((status, gone["code"].as_u64()), (400, Some(11)), "{gone}");
     assert!(gone["error"].as_str().unwrap().contains("compacted"), "{gone}");
     let then = server.get(&format!("/v1/keys/app/port?at={index}"));
@@ -101,10 +66,7 @@ fn both_apis_see_the_same_keys_and_their_past() {
 
 /// The watch is answered with lines, one for each group of revisions.
 fn watch(server: &Server, request: &Value) -> impl Iterator<Item = Value> + use<> {
-    let agent = server.agent(5 * PATIENCE);
-    let sent = agent.post(format!("{}/v3/watch", server.url)).send(request.to_string().as_bytes());
-    let lines = BufReader::new(sent.unwrap().into_body().into_reader()).lines();
-    lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap()["result"].take())
+    Caller::of(&server.url).stream("watch", request)
 }
 
 /// Reads changes until this many have come, as kind, key and revision.
@@ -206,7 +168,7 @@ fn lease_outlives_pauses_and_restarts() {
 fn invalid_requests_get_the_reason() {
     let (_dir, server) = fresh();
     let refused = |method: &str, request: Value| {
-        let (status, answer) = call(&server.url, method, &request);
+        let (status, answer) = Caller::of(&server.url).call(method, &request);
         let text = answer["error"].as_str().unwrap_or_default().to_owned();
         assert_eq!(answer["message"], text, "{answer}");
         (status, text)

@@ -1,11 +1,19 @@
 //! Clients of etcd v3 against real processes: the JSON gateway, calls over HTTP/2, etcdctl, and the same
 //! requests to etcd itself.
 
+mod caller;
 mod calls;
+mod choices;
 mod differential;
 mod etcdctl;
+mod failover;
 mod gateway;
+mod kubernetes;
+mod locks;
+mod members;
 mod rights;
+mod snapshots;
 #[path = "../support/mod.rs"]
 mod support;
 mod tools;
+mod upgrade;

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::gateway::{bytes, call, call_as};
+use crate::caller::{Caller, bytes, list, revision, text};
+use crate::choices::{Choices, KEYS};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Credentials, Server};
 
@@ -29,9 +30,9 @@ fn every_method_obeys_the_rights_of_the_user() {
     enable_auth(&server);
     let alice = Credentials::password("alice", ALICE);
     let ask = |method: &str, request: &Value| {
-        let (anonymous, answer) = call(&server.url, method, request);
+        let (anonymous, answer) = Caller::of(&server.url).call(method, request);
         assert_eq!(anonymous, 401, "{method} {request}: {answer}");
-        call_as(&server.url, &alice, method, request)
+        Caller::of(&server.url).with(&alice).call(method, request)
     };
     let lease = json!({"ID": 7, "TTL": 100});
     for (method, request) in [
@@ -47,7 +48,7 @@ fn every_method_obeys_the_rights_of_the_user() {
     // This lease ends with a key that alice may not write.
     let root = Credentials::password("root", ROOT);
     let attached = json!({"key": bytes("/other"), "value": bytes("secret"), "lease": 7});
-    assert_eq!(call_as(&server.url, &root, "kv/put", &attached).0, 200);
+    assert_eq!(Caller::of(&server.url).with(&root).call("kv/put", &attached).0, 200);
     for (method, request) in [
         ("kv/put", put("/other")),
         ("kv/put", json!({"key": bytes("/app/a"), "lease": 7})),
@@ -67,7 +68,140 @@ fn every_method_obeys_the_rights_of_the_user() {
     server.credentials = Some(root);
     change(&server, "PUT", "/v1/quotas/app", &[("bytes", "1KiB")]);
     let large = json!({"key": bytes("/app/a"), "value": bytes(&"x".repeat(2000))});
-    let (status, answer) = call_as(&server.url, &alice, "kv/put", &large);
+    let (status, answer) = Caller::of(&server.url).with(&alice).call("kv/put", &large);
     assert_eq!((status, &answer["code"]), (429, &json!(8)), "{answer}");
     assert!(server.get("/v1/keys/other").body.contains("secret"));
+}
+
+/// Returns the keys of the tests that are in the range of a request or a permission.
+fn keys_in(range: &Value) -> impl Iterator<Item = &'static str> + use<> {
+    let (start, end) = (text(&range["key"]), text(&range["range_end"]));
+    KEYS.into_iter().filter(move |key| match end.as_str() {
+        "" => *key == start,
+        end => **key >= *start && (end == "\0" || *key < end),
+    })
+}
+
+/// Returns the values of all fields with a name, at any depth.
+fn all_named<'v>(value: &'v Value, name: &str) -> Vec<&'v Value> {
+    let fields = value.as_object().into_iter().flat_map(|fields| fields.values());
+    let below = fields.chain(list(value)).flat_map(|part| all_named(part, name));
+    below.chain(value.get(name)).collect()
+}
+
+/// Returns the keys of which a successful call reveals something: by naming, counting or comparing them.
+fn revealed(method: &str, request: &Value, answer: &Value) -> Vec<String> {
+    let listed = all_named(answer, "keys").into_iter().flat_map(list);
+    let named = all_named(answer, "key").into_iter().chain(listed).map(text);
+    let compared = all_named(request, "compare").into_iter().flat_map(list);
+    let counted = all_named(request, "request_range")
+        .into_iter()
+        .chain((method == "kv/range").then_some(request));
+    named.chain(compared.chain(counted).flat_map(keys_in).map(str::to_owned)).collect()
+}
+
+/// etcd had holes in nested transactions, previous values, open ranges, and the keys of leases.
+#[test]
+fn random_requests_read_and_change_nothing_outside_of_random_rights() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let [root, alice] = Caller::of(&server.url).enable_auth();
+    let (mut choices, mut permitted) = (Choices(0x2545_f491_4f6c_dd1d), 0);
+    for _ in 0..20 {
+        let grants: Vec<_> = (0..=choices.below(4)).map(|_| choices.permission()).collect();
+        root.succeed("auth/role/add", &json!({"name": "dev"}));
+        root.succeed("auth/user/grant", &json!({"user": "alice", "role": "dev"}));
+        for grant in &grants {
+            root.succeed("auth/role/grant", &json!({"name": "dev", "perm": grant}));
+        }
+        let may = |right: &str, key: &str| {
+            let granted =
+                grants.iter().filter(|it| it["permType"].as_str().unwrap().contains(right));
+            granted.flat_map(keys_in).any(|granted| granted == key)
+        };
+        let protected = || {
+            let all = root.succeed("kv/range", &range("\0", "\0"));
+            let keys = list(&all["kvs"]).iter().filter(|kv| !may("WRITE", &text(&kv["key"])));
+            (keys.cloned().collect::<Vec<_>>(), revision(&all))
+        };
+        for _ in 0..40 {
+            root.call("kv/put", &choices.put());
+            let ((before, current), lease) = (protected(), 1 + choices.below(4));
+            let name = bytes(choices.of(&["a", "a/b"]));
+            let (method, request) = match choices.below(12) {
+                0 => ("lease/timetolive", json!({"ID": lease, "keys": true})),
+                1 => ("election/leader", json!({"name": name})),
+                2 => ("lock/unlock", choices.keys()),
+                3 => (
+                    "election/proclaim",
+                    json!({"leader": {"key": name, "rev": current, "lease": lease}}),
+                ),
+                4 => ("election/resign", json!({"leader": {"key": name, "rev": current}})),
+                _ => choices.request(current),
+            };
+            let (status, answer) = alice.call(method, &request);
+            let case = format!("{method} {request}: {answer}, with {grants:?}");
+            assert_eq!(protected().0, before, "{case}");
+            if status == 200 {
+                assert!(
+                    revealed(method, &request, &answer).iter().all(|key| may("READ", key)),
+                    "{case}"
+                );
+                permitted += 1;
+            }
+            let watched = choices.keys();
+            let created =
+                alice.stream("watch", &json!({"create_request": watched})).next().unwrap();
+            assert!(
+                created["canceled"] == true || keys_in(&watched).all(|key| may("READ", key)),
+                "{watched} with {grants:?}"
+            );
+        }
+        root.succeed("auth/role/delete", &json!({"role": "dev"}));
+    }
+    assert!(permitted > 100, "only {permitted} requests were permitted");
+}
+
+#[test]
+fn user_without_rights_can_neither_administer_nor_wait_for_locks() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let anonymous = Caller::of(&server.url);
+    let [root, alice] = anonymous.enable_auth();
+    // Each method reads its own fields. The name is valid Base64, too.
+    let request = json!({
+        "name": "root", "user": "alice", "role": "root", "password": "x", "perm": range("a", ""),
+        "action": "ACTIVATE", "alarm": "NOSPACE", "revision": 1,
+    });
+    let services = [
+        ("auth", "enable disable"),
+        ("auth/user", "add get list delete changepw grant revoke"),
+        ("auth/role", "add get list delete grant revoke"),
+        ("maintenance", "alarm defragment hash hashkv transfer-leadership"),
+        ("cluster/member", "remove"),
+        ("kv", "compaction"),
+    ];
+    let refused = |method: &str, request: &Value| {
+        assert_eq!(
+            [&anonymous, &alice].map(|it| it.call(method, request).0),
+            [401, 403],
+            "{method}"
+        );
+    };
+    for (service, methods) in services {
+        methods.split(' ').for_each(|method| refused(&format!("{service}/{method}"), &request));
+    }
+    let election = json!({"name": bytes("e")});
+    root.succeed("election/campaign", &election);
+    for method in ["lock/lock", "election/campaign"] {
+        refused(method, &election);
+    }
+    for method in ["maintenance/snapshot", "election/observe"] {
+        let is_answered =
+            [&anonymous, &alice, &root].map(|it| it.stream(method, &election).next().is_some());
+        assert_eq!(is_answered, [false, false, true], "{method}");
+    }
+    let own = json!({"name": "alice", "password": "stolen"});
+    assert_eq!(alice.call("auth/user/changepw", &own).0, 403, "a token gives no password");
+    assert!(root.fail("auth/user/add", &json!({"name": "guest"})).contains("without credentials"));
 }

@@ -3,8 +3,10 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
+
+use crate::support::{PATIENCE, agent, eventually};
 
 /// The exit status of the script if it cannot fetch them.
 const MISSING: i32 = 3;
@@ -27,4 +29,38 @@ fn find() -> Option<PathBuf> {
     }
     assert!(found.status.success(), "{script}: {}", found.status);
     Some(PathBuf::from(String::from_utf8(found.stdout).unwrap().trim_end()))
+}
+
+/// A running etcd.
+pub(crate) struct Etcd {
+    child: Child,
+    pub(crate) url: String,
+}
+
+impl Etcd {
+    /// Starts on a data directory; `None` if etcd cannot be fetched.
+    pub(crate) fn start(dir: &Path) -> Option<Self> {
+        let program = folder()?.join("etcd");
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [url, peers] = listeners.map(|it| format!("http://{}", it.local_addr().unwrap()));
+        let child = Command::new(program)
+            .args(["--data-dir", dir.to_str().unwrap()])
+            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
+            .args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers])
+            .args(["--initial-cluster", &format!("default={peers}")])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let etcd = Self { child, url };
+        eventually("etcd", || agent(PATIENCE).get(format!("{}/health", etcd.url)).call().is_ok());
+        Some(etcd)
+    }
+}
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
 }

@@ -1,0 +1,137 @@
+//! A client of the JSON gateway, of this program or of etcd.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::{BufRead as _, BufReader};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::support::{Credentials, PATIENCE, agent_of};
+
+/// Encodes a key or a value.
+pub(crate) fn bytes(text: &str) -> String {
+    STANDARD.encode(text)
+}
+
+/// Decodes a key or a value. An empty one is absent.
+pub(crate) fn text(value: &Value) -> String {
+    String::from_utf8(STANDARD.decode(value.as_str().unwrap_or_default()).unwrap()).unwrap()
+}
+
+/// Decodes a number of 64 bits. Zero is absent.
+pub(crate) fn number(value: &Value) -> u64 {
+    value.as_str().map_or(0, |text| text.parse().unwrap())
+}
+
+/// Returns the elements of a list. An empty one is absent.
+pub(crate) fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the revision in the header of an answer.
+pub(crate) fn revision(answer: &Value) -> u64 {
+    number(&answer["header"]["revision"])
+}
+
+/// A client of one server.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    agent: ureq::Agent,
+    url: String,
+}
+
+impl Caller {
+    /// Returns a client without credentials.
+    pub(crate) fn of(url: &str) -> Self {
+        Self { agent: agent_of(5 * PATIENCE, None, None), url: url.to_owned() }
+    }
+
+    /// Returns a client of the same server with credentials.
+    pub(crate) fn with(&self, credentials: &Credentials) -> Self {
+        Self { agent: agent_of(5 * PATIENCE, None, Some(credentials)), ..self.clone() }
+    }
+
+    /// Returns a client of another server with the same credentials.
+    pub(crate) fn at(&self, url: &str) -> Self {
+        Self { url: url.to_owned(), ..self.clone() }
+    }
+
+    /// Returns the status and the answer, or why there is none.
+    pub(crate) fn try_call(
+        &self,
+        method: &str,
+        request: &Value,
+    ) -> Result<(u16, Value), ureq::Error> {
+        let mut answer = self.send(method, request)?;
+        let body = answer.body_mut().with_config().limit(1 << 30).read_to_string()?;
+        let value = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{body}: {error}"));
+        Ok((answer.status().as_u16(), value))
+    }
+
+    /// Returns the status and the answer.
+    pub(crate) fn call(&self, method: &str, request: &Value) -> (u16, Value) {
+        self.try_call(method, request).unwrap_or_else(|error| panic!("{method} {request}: {error}"))
+    }
+
+    /// Returns the answer to a call that must succeed.
+    pub(crate) fn succeed(&self, method: &str, request: &Value) -> Value {
+        let (status, answer) = self.call(method, request);
+        assert_eq!(status, 200, "{method} {request}: {answer}");
+        answer
+    }
+
+    /// Returns the error of a call that must fail.
+    pub(crate) fn fail(&self, method: &str, request: &Value) -> String {
+        let answer = self.call(method, request).1;
+        answer["error"]
+            .as_str()
+            .unwrap_or_else(|| panic!("{method} {request}: {answer}"))
+            .to_owned()
+    }
+
+    pub(crate) fn put(&self, key: &str, value: &str) -> Value {
+        self.succeed("kv/put", &json!({"key": bytes(key), "value": bytes(value)}))
+    }
+
+    /// Returns the answers of a stream, until it fails.
+    pub(crate) fn stream(
+        &self,
+        method: &str,
+        request: &Value,
+    ) -> impl Iterator<Item = Value> + use<> {
+        let answer = self.send(method, request).into_iter();
+        let lines =
+            answer.flat_map(|answer| BufReader::new(answer.into_body().into_reader()).lines());
+        lines.map_while(|line| {
+            Some(serde_json::from_str::<Value>(&line.ok()?).ok()?.get_mut("result")?.take())
+        })
+    }
+
+    /// Creates `root` and `alice`, enables authentication, and returns a client for each.
+    pub(crate) fn enable_auth(&self) -> [Self; 2] {
+        let users = ["root", "alice"];
+        for name in users {
+            self.succeed("auth/user/add", &json!({"name": name, "password": "secret"}));
+        }
+        self.succeed("auth/role/add", &json!({"name": "root"}));
+        self.succeed("auth/user/grant", &json!({"user": "root", "role": "root"}));
+        self.succeed("auth/enable", &json!({}));
+        users.map(|name| self.log_in(name, "secret"))
+    }
+
+    /// Returns a client with a session token.
+    pub(crate) fn log_in(&self, name: &str, password: &str) -> Self {
+        let answer =
+            self.succeed("auth/authenticate", &json!({"name": name, "password": password}));
+        self.with(&Credentials(answer["token"].as_str().unwrap().to_owned()))
+    }
+
+    fn send(
+        &self,
+        method: &str,
+        request: &Value,
+    ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
+        self.agent.post(format!("{}/v3/{method}", self.url)).send(request.to_string().as_bytes())
+    }
+}

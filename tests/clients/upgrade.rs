@@ -1,0 +1,73 @@
+//! A rolling upgrade while clients of both APIs write, watch and hold a lease.
+//!
+//! The machines begin in log format 7, the first with etcd v3. `ETCD_FORMAT_7=PROGRAM` runs a release of that
+//! format instead of this version.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::thread;
+
+use serde_json::json;
+
+use crate::caller::{bytes, number, text};
+use crate::failover::Failover;
+use crate::support::cluster::Cluster;
+use crate::support::{PATIENCE, agent, eventually};
+
+#[test]
+fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
+    let mut cluster = match std::env::var_os("ETCD_FORMAT_7").map(PathBuf::from) {
+        Some(released) => Cluster::start_programs(&[Some(&*released); 3], &[]),
+        None => Cluster::start_with_first_args(3, &["--plays-format", "7"]),
+    };
+    let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
+    let (client, written, is_over) =
+        (Failover::of(&cluster), AtomicUsize::new(0), AtomicBool::new(false));
+    client.call("lease/grant", &json!({"ID": 7, "TTL": 600}));
+    let alarm = json!({"action": "ACTIVATE", "alarm": "CORRUPT"});
+    assert_eq!(client.call("maintenance/alarm", &alarm)["error"], "etcdserver: not capable");
+    let put = |value: &str| {
+        client.call("kv/put", &json!({"key": bytes("/a"), "value": bytes(value), "lease": 7}))
+    };
+    let set = |value: &str| {
+        let set_at =
+            |url| agent(PATIENCE).put(format!("{url}/v1/keys/a")).send_form([("value", value)]);
+        eventually("a write", || {
+            urls.iter().any(|url| set_at(url).is_ok_and(|it| it.status() == 200))
+        });
+    };
+    let mut values = Vec::new();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(SeqCst) {
+                put(&written.fetch_add(1, SeqCst).to_string());
+                set(&written.fetch_add(1, SeqCst).to_string());
+            }
+            put("end");
+        });
+        scope.spawn(|| {
+            client.watch(json!({"key": bytes("/a")}), 1, |events, _| {
+                for event in events {
+                    values.push(text(&event["kv"]["value"]));
+                    assert_eq!(number(&event["kv"]["version"]), values.len() as u64);
+                }
+                values.last().is_none_or(|value| value != "end")
+            });
+        });
+        for at in 0..3 {
+            let before = written.load(SeqCst);
+            eventually("further writes", || written.load(SeqCst) > before + 50);
+            cluster.servers[at].take().unwrap().stop("-TERM");
+            cluster.set_program(at, None);
+            cluster.launch(at, &[]);
+            cluster.wait(at);
+        }
+        eventually("the new format", || {
+            client.call("maintenance/alarm", &alarm).get("error").is_none()
+        });
+        is_over.store(true, SeqCst);
+    });
+    let missing = (0..written.into_inner()).find(|value| !values.contains(&value.to_string()));
+    assert_eq!(missing, None);
+}
