@@ -12,7 +12,7 @@
 //!
 //! * The bare servers (`compare/bare.rs`) are hyper alone, and hyper in front of a thread that only
 //!   writes a log.
-//! * The other etcd and Redis come from Debian's packages (`compare/others.rs`). Without `apt-get` and
+//! * The other etcd and Redis come from Debian's packages (`support/others.rs`). Without `apt-get` and
 //!   `dpkg`, they are left out.
 //!
 //! All servers and the load generators share this computer; the data is on the disk of the target
@@ -30,8 +30,6 @@ mod bare;
 mod contender;
 #[path = "compare/delay.rs"]
 mod delay;
-#[path = "compare/others.rs"]
-mod others;
 mod support;
 #[path = "compare/table.rs"]
 mod table;
@@ -42,7 +40,7 @@ use std::time::Duration;
 use contender::Contender;
 use contender::Kind::{Bare, Etcd, Limit, Redis};
 use contender::Request::{Get, GetOnFollower, Put};
-use others::{Packages, free_address};
+use support::others::{Packages, free_address};
 use support::{Load, Machine};
 use table::{Row, compare, row};
 use tempfile::TempDir;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::others::{Packages, Process};
+use super::support::others::{Packages, Process};
 use super::support::sockets::Connections;
 use super::support::{Load, Machine, Sample};
 

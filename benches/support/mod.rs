@@ -8,6 +8,7 @@
 #![allow(unreachable_pub, reason = "several benchmarks share this")]
 
 pub mod callgrind;
+pub mod others;
 pub mod sockets;
 
 use std::ffi::{OsStr, OsString};
@@ -30,6 +31,16 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
         command.env_remove(name);
     }
     command
+}
+
+/// Returns the CPU time that a process has used since its start.
+pub fn cpu_time(pid: u32) -> Duration {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let (_, fields) = stat.rsplit_once(") ").unwrap();
+    let times = fields.split(' ').skip(11).take(2);
+    let ticks: u64 = times.map(|time| time.parse::<u64>().unwrap()).sum();
+    // Linux reports 100 ticks per second on all platforms.
+    Duration::from_millis(10 * ticks)
 }
 
 /// A server process.
@@ -102,12 +113,7 @@ impl Machine {
 
     /// The CPU time that the process has used since its start.
     pub fn cpu_time(&self) -> Duration {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
-        let (_, fields) = stat.rsplit_once(") ").unwrap();
-        let times = fields.split(' ').skip(11).take(2);
-        let ticks: u64 = times.map(|time| time.parse::<u64>().unwrap()).sum();
-        // Linux reports 100 ticks per second on all platforms.
-        Duration::from_millis(10 * ticks)
+        cpu_time(self.pid())
     }
 
     /// Resets the value of [`Self::peak_kib`].

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::support::{Sample, command};
+use super::{Sample, command};
 
 /// The packages with the programs, and with the libraries of Redis.
 const PACKAGES: [&str; 5] =
@@ -31,6 +31,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A process that ends with this value.
 pub(crate) struct Process(Child);
+
+impl Process {
+    pub(crate) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+}
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -137,6 +143,7 @@ impl Packages {
 
     /// Sets 10,000 keys in Redis to 256-byte values for about this time, with its own load
     /// generator.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "an estimate")]
     pub(crate) fn load_redis(&self, port: &str, connections: usize, seconds: usize) -> Sample {
         // It only takes a number of requests. A short run shows how many it sends in a second.
         let rate = self.run_redis_benchmark(port, connections, 20 * connections.max(50)).rate;
