@@ -23,6 +23,7 @@ use super::cursor::Cursor;
 use crate::state::replay::ReplayError;
 use crate::storage::checkpoint::CheckpointFile;
 use crate::storage::events::EventStore;
+use crate::storage::log_stream::LogSource;
 
 /// The interval at which a request looks at the store again: not only the filling of gaps adds
 /// events to it.
@@ -104,13 +105,14 @@ impl Gaps {
     pub(super) async fn until_stored(
         &self,
         events: &EventStore,
+        log: &LogSource,
         wanted: Cursor,
     ) -> Result<(), Unfillable> {
         // Events that are stored from here on are not missed.
         let mut progress = self.progress.subscribe();
         let mut place = None;
         while find(events).iter().any(|gap| wanted.is_within(gap)) {
-            if let Some(why) = self.why_unfillable(wanted) {
+            if let Some(why) = self.why_unfillable(wanted, (log.first(), events.epoch())) {
                 return Err(why);
             }
             place.get_or_insert_with(|| self.want(wanted));
@@ -119,9 +121,10 @@ impl Gaps {
         Ok(())
     }
 
-    fn why_unfillable(&self, wanted: Cursor) -> Option<Unfillable> {
+    fn why_unfillable(&self, wanted: Cursor, sources: Sources) -> Option<Unfillable> {
         let shared = self.shared();
-        let mut current = shared.unfillable.iter().filter(|part| part.is_current());
+        let mut current =
+            shared.unfillable.iter().filter(|part| part.sources == sources && part.is_current());
         current.find(|part| wanted.is_within(&part.range)).map(|part| part.why.clone())
     }
 
@@ -281,8 +284,10 @@ mod tests {
         let place = gaps.want(Cursor::Index(Index(15)));
         assert_eq!(next(), Some((10, 20)));
         mark(10);
-        assert!(gaps.why_unfillable(Cursor::Index(Index(15))).is_some());
-        assert!(gaps.why_unfillable(Cursor::Index(Index(21))).is_none());
+        assert!(gaps.why_unfillable(Cursor::Index(Index(15)), sources).is_some());
+        let changed = (RaftIndex(0), 1);
+        assert!(gaps.why_unfillable(Cursor::Index(Index(15)), changed).is_none());
+        assert!(gaps.why_unfillable(Cursor::Index(Index(21)), sources).is_none());
         assert_eq!(next(), Some((40, 50)), "that request cannot be helped");
         drop(place);
         for (start, end) in [(40, 50), (20, 25), (0, 10)] {
@@ -299,7 +304,7 @@ mod tests {
         let (gaps, sources) = (Gaps::default(), (RaftIndex(0), 0));
         let part = parts(&[at(40)..at(50)], &[], at(50)).remove(0);
         gaps.note_unfillable(part.range, Unfillable::Store, sources);
-        assert!(gaps.why_unfillable(Cursor::Index(Index(55))).is_some());
+        assert!(gaps.why_unfillable(Cursor::Index(Index(55)), sources).is_some());
         assert!(gaps.next(&parts(&[at(40)..at(60)], &[], at(60)), sources).is_none());
     }
 }

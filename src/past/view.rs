@@ -79,12 +79,7 @@ impl Past {
         revision: Revision,
         view: &View,
     ) -> Result<Position, PastError> {
-        let found = self.last_event_of(events, revision, view)?;
-        let oldest = self.oldest();
-        if oldest == Index(1) || found.index >= oldest {
-            return Ok(found);
-        }
-        Err(PastError::Gone { moment: PointInTime::Index(found.index), oldest })
+        self.last_event_of(events, revision, view, |_| false)
     }
 
     /// Returns the position before the first event of a revision, if that event is kept.
@@ -95,32 +90,40 @@ impl Past {
         view: &View,
     ) -> Result<Position, PastError> {
         let before = Revision(revision.0.saturating_sub(1));
-        let found = self.last_event_of(events, before, view)?;
-        let oldest = self.oldest();
-        let is_kept = oldest == Index(1)
-            || found.index >= oldest
-            || events.revision_at(found.event.next()).is_some_and(|first| first <= revision);
-        let gone = || PastError::Gone { moment: PointInTime::Index(found.index), oldest };
-        is_kept.then_some(found).ok_or_else(gone)
+        self.last_event_of(events, before, view, |oldest| {
+            // An event of the system has the revision of an earlier change, which may not be kept.
+            events.first_revision_from(oldest.event.next()).is_some_and(|first| first <= revision)
+        })
     }
 
-    /// Returns the position after the last event up to a revision: the oldest that is kept, if all events
-    /// are later ones.
+    /// Returns the position after the last event up to a revision. If that is before all kept commands,
+    /// `is_enough` decides whether the position before those will do.
     fn last_event_of(
         &self,
         events: &EventStore,
         revision: Revision,
         view: &View,
+        is_enough: impl Fn(Position) -> bool,
     ) -> Result<Position, PastError> {
         let newest = (view.position.event, view.tree.revision());
         if revision >= newest.1 {
             return Ok(view.position);
         }
+        // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
+        let may_come = self.log.missing().is_some();
         let oldest = self.position_before_all(events)?;
-        events.position_at_revision(revision, oldest, newest).ok_or_else(|| {
-            let at = last_missing(events).unwrap_or(oldest.index.next());
-            PastError::NotStored { at: Position { index: at, ..view.position } }
-        })
+        let is_kept = |found: Position| oldest.index == Index(0) || found.index > oldest.index;
+        match events.position_at_revision(revision, oldest, newest) {
+            Some(found) if is_kept(found) || is_enough(found) => Ok(found),
+            Some(found) if !may_come => Err(PastError::Gone {
+                moment: PointInTime::Index(found.index),
+                oldest: oldest.index.next(),
+            }),
+            Some(_) | None => {
+                let at = last_missing(events).unwrap_or(oldest.index.next());
+                Err(PastError::NotStored { at: Position { index: at, ..view.position } })
+            }
+        }
     }
 
     async fn view_stored(

@@ -340,6 +340,9 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
     tokio::spawn(past::compare(world.clone(), name.to_string(), node.clone()));
     tokio::spawn(probe::small(world.clone(), Arc::clone(name), clients.clone()));
     tokio::spawn(probe::large(world.clone(), Arc::clone(name), clients.clone()));
+    if world.has_v3_clients {
+        super::v3::spawn(world, name, &clients);
+    }
     client::watch(world.clone(), name.to_string(), clients).await;
 }
 

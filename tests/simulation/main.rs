@@ -24,7 +24,7 @@
 //! exactly repeatable; all others are the same for the same seed.
 //!
 //! In a quarter of the seeds, the first machines run a version that only reads the first format of
-//! the log, until they restart.
+//! the log, until they restart. Three seeds in seven also have clients of etcd v3 (`v3`).
 //!
 //! To run more seeds, in memory and with the real log:
 //!
@@ -59,6 +59,7 @@ mod reads;
 mod real_log;
 mod scripts;
 mod users;
+mod v3;
 mod world;
 
 use std::io;
@@ -201,6 +202,7 @@ impl Simulation {
             self.step()?;
         }
         self.world.check_history()?;
+        self.world.v3(|seen| seen.check_leases())?;
         self.world.check_logs()?;
         self.world.check_no_state_is_retained()?;
         Ok(self.world.clone())
@@ -308,7 +310,8 @@ fn one_seed() {
         eprint!("{}", trace_text(&world));
         world.history().iter().for_each(|operation| eprintln!("{operation:?}"));
         let (operations, events, terms) = world.summary();
-        eprintln!("summary: {operations} {events} {terms} {}", world.sealed());
+        let (txns, leases) = world.v3(|seen| seen.summary());
+        eprintln!("summary: {operations} {events} {terms} {} {txns} {leases}", world.sealed());
         assert!(world.has_enough_activity(), "{operations} operations, {events} events");
     });
 }
@@ -373,12 +376,18 @@ fn summary(lines: &[String]) -> Vec<u64> {
 #[test]
 fn many_seeds() {
     let seeds = number("SIM_SEEDS").unwrap_or(SEEDS);
-    let terms = AtomicU64::new(0);
+    let summaries = Mutex::new(Vec::new());
     with_each_seed(seeds, |seed| {
         let lines = run_in_child("one_seed", seed);
-        terms.fetch_add(summary(&lines)[2], Ordering::Relaxed);
+        summaries.lock().unwrap().push(summary(&lines));
     });
-    let terms = terms.into_inner();
+    let summaries = summaries.into_inner().unwrap();
+    let [terms, txns, leases] =
+        [2, 4, 5].map(|at| summaries.iter().map(|one| one[at]).sum::<u64>());
+    assert!(
+        txns > 10 * seeds && leases > seeds,
+        "{txns} transactions and {leases} leases in {seeds} runs"
+    );
     assert!(terms > 2 * seeds, "leaders changed {terms} times in {seeds} runs");
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct World {
     probes: Probes,
     /// Whether authentication is enabled.
     is_auth_enabled: bool,
+    /// Whether there are clients of etcd v3.
+    pub(crate) has_v3_clients: bool,
     inner: Arc<Mutex<Inner>>,
 }
 
@@ -97,6 +99,7 @@ struct Inner {
     checked: BTreeMap<String, Shows>,
     /// The machines whose past has been compared with their logs.
     compared: BTreeSet<String>,
+    v3: super::v3::Observed,
     trace: Vec<String>,
     violation: Option<String>,
 }
@@ -109,7 +112,14 @@ impl World {
         let inner = Inner { clients, ..Inner::default() };
         let inner = Arc::new(Mutex::new(inner));
         let (links, probes) = (Links::default(), Probes::default());
-        Self { dice: Dice::new(seed), links, probes, is_auth_enabled: seed % 2 == 1, inner }
+        Self {
+            dice: Dice::new(seed),
+            links,
+            probes,
+            is_auth_enabled: seed % 2 == 1,
+            has_v3_clients: seed % 7 >= 4,
+            inner,
+        }
     }
 
     pub(crate) fn dice(&self) -> Dice {
@@ -371,7 +381,9 @@ impl World {
         let up = self.machines_up();
         let last = up.iter().map(|(_, node, _)| node.now().state.position().event).max();
         let inner = self.lock();
-        inner.watching.len() == up.len() && inner.watching.values().all(|seen| Some(*seen) == last)
+        up.iter().all(|(name, ..)| inner.v3.is_watched_by(name))
+            && inner.watching.len() == up.len()
+            && inner.watching.values().all(|seen| Some(*seen) == last)
     }
 
     pub(crate) fn machines_up(&self) -> Vec<(String, Node, Consensus)> {

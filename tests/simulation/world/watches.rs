@@ -8,6 +8,11 @@ use etcd_projections::Event;
 use super::World;
 
 impl World {
+    /// Reads or changes what the clients of etcd v3 have seen.
+    pub(crate) fn v3<T>(&self, access: impl FnOnce(&mut crate::v3::Observed) -> T) -> T {
+        access(&mut self.lock().v3)
+    }
+
     /// Continues a watch that runs on no machine, or begins a new one.
     pub(crate) fn take_watch(&self) -> WatchProgress {
         let id = self.tick();
