@@ -46,6 +46,11 @@ pub fn leases(tree: &KeyTree) -> impl Iterator<Item = LeaseId> {
     })
 }
 
+/// Returns the number of leases, in constant time.
+pub fn lease_count(tree: &KeyTree) -> usize {
+    tree.attachments().leases()
+}
+
 /// Returns the keys that have a lease, in byte order.
 pub fn keys_of_lease(tree: &KeyTree, id: LeaseId) -> Vec<KeyPath> {
     let mut keys: Vec<_> = attached(tree, id).collect();
@@ -75,9 +80,7 @@ pub(crate) fn decide_lease(
 ) -> Result<LeaseEffect, Rejection> {
     match (change, lease(tree, id)) {
         (LeaseChange::Grant(_), Some(_)) => Err(Rejection::LeaseExists(id)),
-        (LeaseChange::Grant(_), None) if tree.attachments().leases() >= MOST => {
-            Err(Rejection::TooManyLeases)
-        }
+        (LeaseChange::Grant(_), None) if lease_count(tree) >= MOST => Err(Rejection::TooManyLeases),
         (LeaseChange::Grant(ttl), None) => Ok(LeaseEffect::Change(set(id, ttl, None, time))),
         (_, None) => Err(Rejection::LeaseNotFound(id)),
         (LeaseChange::KeepAlive, Some(lease)) => Err(refreshed(tree, id, lease, time)),

@@ -120,7 +120,7 @@ pub use alarms::alarms;
 pub use cluster::ClusterValue;
 pub use decide::{Decided, decide, decide_step};
 pub use decide_accounts::AccountChanges;
-pub use decide_leases::{Lease, keys_of_lease, lease, leases};
+pub use decide_leases::{Lease, keys_of_lease, lease, lease_count, leases};
 pub use decide_txn::{check_readable, compacted, evaluate, holds};
 pub use denied::{Denied, Permission};
 pub use event::{Change, Event};

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, KeyPath, LeaseChange, LeaseId, Ttl};
-use etcd_projections::{Lease, OutcomeKind, Permission, Rejection, keys_of_lease, lease, leases};
+use etcd_log::{Command, KeyPath, LeaseChange, LeaseId, LogTime, Ttl};
+use etcd_projections::{
+    Lease, OutcomeKind, Permission, Rejection, keys_of_lease, lease, lease_count, leases,
+};
 use tokio::time::Instant;
 
 use super::client::Client;
@@ -11,6 +13,26 @@ use super::error::{ReadError, WriteError};
 use super::proposer::RETRY;
 use super::reads::Freshness;
 use super::transactions::{RefusedTxn, TxnError};
+
+/// With this many leases, their extensions are written together.
+const MANY_LEASES: usize = 1000;
+
+/// The time between such writes.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A lease with less time left is extended at once.
+const URGENT: Duration = Duration::from_secs(5);
+
+/// Returns how long the extension of one of `count` leases waits for others, to share their sync.
+///
+/// It waits only in the first half of the lifetime, so a client that extends many leases one after
+/// the other catches up.
+fn extension_delay(lease: Lease, count: usize, now: LogTime) -> Option<Duration> {
+    let left = Duration::from_nanos(lease.deadline.0.saturating_sub(now.0));
+    let has_time = left > URGENT.max(Duration::from_secs(lease.ttl.get()) / 2);
+    let tick = u64::from(TICK.subsec_nanos());
+    (count >= MANY_LEASES && has_time).then(|| Duration::from_nanos(tick - now.0 % tick))
+}
 
 /// A lease, as it is at the moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +88,9 @@ impl Client {
             }
         }
         let until = Instant::now() + limit;
+        if let Some(delay) = self.extension_delay(id) {
+            tokio::time::sleep(delay).await;
+        }
         let extended = loop {
             match self.change_lease(id, LeaseChange::KeepAlive, limit).await {
                 // The leader has refused other commands with it.
@@ -80,6 +105,12 @@ impl Client {
             Err(TxnError::Refused(RefusedTxn(Rejection::LeaseNotFound(_)))) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    fn extension_delay(&self, id: LeaseId) -> Option<Duration> {
+        let now = self.node.current();
+        let tree = now.state.tree();
+        extension_delay(lease(tree, id)?, lease_count(tree), self.time(&now))
     }
 
     fn lease_here(&self, id: LeaseId) -> Option<Lease> {
@@ -144,5 +175,29 @@ impl Client {
     pub async fn leases(&self, limit: Duration) -> Result<Vec<LeaseId>, ReadError> {
         self.authenticated(limit).await?;
         Ok(leases(self.node.current().state.tree()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the delay in milliseconds, at `age` milliseconds after the last extension.
+    fn delay(ttl: u64, age: u64, count: usize) -> Option<u128> {
+        let lease = Lease { ttl: Ttl::new(ttl).unwrap(), deadline: LogTime(ttl * 1_000_000_000) };
+        extension_delay(lease, count, LogTime(age * 1_000_000)).map(|delay| delay.as_millis())
+    }
+
+    #[test]
+    fn extensions_of_many_leases_wait_for_the_same_moment() {
+        assert_eq!([10_010, 10_070].map(|age| delay(30, age, 1000)), [Some(90), Some(30)]);
+        assert_eq!(delay(30, 10_010, 999), None);
+    }
+
+    #[test]
+    fn urgent_extension_does_not_wait() {
+        for (ttl, age) in [(30, 15_000), (30, 31_000), (5, 0)] {
+            assert_eq!(delay(ttl, age, 1000), None, "{ttl} s after {age} ms");
+        }
     }
 }
