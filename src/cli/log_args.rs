@@ -83,7 +83,7 @@ pub(super) struct FilterArgs {
     /// Show only these: set, create, testAndSet, delete,
     /// deleteDir, testAndDelete, restore, expire, sync,
     /// join, leave, upgrade, user, role, token, auth,
-    /// quota
+    /// quota, txn, compact, lease, alarm, skip
     #[arg(long, value_name = "ACTION,...", value_delimiter = ',', verbatim_doc_comment)]
     pub(super) action: Vec<Action>,
     /// Show only commands of this user

@@ -242,8 +242,7 @@ mod tests {
         let refused = identity.check(LogFormat(6), path).unwrap_err().to_string();
         let expected = concat!(
             "node1/node.json: the cluster uses log format 7, and this program reads up to 6; upgrade to etcd ",
-            env!("CARGO_PKG_VERSION"),
-            " or later"
+            "0.4.0 or later"
         );
         assert_eq!(refused, expected);
     }
