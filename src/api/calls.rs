@@ -67,9 +67,9 @@ async fn answer(
     connection: Connection,
     mut request: Request<Incoming>,
 ) -> Response<GrpcBody> {
-    // HTTP/2 has the host in the URI.
-    let authority = request.uri().authority().map(|it| HeaderValue::try_from(it.as_str()));
-    if let Some(Ok(host)) = authority {
+    // HTTP/2 has the host in the URI, maybe after a user name (`http::scheme_in_host`).
+    let authority = request.uri().authority().and_then(|it| it.as_str().rsplit('@').next());
+    if let Some(Ok(host)) = authority.map(HeaderValue::try_from) {
         request.headers_mut().entry(header::HOST).or_insert(host);
     }
     let mut entry = AccessLogEntry::of(&request, Headers::of(request.headers()));

@@ -54,6 +54,7 @@ fn commands_have_the_output_of_etcd() {
     }
     assert!(etcdctl.run("get /app/port --rev=2").contains("required revision has been compacted"));
     assert!(etcdctl.run("endpoint health").contains("is healthy"));
+    assert!(etcdctl.run("endpoint status --cluster").contains(", 3.6.0, "));
     // An elected leader gives way when it ends.
     let mut elected = etcdctl.command(&["elect", "team", "one"]).spawn().unwrap();
     eventually("the election", || etcdctl.run("get --prefix team").contains("one"));
@@ -75,6 +76,7 @@ fn connections_can_have_tls() {
     let etcdctl = Etcdctl(server.url.clone());
     let line = format!("--cacert={} put /a b", authority.display());
     assert_eq!(etcdctl.run(&line), "OK\n");
+    assert!(etcdctl.run(&line.replace("put /a b", "endpoint status")).contains(", 3.6.0, "));
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"b""#));
 }
 
@@ -85,7 +87,7 @@ fn users_and_roles_are_those_of_the_v1_api() {
     }
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
-    let etcdctl = Etcdctl(server.url.replace("http://", ""));
+    let etcdctl = Etcdctl(server.url.clone());
     for (line, expected) in [
         ("auth enable", "root user does not exist"),
         ("user add root:r", "User root created"),
@@ -106,5 +108,5 @@ fn users_and_roles_are_those_of_the_v1_api() {
     }
     let alice = server.client_as("alice", "a");
     assert!(alice.get("/v1/history/app/a").body.contains(r#""by":"alice""#));
-    assert_eq!(alice.set("other", "1").status, 403);
+    assert_eq!(alice.set("/other", "1").status, 403);
 }

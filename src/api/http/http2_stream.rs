@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::scheme_in_host::FirstRequest;
 use super::socket::Socket;
 
 /// A socket, and what was already read from it.
@@ -14,11 +15,14 @@ use super::socket::Socket;
 pub(in crate::api) struct Http2Stream {
     socket: Socket,
     received: Vec<u8>,
+    first_request: FirstRequest,
 }
 
 impl Http2Stream {
-    pub(in crate::api) fn new(socket: Socket, received: Vec<u8>) -> Self {
-        Self { socket, received }
+    pub(in crate::api) fn new(socket: Socket, mut received: Vec<u8>) -> Self {
+        let mut first_request = FirstRequest::default();
+        first_request.correct(&mut received);
+        Self { socket, received, first_request }
     }
 
     pub(super) fn tcp(&self) -> &TcpStream {
@@ -33,7 +37,10 @@ impl AsyncRead for Http2Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.received.is_empty() {
-            return Pin::new(&mut self.socket).poll_read(cx, buffer);
+            let before = buffer.filled().len();
+            let read = Pin::new(&mut self.socket).poll_read(cx, buffer);
+            self.first_request.correct(&mut buffer.filled_mut()[before..]);
+            return read;
         }
         let length = self.received.len().min(buffer.remaining());
         buffer.put_slice(&self.received[..length]);

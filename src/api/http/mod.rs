@@ -25,6 +25,7 @@ pub(super) mod protocol_detection;
 pub(super) mod request;
 pub(super) mod request_guard;
 pub mod same_origin;
+mod scheme_in_host;
 pub(super) mod socket;
 mod state_headers;
 pub(super) mod unsent;
