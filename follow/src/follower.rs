@@ -27,7 +27,8 @@ const SILENCE: Duration = Duration::from_secs(45);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Start {
-    /// At the first event in history. It may have been deleted.
+    /// At the first event in history. This fails if that was deleted, or the cluster was restored from a
+    /// backup: then use [`Follower::listing_and_events`].
     #[default]
     Beginning,
     /// After this event, which is the last one that the client has processed.
@@ -62,7 +63,7 @@ impl Follower {
     pub fn new<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Self {
         Self {
             urls: urls.into_iter().map(Into::into).collect(),
-            prefix: KeyPath::root(),
+            prefix: KeyPath::top(),
             start: Start::default(),
             cluster: None,
             tls: None,
@@ -73,7 +74,7 @@ impl Follower {
     }
 
     /// Follows only this key and the keys below it. The event numbers then have gaps, so missing
-    /// events cannot be detected.
+    /// events cannot be detected. This holds for `/` too, since clients of etcd v3 write keys such as `foo`.
     pub fn prefix(self, prefix: KeyPath) -> Self {
         Self { prefix, ..self }
     }
@@ -153,6 +154,7 @@ impl Follower {
             silence: self.silence,
             on_fault: self.on_fault,
             stream: None,
+            has_opened: false,
             lasting: None,
             said_in: 0,
             all_answered: true,

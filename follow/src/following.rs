@@ -49,6 +49,8 @@ pub(crate) struct Following {
     pub(crate) silence: Duration,
     pub(crate) on_fault: OnFault,
     pub(crate) stream: Option<Stream>,
+    /// Whether there was a stream. From then on, the prefix stays the same.
+    pub(crate) has_opened: bool,
     /// The last potentially permanent fault in the current round, with the URL of the machine.
     pub(crate) lasting: Option<(String, Fault)>,
     /// The number of consecutive rounds with such a fault.
@@ -87,12 +89,7 @@ impl Following {
     }
 
     async fn try_list(&mut self) -> Result<Listing, Fault> {
-        let path = utf8_percent_encode(self.prefix.as_str(), ENCODED);
-        let path = format!("/v1/keys{path}?recursive=true&stream=true");
-        let answer = self.ask(Method::GET, &path, true).await?;
-        if answer.status() != 200 {
-            return Err(refusal(answer).await);
-        }
+        let answer = self.open("/v1/keys", "recursive=true&stream=true").await?;
         let (mut stream, mut keys) = (answer.into_stream(self.silence), Vec::new());
         loop {
             match stream.next().await? {
@@ -155,25 +152,38 @@ impl Following {
 
     /// Opens a stream after the last event.
     async fn connect(&mut self) -> Result<Stream, Fault> {
-        let path = utf8_percent_encode(self.prefix.as_str(), ENCODED).to_string();
         if self.after.is_none() {
-            self.after = Some(self.newest(&path).await?);
+            self.after = Some(self.newest().await?);
         }
         let after = self.after.unwrap_or_default();
-        let path = format!("/v1/watch{path}?stream=true&after={}", after.0);
-        let answer = self.ask(Method::GET, &path, true).await?;
-        if answer.status() != 200 {
-            return Err(refusal(answer).await);
-        }
+        let answer = self.open("/v1/watch", &format!("stream=true&after={}", after.0)).await?;
         // This machine provides the events, so earlier refusals of other machines are obsolete.
         self.lasting = self.lasting.take().filter(|(_, fault)| fault.believed_after() > Some(1));
         self.learn_machines().await;
         Ok(answer.into_stream(self.silence))
     }
 
+    /// Opens a stream of a route, for the prefix.
+    async fn open(&mut self, route: &str, query: &str) -> Result<Answer, Fault> {
+        let mut prefix = self.prefix.clone();
+        let mut answer = self.ask(Method::GET, &path_of(route, &prefix, query), true).await?;
+        if answer.status() == 403 && self.follows_all() && !self.has_opened {
+            // The user may have a right only to the keys below the root.
+            prefix = KeyPath::root();
+            answer = self.ask(Method::GET, &path_of(route, &prefix, query), true).await?;
+        }
+        if answer.status() != 200 {
+            return Err(refusal(answer).await);
+        }
+        (self.prefix, self.has_opened) = (prefix, true);
+        Ok(answer)
+    }
+
     /// Requests the number of the newest event.
-    async fn newest(&mut self, path: &str) -> Result<EventNumber, Fault> {
-        let refused = match self.ask(Method::HEAD, &format!("/v1/watch{path}"), false).await {
+    async fn newest(&mut self) -> Result<EventNumber, Fault> {
+        let prefix = if self.follows_all() { &KeyPath::root() } else { &self.prefix };
+        let path = path_of("/v1/watch", prefix, "timeout=0");
+        let refused = match self.ask(Method::HEAD, &path, false).await {
             Ok(answer) if matches!(answer.status(), 200 | 204) => {
                 let silent = "the answer does not say where to continue";
                 let number = answer.field("x-etcd-event").map(EventNumber);
@@ -186,7 +196,7 @@ impl Following {
             return Err(refused);
         }
         // An answer to HEAD has no body, so the reason for the refusal takes another request.
-        match self.ask(Method::GET, &format!("/v1/watch{path}?timeout=0"), false).await {
+        match self.ask(Method::GET, &path, false).await {
             Ok(answer) if answer.status() >= 400 => Err(refusal(answer).await),
             Err(fault @ Fault::Refused { .. }) => Err(fault),
             _ => Err(refused),
@@ -277,7 +287,17 @@ impl Following {
 
     /// Returns whether all keys are followed, so that the event numbers have no gaps.
     fn follows_all(&self) -> bool {
-        self.prefix == KeyPath::root()
+        self.prefix.is_top()
+    }
+}
+
+/// Returns the path and the query of a request about a key.
+fn path_of(route: &str, key: &KeyPath, query: &str) -> String {
+    let text = utf8_percent_encode(key.as_str(), ENCODED);
+    if key.is_clean() {
+        format!("{route}{text}?{query}")
+    } else {
+        format!("{route}/?exact={text}&{query}")
     }
 }
 

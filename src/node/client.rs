@@ -149,6 +149,14 @@ impl Client {
         Ok(view)
     }
 
+    /// Checks that the client may list a key. One with a value may have keys below it, too.
+    pub(crate) fn permit_listing(&self, tree: &KeyTree, key: &KeyPath) -> Result<(), Denied> {
+        if tree.is_directory(key) {
+            self.permit(Permission::ReadBelow(key.clone()))?;
+        }
+        Ok(())
+    }
+
     /// Returns a brief view of a state that the client may read.
     pub fn brief_view(&self, published: &Published) -> View {
         self.node.inner.reads.views.brief(published)

@@ -8,7 +8,6 @@ import { isIn, isSystem, what, when } from "./events.js";
 const [LISTED, READ] = [60, 200];
 
 export class Activity {
-  /** Calls `choose` with a selected key. */
   constructor(choose) {
     this.choose = choose;
     /** The first and the last index of the span; null is unlimited. @type {number | null} */

@@ -4,7 +4,6 @@ import { ask as dialog, el } from "./dom.js";
 
 const SHOWN = "etcd-authorization";
 
-/** An error response of the API. */
 export class Refused extends Error {
   constructor(status, text) {
     super(text);
@@ -12,8 +11,9 @@ export class Refused extends Error {
   }
 }
 
-/** Encodes a key for a path. */
+/** Encodes a key for a path, or for a query if no path names it. */
 export function inPath(key) {
+  if (/^[^/]|\/\/|.\/$|\/\.\.?(\/|$)/.test(key)) return `/?exact=${encodeURIComponent(key)}`;
   return key.split("/").map(encodeURIComponent).join("/");
 }
 
@@ -21,6 +21,8 @@ function query(fields) {
   const pairs = Object.entries(fields).filter(([, value]) => value !== null && value !== undefined);
   return new URLSearchParams(pairs).toString();
 }
+
+const joined = (path, search) => (search ? path + (path.includes("?") ? "&" : "?") + search : path);
 
 const BINARY = "data:;base64,";
 
@@ -51,7 +53,7 @@ export async function content(file) {
 /** Returns the link to a binary value. Links send no token, so after a login it contains the value itself. */
 export function link(key, at, value) {
   if (sessionStorage.getItem(SHOWN)) return value.replace(":", ":application/octet-stream");
-  return `/v1/keys${inPath(key)}?${query({ at, raw: true })}`;
+  return joined(`/v1/keys${inPath(key)}`, query({ at, raw: true }));
 }
 
 const escaped = (byte) => (/\w/.test(String.fromCharCode(byte)) ? String.fromCharCode(byte) : `%${byte.toString(16).padStart(2, "0")}`);
@@ -71,15 +73,13 @@ export async function ask(method, path, fields = {}, signal = undefined) {
   const shown = sessionStorage.getItem(SHOWN);
   if (shown) headers.authorization = shown;
   if (!reads) headers["content-type"] = "application/x-www-form-urlencoded";
-  const url = search ? `${path}?${search}` : path;
   // Otherwise the browser would open its own login dialog.
-  const answer = await fetch(url, { method, headers, body, signal, credentials: "omit" });
+  const answer = await fetch(joined(path, search), { method, headers, body, signal, credentials: "omit" });
   if (answer.status === 401 && (await logIn())) return ask(method, path, fields, signal);
   if (!answer.ok) throw new Refused(answer.status, (await answer.text()).trim());
   return answer;
 }
 
-/** Parses a response of JSON lines. */
 export async function lines(answer) {
   const text = await answer.text();
   return text.split("\n").filter((line) => line !== "").map((line) => JSON.parse(line));
@@ -132,7 +132,7 @@ export function curl(method, path, fields = {}) {
   if (method === "GET") {
     const form = query(Object.fromEntries(given));
     const file = fields.raw ? ` -o ${quoted(path.slice(path.lastIndexOf("/") + 1))}` : "";
-    return `curl ${quoted(location.origin + path + (form ? `?${form}` : ""))}${file}`;
+    return `curl ${quoted(location.origin + joined(path, form))}${file}`;
   }
   const data = given.map(([name, value]) => ` --data-urlencode ${quoted(`${name}=${value}`)}`).join("");
   const how = method === "POST" ? "" : ` -X ${method}`;

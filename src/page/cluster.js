@@ -3,7 +3,6 @@
 import { ask } from "./api.js";
 import { el } from "./dom.js";
 
-/** What the roles mean. */
 const ROLES = {
   leader: "orders all writes",
   follower: "has a vote, and takes over if the leader fails",
@@ -11,7 +10,6 @@ const ROLES = {
   unreachable: "does not answer",
 };
 
-/** Formats a number of bytes. */
 export function size(count) {
   const unit = Math.min(Math.floor(Math.log2(Math.max(count, 1)) / 10), 4);
   const number = count / 2 ** (10 * unit);

@@ -18,7 +18,6 @@ export function fill(element, ...children) {
   element.replaceChildren(...children.flat().filter((child) => child !== null));
 }
 
-/** Creates an SVG element. */
 export function svg(name, attributes = {}, ...children) {
   const element = document.createElementNS("http://www.w3.org/2000/svg", name);
   for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
@@ -90,7 +89,6 @@ export async function throttled(work, times = 4) {
   await new Promise((resolve) => setTimeout(resolve, rest));
 }
 
-/** Copies text to the clipboard. */
 export async function copy(text) {
   try {
     await navigator.clipboard.writeText(text);

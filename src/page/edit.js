@@ -49,7 +49,6 @@ export class Edit {
     this.expires = found?.expiration ? Date.parse(found.expiration) : null;
   }
 
-  /** Reads the chosen file. */
   async choose() {
     const [file] = this.input.files;
     this.chosen = null;
@@ -70,7 +69,6 @@ export class Edit {
     return { value, ttl };
   }
 
-  /** Updates the remaining time to live. */
   count() {
     const seconds = this.expires === null ? null : Math.max(0, Math.round((this.expires - Date.now()) / 1000));
     this.left.textContent = seconds === null ? "" : `${seconds} s left`;

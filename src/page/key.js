@@ -85,6 +85,7 @@ export class Key {
   /** Renders the path of a key, with a link for each parent. */
   way(key, at) {
     if (key === "/") return [at === null ? "Cluster" : "All keys"];
+    if (key[0] !== "/") return [shown(key, 300)];
     const parts = key.split("/").slice(1);
     const link = (text, to, label = null) => el("button", { type: "button", className: "plain", ariaLabel: label, onclick: () => this.go({ key: to }) }, text);
     return [link("/", "/", "All keys"), ...parts.map((part, number) => {

@@ -42,7 +42,6 @@ export class Time {
     new ResizeObserver(() => this.draw()).observe(this.track);
   }
 
-  /** Reloads the timeline of a subtree. */
   async load(prefix) {
     this.prefix = prefix;
     const answer = await ask("GET", "/v1/timeline", { limit: PARTS, prefix }).catch(() => null);
@@ -54,7 +53,6 @@ export class Time {
     this.reach(Math.max(newest, this.newest ?? 0));
   }
 
-  /** Sets the newest index. */
   reach(newest) {
     this.newest = newest;
     for (const slider of [this.slider, this.other]) [slider.min, slider.max] = [this.oldest ?? 0, newest];
@@ -102,7 +100,6 @@ export class Time {
     this.go({ at: this.at, from: this.from === null ? Math.max(this.oldest ?? 0, (this.at ?? this.newest) - 1) : null });
   }
 
-  /** Sets the selected points in time. */
   set({ at, from }, logged) {
     // A handle that is being moved is ahead of the view.
     if (this.isMoved) return;

@@ -15,8 +15,16 @@ const PEEK = 120;
 const root = () => ({ key: "/", dir: true, open: true, level: 0, children: [], next: "" });
 const name = (node) => node.key.slice(node.key.lastIndexOf("/") + 1);
 
+/** Returns a part of the children of a node. Keys such as `foo` follow the last of the root. */
+async function children(node, answer, at) {
+  const found = await answer.json();
+  if (!Array.isArray(found)) return [];
+  if (node.level > 0 || answer.headers.has("x-etcd-next")) return found;
+  const others = await ask("GET", "/v1/keys/", { exact: "", limit: PART, at }).then((top) => top.json(), () => []);
+  return found.concat(others.filter(({ key }) => key !== "/"));
+}
+
 export class Tree {
-  /** Calls `choose` with a selected key. */
   constructor(element, choose) {
     this.element = element;
     this.choose = choose;
@@ -62,9 +70,9 @@ export class Tree {
         ? await ask("GET", "/v1/keys/", { ...fields, recursive: true, match: this.search }, this.stop.signal)
         : await ask("GET", `/v1/keys${inPath(node.key)}`, fields, this.stop.signal);
       const next = answer.headers.get("x-etcd-next");
-      const found = searched ? await lines(answer) : await answer.json();
+      const found = searched ? await lines(answer) : await children(node, answer, this.at);
       const level = node.level + 1;
-      for (const { key, dir, value } of Array.isArray(found) ? found : []) {
+      for (const { key, dir, value } of found) {
         node.children.push({ key, dir: !!dir, value, level, open: false, children: [], next: "" });
       }
       node.next = next === null ? null : decodeURIComponent(next);
@@ -144,7 +152,7 @@ export class Tree {
       const next = answer.headers.get("x-etcd-next");
       const known = new Map(node.children.map((child) => [child.key, child]));
       const level = node.level + 1;
-      node.children = (await answer.json()).map(({ key, dir, value }) => {
+      node.children = (await children(node, answer, null)).map(({ key, dir, value }) => {
         const before = known.get(key);
         if (before && before.dir === !!dir) return Object.assign(before, { value });
         return { key, dir: !!dir, value, level, open: false, children: [], next: "" };

@@ -5,7 +5,6 @@ import { difference } from "./compare.js";
 import { ask as dialog, copy, el, notify, peek, shown } from "./dom.js";
 import { remaining } from "./edit.js";
 
-/** Renders the curl command for a request. */
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
   return el("p", { className: "curl" }, el("code", { title: text }, `$ ${text}`), el("button", { type: "button", onclick: () => copy(text) }, "Copy"));
@@ -28,7 +27,6 @@ export class Writes {
     this.done = done;
   }
 
-  /** Sends a write, and shows its result. */
   async write(method, path, fields, message) {
     try {
       const answer = await ask(method, path, fields);
@@ -88,7 +86,6 @@ export class Writes {
     this.go({});
   }
 
-  /** Deletes a directory and everything below it. */
   async removeDirectory(key, isEmpty) {
     if (!(await confirmed(`Delete ${key} and everything below it?`, isEmpty ? "The directory is empty." : "This can be undone."))) return;
     const fields = isEmpty ? { dir: true } : { recursive: true };
@@ -98,7 +95,6 @@ export class Writes {
     this.go({ key: key.slice(0, key.lastIndexOf("/")) || "/" });
   }
 
-  /** Creates a key, unless it exists. */
   async create(beginning = "/", value = "") {
     const name = el("input", { id: "new-key", value: beginning, required: true, spellcheck: false });
     const text = el("textarea", { id: "new-value", value, spellcheck: false });
@@ -165,7 +161,6 @@ export class Writes {
   }
 }
 
-/** Asks whether something shall be deleted. */
 function confirmed(title, text) {
   return dialog(title, (form, send) => {
     send.textContent = "Delete";

@@ -207,7 +207,7 @@ impl Past {
         let is_missing = |cursor: &Cursor| gaps.iter().any(|gap| cursor.is_within(gap));
         let cursors = [at.index, at.index.next()].map(Cursor::Index);
         let cursor = cursors.into_iter().find(is_missing).unwrap_or(cursors[0]);
-        let stored = self.gaps.until_stored(events, cursor);
+        let stored = self.gaps.until_stored(events, &self.log, cursor);
         match deadline.timeout(stored).await {
             // What is missing in the log, too, may still arrive.
             Some(Err(_)) if self.log.missing().is_none() => Err(error),

@@ -123,7 +123,7 @@ impl Past {
     async fn until_stored(&self, cursor: Cursor) -> Result<(), Unfillable> {
         loop {
             let stored = match &self.events {
-                Some(events) => self.gaps.until_stored(events, cursor).await,
+                Some(events) => self.gaps.until_stored(events, &self.log, cursor).await,
                 None => Err(Unfillable::Store),
             };
             match stored {
@@ -208,7 +208,7 @@ impl EventSource {
     /// Waits until this machine stores the event of a cursor.
     async fn until_stored_here(&self, cursor: Cursor) -> Result<(), WatchError> {
         let events = self.past.events.as_ref().ok_or(WatchError::NoStore)?;
-        match self.past.gaps.until_stored(events, cursor).await {
+        match self.past.gaps.until_stored(events, &self.past.log, cursor).await {
             Ok(()) => tokio::time::sleep(PAUSE).await,
             // The log of that time is still being fetched from another machine.
             Err(_) if self.past.log.missing().is_some() => tokio::time::sleep(RETRY).await,

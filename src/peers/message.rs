@@ -149,6 +149,7 @@ pub enum Request {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HistoryRequest {
     /// Only events below this prefix are sent.
+    #[serde(deserialize_with = "key_or_top")]
     pub prefix: KeyPath,
     /// The number of the first event wanted.
     pub number: Option<EventNumber>,
@@ -156,6 +157,14 @@ pub struct HistoryRequest {
     pub index: Index,
     /// The number of the last event wanted.
     pub upto: EventNumber,
+}
+
+/// Reads a key, or the empty text of the directory that contains all keys.
+fn key_or_top<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<KeyPath, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
+        "" => Ok(KeyPath::top()),
+        text => KeyPath::exact(text).map_err(serde::de::Error::custom),
+    }
 }
 
 /// The response to a [`Request`].

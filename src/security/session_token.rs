@@ -19,6 +19,10 @@ use super::principal::{Principal, Proof};
 /// The lifetime in seconds, as in etcd. A machine extends it with each use (`verified_passwords`).
 const LIFE: u64 = 300;
 
+/// Ends are rounded up to a minute, in nanoseconds. So a user has few different tokens for a machine to
+/// remember, however often it authenticates.
+const ROUNDING: u64 = 60_000_000_000;
+
 /// Separates the parts. No name and no other token contains it.
 const SEPARATOR: char = '~';
 
@@ -26,7 +30,7 @@ const SEPARATOR: char = '~';
 pub fn issue_session_token(principal: &Principal, now: LogTime) -> Option<String> {
     let Principal::User(user) = principal else { return None };
     let (name, Proof::Password(hash)) = &**user else { return None };
-    Some(signed(name, now.plus_seconds(LIFE), hash))
+    Some(signed(name, LogTime(now.plus_seconds(LIFE).0.next_multiple_of(ROUNDING)), hash))
 }
 
 /// Returns the session token in an `Authorization` header, if it has one.
@@ -43,7 +47,9 @@ pub(super) fn verify(token: &str, access: &Access, now: LogTime) -> Option<Princ
     // A locked hash is no secret.
     let hash = access.user(name.as_str())?.password.as_ref().filter(|hash| !hash.is_locked())?;
     let is_authentic = bool::from(signed(&name, end, hash).as_bytes().ct_eq(token.as_bytes()));
-    (is_authentic && now < end).then(|| Principal::user(name, Proof::Session(hash.clone())))
+    // A machine whose clock is far ahead must not issue tokens that last.
+    let is_current = now < end && end < now.plus_seconds(3 * LIFE);
+    (is_authentic && is_current).then(|| Principal::user(name, Proof::Session(hash.clone())))
 }
 
 fn signed(name: &UserName, end: LogTime, hash: &SecretHash) -> String {

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use etcd_log::{Batch, ClusterId, Command, Index, LogFormat};
-use etcd_projections::State;
+use etcd_projections::{Skipped, State};
 
 use crate::storage::data_dir::Identity;
 
@@ -42,11 +42,15 @@ impl Founding {
         let alone = |command| Arc::new(Batch::new(position.time, vec![command]));
         let mut batches = Vec::new();
         if let Self::Replacement { reached } = self {
-            // The state may be from before earlier restores, whose numbers are skipped too. Revisions
-            // skip with each new identity.
+            // The state may be from before earlier restores, or from within one. Their numbers are
+            // skipped too. Revisions skip with each new identity.
+            let sync =
+                || Command::Sync { cluster: ClusterId::random(), format: self.format(state) };
+            if Skipped::of(state.tree()).index == position.index {
+                batches.push(alone(sync()));
+            }
             for _ in 0..reached.0.saturating_sub(position.index.0) / Command::SKIPPED {
-                let (cluster, format) = (ClusterId::random(), self.format(state));
-                batches.extend([Command::Skip {}, Command::Sync { cluster, format }].map(alone));
+                batches.extend([Command::Skip {}, sync()].map(alone));
             }
             batches.push(alone(Command::Skip {}));
         }

@@ -55,13 +55,26 @@ fn lock_passes_to_the_next_client_whose_lease_is_alive() {
 fn client_that_stops_waiting_leaves_the_queue() {
     let (_dir, server, caller) = with_leases();
     caller.succeed("lock/lock", &request(1));
-    let (address, body) = (server.url.trim_start_matches("http://"), request(2).to_string());
-    let mut waiting = TcpStream::connect(address).unwrap();
-    let head =
-        format!("POST /v3/lock/lock HTTP/1.1\r\nhost: {address}\r\ncontent-length: {}", body.len());
-    write!(waiting, "{head}\r\n\r\n{body}").unwrap();
+    let address = server.url.trim_start_matches("http://");
+    let ask = |lease| {
+        let (mut connection, body) =
+            (TcpStream::connect(address).unwrap(), request(lease).to_string());
+        let head = format!(
+            "POST /v3/lock/lock HTTP/1.1\r\nhost: {address}\r\ncontent-length: {}",
+            body.len()
+        );
+        connection.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+        connection
+    };
+    let waiting = ask(2);
     until_queued(&caller, 2);
     drop(waiting);
+    // These end at any time before they wait.
+    for lease in 10..40 {
+        caller.succeed("lease/grant", &json!({"ID": lease, "TTL": 600}));
+        let _asking = ask(lease);
+        thread::sleep(std::time::Duration::from_micros((lease - 10) * 200));
+    }
     until_queued(&caller, 1);
 }
 

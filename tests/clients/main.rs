@@ -1,6 +1,7 @@
 //! Clients of etcd v3 against real processes: the JSON gateway, calls over HTTP/2, etcdctl, and the same
 //! requests to etcd itself.
 
+mod any_keys;
 mod caller;
 mod calls;
 mod choices;

@@ -203,5 +203,10 @@ fn user_without_rights_can_neither_administer_nor_wait_for_locks() {
     }
     let own = json!({"name": "alice", "password": "stolen"});
     assert_eq!(alice.call("auth/user/changepw", &own).0, 403, "a token gives no password");
+    let without_password = json!({"name": "bob"});
+    root.succeed("auth/user/add", &without_password);
+    for method in ["auth/user/changepw", "auth/authenticate"] {
+        assert_eq!(root.call(method, &without_password).0, 400, "{method}");
+    }
     assert!(root.fail("auth/user/add", &json!({"name": "guest"})).contains("without credentials"));
 }

@@ -105,7 +105,7 @@ fn tools_read_across_skipped_numbers() {
     server.stop("-TERM");
     let commands = format!("{} commands", last - SKIPPED + 1);
     assert!(run("log verify -d restored").contains(&commands));
-    assert!(run("log show -d restored --from 77").contains("skip 1000000000 numbers"));
+    assert!(run("log show -d restored --from 77 --to 78").contains("skip 1000000000 numbers"));
     assert!(run("log export -d restored --from 77 --to 78").contains(r#"[{"skip":{}}]"#));
     fs::write(dir.path().join("log.jsonl"), run("log export -d restored")).unwrap();
     assert!(run("log import log.jsonl -d imported").contains(&commands));
@@ -125,6 +125,8 @@ fn numbers_rise_with_each_restore_and_recovery() {
     assert_eq!(fields(&twice, "/v1/keys/app/a", "value"), ["first"]);
     let billions = |server: &Server| [set(server, "x") / SKIPPED, revision(server) / SKIPPED];
     assert_eq!([billions(&server), billions(&twice)], [[1; 2], [2; 2]]);
+    run(dir.path(), "restore again -d within --at 77");
+    assert_eq!(billions(&Server::start(&dir.path().join("within"))), [2; 2]);
     twice.kill();
     run(dir.path(), "recover -d twice --force-new-cluster");
     assert_eq!(billions(&Server::start(&dir.path().join("twice"))), [3; 2]);

@@ -53,7 +53,12 @@ impl KeyRange {
 
     /// Returns the range of all keys below `key`, without `key` itself.
     pub fn below(key: &KeyPath) -> Self {
-        let text = if key.is_root() { "" } else { key.as_str() };
+        if key.is_top() {
+            return Self::all();
+        }
+        // The children of the root, and of `//`, follow without a further slash.
+        let text = key.as_str();
+        let text = if key.parts().next().is_none() { &text[1..] } else { text };
         // `0` is the character after `/` in ASCII.
         let bound = |last: &str| Arc::from([text, last].concat().into_bytes());
         Self { start: bound("/"), end: Some(bound("0")) }

@@ -35,7 +35,7 @@ const LONGEST_TTL: u64 = 1000 * 365 * 24 * 3600;
 const NOTED_BYTES: usize = 512;
 
 /// The names of all fields. Of unknown ones, only the first is stored.
-const NAMES: [&str; 38] = [
+const NAMES: [&str; 39] = [
     "value",
     "raw",
     "prevValue",
@@ -74,6 +74,7 @@ const NAMES: [&str; 38] = [
     "prefix",
     "match",
     "refresh",
+    "exact",
 ];
 
 /// The fields of a request. A field in the body takes precedence over one in the query. If a name
@@ -251,6 +252,24 @@ impl Fields {
         self.get(name).map(key_in).transpose()
     }
 
+    /// Returns the key of a request: that of its path, or `exact`, which is not cleaned. Clients of etcd v3
+    /// write keys that no path names. The empty text stands for the directory that contains all keys.
+    pub(in crate::api) fn exact_or(&self, path: KeyPath) -> Result<KeyPath, Problem> {
+        match self.get("exact") {
+            None => Ok(path),
+            Some(_) if !path.is_root() => {
+                Err(Problem::invalid("Exact And A Key In The Path Cannot Be Combined"))
+            }
+            Some(b"") => Ok(KeyPath::top()),
+            Some(bytes) => {
+                let key = str::from_utf8(bytes).ok().and_then(|text| KeyPath::exact(text).ok());
+                key.ok_or(Problem::invalid(
+                    "Exact Must Be UTF-8, With At Most 4096 Bytes And 128 Parts",
+                ))
+            }
+        }
+    }
+
     /// Returns the value to store, which may be empty only in a raw request.
     pub(in crate::api) fn value(&self) -> Result<Option<Arc<str>>, Problem> {
         if self.raw()? { Ok(self.bytes_of("value")) } else { self.text("value") }
@@ -392,15 +411,20 @@ impl Fields {
 
     /// Returns the key from which a listing starts, relative to the directory: a name, or for an
     /// `is_deep` listing, a path.
-    pub(in crate::api) fn start(&self, is_deep: bool) -> Result<Option<KeyPath>, Problem> {
+    pub(in crate::api) fn start(&self, is_deep: bool) -> Result<String, Problem> {
         let Some(bytes) = self.get("start").filter(|bytes| !bytes.is_empty()) else {
-            return Ok(None);
+            return Ok(String::new());
         };
         let start = key_in(bytes)?;
+        if self.get("exact").is_some() && (is_deep || !bytes.contains(&b'/')) {
+            let exact =
+                KeyPath::exact(&String::from_utf8_lossy(bytes)).map(|start| start.to_string());
+            return exact.map_err(|_| Problem::invalid("Start Must Be A Key Below The Directory"));
+        }
         if start.is_root() || (!is_deep && start.parts().count() > 1) {
             return Err(Problem::invalid("Start Must Be A Key Below The Directory"));
         }
-        Ok(Some(start))
+        Ok(start.as_str()[1..].to_owned())
     }
 
     /// Returns whether each check is listed.

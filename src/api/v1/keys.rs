@@ -37,6 +37,7 @@ pub(super) async fn get(
     request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     let fields = Fields::of_query(request);
+    let key = fields.exact_or(key)?;
     if fields.flag("recursive")? {
         return Box::pin(subtree(client, key, request, &fields)).await;
     }
@@ -50,7 +51,8 @@ pub(super) async fn list(
     key: KeyPath,
     request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    read(client, key, request, &Fields::of_query(request), ListingKind::Names).await
+    let fields = Fields::of_query(request);
+    read(client, fields.exact_or(key)?, request, &fields, ListingKind::Names).await
 }
 
 async fn read(

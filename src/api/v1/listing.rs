@@ -97,7 +97,7 @@ impl ListingKind {
                 let time = deadline.map_or(LogTime(0), |_| time());
                 Some(Answer::json(json::node(key, file, index, time)))
             }
-            (Some(TreeNode::File { .. }), Self::Names) => {
+            (Some(TreeNode::File { .. }), Self::Names) if !tree.is_directory(key) => {
                 Some(Problem::from(Rejection::NotADirectory(key.clone())).into_answer())
             }
             (Some(_), _) => None,
@@ -136,7 +136,6 @@ impl Selection {
             return Err(Problem::invalid("Raw And Recursive Cannot Be Combined"));
         }
         let (limit, start) = (fields.lines()?, fields.start(is_deep)?);
-        let start = start.map(|start| start.as_str()[1..].to_owned()).unwrap_or_default();
         let search = if is_deep { fields.text("match")? } else { None };
         Ok(Self { limit, start, search })
     }
@@ -156,6 +155,7 @@ impl Listing {
         request: &ApiRequest,
         limit: Duration,
     ) -> Result<Answer, Problem> {
+        client.permit_listing(&brief.tree, &self.key)?;
         if let Some((complete, next)) = self.short(&brief) {
             let View { position, applied, .. } = brief;
             return Ok(self.kind.described(
@@ -171,6 +171,7 @@ impl Listing {
         if view.tree.get(&self.key).is_none() {
             return Err(Problem::not_found());
         }
+        client.permit_listing(&view.tree, &self.key)?;
         Ok(self.streamed(view, request).await)
     }
 
@@ -201,7 +202,7 @@ impl Listing {
 
     async fn write_pieces(self, view: View, output: PieceSender) -> Result<(), TruncatedBody> {
         let mut piece = Vec::with_capacity(PIECE_BYTES);
-        let (mut writer, mut left) = (self.writer(), self.selection.limit.unwrap_or(usize::MAX));
+        let (mut writer, mut left) = (self.writer(), self.limit(&view.tree).unwrap_or(usize::MAX));
         for (step, number) in self.steps(&view.tree).zip(1..) {
             if left == 0 {
                 break;
@@ -224,7 +225,7 @@ impl Listing {
 
     /// Returns the selected entries in order.
     fn entries<'a>(&self, tree: &'a KeyTree) -> impl Iterator<Item = Child<'a>> + use<'a> {
-        self.steps(tree).flatten().take(self.selection.limit.unwrap_or(usize::MAX))
+        self.steps(tree).flatten().take(self.limit(tree).unwrap_or(usize::MAX))
     }
 
     /// Returns the steps of the traversal from the start of the selection.
@@ -234,8 +235,7 @@ impl Listing {
             return Box::new(tree.children_from(key, start).map(Some));
         };
         match tree.get(key) {
-            Some(TreeNode::File { .. }) if children => Box::new(std::iter::empty()),
-            Some(file @ TreeNode::File { .. }) => {
+            Some(file @ TreeNode::File { .. }) if !children && !tree.is_directory(key) => {
                 Box::new(std::iter::once(Some((key.clone(), file))))
             }
             _ if children => {
@@ -243,19 +243,32 @@ impl Listing {
                 let is_file = |(_, node): &Child<'_>| matches!(node, TreeNode::File { .. });
                 Box::new(children.map(move |child| Some(child).filter(is_file)))
             }
-            _ => {
-                let (steps, search) =
-                    (tree.subtree_by_steps(key, start), self.selection.search.clone());
-                let found = move |(key, node): &(&KeyPath, &TreeNode)| match (&search, node) {
+            own => {
+                // A directory may have a value, too.
+                let own = own.filter(|node| **node != TreeNode::Directory && start.is_empty());
+                let own = own.map(|node| Some((key.clone(), node)));
+                let below = tree.subtree_by_steps(key, start);
+                let below = below.map(|step| step.map(|(key, node)| (key.clone(), node)));
+                let search = self.selection.search.clone();
+                let found = move |(key, node): &Child<'_>| match (&search, node) {
                     (Some(search), TreeNode::File { value, .. }) => {
                         key.as_str().contains(&**search) || value.contains(&**search)
                     }
                     (Some(_), TreeNode::Directory) | (None, _) => true,
                 };
-                let steps = steps.map(move |step| step.filter(&found));
-                Box::new(steps.map(|step| step.map(|(key, node)| (key.clone(), node))))
+                Box::new(own.into_iter().chain(below).map(move |step| step.filter(&found)))
             }
         }
+    }
+
+    /// Returns the most entries of this part. Two entries can have the same `start=`, such as the value and
+    /// the directory of one key. A part with only the first would be followed by itself.
+    fn limit(&self, tree: &KeyTree) -> Option<usize> {
+        let second = || self.start_at(&self.steps(tree).take(3).flatten().nth(1)?.0);
+        let own = || utf8_percent_encode(&self.selection.start, ENCODED).to_string();
+        self.selection
+            .limit
+            .map(|limit| if limit == 1 && second() == Some(own()) { 2 } else { limit })
     }
 
     fn steps_at_once(&self) -> usize {
@@ -264,7 +277,7 @@ impl Listing {
 
     /// Returns the start of the next part, if there is one.
     async fn next(&self, tree: &KeyTree) -> Option<String> {
-        let mut left = self.selection.limit?;
+        let mut left = self.limit(tree)?;
         for (step, number) in self.steps(tree).zip(1..) {
             if number % self.steps_at_once() == 0 {
                 tokio::task::yield_now().await;
@@ -280,9 +293,9 @@ impl Listing {
 
     /// Returns the `start=` for a part that begins with this entry.
     fn start_at(&self, next: &KeyPath) -> Option<String> {
-        let above = if self.key.is_root() { 0 } else { self.key.as_str().len() };
+        let above = self.key.as_str().len() + usize::from(self.key.parts().next().is_some());
         // A listing of a single file has no next part.
-        let rest = next.as_str().get(above + 1..)?;
+        let rest = next.as_str().get(above..)?;
         Some(utf8_percent_encode(rest, ENCODED).to_string())
     }
 
@@ -292,7 +305,7 @@ impl Listing {
             return None;
         }
         let (mut out, mut writer) = (Vec::with_capacity(1024), self.writer());
-        let (mut left, mut next) = (self.selection.limit.unwrap_or(usize::MAX), None);
+        let (mut left, mut next) = (self.limit(&view.tree).unwrap_or(usize::MAX), None);
         for (step, number) in self.steps(&view.tree).zip(1..) {
             if number > SHORT_STEPS || out.len() > SHORT_BYTES {
                 return None;

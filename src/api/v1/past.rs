@@ -30,7 +30,7 @@ use crate::node::{
 };
 
 /// The fields of a restore.
-const RESTORE: [&str; 5] = ["at", "ttl", "if_index", "dry_run", "timeout"];
+const RESTORE: [&str; 6] = ["exact", "at", "ttl", "if_index", "dry_run", "timeout"];
 
 /// The default and the maximum number of parts of a timeline.
 const PARTS: (usize, usize) = (100, 1000);
@@ -52,6 +52,7 @@ pub(super) async fn get(
     if let Some(answer) = kind.unlisted(&view.tree, &key, position.index, || view.time) {
         return Ok(answer.read_at(position, applied));
     }
+    client.permit_listing(&view.tree, &key)?;
     Ok(Listing { key, kind, selection }.streamed(view, request).await)
 }
 
@@ -63,7 +64,7 @@ pub(super) async fn history(
 ) -> Result<Answer, Problem> {
     let fields = Fields::of_query(request);
     let query = HistoryQuery {
-        key,
+        key: fields.exact_or(key)?,
         recursive: fields.flag("recursive")?,
         from: fields.point_in_time("from", "From")?,
         to: fields.point_in_time("to", "To")?,
@@ -169,7 +170,7 @@ pub(super) async fn diff(
     let from =
         fields.point_in_time("from", "From")?.ok_or(Problem::invalid("Diff: From Required"))?;
     let (to, limit) = (fields.point_in_time("to", "To")?, fields.limit()?.unwrap_or(REQUEST_LIMIT));
-    let compared = client.diff(key, (from, to), fields.freshness()?, limit).await;
+    let compared = client.diff(fields.exact_or(key)?, (from, to), fields.freshness()?, limit).await;
     let diff = compared.map_err(|error| {
         let is_too_much = matches!(error, PastError::TooMuch { .. });
         Problem::past(if is_too_much { "Diff" } else { field_of(Some(from), &error) }, error)
@@ -201,6 +202,10 @@ pub(super) async fn restore(
     let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
     let fields = Fields::of_write(client, request).await?;
     fields.allow_only(&RESTORE)?;
+    let key = fields.exact_or(key)?;
+    if key.is_top() {
+        return Err(Problem::invalid("Restore: Exact Must Not Be Empty"));
+    }
     if is_reserved(&key) {
         return Err(Rejection::Reserved(key).into());
     }

@@ -44,7 +44,7 @@ pub(super) async fn watch(
     let deadline = limit.map(|limit| Instant::now() + limit);
     let streams = server_sent_events || fields.flag("stream")?;
     let format = format(&fields, server_sent_events)?;
-    let filter = filter(&fields, prefix)?;
+    let filter = filter(&fields, fields.exact_or(prefix)?)?;
     let mut watch = client.watch(filter, start, limit.unwrap_or(REQUEST_LIMIT)).await?;
     if streams {
         let stream = EventStream::begin(watch, deadline, format).await?;

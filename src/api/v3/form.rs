@@ -110,12 +110,12 @@ pub(super) fn check(body: Vec<u8>) -> io::Result<Vec<u8>> {
 /// Returns the answer to a request that is not valid JSON for its method.
 pub(super) fn invalid(error: &impl Display) -> Answer {
     let text = format!("invalid request: {error}");
-    Answer::json_with(StatusCode::BAD_REQUEST, line(&described(Code::InvalidArgument, &text)))
+    Answer::json_with(StatusCode::BAD_REQUEST, described(Code::InvalidArgument, &text))
 }
 
 /// Returns the answer to a call that failed.
 pub(in crate::api) fn failed(Failure(code, text): Failure) -> Answer {
-    Answer::json_with(code.http_status(), line(&described(code, text)))
+    Answer::json_with(code.http_status(), described(code, text))
 }
 
 /// Describes a failure in the last line of a stream.
@@ -129,8 +129,9 @@ pub(super) fn last_line(Failure(code, text): Failure) -> Vec<u8> {
     }}))
 }
 
-fn described(code: Code, text: &str) -> Value {
-    json!({"error": text, "message": text, "code": code as i32})
+/// Describes a failure, with the fields in etcd's order.
+fn described(code: Code, text: &str) -> Vec<u8> {
+    format!(r#"{{"error":{0},"message":{0},"code":{1}}}"#, json!(text), code as i32).into_bytes()
 }
 
 /// Converts the names of fields to snake case. Clients may use either. `null` stands for a missing field.

@@ -110,14 +110,18 @@ pub(in crate::api) async fn gateway(
         Ok(body) => body,
         Err(error) => return Ok(invalid(&error)),
     };
-    // A client that has stopped waiting must not get the lock.
-    connection.ends_at_half_close.store(may_wait(method), Ordering::Relaxed);
     let stream = Connection::new(Transport::Http1(Arc::clone(&connection)));
     let settings = WatchSettings { notify_interval, requires_leader: false };
     Ok(match route_stream(client, method, body, &stream, settings) {
         Ok(answer) => answer,
         Err(body) => {
-            route(method, Call { client, body, limit: None, form: Json { connection } }).await
+            // A client that has stopped waiting must not get the lock.
+            let ends_at_half_close = &request.connection.ends_at_half_close;
+            ends_at_half_close.store(may_wait(method), Ordering::Relaxed);
+            let answer =
+                route(method, Call { client, body, limit: None, form: Json { connection } }).await;
+            ends_at_half_close.store(false, Ordering::Relaxed);
+            answer
         }
     })
 }

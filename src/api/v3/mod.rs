@@ -12,6 +12,8 @@ mod cluster;
 mod election;
 mod error;
 mod form;
+#[cfg(test)]
+mod fuzz;
 mod gateway;
 mod kv;
 mod lease;

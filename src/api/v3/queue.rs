@@ -15,6 +15,7 @@ use etcd_log::{
     encode_value,
 };
 use etcd_projections::{KeyTree, KeyValue};
+use tokio::sync::oneshot;
 
 use super::kv::key_of;
 use super::lease::{self, lease_id};
@@ -23,7 +24,7 @@ use super::watch::count_watch;
 use super::wire::LeaseGrantRequest;
 use super::{DEFAULT_TIMEOUT, error};
 use crate::api::http::grpc::{Code, Failure};
-use crate::node::{Client, Freshness, RangeWatch};
+use crate::node::{Client, Freshness, RangeWatch, TxnResult};
 use crate::util::blocking::busy;
 use crate::util::task;
 
@@ -66,15 +67,13 @@ impl<'c> Queue<'c> {
             lease = lease::grant(client, request, limit).await?.message.id;
         }
         let key = key_of(&[self.name, format!("/{lease:x}").as_bytes()].concat())?;
-        let put = Txn::of(vec![put(&key, value, lease)]);
-        let modified = client.execute(put, std::slice::from_ref(&self.keys), limit).await?.revision;
-        let mut waiter = Waiter { client, key: &key, modified, is_waiting: false };
+        let mut waiter = self.take_place(&key, put(&key, value, lease)).await?;
         loop {
             let (revision, place) = self.read(|tree| self.place_of(&key, tree)).await?;
             let (created, before) = place.ok_or(EXPIRED)?;
             waiter.is_waiting = before.is_some();
             let Some(before) = before else {
-                return Ok(Head { key: key.clone(), lease, created, revision });
+                return Ok(Head { key, lease, created, revision });
             };
             let mut before = self.watch(KeyRange::of(&before), revision).await?;
             let mut own = self.watch(KeyRange::of(&key), revision).await?;
@@ -83,6 +82,24 @@ impl<'c> Queue<'c> {
                 changes = own.next(pending()) => changes?,
             };
         }
+    }
+
+    /// Sets the key of a place. A task does that, so that the key is removed if the call ends meanwhile.
+    async fn take_place(&self, key: &KeyPath, put: TxnStep) -> Result<Waiter, Failure> {
+        let (client, key, reads, limit) =
+            (self.client.clone(), key.clone(), [self.keys.clone()], self.limit);
+        let txn = Txn::of(vec![TxnStep::Read, put]);
+        let (sender, taken) = oneshot::channel();
+        task::spawn(async move {
+            let result = client.execute(txn, &reads, limit).await;
+            let waiter = |TxnResult { revision, before, .. }| {
+                // A key that existed before may hold the lock.
+                let is_waiting = before.is_some_and(|before| before.key_value(&key).is_none());
+                Waiter { client, key, modified: revision, is_waiting }
+            };
+            let _gone = sender.send(result.map(waiter));
+        });
+        Ok(taken.await.map_err(|_| error::STOPPED)??)
     }
 
     /// Returns when a key was created, and the key before it in the queue; `None` if it does not exist.
@@ -137,22 +154,22 @@ pub(super) fn only_if(key: &KeyPath, target: Target, step: TxnStep) -> Txn {
 }
 
 /// Removes a place that still waits when it is dropped.
-struct Waiter<'w> {
-    client: &'w Client,
-    key: &'w KeyPath,
+struct Waiter {
+    client: Client,
+    key: KeyPath,
     /// The revision at which this call has set the key.
     modified: Revision,
     is_waiting: bool,
 }
 
-impl Drop for Waiter<'_> {
+impl Drop for Waiter {
     fn drop(&mut self) {
         if !self.is_waiting {
             return;
         }
         // A retry of the client sets the key again, and may hold the lock before this is applied.
         let unchanged = Target::Modified(signed(self.modified.0));
-        let remove = only_if(self.key, unchanged, TxnStep::Delete(KeyRange::of(self.key)));
+        let remove = only_if(&self.key, unchanged, TxnStep::Delete(KeyRange::of(&self.key)));
         let client = self.client.clone();
         task::spawn(async move {
             // If this fails, the key ends with its lease.

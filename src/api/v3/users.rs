@@ -21,10 +21,8 @@ const USER_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: user name 
 const USER_NOT_FOUND: Failure = Failure(FailedPrecondition, "etcdserver: user name not found");
 const ROLE_NOT_GRANTED: Failure =
     Failure(FailedPrecondition, "etcdserver: role is not granted to the user");
-const INVALID_PASSWORD: Failure = Failure(
-    InvalidArgument,
-    "etcdserver: a password must have at most 1024 bytes, and not be hashed",
-);
+const INVALID_PASSWORD: Failure =
+    Failure(InvalidArgument, "etcdserver: a password must have 1 to 1024 bytes, and not be hashed");
 /// In etcd, it is a name like any other.
 const GUEST: Failure = Failure(
     InvalidArgument,
@@ -84,7 +82,8 @@ pub(super) async fn add(
     client
         .precheck(&Command::User { name, change: UserChange::Add { password: None } }, limit)
         .await?;
-    let password = if request.options.is_some_and(|options| options.no_password) {
+    let is_empty = request.password.is_empty() && request.hashed_password.is_empty();
+    let password = if is_empty || request.options.is_some_and(|options| options.no_password) {
         None
     } else {
         Some(hashed(request.password, &request.hashed_password).await?)
@@ -164,7 +163,7 @@ pub(super) async fn list(
 
 /// Hashes a password. A hash of etcd, made with bcrypt, cannot be used instead.
 async fn hashed(password: String, hash_of_etcd: &str) -> Result<SecretHash, Failure> {
-    if password.len() > PASSWORD_BYTES || !hash_of_etcd.is_empty() {
+    if !(1..=PASSWORD_BYTES).contains(&password.len()) || !hash_of_etcd.is_empty() {
         return Err(INVALID_PASSWORD);
     }
     Ok(hash_password(password).await.map_err(LoginError::from)?)

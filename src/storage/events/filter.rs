@@ -76,7 +76,7 @@ impl KeySet {
 pub(super) fn may_hold(filter: &[u8], key: &KeyPath) -> bool {
     let hash = hash(key.as_str());
     let is_set = |bit: usize| filter[bit / 8] & (1 << (bit % 8)) != 0;
-    !filter.is_empty() && probes(hash, filter.len() as u64 * 8).all(is_set)
+    !filter.is_empty() && (key.is_top() || probes(hash, filter.len() as u64 * 8).all(is_set))
 }
 
 fn hash(path: &str) -> u64 {

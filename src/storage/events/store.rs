@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime, Revision};
-use etcd_projections::Position;
+use etcd_projections::{Change, Position, is_reserved};
 
 use super::block::BlockPlace;
 use super::file::{EventFile, FileFault};
@@ -20,7 +20,7 @@ use super::open_files::OpenFiles;
 use super::origin::EntryOutcomes;
 use super::pending::{Batch, NextBlock, Pending};
 use super::reader::EventReader;
-use super::record::{Interest, StoredOutcome};
+use super::record::{Interest, StoredOutcome, StoredWhat};
 use super::verified::VerifiedIndex;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
@@ -238,9 +238,13 @@ impl EventStore {
         Some(found)
     }
 
-    /// Returns the revision after an event; `None` if it is not in the store.
-    pub fn revision_at(&self, number: EventNumber) -> Option<Revision> {
-        Some(self.event(number)?.revisions.revision)
+    /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
+    /// not in the store. It must be the first of its command.
+    pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
+        let StoredOutcome { what, revisions, .. } = self.event(number)?;
+        let is_change = matches!(what, StoredWhat::Event(event, _)
+            if !is_reserved(&event.key) && event.change != Change::DeleteDir);
+        Some(if is_change { revisions.revision } else { revisions.revision.next() })
     }
 
     /// Returns an event; `None` if it is not in the store.

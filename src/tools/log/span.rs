@@ -11,7 +11,7 @@
 //! Missing parts of a span are reported as errors: the start is checked before a walk, and the end
 //! after it.
 
-use etcd_log::{Index, LogTime};
+use etcd_log::{Index, LogTime, Payload};
 use etcd_projections::{Position, State};
 
 use super::ToolError;
@@ -133,7 +133,11 @@ impl SpanWalk {
     /// Returns the next entry with its outcomes inside the span; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Step>, ToolError> {
         let Some(mut step) = self.walk.next(self.span.bound())? else { return Ok(None) };
-        step.outcomes.retain(|outcome| !self.span.is_over(outcome.position));
+        // Each index of a skip stands for the whole command, so its first one counts.
+        let is_skip = matches!(&step.payload, Payload::Batch(batch) if batch.is_skip());
+        let first =
+            |at: Position| if is_skip { self.reached.after_command(at.time, true) } else { at };
+        step.outcomes.retain(|outcome| !self.span.is_over(first(outcome.position)));
         self.reached = step.outcomes.last().map_or(self.reached, |last| last.position);
         Ok(Some(step))
     }

@@ -32,7 +32,13 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
         let _value = (fields.text("value"), fields.prev_value("Required"), fields.ttl());
         let _flags = (fields.creates(), fields.flag("stream"), fields.flag("dir"));
         let _cursor = (fields.index(), fields.after(), fields.freshness(), fields.if_index());
-        let _part = (fields.lines(), fields.start(true), fields.actions(), fields.lives_on());
+        let _part = (
+            fields.exact_or(KeyPath::root()),
+            fields.lines(),
+            fields.start(true),
+            fields.actions(),
+            fields.lives_on(),
+        );
         let _moments = ["at", "from", "to"].map(|field| fields.point_in_time(field, "At"));
         if let Ok(Some(limit)) = fields.limit() {
             assert!(limit <= Duration::from_secs_f64(LONGEST_LIMIT));
@@ -102,9 +108,9 @@ fn listing_part_has_limit_and_start() {
     for text in ["limit=0", "limit=x", "limit=-1", "limit=", "limit=1.5"] {
         assert_eq!(fields(text).lines(), lines, "{text}");
     }
-    let start = |text| fields(text).start(true).map(|start| start.map(|start| start.to_string()));
-    assert_eq!(start("start=a%20b/c"), Ok(Some("/a b/c".to_owned())));
-    assert_eq!(start("start="), Ok(None));
+    let start = |text| fields(text).start(true);
+    assert_eq!(start("start=a%20b/c"), Ok("a b/c".to_owned()));
+    assert_eq!(start("start="), Ok(String::new()));
     assert_eq!(start("start=.."), refused("Start Must Be A Key Below The Directory"));
 }
 

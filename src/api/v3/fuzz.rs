@@ -1,0 +1,87 @@
+//! Fuzz tests of what is read from a call before its user or its rights are checked.
+
+use hyper::header::{self, HeaderMap, HeaderValue};
+use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::form::{Encoding as _, Json, check, line};
+use super::range::{directory_of, range_of};
+use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
+use super::{auth, election, gateway_method, roles, txn, users};
+use crate::api::http::grpc;
+use crate::util::fuzz::fuzz;
+
+const WORDS: [&str; 12] =
+    ["{", "}", "[", "]", "\"", ",", "null", "-1", "1e99", "AA==", "/", "\"request_txn\":"];
+
+fn framed(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
+}
+
+/// Mutates a request in both forms. Each one that can be decoded survives both, and is passed on.
+fn fuzz_request<M>(valid: &str, next: impl Fn(&M))
+where
+    M: Message + Default + DeserializeOwned + Serialize + PartialEq,
+{
+    let json = Json { connection: std::sync::Arc::default() };
+    let from_json = |bytes: &[u8]| json.decode::<M>(check(bytes.to_vec()).ok()?).ok();
+    let protobuf = from_json(valid.as_bytes()).unwrap().encode_to_vec();
+    fuzz(&[valid.as_bytes(), &protobuf, &framed(&protobuf)], &WORDS, |bytes| {
+        let decoded = [bytes.to_vec(), framed(bytes)].map(|frame| grpc::decode(frame).ok());
+        for request in decoded.into_iter().chain([from_json(bytes)]).flatten() {
+            next(&request);
+            assert!(from_json(&line(&request)).is_none_or(|again| again == request));
+            assert!(M::decode(&*request.encode_to_vec()).ok().is_none_or(|again| again == request));
+        }
+    });
+}
+
+#[test]
+fn transactions() {
+    let valid = r#"{"compare":[{"key":"L2E=","target":"MOD","mod_revision":"7"}],"success":[
+        {"request_put":{"key":"L2EvYg==","value":"/w==","lease":7,"prev_kv":true}},
+        {"request_txn":{"failure":[{"request_delete_range":{"key":"Yg==","range_end":"AA=="}}]}},
+        {"request_range":{"key":"L2Ev","range_end":"L2Ew","revision":3,"sort_order":"DESCEND"}}]}"#;
+    fuzz_request(valid, |request: &TxnRequest| {
+        // Every machine must be able to read the command from its log.
+        if let Ok(command) = txn::convert(request) {
+            assert_eq!(serde_json::from_slice(&line(&command)).ok(), Some(command));
+        }
+        let _directories: Vec<_> = txn::reads(request).iter().map(directory_of).collect();
+    });
+}
+
+#[test]
+fn watches() {
+    let valid = r#"{"create_request":{"key":"L2Ev","range_end":"L2Ew","filters":["NOPUT"]}}"#;
+    fuzz_request(valid, |request: &WatchRequest| {
+        if let Some(WatchRequestUnion::Create(create)) = &request.request_union
+            && let Some(range) = range_of(&create.key, &create.range_end)
+            && let Ok(first) = super::kv::key_of(&create.key)
+        {
+            assert!(directory_of(&range).covers(&first), "{range}");
+        }
+    });
+}
+
+#[test]
+fn accounts_and_elections() {
+    let user = r#"{"name":"alice","password":"secret","options":{"no_password":true}}"#;
+    fuzz_request(user, |_: &auth::AuthenticateRequest| {});
+    fuzz_request(user, |_: &users::UserAddRequest| {});
+    fuzz_request(r#"{"perm":{"permType":"WRITE","key":"YQ=="}}"#, |_: &roles::GrantRequest| {});
+    fuzz_request(r#"{"leader":{"key":"YQ==","rev":"7"}}"#, |_: &election::ProclaimRequest| {});
+}
+
+#[test]
+fn paths_and_headers() {
+    fuzz(&["/v3beta/kv/put", "99999999H", "Bearer a~1~f"], &["/", " ", "n", "\u{e4}"], |bytes| {
+        let method = str::from_utf8(bytes).ok().and_then(gateway_method).unwrap_or_default();
+        let Ok(value) = HeaderValue::from_bytes(bytes) else { return };
+        let names = [header::AUTHORIZATION, "grpc-timeout".parse().unwrap()];
+        let headers = HeaderMap::from_iter(names.map(|name| (name, value.clone())));
+        assert!(auth::credentials(method, &headers).is_none_or(|shown| shown.ends_with(bytes)));
+        assert!(grpc::time_limit(&headers).is_none_or(|limit| limit.as_secs() <= 86_400));
+    });
+}

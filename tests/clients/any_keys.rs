@@ -1,0 +1,122 @@
+//! Keys that no path names, as the v1 API and its clients see them.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use etcd_follow::Follower;
+use etcd_log::KeyPath;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio_stream::StreamExt as _;
+
+use crate::caller::{Caller, bytes};
+use crate::support::{Credentials, Reply, Server, eventually, limit};
+
+/// They are written with the indexes 3 to 8.
+const KEYS: [&str; 6] = ["/a", "/a//b", "/a/b", "foo", "foo/", "foo/bar"];
+
+fn with_keys() -> (TempDir, Server, Caller) {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let caller = Caller::of(&server.url);
+    for key in KEYS {
+        caller.put(key, &format!("old {key}"));
+    }
+    (dir, server, caller)
+}
+
+/// Returns the keys in the lines of an answer, without those of the system.
+fn keys(answer: &Reply) -> Vec<String> {
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    let key =
+        |line| serde_json::from_str::<Value>(line).unwrap()["key"].as_str().unwrap().to_owned();
+    answer.body.lines().map(key).filter(|key| !key.starts_with("/_etcd")).collect()
+}
+
+#[test]
+fn any_key_is_read_compared_and_restored() {
+    let (_dir, server, caller) = with_keys();
+    for key in KEYS {
+        let get =
+            |route: &str, query: &str| server.get(&format!("/v1/{route}/?exact={key}&{query}"));
+        caller.put(key, "new");
+        assert_eq!(get("keys", "raw=true").body, "new");
+        assert_eq!(get("keys", "raw=true&at=8").body, format!("old {key}"));
+        assert_eq!(keys(&get("history", "to=8")), [key]);
+        assert_eq!(keys(&get("watch", "index=3")), [key]);
+        assert_eq!(keys(&get("diff", "from=8")), [key]);
+        assert_eq!(keys(&server.post("/v1/restore/", &[("exact", key), ("at", "8")])), [key]);
+        assert_eq!(get("keys", "raw=true").body, format!("old {key}"));
+    }
+    assert_eq!(server.post("/v1/restore/", &[("exact", ""), ("at", "2")]).status, 400);
+    assert_eq!(server.get("/v1/keys/a?exact=foo").status, 400);
+}
+
+#[test]
+fn listings_have_all_keys_at_and_below_theirs() {
+    let (dir, server, caller) = with_keys();
+    // Enough for a block, so that the events before it are read from a file.
+    caller.put("foo/bar", &"x".repeat(1 << 20));
+    eventually("the events are stored", || {
+        let mut files = std::fs::read_dir(dir.path().join("events")).unwrap().flatten();
+        files.any(|file| file.metadata().is_ok_and(|it| it.len() > 200))
+    });
+    assert_eq!(keys(&server.get("/v1/keys/a?recursive=true")), KEYS[..3]);
+    assert_eq!(keys(&server.get("/v1/keys/?exact=&recursive=true&at=6")), KEYS[..4]);
+    assert_eq!(keys(&server.get("/v1/history/?exact=&recursive=true&to=8")), KEYS);
+    assert!(server.get("/v1/list/a").body.contains(r#""Value":"old /a/b""#));
+    assert_eq!(keys(&server.get("/v1/keys/?exact=foo&recursive=true&limit=1")), ["foo", "foo/"]);
+    assert_eq!(server.get("/v1/list/?start=a&limit=1").header("x-etcd-next"), "");
+    let (mut all, mut start) = (Vec::new(), String::new());
+    while all.len() < KEYS.len() {
+        let part = server.get(&format!("/v1/keys/?exact=&recursive=true&limit=1&start={start}"));
+        all.extend(keys(&part));
+        start = part.header("x-etcd-next").to_owned();
+    }
+    assert_eq!((all, start), (KEYS.map(String::from).into(), String::new()));
+}
+
+/// Lets alice read the root with everything below it, and the one key `foo`.
+fn restrict(caller: &Caller) -> Caller {
+    let [root, _] = caller.enable_auth();
+    root.succeed("auth/role/add", &json!({"name": "dev"}));
+    root.succeed("auth/user/grant", &json!({"user": "alice", "role": "dev"}));
+    for (key, end) in [("/", "0"), ("foo", ""), ("", "")] {
+        let perm = json!({"key": bytes(key), "range_end": bytes(end)});
+        root.succeed("auth/role/grant", &json!({"name": "dev", "perm": perm}));
+    }
+    root
+}
+
+#[test]
+fn right_to_a_key_reveals_none_below_it() {
+    let (_dir, server, caller) = with_keys();
+    restrict(&caller);
+    let alice = server.client_as("alice", "secret");
+    assert_eq!(keys(&alice.get("/v1/keys/?exact=foo")), ["foo"]);
+    for route in ["keys", "list", "history", "diff", "watch"] {
+        for query in
+            ["exact=foo", "exact=foo&at=8", "exact=foo&stream=true", "exact=", "exact=&at=8"]
+        {
+            let path = format!("/v1/{route}/?{query}&recursive=true&from=1&index=1");
+            assert_eq!(alice.get(&path).status, 403, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn follower_continues_after_keys_that_are_not_below_the_root() {
+    limit::begin();
+    let (_dir, server, caller) = with_keys();
+    restrict(&caller).put("/end", "");
+    let follower = |user| {
+        Follower::new([&server.url])
+            .authorization(Credentials::password(user, "secret").0.parse().unwrap())
+    };
+    let below_root = follower("root").prefix(KeyPath::root());
+    for (follower, expected) in
+        [(follower("root"), &KEYS[..]), (below_root, &KEYS[..3]), (follower("alice"), &KEYS[..3])]
+    {
+        let keys = follower.events().map(|event| event.unwrap().key.to_string());
+        let keys = keys.take_while(|key| key != "/end").filter(|key| !key.starts_with("/_etcd"));
+        assert_eq!(keys.collect::<Vec<_>>().await, expected);
+    }
+}
