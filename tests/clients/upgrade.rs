@@ -17,8 +17,9 @@ use crate::support::{PATIENCE, agent, eventually};
 
 #[test]
 fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
-    let mut cluster = match std::env::var_os("ETCD_FORMAT_7").map(PathBuf::from) {
-        Some(released) => Cluster::start_programs(&[Some(&*released); 3], &[]),
+    let released = std::env::var_os("ETCD_FORMAT_7").map(PathBuf::from);
+    let mut cluster = match released.as_deref() {
+        Some(released) => Cluster::start_programs(&[Some(released); 3], &[]),
         None => Cluster::start_with_first_args(3, &["--plays-format", "7"]),
     };
     let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
@@ -26,7 +27,10 @@ fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
         (Failover::of(&cluster), AtomicUsize::new(0), AtomicBool::new(false));
     client.call("lease/grant", &json!({"ID": 7, "TTL": 600}));
     let alarm = json!({"action": "ACTIVATE", "alarm": "CORRUPT"});
-    assert_eq!(client.call("maintenance/alarm", &alarm)["error"], "etcdserver: not capable");
+    // Releases of format 7 do not implement the call.
+    if released.is_none() {
+        assert_eq!(client.call("maintenance/alarm", &alarm)["error"], "etcdserver: not capable");
+    }
     let put = |value: &str| {
         client.call("kv/put", &json!({"key": bytes("/a"), "value": bytes(value), "lease": 7}))
     };
