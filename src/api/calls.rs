@@ -53,10 +53,11 @@ pub(super) async fn serve_calls(
     let answer = move |request: Request<Incoming>| {
         let (clients, connection) = (clients.clone(), connection.clone());
         let call = calls.begin();
-        async move {
+        // Boxed, since hyper and tokio would copy its few KiB five times to start its task.
+        Box::pin(async move {
             let response = answer(clients, connection, request).await;
             Ok::<_, Infallible>(response.map(|body| body.of_call(call)))
-        }
+        })
     };
     serve_http2(stream, service_fn(answer), shutdown, idle, expired, aborted).await;
 }

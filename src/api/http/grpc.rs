@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, Stream, StreamExt as _};
 use http_body_util::BodyExt as _;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, Incoming};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -55,6 +55,13 @@ const LONGEST: Duration = Duration::from_hours(24);
 
 /// The size of the pieces in which an answer is sent. Only a few wait to be read.
 const PIECE_BYTES: usize = 64 << 10;
+
+/// The largest piece that h2 copies into its buffer. After a larger one, the trailers need a system
+/// call and a packet of their own.
+const BUFFERED_PIECE_BYTES: usize = 255;
+
+/// Up to this size of an answer, small pieces cost less than that.
+const SMALL_ANSWER_BYTES: usize = 1 << 10;
 
 /// Encoded in the text of a failure.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
@@ -385,19 +392,13 @@ impl Body for GrpcBody {
         if let Some(unsent) = &self.unsent {
             unsent.progress();
         }
-        let length = self.rest.len().min(PIECE_BYTES);
+        let is_small = self.trailers.is_some() && self.rest.len() <= SMALL_ANSWER_BYTES;
+        let length = self.rest.len().min(if is_small { BUFFERED_PIECE_BYTES } else { PIECE_BYTES });
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(length)))))
     }
 
     fn is_end_stream(&self) -> bool {
         self.rest.is_empty() && self.trailers.is_none() && self.messages.is_none()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        if self.messages.is_some() {
-            return SizeHint::default();
-        }
-        SizeHint::with_exact(self.rest.len() as u64)
     }
 }
 

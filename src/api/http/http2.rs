@@ -54,6 +54,7 @@ pub(in crate::api) async fn serve_http2<S>(
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
+        .auto_date_header(false)
         .max_concurrent_streams(MAX_CALLS)
         .max_pending_accept_reset_streams(MAX_CANCELLED)
         .max_local_error_reset_streams(MAX_RESET)
