@@ -1,11 +1,13 @@
 //! gRPC calls over HTTP/2 as no client library sends them.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
-use hyper::client::conn::http2::{SendRequest, handshake};
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Frame;
+use hyper::client::conn::http2::{Builder, SendRequest, handshake};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tempfile::TempDir;
@@ -132,4 +134,26 @@ async fn unread_streams_harm_no_other_client() {
     let grown = server.resident_kib().saturating_sub(before) >> 10;
     assert!(grown < 1500, "{grown} MiB for streams of 2 MiB each, which would be 20 GiB");
     drop(unread);
+}
+
+/// etcd's Go client sends all due extensions at once, each in a frame of its own.
+#[tokio::test]
+async fn burst_of_small_messages_keeps_the_connection() {
+    limit::begin();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let lease = serde_json::json!({"ID": 1 << 14, "TTL": 600});
+    assert_eq!(Caller::of(&server.url).call("lease/grant", &lease).0, 200);
+    let stream = TcpStream::connect(server.url.trim_start_matches("http://")).await.unwrap();
+    // This client has the same limit for small frames, which depends on its window.
+    let mut builder = Builder::new(TokioExecutor::new());
+    let connecting =
+        builder.initial_connection_window_size(64 << 20).handshake(TokioIo::new(stream));
+    let (mut client, connection) = connecting.await.unwrap();
+    tokio::spawn(connection);
+    let extension = Bytes::from(framed(b"\x08\x80\x80\x01"));
+    let frames = (0..20_000).map(move |_| Ok::<_, Infallible>(Frame::data(extension.clone())));
+    let request = request(&server, "/etcdserverpb.Lease/LeaseKeepAlive", &[], Vec::new());
+    let answer = client.send_request(request.map(|_| StreamBody::new(tokio_stream::iter(frames))));
+    assert_eq!(status(answer.await.unwrap()).await, "0");
 }

@@ -31,6 +31,13 @@ const MAX_CANCELLED: usize = 1000;
 /// end each connection that lasts.
 const MAX_RESET: usize = 1_000_000;
 
+/// How many bytes of one call may wait to be read.
+const CALL_WINDOW: u32 = 64 << 10;
+
+/// The same for a connection. h2 closes it if more than one small frame for each 512 of these bytes
+/// waits, so it must allow for a call whose window is full of extensions of leases, of 8 bytes each.
+const CONNECTION_WINDOW: u32 = CALL_WINDOW / 8 * 512;
+
 /// The interval of pings, which detect a client that has disappeared.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -55,6 +62,8 @@ pub(in crate::api) async fn serve_http2<S>(
     builder
         .timer(TokioTimer::new())
         .auto_date_header(false)
+        .initial_stream_window_size(CALL_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_concurrent_streams(MAX_CALLS)
         .max_pending_accept_reset_streams(MAX_CANCELLED)
         .max_local_error_reset_streams(MAX_RESET)
