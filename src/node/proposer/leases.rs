@@ -2,7 +2,7 @@
 //!
 //! The first batch of a new leader therefore gives each lease its whole lifetime again. The same holds
 //! for a leader that had lost the majority, or did not work for a while: its process was paused, or its
-//! disk hung.
+//! disk hung. It also holds after a jump of its clock, which would end all leases at once.
 //!
 //! ```text
 //! last leader ──┤ no leader: clients cannot extend ├── new leader
@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use etcd_log::{Batch, Command, Term};
+use etcd_log::{Batch, Command, LogTime, Term};
 use etcd_projections::leases;
 use tokio::time::Instant;
 
@@ -24,6 +24,9 @@ use crate::util::lock::lock;
 
 /// A proposer that has not worked for this long was stopped.
 const STALL: Duration = Duration::from_millis(1500);
+
+/// A smaller step of the log clock does not count as a jump.
+const JUMP: Duration = Duration::from_millis(50);
 
 /// Whether the leases have to be extended.
 #[derive(Debug)]
@@ -36,12 +39,20 @@ pub(super) struct LeaseGuard {
     is_interrupted: AtomicBool,
     /// When the proposer has last worked.
     worked: Mutex<Instant>,
+    /// The last reading of the log clock, and a moment just before it.
+    reading: Option<(LogTime, Instant)>,
 }
 
 impl Default for LeaseGuard {
     fn default() -> Self {
         let worked = Mutex::new(Instant::now());
-        Self { term: None, is_repeated: false, is_interrupted: AtomicBool::default(), worked }
+        Self {
+            term: None,
+            is_repeated: false,
+            is_interrupted: AtomicBool::default(),
+            worked,
+            reading: None,
+        }
     }
 }
 
@@ -74,6 +85,7 @@ impl LeaseGuard {
     /// Returns what to do before the next batch.
     pub(super) fn extension(&mut self, context: &ProposerContext) -> Extension {
         let Some(term) = context.consensus.leads_in() else { return Extension::None };
+        let from = self.read_clock(context);
         if self.term == Some(term) && !self.is_interrupted.load(Ordering::Relaxed) {
             return Extension::None;
         }
@@ -86,8 +98,18 @@ impl LeaseGuard {
             return Extension::None;
         }
         let time = now.state.position().time;
-        let from = context.clock.now(time);
         Extension::Due(term, Batch::new(time, vec![Command::ExtendLeases { from }]))
+    }
+
+    /// Reads the log clock, and notes a jump. Running a tenth faster to catch up is none.
+    fn read_clock(&mut self, context: &ProposerContext) -> LogTime {
+        let (before, time) = (Instant::now(), context.clock.now(context.published.logged()));
+        if let Some((last, at)) = self.reading.replace((time, before))
+            && Duration::from_nanos(time.0.saturating_sub(last.0)) > at.elapsed() * 11 / 10 + JUMP
+        {
+            self.interrupt();
+        }
+        time
     }
 
     /// Notes that the leases were extended, and how long that took.
