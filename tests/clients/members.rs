@@ -1,9 +1,12 @@
-//! Sessions, alarms, hashes and the removal of a member, on three machines.
+//! Sessions, alarms, hashes, snapshots and the removal of a member, on three machines.
 
-use serde_json::json;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 
 use crate::caller::{Caller, list, revision};
 use crate::support::cluster::Cluster;
+use crate::support::{PATIENCE, agent};
 
 #[test]
 fn session_is_valid_on_every_machine_until_the_password_changes() {
@@ -46,4 +49,25 @@ fn machines_agree_on_alarms_hashes_and_members() {
     assert_eq!(list(&callers[0].succeed("cluster/member/remove", &last)["members"]).len(), 2);
     assert_eq!(callers[1].fail("cluster/member/remove", &last), "etcdserver: member not found");
     assert!(callers[0].fail("cluster/member/add", &json!({})).ends_with("start one with -C"));
+}
+
+#[test]
+fn snapshot_has_acknowledged_writes_and_needs_no_majority() {
+    let mut cluster = Cluster::start(3, &[]);
+    let url = format!("{}/v3/maintenance/snapshot", cluster.server(2).url);
+    let snapshot_has = |value: &str| {
+        let lines = agent(PATIENCE).post(&url).send("{}").unwrap().body_mut().read_to_string();
+        let first: Value = lines.unwrap().lines().next().unwrap().parse().unwrap();
+        let file = STANDARD.decode(first["result"]["blob"].as_str().unwrap()).unwrap();
+        String::from_utf8_lossy(&file).contains(value)
+    };
+    let writer = Caller::of(&cluster.server(0).url);
+    for value in (0..20).map(|number| format!("value {number}")) {
+        writer.put("a", &value);
+        assert!(snapshot_has(&value), "{value}");
+    }
+    for at in [0, 1] {
+        cluster.servers[at].take().unwrap().kill();
+    }
+    assert!(snapshot_has("value 19"));
 }

@@ -1,6 +1,7 @@
 //! The method `Snapshot`: sends the keys as a file that etcd can restore.
 
 use std::io::{self, BufWriter, Write};
+use std::time::Duration;
 
 use etcd_log::KeyRange;
 use tokio::runtime::Handle;
@@ -16,6 +17,9 @@ use crate::util::blocking::blocking;
 /// The size of the file's piece in one answer.
 const PIECE_BYTES: usize = 256 << 10;
 
+/// How long a snapshot waits for a majority.
+const MAJORITY_LIMIT: Duration = Duration::from_secs(2);
+
 const INCOMPLETE: Failure = Failure(Code::Internal, "the snapshot is incomplete");
 
 messages! {
@@ -26,13 +30,16 @@ messages! {
     }
 }
 
-/// Sends a snapshot of this machine's keys. As in etcd, that needs no majority.
+/// Sends a snapshot of the current keys. Without a majority, it has those of this machine, which may be all
+/// that is left of the cluster.
 pub(super) async fn snapshot(
     client: Client,
     _requests: Requests<Empty>,
     answers: Answers<SnapshotResponse>,
 ) -> Result<(), Failure> {
-    client.require_root(Freshness::Stale, DEFAULT_TIMEOUT).await?;
+    if client.require_root(Freshness::Linearizable, MAJORITY_LIMIT).await.is_err() {
+        client.require_root(Freshness::Stale, DEFAULT_TIMEOUT).await?;
+    }
     let view = client.lasting_range(&KeyRange::all(), DEFAULT_TIMEOUT).await?;
     let send = move || {
         // All of it, since its permit limits the number of snapshots in progress.
