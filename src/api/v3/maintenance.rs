@@ -187,6 +187,8 @@ pub(super) async fn hash(
         if request.revision > 0 { Revision(request.revision.cast_unsigned()) } else { current };
     if revision != current {
         check_readable(&view.tree, revision)?;
+        // Calls that each hold a read permit and wait for another would block each other.
+        drop(view);
         view = client.view_at_revision(revision, &KeyPath::top(), limit).await?;
     }
     let answer = HashResponse {
