@@ -58,15 +58,17 @@ impl<R: Read + Seek> PageReader<R> {
     }
 
     fn tree(&mut self, root: usize, each: EachPair<'_>) -> io::Result<()> {
-        let (mut open, mut seen) = (vec![root], HashSet::new());
+        let (mut open, mut seen) = (vec![root], HashSet::from([root]));
         while let Some(id) = open.pop() {
-            if !seen.insert(id) {
-                return Err(damaged(&format!("page {id} is used twice")));
-            }
             let page = self.page(id)?;
             if kind(&page)? == usize::from(BRANCH) {
                 for element in elements(&page)?.rev() {
-                    open.push(number(&page, element + 8, 8)?);
+                    // Checked here, so that overlapping branches cannot fill the list.
+                    let child = number(&page, element + 8, 8)?;
+                    if !seen.insert(child) {
+                        return Err(damaged(&format!("page {child} is used twice")));
+                    }
+                    open.push(child);
                 }
             } else {
                 leaf(&page, each)?;
