@@ -238,6 +238,11 @@ impl EventStore {
         Some(found)
     }
 
+    /// Returns the revision after an event; `None` if it is not in the store.
+    pub fn revision_at(&self, number: EventNumber) -> Option<Revision> {
+        Some(self.event(number)?.revisions.revision)
+    }
+
     /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
     /// not in the store. It must be the first of its command.
     pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
