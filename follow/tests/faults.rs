@@ -219,6 +219,7 @@ async fn invalid_event_is_reported() {
         "id: 1\ndata: {}\n\n",
         "id: 2\ndata: x\n\n",
         "id: x\n",
+        "data: a\n\n",
         &message(1).replace("id: 1", "id: 2"),
     ] {
         let text = text.to_owned();
