@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
 
 use crate::caller::{Caller, bytes};
-use crate::support::{Credentials, Reply, Server, eventually, limit};
+use crate::support::{Credentials, Reply, Server, etcd, eventually, limit};
 
 /// They are written with the indexes 3 to 8.
 const KEYS: [&str; 6] = ["/a", "/a//b", "/a/b", "foo", "foo/", "foo/bar"];
@@ -118,5 +118,18 @@ async fn follower_continues_after_keys_that_are_not_below_the_root() {
         let keys = follower.events().map(|event| event.unwrap().key.to_string());
         let keys = keys.take_while(|key| key != "/end").filter(|key| !key.starts_with("/_etcd"));
         assert_eq!(keys.collect::<Vec<_>>().await, expected);
+    }
+}
+
+#[test]
+fn replay_prints_all_keys() {
+    let (dir, server, _caller) = with_keys();
+    server.stop("-TERM");
+    for flags in [&[][..], &["--json"]] {
+        let output = etcd(&["log", "replay", "-d"]).arg(dir.path()).args(flags).output().unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        for key in KEYS {
+            assert_eq!(printed.matches(&format!("\"old {key}\"")).count(), 1, "{key}: {printed}");
+        }
     }
 }

@@ -43,7 +43,7 @@ pub fn replay(from: &LogPath, to: Option<PointInTime>) -> Result<State, ToolErro
 /// If the output cannot be written.
 pub fn write_lines(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
     let position = state.position();
-    for (key, node) in state.tree().subtree(&KeyPath::root(), "") {
+    for (key, node) in state.tree().subtree(&KeyPath::top(), "") {
         text::write_lines(out, &json::listed_node(key, node, position.index, position.time))?;
     }
     Ok(())
@@ -56,7 +56,7 @@ pub fn write_lines(state: &State, out: &mut dyn Write) -> Result<(), ToolError> 
 /// If the output cannot be written.
 pub fn print(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
     writeln!(out, "tree: {} keys and directories", state.tree().len())?;
-    print_below(state.tree(), &KeyPath::root(), out)?;
+    print_below(state.tree(), &KeyPath::top(), out)?;
     match (state.ring().first(), state.ring().last()) {
         (Some(first), Some(last)) => writeln!(
             out,
@@ -87,7 +87,9 @@ fn print_below(tree: &KeyTree, directory: &KeyPath, out: &mut dyn Write) -> Resu
                 writeln!(out, "  {shown} = {value:?} until {deadline}")?;
             }
             TreeNode::Directory => {
-                writeln!(out, "  {shown}/")?;
+                if !key.is_root() {
+                    writeln!(out, "  {shown}/")?;
+                }
                 print_below(tree, &key, out)?;
             }
         }
