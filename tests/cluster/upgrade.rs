@@ -108,11 +108,12 @@ fn rolling_upgrade_from_the_fourth_format_loses_no_write() {
 /// The fifth format has no refreshes.
 #[test]
 fn rolling_upgrade_from_the_fifth_format_loses_no_write() {
-    let refresh = |server: &Server| server.put("/v1/keys/w0/0?refresh=true&ttl=600", &[]);
+    let refresh = |server: &Server| server.put("/v1/keys/kept?refresh=true&ttl=600", &[]);
     let cluster = upgraded(5, refresh);
+    assert_eq!(create(cluster.server(0), "kept").status, 200);
     let refreshed = refresh(cluster.server(1));
     assert!(
-        refreshed.body.starts_with(r#"{"action":"REFRESH","key":"/w0/0""#),
+        refreshed.body.starts_with(r#"{"action":"REFRESH","key":"/kept""#),
         "{}",
         refreshed.body
     );
