@@ -150,8 +150,10 @@ impl Client {
         for key in &keys {
             self.principal.permit(now.state.access(), &Permission::Read(key.clone()))?;
         }
-        let left = found.deadline.0.saturating_sub(self.time(&now).0);
-        Ok(Some(LeaseStatus { ttl: found.ttl, left: Duration::from_nanos(left), keys }))
+        let left = Duration::from_nanos(found.deadline.0.saturating_sub(self.time(&now).0));
+        // While the log clock catches up, the deadline is later by a margin.
+        let left = left.min(Duration::from_secs(found.ttl.get()));
+        Ok(Some(LeaseStatus { ttl: found.ttl, left, keys }))
     }
 
     /// Waits for a current state, and checks whether the client is a user, if there are any.

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use etcd::consensus::{Consensus, Environment, NodeIdentity, Timing};
 use etcd::metrics::Metrics;
@@ -46,25 +45,27 @@ struct Restartable {
 impl Restartable {
     fn new(ahead: i64) -> Self {
         limit::begin();
-        let voters = vec![BTreeSet::from([ME])];
-        let nodes = BTreeMap::from([(ME, Arc::from("127.0.0.1:1"))]);
-        let payload = Payload::Membership(Membership { voters, nodes });
-        let log = MemoryLog::new();
-        let first = Entry { id: LogId::default(), payload };
-        log.write(Write::Append(vec![Arc::new(first)]), Box::new(drop));
         let (dir, ahead) = (TempDir::new().unwrap(), Arc::new(AtomicI64::new(ahead)));
-        Self { dir, log, ahead }
+        Self { dir, log: founded_log(), ahead }
     }
 
     fn set_clock(&self, ahead: i64) {
         self.ahead.store(ahead, Ordering::Relaxed);
     }
 
+    fn clock(&self) -> Clock {
+        let ahead = Arc::clone(&self.ahead);
+        Clock::new(move || {
+            let by = ahead.load(Ordering::Relaxed) * 1_000_000_000;
+            LogTime(Clock::default().now().0.saturating_add_signed(by))
+        })
+    }
+
     /// Starts the machine, runs a function with it, and stops it with all of its tasks: one that
     /// lived on would see the clock change.
     fn run(&self, work: impl FnOnce(&Running<'_>)) {
         let runtime = Runtime::new().unwrap();
-        let parts = parts(self.dir.path(), self.log.clone(), Arc::clone(&self.ahead));
+        let parts = parts(self.dir.path(), self.log.clone(), self.clock());
         let (node, consensus) = runtime.block_on(assemble::start(parts)).unwrap();
         work(&Running { runtime: &runtime, node: &node });
         node.close();
@@ -102,19 +103,25 @@ impl Running<'_> {
     }
 }
 
-fn parts(dir: &Path, log: MemoryLog, ahead: Arc<AtomicI64>) -> NodeParts<MemoryLog> {
+/// Returns the log of a new cluster of one machine.
+pub(crate) fn founded_log() -> MemoryLog {
+    let voters = vec![BTreeSet::from([ME])];
+    let nodes = BTreeMap::from([(ME, Arc::from("127.0.0.1:1"))]);
+    let payload = Payload::Membership(Membership { voters, nodes });
+    let log = MemoryLog::new();
+    let first = Entry { id: LogId::default(), payload };
+    log.write(Write::Append(vec![Arc::new(first)]), Box::new(drop));
+    log
+}
+
+/// Returns the parts of that machine.
+pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<MemoryLog> {
     let machine = Machine {
         name: Arc::from("one"),
         node: ME,
         peer_url: Arc::from("http://127.0.0.1:1"),
         client_url: Arc::from("http://127.0.0.1:1"),
     };
-    let clock = Clock::new(move || {
-        let by = Duration::from_secs(ahead.load(Ordering::Relaxed).unsigned_abs());
-        let by = u64::try_from(by.as_nanos()).unwrap();
-        let now = Clock::default().now().0;
-        LogTime(if ahead.load(Ordering::Relaxed) < 0 { now - by } else { now + by })
-    });
     let reads = LogFormat::NEWEST;
     NodeParts {
         identity: NodeIdentity { cluster: ClusterId(1), machine, reads, founds: true },

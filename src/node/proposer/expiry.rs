@@ -53,16 +53,6 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     }
 }
 
-/// Lets the lifetimes of leases count from the clock, if the batch's time lags behind it. Replaces what
-/// another machine has set.
-pub(super) fn count_leases_from(clock: Option<LogTime>, commands: &mut [Command]) {
-    for command in commands.iter_mut().map(Command::wanted_mut) {
-        if let Command::Lease { from, .. } = command {
-            *from = clock;
-        }
-    }
-}
-
 /// Waits until this machine leads and a key is due.
 pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuard) {
     let ProposerContext { consensus, published, clock, .. } = context;

@@ -10,13 +10,17 @@
 //! ```
 //!
 //! The extension does not advance the logged time. Otherwise the leases would end before it.
+//!
+//! After a large jump, the log clock runs a tenth faster than real time to catch up. A lease that is
+//! granted or kept alive meanwhile therefore lasts a tenth longer in logged time. The extension of all
+//! leases has no such margin, so the log clock only speeds up after the lifetimes that it gave.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use etcd_log::{Batch, Command, LogTime, Term};
-use etcd_projections::leases;
+use etcd_log::{Batch, Command, LeaseChange, LogTime, Term, Ttl};
+use etcd_projections::{KeyTree, lease, leases};
 use tokio::time::Instant;
 
 use super::ProposerContext;
@@ -39,8 +43,49 @@ pub(super) struct LeaseGuard {
     is_interrupted: AtomicBool,
     /// When the proposer has last worked.
     worked: Mutex<Instant>,
-    /// The last reading of the log clock, and a moment just before it.
-    reading: Option<(LogTime, Instant)>,
+    /// The last reading of the log clock.
+    reading: Option<Reading>,
+}
+
+/// A reading of the log clock.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) time: LogTime,
+    /// Whether the clock may run a tenth faster than real time.
+    is_catching_up: bool,
+    /// A moment just before the reading.
+    at: Instant,
+}
+
+impl Reading {
+    /// Returns whether the clock has jumped or changed its speed since an earlier reading.
+    fn has_jumped_since(self, last: Self) -> bool {
+        let elapsed = last.at.elapsed();
+        // The wall clock may drift a little from the monotonic one.
+        let gain = elapsed / if last.is_catching_up { 10 } else { 1000 };
+        let advanced = Duration::from_nanos(self.time.0.saturating_sub(last.time.0));
+        self.is_catching_up != last.is_catching_up || advanced > elapsed + gain + JUMP
+    }
+
+    /// Sets the time from which the lifetimes of leases count, unless it is that of their batch.
+    /// Replaces what another machine has set.
+    pub(super) fn start_lifetimes(self, tree: &KeyTree, batch: LogTime, commands: &mut [Command]) {
+        for command in commands.iter_mut().map(Command::wanted_mut) {
+            if let Command::Lease { id, change, from } = command {
+                let lifetime = match change {
+                    _ if !self.is_catching_up => None,
+                    LeaseChange::Grant(ttl) => Some(*ttl),
+                    _ => lease(tree, *id).map(|lease| lease.ttl),
+                };
+                let start = LogTime(self.time.0.saturating_add(lifetime.map_or(0, tenth_in_nanos)));
+                *from = (start > batch).then_some(start);
+            }
+        }
+    }
+}
+
+fn tenth_in_nanos(ttl: Ttl) -> u64 {
+    ttl.get().saturating_mul(100_000_000)
 }
 
 impl Default for LeaseGuard {
@@ -83,9 +128,8 @@ impl LeaseGuard {
     }
 
     /// Returns what to do before the next batch.
-    pub(super) fn extension(&mut self, context: &ProposerContext) -> Extension {
+    pub(super) fn extension(&mut self, context: &ProposerContext, clock: Reading) -> Extension {
         let Some(term) = context.consensus.leads_in() else { return Extension::None };
-        let from = self.read_clock(context);
         if self.term == Some(term) && !self.is_interrupted.load(Ordering::Relaxed) {
             return Extension::None;
         }
@@ -93,23 +137,26 @@ impl LeaseGuard {
         if now.applied.is_none_or(|applied| applied.term < term) {
             return Extension::Wait;
         }
-        if leases(now.state.tree()).next().is_none() {
+        let (tree, time, from) = (now.state.tree(), now.state.position().time, clock.time);
+        if leases(tree).next().is_none() {
             self.extended(term, Duration::ZERO);
             return Extension::None;
         }
-        let time = now.state.position().time;
+        if clock.is_catching_up {
+            let lifetimes = leases(tree).filter_map(|id| Some(lease(tree, id)?.ttl.get()));
+            context.clock.postpone_catching_up(from.plus_seconds(lifetimes.max().unwrap_or(0)));
+        }
         Extension::Due(term, Batch::new(time, vec![Command::ExtendLeases { from }]))
     }
 
-    /// Reads the log clock, and notes a jump. Running a tenth faster to catch up is none.
-    fn read_clock(&mut self, context: &ProposerContext) -> LogTime {
-        let (before, time) = (Instant::now(), context.clock.now(context.published.logged()));
-        if let Some((last, at)) = self.reading.replace((time, before))
-            && Duration::from_nanos(time.0.saturating_sub(last.0)) > at.elapsed() * 11 / 10 + JUMP
-        {
+    /// Reads the log clock for the next batch, and notes a jump.
+    pub(super) fn read_clock(&mut self, context: &ProposerContext) -> Reading {
+        let (at, time) = (Instant::now(), context.clock.now(context.published.logged()));
+        let reading = Reading { time, is_catching_up: context.clock.is_catching_up(), at };
+        if self.reading.replace(reading).is_some_and(|last| reading.has_jumped_since(last)) {
             self.interrupt();
         }
-        time
+        reading
     }
 
     /// Notes that the leases were extended, and how long that took.

@@ -43,8 +43,8 @@ use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
 use crate::util::task;
 use check::Checks;
-use expiry::{batch_time, count_leases_from, extend_ttls, wait_until_due};
-use leases::{Extension, LeaseGuard};
+use expiry::{batch_time, extend_ttls, wait_until_due};
+use leases::{Extension, LeaseGuard, Reading};
 use load::{Load, LoadGauge, Selection};
 use queue::{Queue, QueueTicket, Queued, SMALL_BYTES, queue};
 use rebase::rebase;
@@ -292,7 +292,8 @@ impl Task {
 
     /// Proposes the waiting commands, or a tick if a key is due.
     async fn lead(&mut self, is_due: bool) {
-        match self.leases.extension(&self.context) {
+        let clock = self.leases.read_clock(&self.context);
+        match self.leases.extension(&self.context, clock) {
             Extension::None => {}
             Extension::Wait => {
                 let ProposerContext { consensus, published, .. } = &self.context;
@@ -314,7 +315,7 @@ impl Task {
         let (commands, waiting) = self.pack();
         // All waiting requests may have been cancelled.
         if is_due || !waiting.is_empty() {
-            let batch = self.batch(commands);
+            let batch = self.batch(commands, clock);
             self.propose(batch, waiting).await;
         }
     }
@@ -384,13 +385,12 @@ impl Task {
 
     /// Makes a batch. Its time never goes back, and does not advance so far that too many keys
     /// would expire at once. Adds a check of the state when one is due.
-    fn batch(&mut self, mut commands: Vec<Command>) -> Batch {
+    fn batch(&mut self, mut commands: Vec<Command>, clock: Reading) -> Batch {
         let now = self.context.published.now();
-        let logged = now.state.position().time;
-        let clock = self.context.clock.now(logged);
-        let time = batch_time(now.state.expiry(), clock);
-        extend_ttls(Duration::from_nanos(clock.0 - time.0), &mut commands);
-        count_leases_from((time < clock).then_some(clock), &mut commands);
+        let latest = clock.time.max(now.state.position().time);
+        let time = batch_time(now.state.expiry(), latest);
+        extend_ttls(Duration::from_nanos(latest.0 - time.0), &mut commands);
+        clock.start_lifetimes(now.state.tree(), time, &mut commands);
         rebase(&now.state, &mut commands);
         let check = self.checks.next(&self.context, &now, commands.len());
         Batch { check, ..Batch::new(time, commands) }

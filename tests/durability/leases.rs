@@ -1,0 +1,127 @@
+//! A lease lasts for its whole lifetime in real time, however the wall clock jumps. The tests run a
+//! real machine on the runtime's paused clock.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use etcd::node::{Client, Node, assemble};
+use etcd::security::Principal;
+use etcd::util::clock::Clock;
+use etcd_log::{LeaseId, LogTime, Ttl};
+use etcd_projections::lease;
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
+
+use crate::clock::{founded_log, parts};
+use crate::support::{PATIENCE, limit};
+
+const LEASE: LeaseId = LeaseId(1);
+const LIFETIME: Duration = Duration::from_secs(40);
+
+/// Jumps in seconds: less than a tenth of the lifetime; more; one that logged time catches up with
+/// during the lifetime; a day.
+const JUMPS: [u64; 4] = [2, 30, 62, 86_400];
+
+struct Machine {
+    node: Node,
+    client: Client,
+    clock: Clock,
+    /// How many seconds the wall clock has jumped ahead.
+    ahead: Arc<AtomicU64>,
+    _dir: TempDir,
+}
+
+impl Machine {
+    async fn start() -> Self {
+        let (dir, ahead) = (TempDir::new().unwrap(), Arc::new(AtomicU64::new(0)));
+        let (begun, jumped) = (Instant::now(), Arc::clone(&ahead));
+        let clock = Clock::new(move || {
+            let passed = LogTime(begun.elapsed().as_nanos().try_into().unwrap());
+            passed.plus_seconds(1_373_500_000 + jumped.load(Ordering::Relaxed))
+        });
+        let parts = parts(dir.path(), founded_log(), clock.clone());
+        let (node, _) = assemble::start(parts).await.unwrap();
+        node.introduce().await;
+        Self { client: node.client(Principal::Owner), node, clock, ahead, _dir: dir }
+    }
+
+    async fn jump(&self, seconds: u64) {
+        sleep(Duration::from_secs(1)).await;
+        self.ahead.store(seconds, Ordering::Relaxed);
+    }
+
+    async fn grant(&self) -> Instant {
+        let (asked, ttl) = (Instant::now(), Ttl::new(LIFETIME.as_secs()).unwrap());
+        self.client.grant_lease(LEASE, ttl, PATIENCE).await.unwrap();
+        asked
+    }
+
+    async fn keep_alive(&self) -> Instant {
+        let asked = Instant::now();
+        assert!(self.client.keep_lease_alive(LEASE, PATIENCE).await.unwrap().is_some());
+        asked
+    }
+
+    /// Checks that the lease ends, but not within its lifetime.
+    async fn lease_ends_in_time(&self, since: Instant, jump: u64) {
+        while lease(self.node.now().state.tree(), LEASE).is_some() {
+            assert!(since.elapsed() < 4 * LIFETIME, "no end after a jump of {jump} s");
+            sleep(Duration::from_millis(100)).await;
+        }
+        let lived = since.elapsed();
+        assert!(lived >= LIFETIME, "the lease lived for {lived:?} after a jump of {jump} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_granted_before_a_jump_keeps_its_lifetime() {
+    limit::begin();
+    for jump in JUMPS {
+        let machine = Machine::start().await;
+        let granted = machine.grant().await;
+        machine.jump(jump).await;
+        machine.lease_ends_in_time(granted, jump).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_granted_after_a_jump_keeps_its_lifetime() {
+    limit::begin();
+    for jump in JUMPS {
+        let machine = Machine::start().await;
+        machine.jump(jump).await;
+        let granted = machine.grant().await;
+        let status = machine.client.lease(LEASE, false, PATIENCE).await.unwrap().unwrap();
+        assert!(status.left <= LIFETIME, "{status:?}");
+        machine.lease_ends_in_time(granted, jump).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_extended_while_logged_time_catches_up_keeps_its_lifetime() {
+    limit::begin();
+    let machine = Machine::start().await;
+    let mut extended = machine.grant().await;
+    machine.jump(86_400).await;
+    for _ in 0..4 {
+        sleep(LIFETIME / 2).await;
+        extended = machine.keep_alive().await;
+    }
+    machine.lease_ends_in_time(extended, 86_400).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn logged_time_catches_up_although_a_lease_is_kept_alive() {
+    limit::begin();
+    let machine = Machine::start().await;
+    machine.grant().await;
+    machine.jump(65).await;
+    for _ in 0..8 {
+        sleep(LIFETIME / 2).await;
+        machine.keep_alive().await;
+    }
+    let behind = machine.clock.now().0 - machine.node.now().state.position().time.0;
+    assert!(Duration::from_nanos(behind) < Duration::from_secs(1), "{behind} ns");
+}
