@@ -219,8 +219,8 @@ pub(super) struct DiffArgs {
     /// Compare only this key, and keys
     /// below it
     #[arg(verbatim_doc_comment)]
-    #[arg(long, value_name = "KEY", value_parser = parse_key, default_value = "/")]
-    key: KeyPath,
+    #[arg(long, value_name = "KEY", value_parser = parse_key)]
+    key: Option<KeyPath>,
     /// Print lines of JSON, as the API does
     #[arg(long)]
     json: bool,
@@ -229,6 +229,7 @@ pub(super) struct DiffArgs {
 impl DiffArgs {
     pub(super) fn run(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
         let Self { from, to, place, key, json } = self;
+        let key = key.unwrap_or_else(KeyPath::top);
         let query = DiffQuery { from, to, key, json, style };
         if place.url.is_empty() {
             let done = log::diff(&place.log.path(), &query, out);

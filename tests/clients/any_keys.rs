@@ -4,7 +4,7 @@
 use etcd_follow::Follower;
 use etcd_log::KeyPath;
 use serde_json::{Value, json};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 use tokio_stream::StreamExt as _;
 
 use crate::caller::{Caller, bytes};
@@ -132,4 +132,29 @@ fn replay_prints_all_keys() {
             assert_eq!(printed.matches(&format!("\"old {key}\"")).count(), 1, "{key}: {printed}");
         }
     }
+}
+
+/// Returns which of the keys a log command prints.
+fn printed_keys(args: &[&str]) -> Vec<&'static str> {
+    let output = etcd(&["log"]).args(args).output().unwrap();
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8(output.stdout).unwrap();
+    KEYS.into_iter().filter(|key| printed.contains(&format!("\"old {key}\""))).collect()
+}
+
+#[test]
+fn log_commands_print_all_keys_that_the_user_may_read() {
+    let (dir, server, caller) = with_keys();
+    restrict(&caller);
+    let password = NamedTempFile::new().unwrap();
+    std::fs::write(&password, "secret").unwrap();
+    let remote = ["--url", &server.url, "--password-file", password.path().to_str().unwrap()];
+    for command in [&["show"][..], &["diff", "2"]] {
+        for (user, keys) in [("root", &KEYS[..]), ("alice", &KEYS[..3])] {
+            let args = [command, &remote, &["--user", user]].concat();
+            assert_eq!(printed_keys(&args), keys, "{args:?}");
+        }
+    }
+    server.stop("-TERM");
+    assert_eq!(printed_keys(&["diff", "2", "-d", dir.path().to_str().unwrap()]), KEYS);
 }

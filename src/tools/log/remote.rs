@@ -16,6 +16,7 @@ use std::path::Path;
 use etcd_follow::{FollowError, Follower, Start, read_event};
 use etcd_log::{ClusterId, EventNumber, KeyPath};
 use etcd_projections::Event;
+use hyper::StatusCode;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
@@ -26,7 +27,7 @@ use super::diff::{DiffQuery, write_change};
 use super::history::HistoryQuery;
 use super::show::Selection;
 use crate::storage::events::Origin;
-use crate::tools::client::{self, Lines, SERVER_TIMEOUT_SECONDS};
+use crate::tools::client::{self, ClientError, Lines, SERVER_TIMEOUT_SECONDS};
 use crate::tools::port::Endpoint;
 use crate::tools::trust::Trust;
 use crate::util::error_chain::ErrorChain;
@@ -120,7 +121,7 @@ impl Remote {
         out: &mut dyn Write,
     ) -> Result<(EventNumber, ClusterId), ToolError> {
         let query = query_of(selection);
-        let mut lines = client::get(&self.urls, &self.trust, &path_of(&query)).await?;
+        let mut lines = self.get("history", &query.key, &fields_of(&query)).await?;
         let (mut last, cluster) = newest.unwrap_or((EventNumber(0), lines.cluster()));
         of_cluster(&lines, cluster)?;
         while let Some(line) = lines.next().await? {
@@ -136,8 +137,7 @@ impl Remote {
     /// Returns the number of the newest event, and its cluster. This only needs the right to read
     /// the key: a stream of its events that ends immediately, with a bookmark.
     async fn newest(&self, key: &KeyPath) -> Result<(EventNumber, ClusterId), ToolError> {
-        let path = format!("/v1/watch{}?stream=true&bookmarks=true&timeout=0", encoded(key));
-        let mut lines = client::get(&self.urls, &self.trust, &path).await?;
+        let mut lines = self.get("watch", key, "stream=true&bookmarks=true&timeout=0").await?;
         let mut newest = 0;
         while let Some(line) = lines.next().await? {
             let Numbered { event } = serde_json::from_slice(&line).map_err(|_| broken(&line))?;
@@ -174,7 +174,7 @@ impl Remote {
         query: &HistoryQuery,
         out: &mut dyn Write,
     ) -> Result<bool, ToolError> {
-        let mut lines = client::get(&self.urls, &self.trust, &path_of(query)).await?;
+        let mut lines = self.get("history", &query.key, &fields_of(query)).await?;
         let mut has_events = false;
         while let Some(line) = lines.next().await? {
             query.write(&read(&line)?, &origin(&line)?, out)?;
@@ -191,15 +191,23 @@ impl Remote {
     pub async fn diff(&self, query: &DiffQuery, out: &mut dyn Write) -> Result<(), ToolError> {
         let to = query.to.map(|to| format!("&to={}", point(to))).unwrap_or_default();
         let from = point(query.from);
-        let path = format!(
-            "/v1/diff{}?from={from}{to}&timeout={SERVER_TIMEOUT_SECONDS}",
-            encoded(&query.key)
-        );
-        let mut lines = client::get(&self.urls, &self.trust, &path).await?;
+        let fields = format!("from={from}{to}&timeout={SERVER_TIMEOUT_SECONDS}");
+        let mut lines = self.get("diff", &query.key, &fields).await?;
         while let Some(line) = lines.next().await? {
             write_net_change(&line, query, out)?;
         }
         Ok(())
+    }
+
+    /// Sends a request about a key. A user who may not read all keys gets those below the root.
+    async fn get(&self, route: &str, key: &KeyPath, fields: &str) -> Result<Lines, ClientError> {
+        let get = async |key| client::get(&self.urls, &self.trust, &path(route, key, fields)).await;
+        match get(key).await {
+            Err(ClientError::Refused { status: StatusCode::FORBIDDEN, .. }) if key.is_top() => {
+                get(&KeyPath::root()).await
+            }
+            answered => answered,
+        }
     }
 }
 
@@ -216,7 +224,7 @@ pub(in crate::tools) fn write_net_change(
 /// Returns a query for the events that a selection may show.
 fn query_of(selection: &Selection) -> HistoryQuery {
     HistoryQuery {
-        key: selection.key.clone().unwrap_or_else(KeyPath::root),
+        key: selection.key.clone().unwrap_or_else(KeyPath::top),
         recursive: true,
         from: selection.from,
         to: selection.to,
@@ -257,19 +265,25 @@ struct NetChange {
     to: Option<String>,
 }
 
-fn path_of(query: &HistoryQuery) -> String {
-    let HistoryQuery { key, recursive, from, to, reverse, limit, .. } = query;
+fn fields_of(query: &HistoryQuery) -> String {
+    let HistoryQuery { recursive, from, to, reverse, limit, .. } = query;
     let points = [("from", from), ("to", to)].into_iter();
     let points = points.filter_map(|(name, at)| Some(format!("{name}={}", point((*at)?))));
     let limit = limit.map(|limit| format!("limit={limit}"));
     let ways = [format!("recursive={recursive}"), format!("reverse={reverse}")];
     let timeout = format!("timeout={SERVER_TIMEOUT_SECONDS}");
     let fields: Vec<_> = ways.into_iter().chain(points).chain(limit).chain([timeout]).collect();
-    format!("/v1/history{}?{}", encoded(key), fields.join("&"))
+    fields.join("&")
 }
 
-fn encoded(key: &KeyPath) -> impl std::fmt::Display {
-    utf8_percent_encode(key.as_str(), ENCODED)
+/// Returns the path and the query of a request about a key.
+fn path(route: &str, key: &KeyPath, fields: &str) -> String {
+    let text = utf8_percent_encode(key.as_str(), ENCODED);
+    if key.is_clean() {
+        format!("/v1/{route}{text}?{fields}")
+    } else {
+        format!("/v1/{route}/?exact={text}&{fields}")
+    }
 }
 
 fn point(point: PointInTime) -> String {
@@ -379,7 +393,8 @@ mod tests {
         assert!(SERVER_TIMEOUT_SECONDS + 2 < LIMIT.as_secs());
         let key = KeyPath::clean("/a b").unwrap();
         let from = Some(PointInTime::Index(Index(3)));
-        let path = path_of(&query_of(&Selection { key: Some(key), from, ..Selection::default() }));
+        let query = query_of(&Selection { key: Some(key), from, ..Selection::default() });
+        let path = path("history", &query.key, &fields_of(&query));
         let fields = "recursive=true&reverse=false&from=3&timeout=12";
         assert_eq!(path, format!("/v1/history/a%20b?{fields}"));
     }
