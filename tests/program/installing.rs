@@ -10,15 +10,16 @@ use tempfile::TempDir;
 
 use crate::support::{Server, program};
 
-/// Runs a command that must succeed.
-fn run(command: &mut Command) {
+/// Runs a command that must succeed, and returns its output.
+fn run(command: &mut Command) -> String {
     let output = command.stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Creates a repository with the files of this checkout, including changed ones, and returns its
-/// URL. The path and the commits are otherwise constant, so that cargo reuses earlier builds.
-fn repository(dir: &Path) -> String {
+/// URL and its commit. Both are otherwise constant, so that cargo reuses earlier builds.
+fn repository(dir: &Path) -> (String, String) {
     let repository = dir.join("etcd.git");
     if repository.exists() {
         fs::remove_dir_all(&repository).unwrap();
@@ -31,18 +32,22 @@ fn repository(dir: &Path) -> String {
             command.env(format!("GIT_{role}_EMAIL"), "test@localhost");
             command.env(format!("GIT_{role}_DATE"), "2013-07-11T20:31:07Z");
         }
-        run(command.args(args));
+        run(command.args(args))
     };
     git(&["init", "--quiet"]);
     git(&["add", "--all"]);
     git(&["-c", "commit.gpgsign=false", "commit", "--quiet", "--no-verify", "--message=test"]);
-    format!("file://{}", repository.display())
+    (format!("file://{}", repository.display()), git(&["rev-parse", "HEAD"]))
 }
 
-/// Removes what cargo has built from a checkout in its home. It would take it for unchanged when the
-/// repository has changed.
-fn remove_built(messages: &[u8]) {
-    for line in String::from_utf8_lossy(messages).lines() {
+/// Removes what cargo has built from another commit, which it would take for unchanged. `built` has
+/// the commit of the last build, and then cargo's messages.
+fn remove_outdated(built: &Path, commit: &str) {
+    let built = fs::read_to_string(built).unwrap_or_default();
+    if built.starts_with(commit) {
+        return;
+    }
+    for line in built.lines().skip(1) {
         let message: serde_json::Value = serde_json::from_str(line).unwrap();
         let manifest = message["manifest_path"].as_str().unwrap_or_default();
         if manifest.contains("/git/checkouts/") {
@@ -57,7 +62,9 @@ fn remove_built(messages: &[u8]) {
 fn program_installed_from_git_runs_outside_the_checkout() {
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("installing");
     fs::create_dir_all(&root).unwrap();
-    let (url, outside) = (repository(&root), TempDir::new().unwrap());
+    let ((url, commit), outside) = (repository(&root), TempDir::new().unwrap());
+    let built = root.join("built");
+    remove_outdated(&built, &commit);
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["install", "--message-format=json", "--debug", "--locked", "--git", &url]);
     cargo.arg("--root").arg(outside.path()).current_dir(outside.path());
@@ -65,7 +72,7 @@ fn program_installed_from_git_runs_outside_the_checkout() {
     cargo.env("CARGO_BUILD_BUILD_DIR", root.ancestors().nth(2).unwrap());
     cargo.env("CARGO_TARGET_DIR", root.join("target"));
     let output = cargo.env("RUSTFLAGS", "--cfg tokio_unstable").output().unwrap();
-    remove_built(&output.stdout);
+    fs::write(built, [commit.as_bytes(), &output.stdout].concat()).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
     let data = outside.path().join("data");
