@@ -14,7 +14,7 @@
 //! Conversely, a wall clock that jumps ahead would expire every key that has a time to live. The
 //! monotonic clock shows how much time has really passed. A jump of more than `MAX_JUMP` is
 //! therefore not followed: the log clock continues from where it was, a tenth faster than real
-//! time, until it has caught up. A leader can postpone that, so that no lease ends early.
+//! time, until it has caught up.
 //!
 //! This works across restarts. While the two clocks differ, the data directory holds a reading of
 //! both (`clock.json`). The log clock continues from that reading as if the machine had been
@@ -63,8 +63,6 @@ struct ClockState {
     returned: Option<(LogTime, Instant)>,
     /// Whether the wall clock has jumped ahead, and the log clock has not caught up yet.
     has_jumped: bool,
-    /// The logged time before which the log clock does not catch up.
-    catches_up_from: LogTime,
 }
 
 impl LogClock {
@@ -85,8 +83,7 @@ impl LogClock {
             tracing::info!("log clock starts {seconds} s {side} the wall clock");
         }
         let ahead = (log > wall).then_some((log, now));
-        let (returned, has_jumped) = (Some((log, now)), log < wall);
-        let state = ClockState { ahead, returned, has_jumped, ..ClockState::default() };
+        let state = ClockState { ahead, returned: Some((log, now)), has_jumped: log < wall };
         Self { clock, state: Arc::new(Mutex::new(state)), jumped: Arc::default() }
     }
 
@@ -107,14 +104,9 @@ impl LogClock {
     }
 
     /// Returns whether the log clock was behind the wall clock at its last reading, after a jump.
-    /// It may then run a tenth faster than real time.
+    /// It then runs a tenth faster than real time.
     pub(crate) fn is_catching_up(&self) -> bool {
         lock(&self.state).has_jumped
-    }
-
-    /// Keeps the log clock at the speed of real time until it shows `time`.
-    pub(crate) fn postpone_catching_up(&self, time: LogTime) {
-        lock(&self.state).catches_up_from = time;
     }
 
     /// Waits until the wall clock jumps ahead.
@@ -189,9 +181,7 @@ fn advance(state: &mut ClockState, clock: LogTime, logged: LogTime, now: Instant
 /// Returns the wall clock's time, or the latest plausible time if it has jumped ahead.
 fn without_jump(state: &mut ClockState, clock: LogTime, now: Instant) -> LogTime {
     let Some((returned, at)) = state.returned else { return clock };
-    let elapsed = nanos(now - at);
-    let postponed = elapsed.min(state.catches_up_from.0.saturating_sub(returned.0));
-    let fastest = fastest(LogTime(returned.0 + postponed), elapsed - postponed);
+    let fastest = fastest(returned, nanos(now - at));
     let ahead = Duration::from_nanos(clock.0.saturating_sub(fastest.0));
     let has_jumped = ahead > MAX_JUMP;
     if has_jumped && !state.has_jumped {
@@ -283,17 +273,6 @@ mod tests {
             logged = time;
         }
         assert!(!state.has_jumped, "the log clock has caught up");
-    }
-
-    #[test]
-    fn catching_up_can_be_postponed() {
-        let (mut state, begun) = (ClockState::default(), Instant::now());
-        advance(&mut state, seconds(1000), seconds(0), begun);
-        state.catches_up_from = seconds(1100);
-        for (passed, time) in [(50, 1050), (200, 1210), (300, 1320)] {
-            let now = begun + Duration::from_secs(passed);
-            assert_eq!(advance(&mut state, seconds(9000 + passed), seconds(0), now), seconds(time));
-        }
     }
 
     /// Returns the log clock's time after a restart, in seconds. The clocks showed `wall` and `log`

@@ -64,10 +64,10 @@ impl Machine {
         asked
     }
 
-    /// Checks that the lease ends, but not within its lifetime.
+    /// Checks that the lease ends soon after its lifetime, and not within it.
     async fn lease_ends_in_time(&self, since: Instant, jump: u64) {
         while lease(self.node.now().state.tree(), LEASE).is_some() {
-            assert!(since.elapsed() < 4 * LIFETIME, "no end after a jump of {jump} s");
+            assert!(since.elapsed() < LIFETIME * 3 / 2, "no end after a jump of {jump} s");
             sleep(Duration::from_millis(100)).await;
         }
         let lived = since.elapsed();
@@ -110,6 +110,23 @@ async fn lease_extended_while_logged_time_catches_up_keeps_its_lifetime() {
         extended = machine.keep_alive().await;
     }
     machine.lease_ends_in_time(extended, 86_400).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_lease_ends_although_the_clock_keeps_jumping() {
+    limit::begin();
+    let machine = Machine::start().await;
+    let granted = machine.grant().await;
+    let jumping = async {
+        for seconds in 1.. {
+            sleep(LIFETIME / 4).await;
+            machine.jump(seconds).await;
+        }
+    };
+    tokio::select! {
+        () = jumping => {}
+        () = machine.lease_ends_in_time(granted, 1) => {}
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 //!
 //! The first batch of a new leader therefore gives each lease its whole lifetime again. The same holds
 //! for a leader that had lost the majority, or did not work for a while: its process was paused, or its
-//! disk hung. It also holds after a jump of its clock, which would end all leases at once.
+//! disk hung.
 //!
 //! ```text
 //! last leader ──┤ no leader: clients cannot extend ├── new leader
@@ -11,15 +11,19 @@
 //!
 //! The extension does not advance the logged time. Otherwise the leases would end before it.
 //!
-//! After a large jump, the log clock runs a tenth faster than real time to catch up. A lease that is
-//! granted or kept alive meanwhile therefore lasts a tenth longer in logged time. The extension of all
-//! leases has no such margin, so the log clock only speeds up after the lifetimes that it gave.
+//! The leader also makes up for time that its log clock gains on real time:
+//!
+//! | the log clock | the leader |
+//! |---|---|
+//! | jumps ahead | extends all leases as if they had been kept alive with its last batch |
+//! | catches up, a tenth faster | adds a tenth to the lifetime of each lease that is granted or kept alive |
+//! | has gained more than the margin of the last extension | repeats that one with twice the margin |
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use etcd_log::{Batch, Command, LeaseChange, LogTime, Term, Ttl};
+use etcd_log::{Batch, Command, LeaseChange, LogTime, Term};
 use etcd_projections::{KeyTree, lease, leases};
 use tokio::time::Instant;
 
@@ -31,6 +35,9 @@ const STALL: Duration = Duration::from_millis(1500);
 
 /// A smaller step of the log clock does not count as a jump.
 const JUMP: Duration = Duration::from_millis(50);
+
+/// A second of logged time.
+const SECOND: u64 = 1_000_000_000;
 
 /// Whether the leases have to be extended.
 #[derive(Debug)]
@@ -45,30 +52,61 @@ pub(super) struct LeaseGuard {
     worked: Mutex<Instant>,
     /// The last reading of the log clock.
     reading: Option<Reading>,
+    /// The last extension, if the log clock was catching up then.
+    with_margin: Option<Start>,
+}
+
+impl Default for LeaseGuard {
+    fn default() -> Self {
+        Self {
+            term: None,
+            is_repeated: false,
+            is_interrupted: AtomicBool::default(),
+            worked: Mutex::new(Instant::now()),
+            reading: None,
+            with_margin: None,
+        }
+    }
 }
 
 /// A reading of the log clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) time: LogTime,
-    /// Whether the clock may run a tenth faster than real time.
+    /// Whether the clock runs a tenth faster than real time.
     is_catching_up: bool,
     /// A moment just before the reading.
     at: Instant,
 }
 
 impl Reading {
+    pub(super) fn of(context: &ProposerContext) -> Self {
+        let (at, time) = (Instant::now(), context.clock.now(context.published.logged()));
+        Self { time, is_catching_up: context.clock.is_catching_up(), at }
+    }
+
     /// Returns whether the clock has jumped or changed its speed since an earlier reading.
     fn has_jumped_since(self, last: Self) -> bool {
         let elapsed = last.at.elapsed();
-        // The wall clock may drift a little from the monotonic one.
-        let gain = elapsed / if last.is_catching_up { 10 } else { 1000 };
+        let expected = if last.is_catching_up { elapsed * 11 / 10 } else { elapsed };
         let advanced = Duration::from_nanos(self.time.0.saturating_sub(last.time.0));
-        self.is_catching_up != last.is_catching_up || advanced > elapsed + gain + JUMP
+        self.is_catching_up != last.is_catching_up || advanced > expected + JUMP
     }
 
-    /// Sets the time from which the lifetimes of leases count, unless it is that of their batch.
-    /// Replaces what another machine has set.
+    /// Returns the time of an earlier moment, counted back from this reading.
+    fn time_at(self, earlier: Instant) -> LogTime {
+        let ago = u64::try_from((self.at - earlier).as_nanos()).unwrap_or(u64::MAX);
+        LogTime(self.time.0.saturating_sub(ago))
+    }
+
+    /// Returns the nanoseconds that the clock has gained since it showed `since`, if it catches up.
+    fn gained_since(self, since: LogTime) -> u64 {
+        if self.is_catching_up { self.time.0.saturating_sub(since.0) / 11 } else { 0 }
+    }
+
+    /// Sets `from` in each command about a lease: the clock's time, plus a tenth of the lifetime while
+    /// the clock catches up. It is empty if that is the time of the batch. Replaces what another
+    /// machine has set.
     pub(super) fn start_lifetimes(self, tree: &KeyTree, batch: LogTime, commands: &mut [Command]) {
         for command in commands.iter_mut().map(Command::wanted_mut) {
             if let Command::Lease { id, change, from } = command {
@@ -77,27 +115,25 @@ impl Reading {
                     LeaseChange::Grant(ttl) => Some(*ttl),
                     _ => lease(tree, *id).map(|lease| lease.ttl),
                 };
-                let start = LogTime(self.time.0.saturating_add(lifetime.map_or(0, tenth_in_nanos)));
+                let margin = lifetime.map_or(0, |ttl| ttl.get().saturating_mul(SECOND / 10));
+                let start = Start { time: self.time, margin }.with_margin();
                 *from = (start > batch).then_some(start);
             }
         }
     }
 }
 
-fn tenth_in_nanos(ttl: Ttl) -> u64 {
-    ttl.get().saturating_mul(100_000_000)
+/// The start of a lifetime.
+#[derive(Clone, Copy, Debug)]
+struct Start {
+    time: LogTime,
+    /// The nanoseconds that the log clock may gain from then on.
+    margin: u64,
 }
 
-impl Default for LeaseGuard {
-    fn default() -> Self {
-        let worked = Mutex::new(Instant::now());
-        Self {
-            term: None,
-            is_repeated: false,
-            is_interrupted: AtomicBool::default(),
-            worked,
-            reading: None,
-        }
+impl Start {
+    fn with_margin(self) -> LogTime {
+        LogTime(self.time.0.saturating_add(self.margin))
     }
 }
 
@@ -127,36 +163,40 @@ impl LeaseGuard {
         *worked = Instant::now();
     }
 
-    /// Returns what to do before the next batch.
+    /// Returns what to do before a batch with this reading of the clock. If that is an extension, the
+    /// caller reports its result with [`Self::extended`] or [`Self::interrupt`].
     pub(super) fn extension(&mut self, context: &ProposerContext, clock: Reading) -> Extension {
         let Some(term) = context.consensus.leads_in() else { return Extension::None };
-        if self.term == Some(term) && !self.is_interrupted.load(Ordering::Relaxed) {
-            return Extension::None;
-        }
+        let Some(time) = self.extends_from(term, clock) else { return Extension::None };
         let now = context.published.now();
         if now.applied.is_none_or(|applied| applied.term < term) {
             return Extension::Wait;
         }
-        let (tree, time, from) = (now.state.tree(), now.state.position().time, clock.time);
-        if leases(tree).next().is_none() {
+        self.with_margin = None;
+        if leases(now.state.tree()).next().is_none() {
             self.extended(term, Duration::ZERO);
             return Extension::None;
         }
         if clock.is_catching_up {
-            let lifetimes = leases(tree).filter_map(|id| Some(lease(tree, id)?.ttl.get()));
-            context.clock.postpone_catching_up(from.plus_seconds(lifetimes.max().unwrap_or(0)));
+            let margin = SECOND.max(2 * clock.gained_since(time));
+            self.with_margin = Some(Start { time, margin });
         }
-        Extension::Due(term, Batch::new(time, vec![Command::ExtendLeases { from }]))
+        let from = self.with_margin.map_or(time, Start::with_margin);
+        let logged = now.state.position().time;
+        Extension::Due(term, Batch::new(logged, vec![Command::ExtendLeases { from }]))
     }
 
-    /// Reads the log clock for the next batch, and notes a jump.
-    pub(super) fn read_clock(&mut self, context: &ProposerContext) -> Reading {
-        let (at, time) = (Instant::now(), context.clock.now(context.published.logged()));
-        let reading = Reading { time, is_catching_up: context.clock.is_catching_up(), at };
-        if self.reading.replace(reading).is_some_and(|last| reading.has_jumped_since(last)) {
-            self.interrupt();
+    /// Returns the time from which all leases need their whole lifetime; `None` if they have it.
+    fn extends_from(&mut self, term: Term, clock: Reading) -> Option<LogTime> {
+        let last = self.reading.replace(clock);
+        if self.term != Some(term) || self.is_interrupted.load(Ordering::Relaxed) {
+            return Some(clock.time);
         }
-        reading
+        if let Some(last) = last.filter(|last| clock.has_jumped_since(*last)) {
+            return Some(clock.time_at(last.at));
+        }
+        let Start { time, margin } = self.with_margin?;
+        (clock.gained_since(time) > margin).then_some(time)
     }
 
     /// Notes that the leases were extended, and how long that took.

@@ -292,7 +292,7 @@ impl Task {
 
     /// Proposes the waiting commands, or a tick if a key is due.
     async fn lead(&mut self, is_due: bool) {
-        let clock = self.leases.read_clock(&self.context);
+        let clock = Reading::of(&self.context);
         match self.leases.extension(&self.context, clock) {
             Extension::None => {}
             Extension::Wait => {
@@ -308,6 +308,8 @@ impl Task {
                 let begun = Instant::now();
                 if self.propose(batch, Vec::new()).await {
                     self.leases.extended(term, begun.elapsed());
+                } else {
+                    self.leases.interrupt();
                 }
                 return;
             }

@@ -199,7 +199,7 @@ impl Remote {
         Ok(())
     }
 
-    /// Sends a request about a key. A user who may not read all keys gets those below the root.
+    /// Sends a request about a key. If access to all keys is denied, retries with `/`.
     async fn get(&self, route: &str, key: &KeyPath, fields: &str) -> Result<Lines, ClientError> {
         let get = async |key| client::get(&self.urls, &self.trust, &path(route, key, fields)).await;
         match get(key).await {
