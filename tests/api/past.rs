@@ -387,8 +387,12 @@ fn pages_after_the_first_show_the_state_of_the_first() {
 #[test]
 fn expired_key_is_in_the_past_and_can_be_restored() {
     let (_dir, server) = fresh();
-    let index = set_for(&server, "/t/lock", "1");
-    set(&server, "/t/other", "y");
+    let mut index = 0;
+    eventually("the key outlives the second command", || {
+        index = set_for(&server, "/t/lock", "1");
+        set(&server, "/t/other", "y");
+        server.get("/v1/keys/t/lock").status == 200
+    });
     let gone = || server.get("/v1/keys/t/lock").status == 404;
     eventually("the key expires", gone);
     let then = server.get(&format!("/v1/keys/t/lock?at={index}"));
@@ -409,7 +413,9 @@ fn expired_key_is_in_the_past_and_can_be_restored() {
     let back = restore(&server, "/t/lock", &[("at", &at)]);
     assert!(back.body.contains(r#""changed":1"#), "{}", back.body);
     // It gets its TTL of one second again.
-    let line = server.get("/v1/history/t/lock?reverse=true&limit=1").body;
+    let line = server.get("/v1/history/t/lock?reverse=true&limit=2").body;
+    let line = line.lines().find(|line| !line.contains("EXPIRE")).unwrap();
+    assert_eq!(json(line)["index"], back.number("x-etcd-index"));
     eventually("the key expires again", gone);
     assert!(line.contains(r#""action":"SET""#) && line.contains("expiration"), "{line}");
     let back = restore(&server, "/t/lock", &[("at", &at), ("ttl", "drop")]);

@@ -170,11 +170,11 @@ fn unknown_action_is_refused_by_name() {
 fn expiry_event_contains_the_deadline() {
     let (_dir, server) = small_ring();
     let mut stream = server.lines("/v1/watch/?stream=true&after=2", &[]);
-    server.post("/v1/keys/a", &[("value", "x"), ("ttl", "1")]);
     server.post("/v1/keys/b", &[("value", "x"), ("ttl", "100")]);
     delete(&server, "/b");
+    server.post("/v1/keys/a", &[("value", "x"), ("ttl", "1")]);
     let lines = upto(&mut stream, 6);
-    let (set_a, set_b, deleted, expired) = (&lines[0], &lines[1], &lines[2], &lines[3]);
+    let (set_b, deleted, set_a, expired) = (&lines[0], &lines[1], &lines[2], &lines[3]);
     assert_eq!(field(expired, "action"), "EXPIRE");
     assert!(!field(expired, "expiration").is_empty());
     assert_eq!(expired["expiration"], set_a["expiration"]);

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rustls::pki_types::CertificateDer;
@@ -167,20 +167,23 @@ fn certificates_are_replaced_without_failed_requests() {
         });
     };
     // Clients on new and on existing connections notice nothing.
-    let is_over = AtomicBool::new(false);
-    let requests = std::thread::scope(|scope| {
-        let over = StopOnDrop(&is_over);
-        let asking = scope.spawn(|| ask_until(&server, &is_over, &ca.trust(Some(&old))));
+    let (is_over, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let until_answered = || {
+        let before = requests.load(Ordering::Relaxed);
+        eventually("a request succeeds", || requests.load(Ordering::Relaxed) > before);
+    };
+    std::thread::scope(|scope| {
+        let _over = StopOnDrop(&is_over);
+        scope.spawn(|| ask_until(&server, &is_over, &ca.trust(Some(&old)), &requests));
+        until_answered();
         own.replace(&ca.sign("another", &CertSpec { serial: 2, ..CertSpec::default() }));
         reload("TLS for clients: loaded new certificates and keys");
         std::fs::write(&bundle, format!("{}{}", ca.pem(), next.pem())).unwrap();
         reload("loaded new certificates");
         std::fs::write(&bundle, "nonsense").unwrap();
         reload("TLS for clients: cannot load new certificates, keeping the old ones");
-        drop(over);
-        asking.join().unwrap()
+        until_answered();
     });
-    assert!(requests > 0);
     std::fs::write(&bundle, format!("{}{}", ca.pem(), next.pem())).unwrap();
     server.signal("-HUP");
     // The watch on an existing connection continues as long as its certificate is trusted.
@@ -197,15 +200,13 @@ fn certificates_are_replaced_without_failed_requests() {
     assert!(watch.ends_with_error(), "its certificate is no longer trusted");
 }
 
-/// Sends requests until `is_over` is set, and returns how many. Each must succeed.
-fn ask_until(server: &Server, is_over: &AtomicBool, trust: &TlsConfig) -> usize {
-    let mut requests = 0;
+/// Sends requests until `is_over` is set, and counts them. Each must succeed.
+fn ask_until(server: &Server, is_over: &AtomicBool, trust: &TlsConfig, requests: &AtomicUsize) {
     while !is_over.load(Ordering::Relaxed) {
         assert_eq!(server.get("/v1/keys/a").status, 200);
         assert_eq!(version(server, trust.clone()), Some(200));
-        requests += 1;
+        requests.fetch_add(1, Ordering::Relaxed);
     }
-    requests
 }
 
 /// Stops the requests, even if the test fails.

@@ -94,15 +94,15 @@ fn change(kind: &str, key: &str, revision: u64) -> (String, String, String) {
 fn watch_begins_in_the_past_and_continues_over_a_restart() {
     let (dir, server) = fresh();
     put(&server, "/a", "1");
-    server.post("/v1/keys/b", &[("value", "2"), ("ttl", "1")]);
-    put(&server, "foo", "3");
+    put(&server, "foo", "2");
+    server.post("/v1/keys/b", &[("value", "3"), ("ttl", "1")]);
     let all = json!({"create_request": {"key": "AA==", "range_end": "AA==", "start_revision": 2}});
     let mut answers = watch(&server, &all);
     assert_eq!(answers.next().unwrap()["created"], true);
     let expected = [
         change("PUT", "/a", 2),
-        change("PUT", "/b", 3),
-        change("PUT", "foo", 4),
+        change("PUT", "foo", 3),
+        change("PUT", "/b", 4),
         change("DELETE", "/b", 5),
     ];
     assert_eq!(changes(&mut answers, 4), expected, "an expired key is a deleted one");

@@ -151,5 +151,6 @@ fn lost_cluster_is_restored_from_backups_up_to_the_newest_one() {
     // The other machines start with empty directories and join the restored one.
     let through = ["-C", server.peer_url.trim_start_matches("http://"), "-c", "0", "-s", "0"];
     let other = Server::start_with(&found.path().join("two"), &through);
-    assert_eq!(other.get("/v1/keys/0/0").status, 200);
+    let (_, key) = acknowledged.iter().find(|(index, _)| *index <= last).unwrap();
+    assert_eq!(other.get(&format!("/v1/keys/{key}")).status, 200);
 }

@@ -38,6 +38,7 @@ fn every_line_of_the_transcript_matches() {
     let read = "{\"action\":\"GET\",\"key\":\"/foo\",\"value\":\"bar\",\"index\":5}\n";
     cluster.kill(0);
     assert_eq!(cluster.server(1).get("/v1/keys/foo?timeout=60").body, read);
+    assert_eq!(cluster.server(2).get("/v1/keys/foo?min_index=5&timeout=60").body, read);
     assert_eq!(cluster.server(2).get("/v1/keys/foo?stale=true").body, read);
     cluster.kill(1);
     let alone = cluster.server(2).get("/v1/keys/foo?timeout=1.5");
@@ -113,7 +114,7 @@ fn every_machine_serves_reads_and_writes() {
             let seen = other.get(&format!("/v1/keys/k?min_index={index}"));
             assert_eq!(seen.status, 200);
         }
-        assert_eq!(server.get("/health").body, "{\"health\":\"true\"}\n");
+        assert_eq!(server.get("/health?timeout=5").body, "{\"health\":\"true\"}\n");
         assert!(server.get("/leader").body.starts_with("http://127.0.0.1:"));
     }
     let form = [("prevValue", "2"), ("value", "won")];
@@ -260,22 +261,16 @@ fn machine_that_lags_far_behind_receives_a_checkpoint() {
     }
     cluster.launch(2, &[]);
     cluster.wait(2);
-    let is_logged =
-        |server: &Server, what: &str| server.new_log_lines().iter().any(|line| line.contains(what));
-    let was_logged = |server: &Server, what: &str| {
-        server.startup_log.iter().any(|line| line.contains(what)) || is_logged(server, what)
-    };
-    eventually("a checkpoint is received", || {
-        was_logged(cluster.server(2), "received a checkpoint at index")
-    });
+    cluster.wait_for_log(2, "received a checkpoint at index");
     cluster.add();
     // A machine without the history forwards the watch to one that has it.
     for at in [2, 3] {
         let first = cluster.server(at).get("/v1/watch/many?index=10");
         assert!(first.body.contains("\"index\":10}"), "{}", first.body);
     }
-    let all = "fetched the history before the checkpoint";
-    eventually("the history has been fetched", || was_logged(cluster.server(3), all));
+    for at in [2, 3] {
+        cluster.wait_for_log(at, "fetched the history before the checkpoint");
+    }
     assert_eq!(cluster.server(3).get("/v1/keys/many/99").status, 200);
     for at in (0..4).rev() {
         let (status, _) = cluster.servers[at].take().unwrap().stop("-TERM");

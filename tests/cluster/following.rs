@@ -15,6 +15,7 @@ use tokio_stream::StreamExt as _;
 use crate::support::cluster::Cluster;
 use crate::support::proxy::Cut;
 use crate::support::{PATIENCE, eventually};
+use crate::upgrade::StopOnDrop;
 
 /// The events that a follower on its own thread has received so far.
 #[derive(Clone, Default)]
@@ -104,6 +105,7 @@ fn follower_continues_when_its_machine_is_killed() {
     let received = Received::by(Follower::new([&*urls[0]]));
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
+        let _done = StopOnDrop(&is_done);
         let writing = scope.spawn(|| write_until(&is_done, &urls));
         for _ in 0..6 {
             let before = received.last();

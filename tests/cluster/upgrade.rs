@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ScopedJoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
@@ -30,12 +30,18 @@ fn format(server: &Server) -> u32 {
     format.map_or(1, |format| format.parse().unwrap())
 }
 
-/// Writes to all machines in turn, each value once. Returns the acknowledged values by key.
+/// Writes to all machines in turn, each value once. Returns the acknowledged values by key. It goes on
+/// after `ends` until it has three of them.
 pub(crate) fn write(urls: &[String], writer: usize, ends: &AtomicBool) -> BTreeMap<String, String> {
+    let mut ended = None;
     let mut acknowledged = BTreeMap::new();
     for number in 0.. {
         if ends.load(Ordering::Relaxed) {
-            break;
+            if acknowledged.len() > 2 {
+                break;
+            }
+            let since = ended.get_or_insert_with(Instant::now);
+            assert!(since.elapsed() < PATIENCE, "too few writes succeed: {acknowledged:?}");
         }
         let (key, value) = (format!("/w{writer}/{}", number % 50), format!("{writer}-{number}"));
         let url = format!("{}/v1/keys{key}", urls[number % urls.len()]);
@@ -52,6 +58,13 @@ pub(crate) fn write(urls: &[String], writer: usize, ends: &AtomicBool) -> BTreeM
         }
     }
     acknowledged
+}
+
+/// Repeats a request while it is refused because a busy machine has not told its log format in time.
+pub(crate) fn answered_by_all(request: impl Fn() -> Reply) -> Reply {
+    let mut reply = None;
+    eventually("all machines answer", || !reply.insert(request()).body.contains("Does Not Answer"));
+    reply.unwrap()
 }
 
 /// Stops the writers, even if the test fails.
@@ -145,7 +158,7 @@ fn upgraded(old: u32, later: impl Fn(&Server) -> Reply) -> Cluster {
             })
             .collect();
         for at in 0..3 {
-            let refused = later(cluster.server((at + 1) % 3));
+            let refused = answered_by_all(|| later(cluster.server((at + 1) % 3)));
             let named = refused.body.trim_end().strip_prefix("Upgrade Not Finished: node");
             let named =
                 named.and_then(|rest| rest.strip_suffix(&*format!(" Reads Log Format {old}")));
@@ -173,7 +186,6 @@ fn upgraded(old: u32, later: impl Fn(&Server) -> Reply) -> Cluster {
         let read = cluster.server(0).get(&format!("/v1/keys{key}"));
         assert!(read.body.contains(&format!("\"value\":\"{value}\"")), "{key}: {}", read.body);
     }
-    assert!(acknowledged.iter().all(|written| written.len() > 2), "{acknowledged:?}");
     cluster
 }
 

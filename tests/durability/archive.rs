@@ -73,7 +73,10 @@ fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for file in fs::read_dir(from).unwrap() {
         let path = file.unwrap().path();
-        fs::copy(&path, to.join(path.file_name().unwrap())).unwrap();
+        if let Err(error) = fs::copy(&path, to.join(path.file_name().unwrap())) {
+            // A running machine renames its draft.
+            assert!(path.ends_with("draft.tmp"), "{}: {error}", path.display());
+        }
     }
 }
 
@@ -134,17 +137,23 @@ fn deleted_history_is_reported_as_deleted() {
     args[11] = "2000B";
     let server = filled(dir.path(), &args);
     eventually("the oldest history is deleted", || server.get("/v1/watch/k?index=3").status == 410);
-    let gone = server.get("/v1/watch/k?index=3").body;
-    let (start, oldest) = gone.trim_end().rsplit_once(' ').unwrap();
-    assert_eq!(start, "Watch From Index: 3 Is No Longer Kept; The Oldest Is");
-    // A stream returns the same error, before its body begins.
-    let stream = server.get("/v1/watch/k?index=3&stream=true");
-    assert_eq!((stream.status, &stream.body[..]), (410, &gone[..]));
-    let oldest: u64 = oldest.parse().unwrap();
-    assert!(oldest > 4, "{gone}");
-    // The oldest index in the error can in fact be watched.
-    let seen = server.get(&format!("/v1/watch/k?index={oldest}")).body;
-    assert!(seen.contains(&format!(r#""key":"/k/{}""#, oldest - 3)), "{oldest}: {seen}");
+    eventually("no more history is deleted", || {
+        let gone = server.get("/v1/watch/k?index=3").body;
+        let (start, oldest) = gone.trim_end().rsplit_once(' ').unwrap();
+        assert_eq!(start, "Watch From Index: 3 Is No Longer Kept; The Oldest Is");
+        let oldest: u64 = oldest.parse().unwrap();
+        assert!(oldest > 4, "{gone}");
+        let stream = server.get("/v1/watch/k?index=3&stream=true");
+        let seen = server.get(&format!("/v1/watch/k?index={oldest}")).body;
+        if server.get("/v1/watch/k?index=3").body != gone {
+            return false;
+        }
+        // A stream returns the same error, before its body begins.
+        assert_eq!((stream.status, &stream.body[..]), (410, &gone[..]));
+        // The oldest index in the error can in fact be watched.
+        assert!(seen.contains(&format!(r#""key":"/k/{}""#, oldest - 3)), "{oldest}: {seen}");
+        true
+    });
     assert!(server.stop("-TERM").0.success());
     let (good, text) = verify(dir.path());
     assert!(good, "{text}");
@@ -169,7 +178,11 @@ fn machine_serves_keys_although_its_history_is_damaged() {
     assert_eq!(server.get("/v1/keys/k/0").status, 200);
     // The damage is detected in the background, without a request.
     eventually("the damage is reported", || {
-        server.new_log_lines().iter().any(|line| line.contains(&expected))
+        server
+            .startup_log
+            .iter()
+            .chain(&server.new_log_lines())
+            .any(|line| line.contains(&expected))
     });
     let ready = server.get("/readyz");
     let failed = "[-]archive_intact failed: sealed file damaged";

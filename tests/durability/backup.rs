@@ -60,8 +60,19 @@ fn last_in_backup(target: &Path) -> u64 {
 
 /// The folder of the only machine in a backup directory.
 fn folder(target: &Path) -> PathBuf {
-    let only = |path: &Path| fs::read_dir(path).unwrap().next().unwrap().unwrap().path();
-    only(&only(target))
+    entries(&entries(target)[0]).remove(0)
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+/// Waits until a backup ends with a command and has only one file, and returns that file.
+fn only_file(target: &Path, last: u64) -> PathBuf {
+    eventually("the command is in the backup", || last_in_backup(target) >= last);
+    let files = || entries(&folder(target).join("archive"));
+    eventually("the files that it replaces are removed", || files().len() == 1);
+    files().remove(0)
 }
 
 #[test]
@@ -89,7 +100,8 @@ fn lost_machine_is_restored_with_its_history() {
     assert!(set(&server, "k/0", "new") > last);
     // The restored machine gets a backup of its own, beside the old one.
     eventually("there are backups of both clusters", || {
-        fs::read_dir(target.path()).unwrap().count() == 2
+        let (is_listed, list) = run(&["backup", "list", text(target.path())]);
+        is_listed && list.contains(&cluster) && list.contains(server.cluster())
     });
     let (is_restored, printed) = run(&["restore", text(target.path()), "-d", text(&original)]);
     assert!(!is_restored && printed.contains(" holds 2 clusters: "), "{printed}");
@@ -343,7 +355,8 @@ fn killed_process_leaves_a_valid_backup() {
         }
         thread::sleep(Duration::from_millis(13 * life));
         server.kill();
-        if target.path().join(".").read_dir().unwrap().next().is_some() {
+        let mut machines = entries(target.path()).into_iter().flat_map(|cluster| entries(&cluster));
+        if machines.any(|machine| machine.join("archive").exists()) {
             let (is_good, printed) = run(&["log", "verify", "-d", text(&folder(target.path()))]);
             assert!(is_good || printed.contains("no command"), "life {life}: {printed}");
         }
@@ -425,11 +438,9 @@ fn hanging_backup_disk_delays_no_request() {
     let (dir, target) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = start(dir.path(), target.path());
     let last = set(&server, "a", "x");
-    eventually("the command is in the backup", || last_in_backup(target.path()) >= last);
+    let path = only_file(target.path(), last);
     server.kill();
     // Opening a FIFO blocks until another process writes to it, which none does.
-    let file = fs::read_dir(folder(target.path()).join("archive")).unwrap().next().unwrap();
-    let path = file.unwrap().path();
     fs::remove_file(&path).unwrap();
     assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
     let server = start(dir.path(), target.path());
@@ -476,12 +487,10 @@ fn damaged_backup_is_not_restored() {
     let (data, restored) = (dir.path().join("node"), dir.path().join("found"));
     let server = start(&data, target.path());
     let last = set(&server, "a", &"x".repeat(1000));
-    eventually("the command is in the backup", || last_in_backup(target.path()) >= last);
+    let path = only_file(target.path(), last);
     server.kill();
     let other = dir.path().join("other");
     set(&Server::start_with(&other, &ANY_PORTS), "a", "x");
-    let file = fs::read_dir(folder(target.path()).join("archive")).unwrap().next().unwrap();
-    let path = file.unwrap().path();
     let mut bytes = fs::read(&path).unwrap();
     bytes[40] ^= 1;
     fs::write(&path, bytes).unwrap();

@@ -75,9 +75,11 @@ fn imported_machine_does_not_affect_the_original_cluster() {
             assert_eq!(alone.post(&key, &[("value", &value)]).status, 200);
         }
         let then = done.load(Ordering::Relaxed);
-        eventually("the cluster continues to accept writes", || {
-            done.load(Ordering::Relaxed) > then + WRITES
-        });
+        for more in 0..=WRITES {
+            eventually("the cluster continues to accept writes", || {
+                done.load(Ordering::Relaxed) > then + more
+            });
+        }
         assert_eq!(alone.get("/v1/keys/before").status, 200);
         assert_eq!(alone.get("/v1/machines").body.trim_end(), alone.url);
         for server in cluster.running() {

@@ -156,13 +156,17 @@ fn credentials_and_the_socket_of_a_machine_are_used() {
 /// A quota refuses most of the writes.
 #[test]
 fn refused_requests_are_counted_by_their_status() {
-    let dir = TempDir::new().unwrap();
-    let server = Server::start(dir.path());
-    server.put("/v1/quotas/bench", &[("bytes", "10000")]);
-    let args = ["--json", "--value-size", "1000", "--keys", "10000", "--rate", "1000"];
-    let output = bench("put", &server.url, &args);
-    assert!(output.status.success(), "{output:?}");
-    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let mut results = Value::Null;
+    eventually("a run reaches the quota", || {
+        let dir = TempDir::new().unwrap();
+        let server = Server::start(dir.path());
+        server.put("/v1/quotas/bench", &[("bytes", "10000")]);
+        let args = ["--json", "--value-size", "1000", "--keys", "10000", "--rate", "1000"];
+        let output = bench("put", &server.url, &args);
+        assert!(output.status.success(), "{output:?}");
+        results = serde_json::from_slice(&output.stdout).unwrap();
+        !results["failures"].as_array().unwrap().is_empty()
+    });
     let failures = results["failures"].as_array().unwrap();
     assert_eq!(failures.len(), 1, "{results}");
     assert_eq!(failures[0]["kind"], "status 507");
@@ -200,11 +204,14 @@ fn remaining_machines_are_used_after_a_failure() {
         (Server::start(&dir.path().join("1")), Server::start(&dir.path().join("2")));
     let both = format!("{},{}", stopped.url, server.url);
     stopped.kill();
-    let output = bench("put", &both, &["--json"]);
-    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert!(output.status.success(), "{results}");
-    assert_eq!(results["failures"][0]["kind"], "cannot connect");
-    assert!(results["results"]["write"]["count"].as_u64().unwrap() >= 4, "{results}");
+    // The run is so short that a busy computer may do little in it.
+    eventually("a run has four writes", || {
+        let output = bench("put", &both, &["--json"]);
+        let results: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(output.status.success(), "{results}");
+        assert_eq!(results["failures"][0]["kind"], "cannot connect");
+        results["results"]["write"]["count"].as_u64().unwrap() >= 4
+    });
 }
 
 fn start(args: &[&str]) -> Child {

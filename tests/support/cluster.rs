@@ -192,6 +192,14 @@ impl Cluster {
         }
     }
 
+    /// Waits until a machine has logged a text since its start.
+    pub fn wait_for_log(&mut self, at: usize, text: &str) {
+        let server = self.servers[at].as_mut().unwrap();
+        if !server.startup_log.iter().any(|line| line.contains(text)) {
+            server.wait_for_log(text);
+        }
+    }
+
     /// Kills a machine.
     pub fn kill(&mut self, at: usize) {
         self.servers[at].take().unwrap().kill();

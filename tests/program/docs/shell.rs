@@ -22,6 +22,10 @@ const END: &str = "\u{1}";
 /// How long the output of background commands may take.
 const BACKGROUND: Duration = Duration::from_secs(10);
 
+/// Waits until the machine has a watch, so that a watch in the background sees the next write.
+const UNTIL_WATCHED: &str = "until [[ $(curl 127.0.0.1:$ETCD_CLIENT_PORT/metrics) =~ \
+                             watcher_total\\ [1-9] ]]; do sleep 0.01; done\n";
+
 /// Settings that make curl behave as on a terminal: without progress, and line by line.
 const CURLRC: &str = "silent\nshow-error\nno-buffer\nnoproxy = \"*\"\n";
 
@@ -101,7 +105,9 @@ impl Shell {
             }
         }
         self.has_background |= command.ends_with('&');
-        writeln!(self.stdin, "{{ {command}\n}} </dev/null\nprintf '{END}'").unwrap();
+        let is_watch = command.ends_with('&') && command.contains("/v1/watch/");
+        let wait = if is_watch { UNTIL_WATCHED } else { "" };
+        writeln!(self.stdin, "{{ {command}\n{wait}}} </dev/null\nprintf '{END}'").unwrap();
         let (begun, mut has_ended) = (Instant::now(), false);
         let mut printed = std::mem::take(&mut self.early);
         loop {
