@@ -22,6 +22,9 @@ const PREFIX: &str = "ETCD_";
 /// The long name of the flag for the data directory.
 const DATA_DIR: &str = "data-dir";
 
+/// The long name of the flag for the client port.
+const CLIENT_PORT: &str = "client-port";
+
 /// The URL prefixes in variables for published ports.
 const PROTOCOLS: [&str; 3] = ["tcp://", "udp://", "sctp://"];
 
@@ -73,6 +76,10 @@ impl Variable {
             || (self.flag.ends_with("name") && is_container())
     }
 
+    fn port(&self) -> Option<u16> {
+        self.value.to_str()?.parse().ok()
+    }
+
     /// Returns the variable for a warning. The value is included only if it explains the warning,
     /// because other values may be secret.
     fn shown(&self) -> String {
@@ -97,6 +104,16 @@ pub(super) fn warnings(ignored: &[Variable]) -> Vec<String> {
     links.into_iter().chain(warning("unknown ", others, "")).collect()
 }
 
+/// Returns the warnings of a command other than the server, about the variables that it would read.
+pub(super) fn warnings_of_tool(variables: &[Variable]) -> Vec<String> {
+    let read = variables.iter().filter(|it| [DATA_DIR, CLIENT_PORT].contains(&&*it.flag));
+    let (links, others): (Vec<_>, Vec<_>) = read.cloned().partition(Variable::is_link);
+    let invalid = others.iter().filter(|it| it.flag == CLIENT_PORT && it.port().is_none());
+    let invalid =
+        invalid.map(|it| format!("ignoring environment variable {}: not a port", it.name));
+    warnings(&links).into_iter().chain(invalid).collect()
+}
+
 /// Returns the data directory, if a variable sets it.
 pub(super) fn data_dir(variables: &[Variable]) -> Option<&OsStr> {
     let named = variables.iter().find(|variable| variable.flag == DATA_DIR && !variable.is_link());
@@ -106,8 +123,8 @@ pub(super) fn data_dir(variables: &[Variable]) -> Option<&OsStr> {
 /// Returns the client port, if a variable sets it.
 pub(super) fn client_port() -> Option<u16> {
     let variables = read(std::env::vars_os());
-    let port = variables.iter().find(|it| it.flag == "client-port" && !it.is_link())?;
-    port.value.to_str()?.parse().ok().filter(|port| *port > 0)
+    let port = variables.iter().find(|it| it.flag == CLIENT_PORT && !it.is_link())?;
+    port.port().filter(|port| *port > 0)
 }
 
 /// Returns whether a data directory is the one that a variable sets.

@@ -156,7 +156,8 @@ impl Cli {
         let line: Vec<_> = std::env::args_os().map(current_flag).collect();
         let (command, variables) = (Self::command(), environment::read(std::env::vars_os()));
         if is_tool(&command, &line) {
-            return Ok(Self::parse_tool(command, line, &variables));
+            let warnings = environment::warnings_of_tool(&variables);
+            return Ok(Self { warnings, ..Self::parse_tool(command, line, &variables) });
         }
         let MergedSettings { line, ignored } = merge(&command, line, variables)?;
         Ok(Self { warnings: environment::warnings(&ignored), ..Self::parse_from(line) })

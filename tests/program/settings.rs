@@ -63,6 +63,23 @@ fn data_directory_of_the_environment_applies_to_every_command() {
     assert!(status == Some(0) && dir.path().join("forked/node.json").exists(), "{printed}");
 }
 
+#[test]
+fn tools_name_a_variable_that_they_ignore() {
+    let dir = TempDir::new().unwrap();
+    let _server = Server::start(dir.path());
+    for (port, warning) in [
+        ("tcp://a:1", "ETCD_CLIENT_PORT=tcp://a:1: set by a container link"),
+        ("abc", "ETCD_CLIENT_PORT: not a port"),
+    ] {
+        let mut command = etcd(&["user", "list", "-d"]);
+        command.arg(dir.path()).env("ETCD_CLIENT_PORT", port).env("ETCD_PORT", "tcp://a:1");
+        let output = command.output().unwrap();
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() && printed.lines().count() == 1, "{printed}");
+        assert!(printed.contains(&format!("ignoring environment variable {warning}")), "{printed}");
+    }
+}
+
 /// As saved by editors and shells on Windows.
 #[test]
 fn password_files_may_have_a_byte_order_mark_and_any_line_end() {
