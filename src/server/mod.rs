@@ -43,7 +43,7 @@ use crate::consensus::{Consensus, Environment, NodeIdentity};
 use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
-use crate::peers::Connect;
+use crate::peers::{Connect, PROTOCOL_VERSION};
 use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::clock_file::ClockFile;
@@ -442,4 +442,5 @@ fn announce(identity: &Identity, machine: &Machine, data_dir: &DataDir) {
     tracing::info!("clients: {}  peers: {}", machine.client_url, machine.peer_url);
     let path = data_dir.path().canonicalize().unwrap_or_else(|_| data_dir.path().to_owned());
     tracing::info!("data: {}", path.display());
+    tracing::info!("using peer protocol {PROTOCOL_VERSION}");
 }

@@ -153,6 +153,7 @@ fn start_logs_version_addresses_and_recovered_state() {
         "of cluster",
         "clients: http://127.0.0.1:",
         "data: ",
+        "using peer protocol 2",
         "founded a new cluster",
     ] {
         assert!(log.contains(part), "{log}");
