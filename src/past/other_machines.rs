@@ -308,7 +308,7 @@ mod tests {
             }
             match self.reached {
                 Some(reached) => Ok(Response::History { reached }),
-                None => std::future::pending().await,
+                None => incoming.busy(std::future::pending()).await,
             }
         }
     }
@@ -380,5 +380,14 @@ mod tests {
         limit::begin();
         let sender = Sender { events: vec![event(3, "/a"), event(4, "/a")], reached: None };
         assert_eq!(receive(sender).await.unwrap(), (vec![3, 4], EventNumber(4)));
+    }
+
+    /// The machine sends only empty pieces, as signs of life.
+    #[tokio::test(start_paused = true)]
+    async fn endless_search_times_out() {
+        limit::begin();
+        let begun = tokio::time::Instant::now();
+        assert!(receive(Sender { events: Vec::new(), reached: None }).await.is_err());
+        assert!((SEARCH_LIMIT..SEARCH_LIMIT + SILENCE).contains(&begun.elapsed()));
     }
 }

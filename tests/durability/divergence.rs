@@ -2,12 +2,15 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
+use std::sync::Arc;
 
+use etcd::peers::{CallError, HistoryRequest, Peers, Refusal, Request, Response, Sockets};
 use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd_log::{EventNumber, Index, KeyPath, NodeId};
 use etcd_projections::{SnapshotItem, State};
 
 use crate::support::cluster::Cluster;
-use crate::support::eventually;
+use crate::support::{PATIENCE, eventually};
 
 /// The capacity of a machine's event ring.
 const RING: usize = 1000;
@@ -80,6 +83,29 @@ fn diverged_machine_stops_and_the_others_continue() {
     assert!(words.contains("after entry"), "{words}");
     assert_eq!(cluster.server(leader).get("/v1/keys/n/0").status, 200);
     assert_eq!(cluster.server(leader).post("/v1/keys/on", &[("value", "x")]).status, 200);
+}
+
+/// No digest in the log has contradicted the machine yet, but its events may already be wrong.
+#[test]
+fn diverged_machine_sends_no_events_to_other_machines() {
+    let mut cluster = Cluster::start(3, &["--checkpoint-bytes", "20000"]);
+    let (follower, _) = restart_without_a_key(&mut cluster);
+    let upto = EventNumber(cluster.server(follower).get("/v1/keys/k/0").number("x-etcd-event"));
+    let prefix = KeyPath::clean("/none").unwrap();
+    let request = Request::History(HistoryRequest { prefix, number: None, index: Index(1), upto });
+    let (asking, intact) = ((follower + 1) % 3, (follower + 2) % 3);
+    let of = cluster.server(0).cluster().parse().unwrap();
+    let peers = Peers::new(NodeId(cluster.id(asking)), of, Arc::new(Sockets::Plain));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let ask = |at| {
+        let node = NodeId(cluster.id(at));
+        peers.learn(node, &cluster.peer_address(at));
+        runtime.block_on(peers.ask(node, &request, &[], PATIENCE))
+    };
+    eventually("an intact machine answers", || matches!(ask(intact), Ok(Response::History { .. })));
+    let answer = ask(follower);
+    let is_refused = matches!(answer, Err(CallError::Refused { refusal: Refusal::NotReady, .. }));
+    assert!(is_refused, "{answer:?}");
 }
 
 /// With two machines, no majority can tell which state is correct. If the log decided, one machine

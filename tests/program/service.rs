@@ -113,10 +113,22 @@ fn unit_restarts_the_service_unless_an_operator_must_act() {
     assert_eq!(setting("Unit", "StartLimitIntervalSec"), ["0"], "systemd never stops retrying");
     assert_eq!(setting("Service", "Restart"), ["on-failure"]);
     assert_eq!(setting("Service", "RestartPreventExitStatus"), ["2 3"]);
+    let pauses = ["RestartSec", "RestartSteps", "RestartMaxDelaySec"];
+    assert_eq!(pauses.map(|name| setting("Service", name)[0]), ["1", "5", "10"], "pauses grow");
     // A network share is mounted before the start, and can be written without changing its owner.
     let share = setting("Unit", "RequiresMountsFor");
     assert_eq!(setting("Service", "ReadWritePaths"), [format!("-{}", share[0])]);
     assert!(!setting("Service", "StateDirectory")[0].contains(share[0]));
+}
+
+/// Backups to S3 verify the certificate of the server.
+#[test]
+fn image_and_package_have_ca_certificates() {
+    let (_, image) = include_str!("../../ops/Containerfile").rsplit_once("\nFROM ").unwrap();
+    assert!(image.contains("--no-install-recommends ca-certificates"), "{image}");
+    let manifest: toml::Table = toml::from_str(include_str!("../../Cargo.toml")).unwrap();
+    let depends = manifest["package"]["metadata"]["deb"]["depends"].as_str().unwrap();
+    assert!(depends.split(", ").any(|package| package == "ca-certificates"), "{depends}");
 }
 
 /// Checked by systemd itself. Older versions do not know the newest settings.
