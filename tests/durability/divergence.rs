@@ -90,7 +90,8 @@ fn diverged_machine_stops_and_the_others_continue() {
 fn diverged_machine_sends_no_events_to_other_machines() {
     let mut cluster = Cluster::start(3, &["--checkpoint-bytes", "20000"]);
     let (follower, _) = restart_without_a_key(&mut cluster);
-    let upto = EventNumber(cluster.server(follower).get("/v1/keys/k/0").number("x-etcd-event"));
+    let newest = cluster.server(follower).ask("HEAD", "/v1/watch/?timeout=0", &[]);
+    let upto = EventNumber(newest.number("x-etcd-event"));
     let prefix = KeyPath::clean("/none").unwrap();
     let request = Request::History(HistoryRequest { prefix, number: None, index: Index(1), upto });
     let (asking, intact) = ((follower + 1) % 3, (follower + 2) % 3);
