@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{Server, program};
+use crate::support::{Server, build_command, program};
 
 /// Runs a command that must succeed, and returns its output.
 fn run(command: &mut Command) -> String {
@@ -65,7 +65,7 @@ fn program_installed_from_git_runs_outside_the_checkout() {
     let ((url, commit), outside) = (repository(&root), TempDir::new().unwrap());
     let built = root.join("built");
     remove_outdated(&built, &commit);
-    let mut cargo = Command::new(env!("CARGO"));
+    let mut cargo = build_command(env!("CARGO"));
     cargo.args(["install", "--message-format=json", "--debug", "--locked", "--git", &url]);
     cargo.arg("--root").arg(outside.path()).current_dir(outside.path());
     // The program in the target directory belongs to the other tests.

@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::OnceLock;
+
+use super::build_command;
 
 /// The environment variable that names an existing program of the last release, which saves a
 /// build.
@@ -31,7 +33,7 @@ fn find() -> Option<PathBuf> {
         return Some(PathBuf::from(ready));
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/last-release.sh");
-    let built = Command::new(script).stderr(Stdio::inherit()).output().unwrap();
+    let built = build_command(script).stderr(Stdio::inherit()).output().unwrap();
     if built.status.code() == Some(NO_HISTORY) {
         return None;
     }

@@ -64,6 +64,21 @@ pub fn program(program: &Path, args: &[&str]) -> Command {
     command
 }
 
+/// A command that builds in the target directory of the tests.
+///
+/// It lacks the variables with which cargo describes this package to its tests. The build script of ring
+/// depends on them, so ring and everything above it would be built again, now and for the next run.
+pub fn build_command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command
+}
+
 impl Server {
     /// Starts on a data directory and free ports.
     pub fn start(dir: &Path) -> Self {
