@@ -54,6 +54,17 @@ pub struct LogClock {
     jumped: Arc<Notify>,
 }
 
+/// The speed of the log clock, compared with real time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Speed {
+    /// It is ahead of the wall clock, and runs a tenth slower.
+    Slower,
+    /// It shows the time of the wall clock.
+    Normal,
+    /// It is far behind the wall clock, and runs a tenth faster.
+    Faster,
+}
+
 /// The state of the log clock.
 #[derive(Debug, Default)]
 struct ClockState {
@@ -103,10 +114,13 @@ impl LogClock {
         ClockReading { wall, log }
     }
 
-    /// Returns whether the log clock was behind the wall clock at its last reading, after a jump.
-    /// It then runs a tenth faster than real time.
-    pub(crate) fn is_catching_up(&self) -> bool {
-        lock(&self.state).has_jumped
+    /// Returns the speed of the log clock at its last reading.
+    pub(crate) fn speed(&self) -> Speed {
+        match *lock(&self.state) {
+            ClockState { has_jumped: true, .. } => Speed::Faster,
+            ClockState { ahead: Some(_), .. } => Speed::Slower,
+            ClockState { .. } => Speed::Normal,
+        }
     }
 
     /// Waits until the wall clock jumps ahead.

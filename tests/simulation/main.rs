@@ -87,7 +87,7 @@ const SEEDS: u64 = 24;
 const REAL_LOG_SEEDS: u64 = 4;
 
 /// The seeds that have found a fault.
-const FOUND: [u64; 8] = [50, 118, 218, 469, 586, 640, 771, 968];
+const FOUND: [u64; 9] = [50, 118, 218, 356, 469, 586, 640, 771, 968];
 
 /// The seed of a test that runs one.
 const ONE: u64 = 1;

@@ -28,6 +28,7 @@ use etcd_projections::{KeyTree, lease, leases};
 use tokio::time::Instant;
 
 use super::ProposerContext;
+use crate::state::log_clock::Speed;
 use crate::util::lock::lock;
 
 /// A proposer that has not worked for this long was stopped.
@@ -73,8 +74,7 @@ impl Default for LeaseGuard {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) time: LogTime,
-    /// Whether the clock runs a tenth faster than real time.
-    is_catching_up: bool,
+    speed: Speed,
     /// A moment just before the reading.
     at: Instant,
 }
@@ -82,15 +82,24 @@ pub(super) struct Reading {
 impl Reading {
     pub(super) fn of(context: &ProposerContext) -> Self {
         let (at, time) = (Instant::now(), context.clock.now(context.published.logged()));
-        Self { time, is_catching_up: context.clock.is_catching_up(), at }
+        Self { time, speed: context.clock.speed(), at }
     }
 
-    /// Returns whether the clock has jumped or changed its speed since an earlier reading.
+    fn is_catching_up(self) -> bool {
+        self.speed == Speed::Faster
+    }
+
+    /// Returns whether the clock has jumped, or begun or ceased to catch up, since an earlier reading.
     fn has_jumped_since(self, last: Self) -> bool {
         let elapsed = last.at.elapsed();
-        let expected = if last.is_catching_up { elapsed * 11 / 10 } else { elapsed };
+        let most = match last.speed {
+            // It steps ahead when the wall clock returns to the right time, maybe by very little.
+            Speed::Slower => elapsed,
+            Speed::Normal => elapsed + JUMP,
+            Speed::Faster => elapsed * 11 / 10 + JUMP,
+        };
         let advanced = Duration::from_nanos(self.time.0.saturating_sub(last.time.0));
-        self.is_catching_up != last.is_catching_up || advanced > expected + JUMP
+        self.is_catching_up() != last.is_catching_up() || advanced > most
     }
 
     /// Returns the time of an earlier moment, counted back from this reading.
@@ -101,7 +110,7 @@ impl Reading {
 
     /// Returns the nanoseconds that the clock has gained since it showed `since`, if it catches up.
     fn gained_since(self, since: LogTime) -> u64 {
-        if self.is_catching_up { self.time.0.saturating_sub(since.0) / 11 } else { 0 }
+        if self.is_catching_up() { self.time.0.saturating_sub(since.0) / 11 } else { 0 }
     }
 
     /// Sets `from` in each command about a lease: the clock's time, plus a tenth of the lifetime while
@@ -111,7 +120,7 @@ impl Reading {
         for command in commands.iter_mut().map(Command::wanted_mut) {
             if let Command::Lease { id, change, from } = command {
                 let lifetime = match change {
-                    _ if !self.is_catching_up => None,
+                    _ if !self.is_catching_up() => None,
                     LeaseChange::Grant(ttl) => Some(*ttl),
                     _ => lease(tree, *id).map(|lease| lease.ttl),
                 };
@@ -177,7 +186,7 @@ impl LeaseGuard {
             self.extended(term, Duration::ZERO);
             return Extension::None;
         }
-        if clock.is_catching_up {
+        if clock.is_catching_up() {
             let margin = SECOND.max(2 * clock.gained_since(time));
             self.with_margin = Some(Start { time, margin });
         }
