@@ -100,8 +100,8 @@ fn lost_machine_is_restored_with_its_history() {
     assert!(set(&server, "k/0", "new") > last);
     // The restored machine gets a backup of its own, beside the old one.
     eventually("there are backups of both clusters", || {
-        let (is_listed, list) = run(&["backup", "list", text(target.path())]);
-        is_listed && list.contains(&cluster) && list.contains(server.cluster())
+        let (is_listed, backups) = run(&["backup", "list", text(target.path())]);
+        is_listed && backups.contains(&cluster) && backups.contains(server.cluster())
     });
     let (is_restored, printed) = run(&["restore", text(target.path()), "-d", text(&original)]);
     assert!(!is_restored && printed.contains(" holds 2 clusters: "), "{printed}");
