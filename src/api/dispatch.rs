@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response};
 
@@ -10,6 +10,7 @@ use super::access_log::AccessLogEntry;
 use super::clients::{Clients, Port, Service};
 use super::http::answer::{Answer, Body};
 use super::http::api_request::ApiRequest;
+use super::http::body::skip_rest;
 use super::http::handler_allocation::HandlerResult;
 use super::http::problem::Problem;
 use super::http::request_guard::ConnectionState;
@@ -45,6 +46,10 @@ pub(super) async fn respond(
             Err(problem) => Err(problem),
         },
     };
+    if !framing.is_last && !request.body().is_end_stream() {
+        // Boxed, since few requests are answered before their body is read.
+        framing.is_last = !Box::pin(skip_rest(&mut request)).await;
+    }
     match answer {
         Ok(Reply::Answer(answer)) => HandlerResult::Ready(framing.respond(Ok(answer))),
         Ok(Reply::Deferred(answer)) => {

@@ -175,6 +175,35 @@ fn incomplete_request_times_out() {
     }
 }
 
+/// A client that kept the connection would send its next request on one that is closed.
+#[test]
+fn answer_before_the_end_of_a_body_says_whether_the_connection_closes() {
+    let (_dir, server) = fresh();
+    let refused = |fields: &str| {
+        let head = format!("POST /v1/unknown HTTP/1.1\r\nHost: localhost\r\n{fields}\r\n\r\n");
+        send(&server, head.as_bytes())
+    };
+    let closes = |stream: &mut TcpStream| {
+        let (head, _) = answer(stream);
+        assert!(head.starts_with("HTTP/1.1 404 "), "{head}");
+        head.contains("\r\nconnection: close\r\n")
+    };
+    for fields in
+        ["Content-Length: 100000", "Content-Length: 7", "Content-Length: 7\r\nExpect: 100-continue"]
+    {
+        assert!(closes(&mut refused(fields)), "{fields}");
+    }
+    eventually("a small body that follows in time keeps the connection", || {
+        let mut stream = refused("Content-Length: 7");
+        assert_eq!(server.get("/version").status, 200);
+        stream.write_all(b"value=x").unwrap();
+        !closes(&mut stream) && {
+            stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+            answer(&mut stream).0.starts_with("HTTP/1.1 200 ")
+        }
+    });
+}
+
 /// Requests are parsed the same however the bytes are split: all at once, one by one, cut at any
 /// position, or pipelined with bodies that look like requests.
 #[test]

@@ -34,6 +34,9 @@ const DISCARD_BYTES: usize = 64 << 20;
 /// How long the client may keep the server waiting for it.
 const DISCARD_LIMIT: Duration = Duration::from_secs(3);
 
+/// How long an answer waits for the rest of a small body that it does not need.
+const SKIP_LIMIT: Duration = Duration::from_secs(1);
+
 /// Bodies up to this size are not counted, since a connection uses more memory than that anyway.
 const SMALL_BYTES: u64 = 4 << 10;
 
@@ -95,6 +98,17 @@ pub(in crate::api) async fn read_message(
     Some((bytes, reserved))
 }
 
+/// Skips the unread rest of a body if it is small, and returns whether the body has ended. If not, hyper
+/// closes the connection, and the answer has to say so: a client would send its next write on that
+/// connection, and not learn the outcome.
+pub(in crate::api) async fn skip_rest(request: &mut ApiRequest) -> bool {
+    let is_small = request.body().size_hint().upper().is_some_and(|rest| rest <= SMALL_BYTES);
+    if is_small && !request.headers().contains_key(header::EXPECT) {
+        let _in_time = tokio::time::timeout(SKIP_LIMIT, discard(request.body_mut())).await;
+    }
+    request.body().is_end_stream()
+}
+
 fn too_large() -> Problem {
     let text = "Body Too Large: The Limit Is 1 MiB";
     Problem::new(ErrorCode::TooLarge, text).closing()
@@ -134,7 +148,7 @@ async fn read_body(body: &mut Incoming) -> Result<Option<Vec<u8>>, Problem> {
     Ok(Some(bytes))
 }
 
-/// Discards the rest of a body that is too large, so that the client reads the answer.
+/// Discards the rest of a body, so that the client reads the answer.
 async fn discard(body: &mut Incoming) {
     let (mut length, mut limit) = (0, BodyTimeout::new(DISCARD_LIMIT));
     // A timeout does not change the answer.
