@@ -13,6 +13,7 @@ use super::error::{ReadError, WriteError};
 use super::proposer::RETRY;
 use super::reads::Freshness;
 use super::transactions::{RefusedTxn, TxnError};
+use crate::state::log_clock::Speed;
 
 /// With this many leases, their extensions are written together.
 const MANY_LEASES: usize = 1000;
@@ -151,7 +152,9 @@ impl Client {
             self.principal.permit(now.state.access(), &Permission::Read(key.clone()))?;
         }
         let left = Duration::from_nanos(found.deadline.0.saturating_sub(self.time(&now).0));
-        // While the log clock catches up, the deadline is later by a margin.
+        // While the log clock catches up, it is faster than real time, and deadlines have a margin.
+        let is_faster = self.node.inner.log_clock.speed() == Speed::Faster;
+        let left = if is_faster { left * 10 / 11 } else { left };
         let left = left.min(Duration::from_secs(found.ttl.get()));
         Ok(Some(LeaseStatus { ttl: found.ttl, left, keys }))
     }

@@ -93,8 +93,9 @@ async fn lease_granted_after_a_jump_keeps_its_lifetime() {
         let machine = Machine::start().await;
         machine.jump(jump).await;
         let granted = machine.grant().await;
+        sleep(LIFETIME / 4).await;
         let status = machine.client.lease(LEASE, false, PATIENCE).await.unwrap().unwrap();
-        assert!(status.left <= LIFETIME, "{status:?}");
+        assert!(status.left <= LIFETIME * 3 / 4, "{status:?} after a jump of {jump} s");
         machine.lease_ends_in_time(granted, jump).await;
     }
 }
@@ -113,7 +114,7 @@ async fn lease_extended_while_logged_time_catches_up_keeps_its_lifetime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn abandoned_lease_ends_although_the_clock_keeps_jumping() {
+async fn jumps_on_an_idle_machine_do_not_double_a_lifetime() {
     limit::begin();
     let machine = Machine::start().await;
     let granted = machine.grant().await;

@@ -17,7 +17,10 @@
 //! |---|---|
 //! | jumps ahead | extends all leases as if they had been kept alive with its last batch |
 //! | catches up, a tenth faster | adds a tenth to the lifetime of each lease that is granted or kept alive |
-//! | has gained more than the margin of the last extension | repeats that one with twice the margin |
+//! | has gained more than the margin of the last extension | repeats that extension, with a margin of twice the gain |
+//!
+//! *Limit*: The log has no command that shifts deadlines, so a jump starts all lifetimes again. A lease
+//! that its client has abandoned does not end as long as jumps recur within its lifetime.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,6 +50,8 @@ pub(super) struct LeaseGuard {
     term: Option<Term>,
     /// Whether the last extension took long, and has to be repeated.
     is_repeated: bool,
+    /// How long it took.
+    took: Duration,
     /// Whether clients could not extend their leases since.
     is_interrupted: AtomicBool,
     /// When the proposer has last worked.
@@ -54,7 +59,7 @@ pub(super) struct LeaseGuard {
     /// The last reading of the log clock.
     reading: Option<Reading>,
     /// The last extension, if the log clock was catching up then.
-    with_margin: Option<Start>,
+    catch_up_extension: Option<Start>,
 }
 
 impl Default for LeaseGuard {
@@ -62,10 +67,11 @@ impl Default for LeaseGuard {
         Self {
             term: None,
             is_repeated: false,
+            took: Duration::ZERO,
             is_interrupted: AtomicBool::default(),
             worked: Mutex::new(Instant::now()),
             reading: None,
-            with_margin: None,
+            catch_up_extension: None,
         }
     }
 }
@@ -181,16 +187,18 @@ impl LeaseGuard {
         if now.applied.is_none_or(|applied| applied.term < term) {
             return Extension::Wait;
         }
-        self.with_margin = None;
+        self.catch_up_extension = None;
         if leases(now.state.tree()).next().is_none() {
             self.extended(term, Duration::ZERO);
             return Extension::None;
         }
         if clock.is_catching_up() {
-            let margin = SECOND.max(2 * clock.gained_since(time));
-            self.with_margin = Some(Start { time, margin });
+            // If the clock gained the margin during the extension itself, no other command would follow.
+            let least = SECOND * (1 + self.took.as_secs() / 5);
+            let margin = least.max(2 * clock.gained_since(time));
+            self.catch_up_extension = Some(Start { time, margin });
         }
-        let from = self.with_margin.map_or(time, Start::with_margin);
+        let from = self.catch_up_extension.map_or(time, Start::with_margin);
         let logged = now.state.position().time;
         Extension::Due(term, Batch::new(logged, vec![Command::ExtendLeases { from }]))
     }
@@ -204,13 +212,13 @@ impl LeaseGuard {
         if let Some(last) = last.filter(|last| clock.has_jumped_since(*last)) {
             return Some(clock.time_at(last.at));
         }
-        let Start { time, margin } = self.with_margin?;
+        let Start { time, margin } = self.catch_up_extension?;
         (clock.gained_since(time) > margin).then_some(time)
     }
 
     /// Notes that the leases were extended, and how long that took.
     pub(super) fn extended(&mut self, term: Term, took: Duration) {
-        self.term = Some(term);
+        (self.term, self.took) = (Some(term), took);
         self.is_repeated = took > STALL && !self.is_repeated;
         if self.is_repeated {
             // Short leases may be over again. Once more is enough: a disk that stays slow must not stop all
