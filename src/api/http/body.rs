@@ -34,7 +34,10 @@ const DISCARD_BYTES: usize = 64 << 20;
 /// How long the client may keep the server waiting for it.
 const DISCARD_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long an answer waits for the rest of a small body that it does not need.
+/// How much of a body that an answer does not need is skipped. That costs less than a new connection.
+const SKIP_BYTES: u64 = 64 << 10;
+
+/// How long the answer waits for it.
 const SKIP_LIMIT: Duration = Duration::from_secs(1);
 
 /// Bodies up to this size are not counted, since a connection uses more memory than that anyway.
@@ -102,7 +105,7 @@ pub(in crate::api) async fn read_message(
 /// closes the connection, and the answer has to say so: a client would send its next write on that
 /// connection, and not learn the outcome.
 pub(in crate::api) async fn skip_rest(request: &mut ApiRequest) -> bool {
-    let is_small = request.body().size_hint().upper().is_some_and(|rest| rest <= SMALL_BYTES);
+    let is_small = request.body().size_hint().upper().is_some_and(|rest| rest <= SKIP_BYTES);
     if is_small && !request.headers().contains_key(header::EXPECT) {
         let _in_time = tokio::time::timeout(SKIP_LIMIT, discard(request.body_mut())).await;
     }
