@@ -175,6 +175,9 @@ fn upgraded(old: u32, later: impl Fn(&Server) -> Reply) -> Cluster {
             cluster.kill(at);
             cluster.launch(at, &[]);
             cluster.wait(at);
+            let index = || cluster.server(at).get("/v1/list/?timeout=60").number("x-etcd-index");
+            let before = index();
+            eventually("writes succeed after the restart", || index() > before + 10);
         }
         eventually("the new format is in force", || {
             cluster.running().all(|server| format(server) == NEWEST)
