@@ -20,7 +20,11 @@ use crate::util::blocking::blocking;
 /// The size of one piece of a checkpoint.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 
-/// The time limit for one piece, and for a silence of the other machine.
+/// How long the other machine may be silent when an answer is due. If the connection is broken, it gets
+/// no entries until then. If it is only slow, it still installs what it has received.
+const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+
+/// The time limit for one piece, and the longest silence of the other machine.
 pub(super) const PIECE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The time limit for verifying and installing a small checkpoint.
@@ -56,7 +60,7 @@ impl Connection {
         };
         let peers = &self.network.peers;
         let mut conversation = peers.open_stream(self.target, &request, PIECE_LIMIT).await?;
-        if let Part::Response(answer) = conversation.next().await? {
+        if let Part::Response(answer) = next_within(ANSWER_LIMIT, &mut conversation).await? {
             return installed(vote, &conversation, &answer);
         }
         loop {
@@ -73,7 +77,8 @@ impl Connection {
         let travelled = transfer_time(usize::try_from(bytes).unwrap_or_default());
         let installing = ProgressLimit::begin(INSTALL_LIMIT + travelled);
         loop {
-            let next = installing.wait(conversation.next()).await;
+            let next = next_within(ANSWER_LIMIT + travelled, &mut conversation);
+            let next = installing.wait(next).await;
             match next.map_err(|_| conversation.timed_out())?? {
                 // A progress signal: the other machine is still verifying or installing it.
                 Part::Piece(_) => {}
@@ -81,6 +86,11 @@ impl Connection {
             }
         }
     }
+}
+
+async fn next_within(limit: Duration, conversation: &mut Conversation) -> Result<Part, CallError> {
+    let next = tokio::time::timeout(limit, conversation.next()).await;
+    next.map_err(|_| conversation.timed_out())?
 }
 
 fn installed(
@@ -108,4 +118,76 @@ fn read_piece(mut file: File) -> io::Result<(File, Vec<u8>)> {
     let mut piece = Vec::with_capacity(PIECE_BYTES);
     file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece)?;
     Ok((file, piece))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use etcd_log::{EventNumber, Index, LogId, RaftIndex};
+    use openraft::BasicNode;
+    use openraft::network::RaftNetworkFactory as _;
+    use tempfile::NamedTempFile;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::consensus::connection::Connections;
+    use crate::consensus::network::Network;
+    use crate::peers::testing::{Respond, peers_with};
+    use crate::peers::{Incoming, Refusal};
+    use crate::storage::checkpoint::CheckpointFile;
+    use crate::util::limit;
+
+    /// A machine that never finishes receiving a checkpoint.
+    #[derive(Clone, Copy, Debug)]
+    enum Receiver {
+        Silent,
+        SilentAfterAccepting,
+        /// It sends only empty pieces, as signs of life.
+        Busy,
+    }
+
+    impl Respond for Receiver {
+        async fn respond(
+            &self,
+            _request: Request,
+            mut incoming: Incoming<'_>,
+        ) -> Result<Response, Refusal> {
+            match self {
+                Self::Silent => pending().await,
+                Self::SilentAfterAccepting => {
+                    incoming.send_piece(&[]).await.unwrap();
+                    pending().await
+                }
+                Self::Busy => incoming.busy(pending()).await,
+            }
+        }
+    }
+
+    /// Sends an empty file, and returns the whole seconds until that fails.
+    async fn seconds_until_failure(receiver: Receiver) -> u64 {
+        let mut connections = Connections(Network::for_tests(peers_with(receiver)));
+        let connection = connections.new_client(2, &BasicNode::new("machine2:1")).await;
+        let empty = NamedTempFile::new().unwrap();
+        let (raft_index, index, event) = (RaftIndex(1), Index(1), EventNumber(1));
+        let file = CheckpointFile { raft_index, index, event, path: empty.path().to_owned() };
+        let data = SnapshotData { file, applied: LogId::default(), checkpoint: None };
+        let begun = Instant::now();
+        assert!(connection.send(Vote::new_committed(1, 1), &data).await.is_err());
+        begun.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lost_answer_is_noticed_soon() {
+        limit::begin();
+        for receiver in [Receiver::Silent, Receiver::SilentAfterAccepting] {
+            assert_eq!(seconds_until_failure(receiver).await, ANSWER_LIMIT.as_secs());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn endless_installation_times_out() {
+        limit::begin();
+        assert_eq!(seconds_until_failure(Receiver::Busy).await, INSTALL_LIMIT.as_secs());
+    }
 }
