@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 use crate::caller::Caller;
-use crate::support::{Server, limit};
+use crate::support::{PATIENCE, Server, limit, time_waiting_for_cpu};
 
 type Client = SendRequest<Full<Bytes>>;
 
@@ -127,9 +127,14 @@ async fn unread_streams_harm_no_other_client() {
     }
     let mut other = connect(&server).await;
     for _ in 0..100 {
+        let (begun, waited) = (Instant::now(), time_waiting_for_cpu(server.pid()));
         let answer = other.send_request(request(&server, RANGE, &[], framed(KEY)));
-        let answer = tokio::time::timeout(Duration::from_secs(20), answer).await;
+        let answer = tokio::time::timeout(2 * PATIENCE, answer).await;
         assert_eq!(status(answer.unwrap().unwrap()).await, "0");
+        // Opening the streams takes an unoptimised build seconds, and longer on a busy computer.
+        let waited = time_waiting_for_cpu(server.pid()).saturating_sub(waited);
+        let took = begun.elapsed();
+        assert!(took < Duration::from_secs(20) + waited, "{took:?}, {waited:?} without a core");
     }
     let grown = server.resident_kib().saturating_sub(before) >> 10;
     assert!(grown < 1500, "{grown} MiB for streams of 2 MiB each, which would be 20 GiB");
