@@ -114,7 +114,7 @@ fn every_machine_serves_reads_and_writes() {
             let seen = other.get(&format!("/v1/keys/k?min_index={index}"));
             assert_eq!(seen.status, 200);
         }
-        assert_eq!(server.get("/health?timeout=5").body, "{\"health\":\"true\"}\n");
+        assert_eq!(server.get("/health").body, "{\"health\":\"true\"}\n");
         assert!(server.get("/leader").body.starts_with("http://127.0.0.1:"));
     }
     let form = [("prevValue", "2"), ("value", "won")];

@@ -83,7 +83,7 @@ fn client_ports_of_all_machines_share_one_ca() {
     let mut machines = [founder, joined];
     for server in &mut machines {
         server.trust = Some(certs::trust(&ca_certificate, None));
-        assert_eq!(server.get("/health?timeout=5").status, 200);
+        assert_eq!(server.get("/health").status, 200);
     }
 }
 

@@ -172,5 +172,5 @@ fn write_all_kinds(server: &Server, below: &str) {
     }
     ok(server.get(&format!("/v1/timeline?prefix=/{below}")));
     ok(server.get("/v1/machines?detail=true"));
-    eventually("the machine is ready", || server.get("/readyz").status == 200);
+    assert_eq!(server.get("/readyz").status, 200);
 }

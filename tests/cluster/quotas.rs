@@ -19,8 +19,7 @@ fn fill(server: &Server, machine: usize) -> usize {
 
 #[test]
 fn machines_agree_on_writes_that_exceed_a_quota() {
-    // An election on a busy computer would leave the outcome of a write unknown.
-    let mut cluster = Cluster::start(3, &["--election", "3000-5000"]);
+    let mut cluster = Cluster::start(3, &[]);
     assert_eq!(cluster.server(0).ask("PUT", "/v1/quotas/app?bytes=200kB", &[]).status, 200);
     for round in 0..3 {
         let set: Vec<_> = thread::scope(|scope| {

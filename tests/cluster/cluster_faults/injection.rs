@@ -124,8 +124,7 @@ fn isolate(cluster: &Cluster, shared: &Shared, at: usize, cut: Cut) {
     eventually("the machine reports that there is no leader", || {
         cluster.server(at).try_get("/leader").is_some_and(|reply| reply.status == 503)
     });
-    // If one of the two stalls, the leader steps down, and the outcome of a write is unknown.
-    eventually("the other machines accept writes", || shared.write(leader, LONG_LIMIT));
+    assert!(shared.write(leader, LONG_LIMIT), "the other machines accept writes");
     answers_nothing();
     cluster.heal(at);
 }
