@@ -1,0 +1,89 @@
+//! Wall clocks that jump do not let keys expire.
+
+use std::time::Duration;
+
+use super::LONG;
+use crate::faults::{Fault, YEAR};
+use crate::{Simulation, in_own_process, trace_text};
+
+/// A key that expires later than any test ends.
+const LASTING_KEY: &str = "/kept";
+
+impl Simulation {
+    /// Starts three voters with a key that expires later than the test ends.
+    fn with_lasting_key() -> Self {
+        let mut simulation = Self::at_rest();
+        simulation.world.request_lasting_key(LASTING_KEY);
+        simulation.run_until("the key is set", |this| this.world.all_have(LASTING_KEY));
+        simulation
+    }
+}
+
+#[test]
+fn no_key_expires_when_the_leaders_clock_jumps_a_year_ahead() {
+    in_own_process(
+        "directed::clocks::no_key_expires_when_the_leaders_clock_jumps_a_year_ahead",
+        || {
+            let mut simulation = Simulation::with_lasting_key();
+            let (leader, _) = simulation.leader_and_follower();
+            let until = simulation.sim.elapsed() + LONG;
+            simulation.begin(Fault::ClockJumps(leader, YEAR), until);
+            simulation.run_for(LONG);
+            let world = simulation.world.clone();
+            simulation.finish_and_check();
+            assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+        },
+    );
+}
+
+/// All wall clocks jump ahead together, as when wrong clocks are corrected. The log clock
+/// approaches them slowly, and must not jump to them at a restart.
+#[test]
+fn no_key_expires_when_all_clocks_jump_a_year_before_a_restart() {
+    in_own_process(
+        "directed::clocks::no_key_expires_when_all_clocks_jump_a_year_before_a_restart",
+        || {
+            let mut simulation = Simulation::with_lasting_key();
+            let forever = simulation.sim.elapsed() + 10 * LONG;
+            for name in simulation.names.clone() {
+                simulation.begin(Fault::ClockJumps(name, YEAR), forever);
+            }
+            simulation.run_for(LONG / 4);
+            simulation.for_some_time(Fault::Crash(simulation.names.clone()), Duration::ZERO);
+            simulation.run_until("a machine leads", |this| this.world.leader().is_some());
+            simulation.run_for(LONG / 4);
+            let world = simulation.world.clone();
+            assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+            simulation.finish_and_check();
+            assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+        },
+    );
+}
+
+/// A machine that starts cannot tell that its clock is wrong, but the others can.
+#[test]
+fn no_key_expires_when_a_leader_starts_a_year_ahead() {
+    in_own_process("directed::clocks::no_key_expires_when_a_leader_starts_a_year_ahead", || {
+        let mut simulation = Simulation::with_lasting_key();
+        let (ahead, _) = simulation.leader_and_follower();
+        let forever = simulation.sim.elapsed() + 10 * LONG;
+        simulation.begin(Fault::ClockJumps(ahead.clone(), YEAR), forever);
+        let becomes_leader = format!("{ahead} becomes leader");
+        let times = |this: &Simulation| trace_text(&this.world).matches(&becomes_leader).count();
+        let before = times(&simulation);
+        for _ in 0..10 {
+            simulation.for_some_time(Fault::Crash(simulation.names.clone()), Duration::ZERO);
+            simulation.run_until("a machine leads", |this| this.world.leader().is_some());
+            simulation.run_for(LONG / 10);
+            if times(&simulation) > before {
+                break;
+            }
+        }
+        assert!(times(&simulation) > before, "{ahead} never became leader again");
+        simulation.run_for(LONG / 4);
+        let world = simulation.world.clone();
+        assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+        simulation.finish_and_check();
+        assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+    });
+}

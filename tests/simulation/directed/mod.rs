@@ -1,0 +1,86 @@
+//! Tests of one lasting fault each, on a chosen machine, so that the name of a failing test names
+//! the fault.
+
+mod clocks;
+mod integrity;
+mod members;
+mod progress;
+
+use std::time::Duration;
+
+use super::faults::Fault;
+use super::{Simulation, trace_text};
+
+/// How long a fault lasts.
+const LONG: Duration = Duration::from_secs(20);
+
+impl Simulation {
+    /// Starts three voters that accept writes, without any fault.
+    fn at_rest() -> Self {
+        let mut simulation = Self::new(1);
+        simulation.lasting_from = None;
+        simulation.run_until("all machines have a vote", Simulation::is_at_rest);
+        simulation
+    }
+
+    /// Runs with a fault for some time.
+    fn for_some_time(&mut self, fault: Fault, time: Duration) {
+        let until = self.sim.elapsed() + time;
+        self.begin(fault, until);
+        self.run_for(time);
+        let (_, fault) = self.faults.pop().unwrap();
+        self.end(&fault);
+    }
+
+    /// Whether all machines are up, agree on who has a vote, and have acknowledged a write, and one
+    /// of them leads. All must agree, because a leader may not yet have heard of new voters.
+    fn is_at_rest(&self) -> bool {
+        let live = self.live_machines().count();
+        let machine_views = self.world.machine_views();
+        live == machine_views.len()
+            && self.world.leader().is_some()
+            && machine_views
+                .iter()
+                .all(|one| matches!(&*one.voters, [voters] if voters.len() == live))
+            && machine_views.iter().all(|one| self.world.probes().has_acknowledged(&one.name))
+    }
+
+    fn run_until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
+        let begun = self.sim.elapsed();
+        while !condition(self) {
+            self.check(|this| {
+                let is_late = this.sim.elapsed() > begun + LONG;
+                let never =
+                    || format!("condition never held: {what}; {}", this.world.describe_machines());
+                if is_late { Err(never()) } else { this.step() }
+            });
+        }
+    }
+
+    fn run_for(&mut self, time: Duration) {
+        let until = self.sim.elapsed() + time;
+        while self.sim.elapsed() < until {
+            self.check(Self::step);
+        }
+    }
+
+    fn check(&mut self, run: impl FnOnce(&mut Self) -> Result<(), String>) {
+        let world = self.world.clone();
+        run(self).unwrap_or_else(|what| panic!("{}{what}", trace_text(&world)));
+    }
+
+    /// The leader and one follower.
+    fn leader_and_follower(&self) -> (String, String) {
+        let leader = self.world.leader().unwrap();
+        let follower = self.live_machines().find(|name| **name != leader).unwrap().clone();
+        (leader, follower)
+    }
+
+    /// Ends all faults and checks that the machines converge.
+    fn finish_and_check(self) {
+        let world = self.world.clone();
+        if let Err(what) = self.finish() {
+            panic!("{}{what}", trace_text(&world));
+        }
+    }
+}
