@@ -189,6 +189,9 @@ impl Consensus {
 
     /// Tells openraft of each new checkpoint, and purges the entries up to the previous one, unless a
     /// follower needs them after its last checkpoint. One that is further behind gets a checkpoint.
+    ///
+    /// Nothing is purged while history is missing here. A follower may be the last machine that has
+    /// it, and a checkpoint would replace that follower's log.
     async fn purge_behind_checkpoints(
         self,
         mut own: OwnCheckpoints,
@@ -202,8 +205,8 @@ impl Consensus {
                 let last = RaftIndex(known.get(&node.0)?.map_or(0, |id| id.index));
                 self.liveness.has_reached(node, PIECE_LIMIT).then_some(last)
             };
-            let newest = file.raft_index;
-            if let Some(upto) = self.sent_checkpoints.purgeable(&mut own, newest, has) {
+            let purgeable = self.sent_checkpoints.purgeable(&mut own, file.raft_index, has);
+            if let Some(upto) = purgeable.filter(|_| (self.log_state)().missing.is_none()) {
                 let _purged = self.raft.trigger().purge_log(upto.0).await;
             }
         }

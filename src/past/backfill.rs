@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{BackfillError, NodeId, RaftIndex};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::Instant;
 
 use super::handle::Past;
@@ -116,7 +117,7 @@ impl Past {
         }
         waiting.short_since = None;
         let (from, upto) = filler.wanted();
-        let (known, silent) = self.who_knows(upto).await;
+        let (known, silent) = self.find_sources(from, upto).await;
         let furthest = known.into_iter().min_by_key(|(_, oldest)| oldest.entry);
         // If no answering machine has it, a silent one may.
         match furthest.filter(|(_, oldest)| oldest.entry <= upto) {
@@ -130,16 +131,26 @@ impl Past {
         }
     }
 
-    /// Asks all other machines for their oldest entry. Returns those that have any history, and the
-    /// names of those that do not answer.
-    async fn who_knows(&self, upto: RaftIndex) -> (Vec<(NodeId, Oldest)>, Vec<Arc<str>>) {
-        let (mut known, mut silent) = (Vec::new(), Vec::new());
+    /// Asks all other machines at once for their oldest entry, until one has all the missing
+    /// entries. Returns those that have any history, and the names of those that do not answer.
+    async fn find_sources(
+        &self,
+        from: RaftIndex,
+        upto: RaftIndex,
+    ) -> (Vec<(NodeId, Oldest)>, Vec<Arc<str>>) {
+        // An empty range: only the oldest entry is returned.
+        let request = &Request::Entries { from: upto.next(), upto };
         let machines = self.published.machines();
-        let me = self.others.me;
-        for machine in machines.iter().filter(|machine| machine.node != me) {
-            // An empty range: only the oldest entry is returned.
-            let request = Request::Entries { from: upto.next(), upto };
-            match self.ask_entries(machine.node, &request).await {
+        let others = machines.iter().filter(|machine| machine.node != self.others.me);
+        let mut answers: FuturesUnordered<_> = others
+            .map(|machine| async move { (machine, self.ask_entries(machine.node, request).await) })
+            .collect();
+        let (mut known, mut silent) = (Vec::new(), Vec::new());
+        while let Some((machine, answer)) = answers.next().await {
+            match answer {
+                Ok((_, oldest)) if oldest.entry <= from => {
+                    return (vec![(machine.node, oldest)], silent);
+                }
                 Ok((_, oldest)) => known.push((machine.node, oldest)),
                 Err(FetchError::Call(CallError::Refused {
                     refusal: Refusal::NoHistory, ..

@@ -30,6 +30,8 @@ pub(crate) struct Disk {
     pub(crate) slowest: Duration,
     /// Whether syncs hang.
     pub(crate) hangs: bool,
+    /// Whether missing history is not fetched yet, as if there were very much of it.
+    pub(crate) holds_backfill: bool,
     /// The disk under the real log, if that is used. All other contents are then empty.
     pub(crate) real: Option<RealDisk>,
 }
@@ -37,7 +39,8 @@ pub(crate) struct Disk {
 impl Default for Disk {
     fn default() -> Self {
         let (written, archive) = (Vec::new(), BTreeMap::new());
-        Self { written, synced: 0, archive, slowest: FAST, hangs: false, real: None }
+        let (hangs, holds_backfill) = (false, false);
+        Self { written, synced: 0, archive, slowest: FAST, hangs, holds_backfill, real: None }
     }
 }
 
@@ -92,6 +95,9 @@ impl SimLog {
 
     /// Returns a writer for the history from before an installed checkpoint, if some is missing.
     pub(crate) fn filler(&self) -> Option<Box<dyn FillHistory>> {
+        if self.disk.lock().unwrap().holds_backfill {
+            return None;
+        }
         match &self.store {
             Store::Memory(memory) => Some(Box::new(SimFiller::new(self, memory)?)),
             Store::Real(wal) => Some(Box::new(wal.backfill()?)),

@@ -18,7 +18,9 @@ use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::events::EventStore;
 use etcd::storage::machine_storage::MachineStorage as Storage;
 use etcd::util::clock::Clock;
-use etcd_log::{ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId};
+use etcd_log::{
+    ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,
+};
 use etcd_projections::{SnapshotItem, State, TreeNode};
 use tempfile::TempDir;
 use turmoil::net::TcpListener;
@@ -147,8 +149,13 @@ impl MachineStorage {
     }
 
     pub(crate) fn has_checkpoint(&self) -> bool {
+        self.newest_checkpoint().is_some()
+    }
+
+    /// The last entry in the newest checkpoint.
+    pub(crate) fn newest_checkpoint(&self) -> Option<RaftIndex> {
         let store = CheckpointStore::new(self.checkpoints.path().to_owned(), RING);
-        store.newest(|_| true).unwrap().is_some()
+        store.newest(|_| true).unwrap().map(|(_, file)| file.raft_index)
     }
 
     /// Removes a key from the newest checkpoint, as a memory error would. Returns the key, if there

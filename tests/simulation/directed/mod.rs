@@ -2,6 +2,7 @@
 //! the fault.
 
 mod clocks;
+mod history;
 mod integrity;
 mod members;
 mod progress;

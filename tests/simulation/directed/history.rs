@@ -1,0 +1,67 @@
+//! History survives while machines are still fetching it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::faults::Fault;
+use crate::{Simulation, in_own_process};
+
+/// The number of checkpoints after which a leader has purged what a follower needs next.
+const FAR_BEHIND: usize = 4;
+
+impl Simulation {
+    /// Isolates a machine until the others have written several checkpoints, and lets it catch up.
+    fn fall_far_behind(&mut self, name: &str) {
+        let other = self.live_machines().find(|other| *other != name).unwrap().clone();
+        self.begin(Fault::Isolate(name.to_owned()), self.sim.elapsed());
+        let mut written = BTreeSet::new();
+        while written.len() <= FAR_BEHIND {
+            written.insert(self.world.stored(&other).newest_checkpoint());
+            self.run_for(Duration::from_millis(100));
+        }
+        let (_, fault) = self.faults.pop().unwrap();
+        self.end(&fault);
+        let reached = self.commands_applied_by(&other);
+        self.run_until("it has caught up", |this| this.commands_applied_by(name) > reached);
+    }
+
+    fn commands_applied_by(&self, name: &str) -> u64 {
+        let (_, node, _) = self.world.machines_up().into_iter().find(|up| up.0 == name).unwrap();
+        node.now().state.position().index.0
+    }
+
+    fn has_whole_history(&self, name: &str) -> bool {
+        self.world.stored(name).disk().history().is_some()
+    }
+
+    fn hold_backfills(&self, is_held: bool) {
+        for name in &self.names {
+            self.world.stored(name).disk().holds_backfill = is_held;
+        }
+    }
+}
+
+/// A checkpoint would replace the log of the only machine that still has the whole history.
+#[test]
+fn leader_that_lacks_history_sends_entries_to_the_machine_that_has_it() {
+    let test = "leader_that_lacks_history_sends_entries_to_the_machine_that_has_it";
+    in_own_process(&format!("directed::history::{test}"), || {
+        let mut simulation = Simulation::at_rest();
+        simulation.run_until("all machines have the history", |this| {
+            this.names.iter().all(|name| this.has_whole_history(name))
+        });
+        simulation.hold_backfills(true);
+        let (keeper, _) = simulation.leader_and_follower();
+        for name in simulation.names.clone().iter().filter(|name| **name != keeper) {
+            simulation.fall_far_behind(name);
+            assert!(!simulation.has_whole_history(name), "{name} has received no checkpoint");
+        }
+        simulation.fall_far_behind(&keeper);
+        assert!(simulation.has_whole_history(&keeper), "the history is lost");
+        simulation.hold_backfills(false);
+        simulation.run_until("all machines have fetched the history", |this| {
+            this.names.iter().all(|name| this.has_whole_history(name))
+        });
+        simulation.finish_and_check();
+    });
+}
