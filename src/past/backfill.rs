@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use super::handle::Past;
 use super::serve::Oldest;
 use crate::peers::{
-    CallError, Conversation, Part, ProgressLimit, Refusal, Request, Response, split_entries,
+    CallError, Conversation, Part, Peers, ProgressLimit, Refusal, Request, Response, split_entries,
 };
 use crate::storage::backfill::{BackfillSource, FillHistory};
+use crate::storage::disk_space::DiskSpace;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::rate_limit::RateLimit;
@@ -122,7 +123,9 @@ impl Past {
         // If no answering machine has it, a silent one may.
         match furthest.filter(|(_, oldest)| oldest.entry <= upto) {
             Some((_, oldest)) if oldest.entry > from && waiting.goes_on(&silent) => Ok(()),
-            Some((node, oldest)) => self.fetch(node, oldest, filler).await,
+            Some((node, oldest)) => {
+                fetch(&self.others.peers, &self.disk, node, oldest, filler).await
+            }
             None if !silent.is_empty() => {
                 waiting.goes_on(&silent);
                 Ok(())
@@ -140,10 +143,12 @@ impl Past {
     ) -> (Vec<(NodeId, Oldest)>, Vec<Arc<str>>) {
         // An empty range: only the oldest entry is returned.
         let request = &Request::Entries { from: upto.next(), upto };
-        let machines = self.published.machines();
+        let (peers, machines) = (&self.others.peers, self.published.machines());
         let others = machines.iter().filter(|machine| machine.node != self.others.me);
         let mut answers: FuturesUnordered<_> = others
-            .map(|machine| async move { (machine, self.ask_entries(machine.node, request).await) })
+            .map(
+                |machine| async move { (machine, ask_entries(peers, machine.node, request).await) },
+            )
             .collect();
         let (mut known, mut silent) = (Vec::new(), Vec::new());
         while let Some((machine, answer)) = answers.next().await {
@@ -160,65 +165,113 @@ impl Past {
         }
         (known, silent)
     }
+}
 
-    async fn ask_entries(
-        &self,
-        node: NodeId,
-        request: &Request,
-    ) -> Result<(Conversation, Oldest), FetchError> {
-        let mut conversation = self.others.peers.open_stream(node, request, SILENCE).await?;
-        let oldest = match conversation.next().await? {
-            Part::Piece(oldest) => oldest,
-            Part::Response(answer) => return Err(conversation.unexpected(&answer).into()),
-        };
-        let oldest = serde_json::from_slice(&oldest);
-        let oldest = oldest.map_err(|error| FetchError::Unreadable(error.to_string()))?;
-        Ok((conversation, oldest))
-    }
+/// Requests entries from a machine. Returns its oldest one, and the conversation in which the
+/// requested ones follow.
+async fn ask_entries(
+    peers: &Peers,
+    node: NodeId,
+    request: &Request,
+) -> Result<(Conversation, Oldest), FetchError> {
+    let mut conversation = peers.open_stream(node, request, SILENCE).await?;
+    let oldest = match conversation.next().await? {
+        Part::Piece(oldest) => oldest,
+        Part::Response(answer) => return Err(conversation.unexpected(&answer).into()),
+    };
+    let oldest = serde_json::from_slice(&oldest);
+    let oldest = oldest.map_err(|error| FetchError::Unreadable(error.to_string()))?;
+    Ok((conversation, oldest))
+}
 
-    async fn fetch(
-        &self,
-        node: NodeId,
-        oldest: Oldest,
-        mut filler: Box<dyn FillHistory>,
-    ) -> Result<(), FetchError> {
-        let (from, upto) = filler.wanted();
-        let request = Request::Entries { from: from.max(oldest.entry), upto };
-        let (mut conversation, _) = self.ask_entries(node, &request).await?;
-        let begin = move || filler.skip_to(oldest.entry, oldest.before).map(|()| filler);
-        let mut filler = blocking(begin).await?;
-        let (mut is_whole, mut limit) = (false, ProgressLimit::begin(SILENCE));
-        loop {
-            if self.disk.is_low() {
+/// Fetches the missing entries that a machine has, while there is disk space for them.
+async fn fetch(
+    peers: &Peers,
+    disk: &DiskSpace,
+    node: NodeId,
+    oldest: Oldest,
+    mut filler: Box<dyn FillHistory>,
+) -> Result<(), FetchError> {
+    let (from, upto) = filler.wanted();
+    let request = Request::Entries { from: from.max(oldest.entry), upto };
+    let (mut conversation, _) = ask_entries(peers, node, &request).await?;
+    let begin = move || filler.skip_to(oldest.entry, oldest.before).map(|()| filler);
+    let mut filler = blocking(begin).await?;
+    let (mut is_whole, mut limit) = (false, ProgressLimit::begin(SILENCE));
+    loop {
+        if disk.is_low() {
+            return Ok(());
+        }
+        let next = limit.wait(conversation.next()).await;
+        match next.map_err(|_| conversation.timed_out())?? {
+            Part::Piece(piece) => {
+                let entries = split_entries(&piece).map_err(FetchError::Unreadable)?;
+                let has_entries = !entries.is_empty();
+                let entries: Vec<_> = entries.into_iter().map(<[u8]>::to_vec).collect();
+                let filling = move || {
+                    let mut is_last = false;
+                    for entry in entries {
+                        is_last = filler.push(entry)?;
+                    }
+                    Ok::<_, BackfillError>((filler, is_last))
+                };
+                (filler, is_whole) = blocking(filling).await?;
+                if has_entries {
+                    limit.renew();
+                }
+            }
+            Part::Response(Response::Done) if is_whole => {
+                tracing::info!("fetched the history before the checkpoint");
                 return Ok(());
             }
-            let next = limit.wait(conversation.next()).await;
-            match next.map_err(|_| conversation.timed_out())?? {
-                Part::Piece(piece) => {
-                    let entries = split_entries(&piece).map_err(FetchError::Unreadable)?;
-                    let has_entries = !entries.is_empty();
-                    let entries: Vec<_> = entries.into_iter().map(<[u8]>::to_vec).collect();
-                    let filling = move || {
-                        let mut is_last = false;
-                        for entry in entries {
-                            is_last = filler.push(entry)?;
-                        }
-                        Ok::<_, BackfillError>((filler, is_last))
-                    };
-                    (filler, is_whole) = blocking(filling).await?;
-                    if has_entries {
-                        limit.renew();
-                    }
-                }
-                Part::Response(Response::Done) if is_whole => {
-                    tracing::info!("fetched the history before the checkpoint");
-                    return Ok(());
-                }
-                // The other machine has not applied all of it. The next attempt continues after the
-                // sealed entries.
-                Part::Response(Response::Done) => return Ok(()),
-                Part::Response(other) => return Err(conversation.unexpected(&other).into()),
-            }
+            // The other machine has not applied all of it. The next attempt continues after the
+            // sealed entries.
+            Part::Response(Response::Done) => return Ok(()),
+            Part::Response(other) => return Err(conversation.unexpected(&other).into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_log::{Index, LogId, LogStorage as _, Wal, WalOptions, Write};
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::peers::Incoming;
+    use crate::peers::testing::{Respond, peers_with};
+    use crate::util::limit;
+
+    const WHOLE: Oldest = Oldest { entry: RaftIndex(0), before: Index(0) };
+
+    /// A machine that claims to have all entries, and then sends only empty pieces.
+    #[derive(Clone, Copy, Debug)]
+    struct Busy;
+
+    impl Respond for Busy {
+        async fn respond(
+            &self,
+            _request: Request,
+            mut incoming: Incoming<'_>,
+        ) -> Result<Response, Refusal> {
+            incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
+            incoming.busy(std::future::pending()).await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transfer_without_entries_times_out() {
+        limit::begin();
+        let dir = TempDir::new().unwrap();
+        let (segments, archive) = (dir.path().join("wal"), dir.path().join("archive"));
+        let options = WalOptions::new(segments, archive, NodeId(1), Arc::new(drop));
+        let (wal, _) = Wal::open(&options).unwrap();
+        let upto = LogId { index: RaftIndex(5), ..LogId::default() };
+        wal.write_and_wait(Write::Install { upto, index: Index(5) }, Duration::MAX).unwrap();
+        let (peers, filler) = (peers_with(Busy), Box::new(wal.backfill().unwrap()));
+        let begun = Instant::now();
+        let fetched = fetch(&peers, &DiskSpace::default(), NodeId(2), WHOLE, filler).await;
+        assert!(matches!(fetched, Err(FetchError::Call(_))), "{fetched:?}");
+        assert_eq!(begun.elapsed().as_secs(), SILENCE.as_secs());
     }
 }
