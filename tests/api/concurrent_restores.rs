@@ -6,22 +6,13 @@ use std::thread;
 use tempfile::TempDir;
 
 use crate::past::{files_below, fresh, json, restore, set};
-use crate::support::{Reply, Server};
-
-/// Stops the writers when it is dropped.
-struct Ends<'a>(&'a AtomicBool);
-
-impl Drop for Ends<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
+use crate::support::{Reply, Server, StopOnDrop};
 
 /// Restores a directory several times while others write. Returns the responses.
 fn restore_during_writes(server: &Server, written: &str, times: usize) -> Vec<Reply> {
     let ends = AtomicBool::new(false);
     thread::scope(|scope| {
-        let _ends = Ends(&ends);
+        let _ends = StopOnDrop(&ends);
         for writer in 0..2 {
             let ends = &ends;
             scope.spawn(move || {

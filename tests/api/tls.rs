@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use ureq::tls::TlsConfig;
 
 use super::support::certs::{Ca, CertSpec, Signed};
-use super::support::{PATIENCE, Server, etcd, eventually};
+use super::support::{PATIENCE, Server, StopOnDrop, etcd, eventually};
 use super::transcript::assert_transcript;
 
 /// Starts a machine with TLS on the client port.
@@ -206,15 +206,6 @@ fn ask_until(server: &Server, is_over: &AtomicBool, trust: &TlsConfig, requests:
         assert_eq!(server.get("/v1/keys/a").status, 200);
         assert_eq!(version(server, trust.clone()), Some(200));
         requests.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-/// Stops the requests, even if the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 

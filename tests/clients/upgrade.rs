@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::caller::{bytes, number, text};
 use crate::failover::Failover;
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, agent, eventually};
+use crate::support::{PATIENCE, StopOnDrop, agent, eventually};
 
 #[test]
 fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
@@ -59,6 +59,7 @@ fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
                 values.last().is_none_or(|value| value != "end")
             });
         });
+        let _over = StopOnDrop(&is_over);
         for at in 0..3 {
             let before = written.load(SeqCst);
             eventually("further writes", || written.load(SeqCst) > before + 50);
@@ -70,7 +71,6 @@ fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
         eventually("the new format", || {
             client.call("maintenance/alarm", &alarm).get("error").is_none()
         });
-        is_over.store(true, SeqCst);
     });
     let missing = (0..written.into_inner()).find(|value| !values.contains(&value.to_string()));
     assert_eq!(missing, None);

@@ -12,7 +12,7 @@ use etcd::tools::log::{self, Import};
 use etcd_log::{Batch, Command, Index, KeyPath, LogTime, RecordedBatch, Ttl};
 use tempfile::TempDir;
 
-use crate::support::{Server, etcd, eventually};
+use crate::support::{Server, StopOnDrop, etcd, eventually};
 
 const KEYS: usize = 50_000;
 
@@ -32,15 +32,6 @@ const ANY_PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 
 /// A long election timeout: on a busy computer, heartbeats may be late.
 const LONG_ELECTION: [&str; 2] = ["--election", "5000-9000"];
-
-/// Stops the writes, even if the test fails.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 fn key(number: usize) -> String {
     format!("/k/{number}")
@@ -122,7 +113,7 @@ fn expiring_many_keys_at_once_delays_no_other_request() {
     let term = || one.get("/version").number("x-raft-term");
     let (before, stop) = (term(), AtomicBool::new(false));
     let (writes, others, begun, ended) = std::thread::scope(|scope| {
-        let _ended = Stop(&stop);
+        let _ended = StopOnDrop(&stop);
         let writing = scope.spawn(|| write_until(&one, &stop));
         let join = |name| {
             Server::start_with(&path(name), &[&ANY_PORTS[..], &LONG_ELECTION, &through].concat())

@@ -14,8 +14,7 @@ use tokio_stream::StreamExt as _;
 
 use crate::support::cluster::Cluster;
 use crate::support::proxy::Cut;
-use crate::support::{PATIENCE, eventually};
-use crate::upgrade::StopOnDrop;
+use crate::support::{PATIENCE, StopOnDrop, eventually};
 
 /// The events that a follower on its own thread has received so far.
 #[derive(Clone, Default)]

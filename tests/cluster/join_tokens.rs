@@ -6,7 +6,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::support::cluster::Cluster;
-use crate::support::{Server, certs, error_line_in, etcd, eventually, permanent_refusal};
+use crate::support::{
+    Server, StopOnDrop, certs, error_line_in, etcd, eventually, permanent_refusal,
+};
 use etcd::security::JoinToken;
 use tempfile::TempDir;
 
@@ -117,21 +119,12 @@ impl Writers {
     }
 }
 
-/// Ends the writers, also when the test fails.
-struct End<'a>(&'a Writers);
-
-impl Drop for End<'_> {
-    fn drop(&mut self) {
-        self.0.is_done.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Writes to all machines while `action` runs, and asserts that no write fails.
 fn write_while(cluster: &Cluster, action: impl FnOnce(&Writers)) {
     let acknowledged = cluster.running().map(|_| AtomicUsize::new(0)).collect();
     let writers = Writers { acknowledged, is_done: AtomicBool::new(false) };
     std::thread::scope(|scope| {
-        let _end = End(&writers);
+        let _end = StopOnDrop(&writers.is_done);
         for (server, acknowledged) in cluster.running().zip(&writers.acknowledged) {
             let is_done = &writers.is_done;
             scope.spawn(move || {

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use crate::following::Received;
 use crate::support::cluster::Cluster;
-use crate::support::{Reply, Server, eventually, last_release, program};
-use crate::upgrade::{StopOnDrop, write};
+use crate::support::{Reply, Server, StopOnDrop, eventually, last_release, program};
+use crate::upgrade::write;
 
 /// More writes than there are between two state digests in the log.
 const WRITES: usize = 1100;

@@ -10,7 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, Reply, Server, agent, eventually, time_waiting_for_cpu};
+use crate::support::{
+    PATIENCE, Reply, Server, StopOnDrop, agent, eventually, time_waiting_for_cpu,
+};
 
 /// How long a healthy majority may take to acknowledge a write.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -177,11 +179,11 @@ fn writes_beyond_the_capacity_are_refused_at_once() {
                 }
             });
         }
+        let _checked = StopOnDrop(&is_checked);
         eventually("some writes are refused", || refused.load(Ordering::Relaxed) > 0);
         for path in ["/health?timeout=5", "/metrics"] {
             assert_eq!(server.get(path).status, 200, "{path}");
         }
-        is_checked.store(true, Ordering::Relaxed);
     });
     assert!(done.load(Ordering::Relaxed) > 0);
     assert_eq!(post(server, "small", "small").status, 200, "a small write is accepted at once");

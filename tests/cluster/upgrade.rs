@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
 use crate::support::{
-    PATIENCE, Reply, Server, agent, error_line_in, etcd, eventually, permanent_refusal,
+    PATIENCE, Reply, Server, StopOnDrop, agent, error_line_in, etcd, eventually, permanent_refusal,
 };
 
 /// The arguments of a machine that reads only the first log format.
@@ -65,15 +65,6 @@ pub(crate) fn answered_by_all(request: impl Fn() -> Reply) -> Reply {
     let mut reply = None;
     eventually("all machines answer", || !reply.insert(request()).body.contains("Does Not Answer"));
     reply.unwrap()
-}
-
-/// Stops the writers, even if the test fails.
-pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// A request that needs a later format is refused while a machine cannot read it, and works once

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::{Server, etcd, eventually};
+use crate::support::{Server, StopOnDrop, etcd, eventually};
 
 /// How many writes each side accepts while the other one runs.
 const WRITES: u64 = 1000;
@@ -25,15 +25,6 @@ fn imported(from: &Path, into: &Path) {
     let recorded = into.join("recorded.jsonl");
     fs::write(&recorded, tool(&["log", "export"], from)).unwrap();
     tool(&["log", "import", recorded.to_str().unwrap()], &into.join("node"));
-}
-
-/// Stops the load, even if the test fails.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Writes until `stop` is set.
@@ -65,7 +56,7 @@ fn imported_machine_does_not_affect_the_original_cluster() {
 
     let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
-        let _ended = Stop(&stop);
+        let _ended = StopOnDrop(&stop);
         scope.spawn(|| load(cluster.server(0), &stop, &done));
         eventually("the cluster is under load", || done.load(Ordering::Relaxed) > 100);
         let alone = Server::start(&dir.path().join("node"));

@@ -19,6 +19,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,15 @@ pub use users::Credentials;
 
 /// The longest time to wait for anything. It is far longer than needed on a busy machine.
 pub const PATIENCE: Duration = Duration::from_mins(1);
+
+/// Sets a flag when it is dropped, so that the threads of a scope stop even if the test fails.
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
 
 /// A running server.
 pub struct Server {
