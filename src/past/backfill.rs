@@ -48,6 +48,8 @@ enum FetchError {
     Backfill(#[from] BackfillError),
     #[error("received history cannot be read: {0}")]
     Unreadable(String),
+    #[error("the machine has not applied the missing entries")]
+    Behind,
 }
 
 /// The state of waiting for other machines.
@@ -65,7 +67,7 @@ impl Waiting {
         let since = *self.since.get_or_insert_with(Instant::now);
         if !silent.is_empty() && since.elapsed() > WORD && self.told.is_due() {
             let names = silent.join(", ");
-            tracing::warn!("waiting for old history from unreachable machines: {names}");
+            tracing::warn!("waiting for old history from unreachable or lagging machines: {names}");
         }
         !silent.is_empty() && since.elapsed() < PATIENCE
     }
@@ -135,28 +137,24 @@ impl Past {
     }
 
     /// Asks all other machines at once for their oldest entry, until one has all the missing
-    /// entries. Returns those that have any history, and the names of those that do not answer.
+    /// entries. Returns those that can serve history, and the names of those that may do so later.
     async fn find_sources(
         &self,
         from: RaftIndex,
         upto: RaftIndex,
     ) -> (Vec<(NodeId, Oldest)>, Vec<Arc<str>>) {
-        // An empty range: only the oldest entry is returned.
-        let request = &Request::Entries { from: upto.next(), upto };
         let (peers, machines) = (&self.others.peers, self.published.machines());
         let others = machines.iter().filter(|machine| machine.node != self.others.me);
         let mut answers: FuturesUnordered<_> = others
-            .map(
-                |machine| async move { (machine, ask_entries(peers, machine.node, request).await) },
-            )
+            .map(|machine| async move { (machine, probe(peers, machine.node, upto).await) })
             .collect();
         let (mut known, mut silent) = (Vec::new(), Vec::new());
         while let Some((machine, answer)) = answers.next().await {
             match answer {
-                Ok((_, oldest)) if oldest.entry <= from => {
+                Ok(oldest) if oldest.entry <= from => {
                     return (vec![(machine.node, oldest)], silent);
                 }
-                Ok((_, oldest)) => known.push((machine.node, oldest)),
+                Ok(oldest) => known.push((machine.node, oldest)),
                 Err(FetchError::Call(CallError::Refused {
                     refusal: Refusal::NoHistory, ..
                 })) => {}
@@ -165,6 +163,18 @@ impl Past {
         }
         (known, silent)
     }
+}
+
+/// Returns the oldest entry of a machine.
+///
+/// # Errors
+///
+/// If it has not applied the entry `upto`: it may be cut off from the leader, and never do so.
+async fn probe(peers: &Peers, node: NodeId, upto: RaftIndex) -> Result<Oldest, FetchError> {
+    let request = Request::Entries { from: upto, upto };
+    let (mut conversation, oldest) = ask_entries(peers, node, &request).await?;
+    let has_last = matches!(conversation.next().await?, Part::Piece(entry) if !entry.is_empty());
+    if has_last || oldest.entry > upto { Ok(oldest) } else { Err(FetchError::Behind) }
 }
 
 /// Requests entries from a machine. Returns its oldest one, and the conversation in which the
@@ -192,11 +202,10 @@ async fn fetch(
     oldest: Oldest,
     mut filler: Box<dyn FillHistory>,
 ) -> Result<(), FetchError> {
-    let (from, upto) = filler.wanted();
-    let request = Request::Entries { from: from.max(oldest.entry), upto };
-    let (mut conversation, _) = ask_entries(peers, node, &request).await?;
     let begin = move || filler.skip_to(oldest.entry, oldest.before).map(|()| filler);
     let mut filler = blocking(begin).await?;
+    let (from, upto) = filler.wanted();
+    let (mut conversation, _) = ask_entries(peers, node, &Request::Entries { from, upto }).await?;
     let (mut is_whole, mut limit) = (false, ProgressLimit::begin(SILENCE));
     loop {
         if disk.is_low() {
@@ -238,8 +247,8 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::peers::Incoming;
     use crate::peers::testing::{Respond, peers_with};
+    use crate::peers::{Incoming, encode_entries};
     use crate::util::limit;
 
     const WHOLE: Oldest = Oldest { entry: RaftIndex(0), before: Index(0) };
@@ -257,6 +266,30 @@ mod tests {
             incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
             incoming.busy(std::future::pending()).await
         }
+    }
+
+    /// A machine that has all history, but has applied none of the requested entries.
+    #[derive(Clone, Copy, Debug)]
+    struct Lagging;
+
+    impl Respond for Lagging {
+        async fn respond(
+            &self,
+            _request: Request,
+            mut incoming: Incoming<'_>,
+        ) -> Result<Response, Refusal> {
+            incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
+            incoming.send_piece(&encode_entries(&[])).await.unwrap();
+            Ok(Response::Done)
+        }
+    }
+
+    /// It could answer faster than all others, again and again.
+    #[tokio::test]
+    async fn lagging_machine_is_no_source() {
+        limit::begin();
+        let probed = probe(&peers_with(Lagging), NodeId(2), RaftIndex(5)).await;
+        assert!(matches!(probed, Err(FetchError::Behind)), "{probed:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ pub trait FillHistory: Send {
     /// Returns the first and the last entry that are still missing.
     fn wanted(&self) -> (RaftIndex, RaftIndex);
 
-    /// Skips ahead: the source no longer has the entries before `next`.
+    /// Sets the oldest entry of the source. This may change what is wanted.
     fn skip_to(&mut self, next: RaftIndex, before: Index) -> Result<(), BackfillError>;
 
     /// Appends the next entry. Returns whether it was the last missing one.

@@ -12,7 +12,7 @@ use crate::archive::Archive;
 use crate::archive::sealed::{self, Predecessor, SealedWriter};
 use crate::error::LogError;
 use crate::segments::frame::EntryHead;
-use crate::storage::Write;
+use crate::storage::{LogState, Write};
 use crate::types::{Entry, Index, LogId, RaftIndex};
 use crate::wal::pruner::Pruner;
 use crate::wal::writer::Submitter;
@@ -105,10 +105,12 @@ impl Backfill {
         (self.next, self.upto.index)
     }
 
-    /// Skips to a later entry, because no machine has the history before it. `before` is the last
-    /// command before this entry.
+    /// Sets the oldest entry of the source, and the last command before it. Afterwards
+    /// [`Self::wanted`] returns the entry to continue with.
     ///
-    /// Deletes existing files, because the archive must not have a gap.
+    /// If that entry is later than the first missing one, existing files are deleted, because the
+    /// archive must not have a gap. If it is earlier and there is no file, the entries from there on
+    /// are wanted, but only to count their commands.
     ///
     /// # Errors
     ///
@@ -121,19 +123,16 @@ impl Backfill {
             return Err(BackfillError::Foreign(text));
         }
         let is_beginning = self.behind.is_none() && self.ready.is_empty();
-        if next == self.next && is_beginning {
-            // An earlier backfill began here and sealed nothing.
-            self.before = before;
-        }
-        if next <= self.next {
+        if next > self.next {
+            // The existing files would be followed by a gap.
+            let archive = self.archive();
+            let _sealing = archive.sealing();
+            // The term of the last deleted entry is unknown and not needed.
+            let upto = LogId { index: RaftIndex(next.0 - 1), ..LogId::default() };
+            self.pruner.forget(upto).map_err(BackfillError::Log)?;
+        } else if !is_beginning {
             return Ok(());
         }
-        // The existing files would be followed by a gap.
-        let archive = self.archive();
-        let _sealing = archive.sealing();
-        // The term of the last deleted entry is unknown and not needed.
-        let upto = LogId { index: RaftIndex(next.0 - 1), ..LogId::default() };
-        self.pruner.forget(upto).map_err(BackfillError::Log)?;
         (self.next, self.before, self.behind) = (next, before, None);
         self.ready.clear();
         self.trailing.clear();
@@ -148,7 +147,8 @@ impl Backfill {
     /// If it is not the next entry, or cannot be sealed.
     pub fn push(&mut self, entry: Vec<u8>) -> Result<bool, BackfillError> {
         let found = Entry::decode(&entry).map_err(BackfillError::Foreign)?;
-        if self.pruner.reader.tail().missing() != Some(self.upto) {
+        let LogState { missing, forgotten, .. } = self.pruner.reader.tail().state();
+        if missing != Some(self.upto) {
             return Err(BackfillError::Overtaken);
         }
         if found.id.index != self.next {
@@ -161,6 +161,10 @@ impl Backfill {
             )));
         }
         self.next = self.next.next();
+        if forgotten.is_some_and(|forgotten| found.id.index <= forgotten.index) {
+            self.before = Index(self.before.0 + found.commands());
+            return Ok(false);
+        }
         self.bytes += entry.len();
         self.trailing.push(entry);
         let has_commands = found.commands() > 0;
@@ -305,6 +309,20 @@ mod tests {
         let mut backfill = wal.backfill().unwrap();
         backfill.skip_to(RaftIndex(10), Index(10)).unwrap();
         for index in 10..=50 {
+            backfill.push(encoded(index)).unwrap();
+        }
+        assert_eq!(wal.state().oldest, (RaftIndex(10), Index(10)));
+        assert_eq!(wal.reader().archive().newest().unwrap().footer.index, Index(51));
+    }
+
+    /// The log records which entry was deleted last, but not how many commands precede it.
+    #[test]
+    fn source_with_older_history_numbers_commands_correctly() {
+        let (_dir, wal) = installed(50);
+        wal.backfill().unwrap().skip_to(RaftIndex(10), Index(10)).unwrap();
+        let mut backfill = wal.backfill().unwrap();
+        backfill.skip_to(RaftIndex(4), Index(4)).unwrap();
+        for index in backfill.wanted().0.0..=50 {
             backfill.push(encoded(index)).unwrap();
         }
         assert_eq!(wal.state().oldest, (RaftIndex(10), Index(10)));
