@@ -73,8 +73,9 @@ impl State {
     /// Checks whether a user may write all keys of a lease. Otherwise they could be deleted through
     /// it.
     pub(super) fn permit_lease(&self, by: Option<&UserName>, id: LeaseId) -> Result<(), Rejection> {
-        let is_root = by.is_some_and(|by| self.access.is_root(by));
-        if is_root || !self.access.is_enabled() {
+        let Some(span) = self.tree.attachments().span_of(id) else { return Ok(()) };
+        // Usually one right covers all keys. Checking each would make n puts take n² checks.
+        if self.access.permit(by, &Permission::WriteRange(span.clone())).is_ok() {
             return Ok(());
         }
         let mut keys = attached(&self.tree, id);
