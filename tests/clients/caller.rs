@@ -1,6 +1,7 @@
 //! A client of the JSON gateway, of this program or of etcd.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::fmt::Display;
 use std::io::{BufRead as _, BufReader};
 
 use base64::Engine as _;
@@ -98,9 +99,9 @@ impl Caller {
     pub(crate) fn stream(
         &self,
         method: &str,
-        request: &Value,
+        requests: &dyn Display,
     ) -> impl Iterator<Item = Value> + use<> {
-        let answer = self.send(method, request).into_iter();
+        let answer = self.send(method, requests).into_iter();
         let lines =
             answer.flat_map(|answer| BufReader::new(answer.into_body().into_reader()).lines());
         lines.map_while(|line| {
@@ -130,7 +131,7 @@ impl Caller {
     fn send(
         &self,
         method: &str,
-        request: &Value,
+        request: &dyn Display,
     ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
         self.agent.post(format!("{}/v3/{method}", self.url)).send(request.to_string().as_bytes())
     }

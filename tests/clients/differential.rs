@@ -90,6 +90,22 @@ fn keys_leases_and_watches_are_those_of_etcd() {
     });
 }
 
+/// A client may cancel a watch twice, or after it has ended. That must not end a later one.
+#[test]
+fn watches_of_a_stream_get_the_ids_that_etcd_gives() {
+    with_both(|both, _, _| {
+        let create = |id: i64| json!({"create_request": {"key": bytes("/a"), "watch_id": id}});
+        let cancel = |id: i64| json!({"cancel_request": {"watch_id": id}});
+        let requests = [create(0), create(2), cancel(0), create(0), cancel(0), create(0)];
+        let requests = requests.map(|request| request.to_string()).join("\n");
+        let [theirs, ours] = both.map(|caller| {
+            caller.stream("watch", &requests).take(5).map(masked).collect::<Vec<_>>()
+        });
+        assert_eq!(ours, theirs);
+        assert_eq!(number(&ours[4]["watch_id"]), 3);
+    });
+}
+
 #[test]
 fn users_roles_and_rights_are_those_of_etcd() {
     with_both(|both, mut choices, count| {

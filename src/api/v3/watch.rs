@@ -79,6 +79,7 @@ pub(super) async fn watch(
         watches: BTreeMap::new(),
         waiting: FuturesUnordered::new(),
         progress: None,
+        next_id: 0,
     };
     let mut has_requests = true;
     loop {
@@ -129,6 +130,8 @@ struct WatchStream<'s> {
     waiting: FuturesUnordered<Abortable<BoxFuture<'static, Found>>>,
     /// The revision of the pending progress request.
     progress: Option<Revision>,
+    /// The next id for a watch whose client does not choose one.
+    next_id: i64,
 }
 
 /// What a client wants to know of the changes.
@@ -206,13 +209,9 @@ impl WatchStream<'_> {
             cancel_reason: reason,
             ..Default::default()
         };
-        let id = match request.watch_id {
-            0 => self.free_id(),
-            id if self.watches.contains_key(&id) => {
-                return Ok(self.send(refused(error::DUPLICATE_WATCH.to_owned())).await);
-            }
-            id => id,
-        };
+        if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
+            return Ok(self.send(refused(error::DUPLICATE_WATCH.to_owned())).await);
+        }
         let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
         let Some(range) = range_of(key, &request.range_end) else {
             return Ok(self.send(refused(error::EMPTY_WATCH.to_owned())).await);
@@ -226,6 +225,7 @@ impl WatchStream<'_> {
             Ok(begun) => begun,
             Err(failure) => return Ok(self.send(refused(failure.to_string())).await),
         };
+        let id = if request.watch_id == 0 { self.new_id() } else { request.watch_id };
         let created = WatchResponse {
             header: header(self.client, revision),
             watch_id: id,
@@ -260,13 +260,14 @@ impl WatchStream<'_> {
         Ok(true)
     }
 
-    /// Returns the lowest id that is free.
-    fn free_id(&self) -> i64 {
-        let used = self.watches.range(0..).map(|(id, _)| *id);
-        (0..).zip(used).find(|(id, used)| id != used).map_or_else(
-            || self.watches.last_key_value().map_or(0, |(last, _)| (last + 1).max(0)),
-            |(free, _)| free,
-        )
+    /// Returns a free id that was never returned before. A client also cancels a watch that has ended
+    /// already, and would end another one with the same id.
+    fn new_id(&mut self) -> i64 {
+        while self.watches.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        self.next_id - 1
     }
 
     async fn begin(
