@@ -10,8 +10,7 @@
 //! in between but the events that are not returned yet. Under constant writes, all readers together
 //! use at most a third of a core.
 
-use std::fmt;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,6 +18,7 @@ use std::time::Duration;
 use etcd_log::{Index, KeyPath};
 use etcd_projections::{Event, EventRevisions, Position};
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::cursor::{Cursor, WatchError};
@@ -27,6 +27,7 @@ use super::handle::Past;
 use super::throttle::Throttle;
 use crate::storage::events::{EventStore, Interest, StoredWhat};
 use crate::util::blocking::blocking;
+use crate::util::task;
 
 /// The limit of parts that are read from the store at the same time.
 const READERS: usize = 32;
@@ -75,10 +76,14 @@ impl ReadLimits {
         WaitingBytes { total, bytes }
     }
 
+    /// Returns whether so many events wait for their clients that memory has to be saved.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.waiting_bytes.load(Ordering::Relaxed) > MANY_BYTES
+    }
+
     /// Returns the approximate size to read at once.
     pub(super) fn most_bytes(&self) -> usize {
-        let is_much = self.waiting_bytes.load(Ordering::Relaxed) > MANY_BYTES;
-        if is_much { SMALL_PART_BYTES } else { PART_BYTES }
+        if self.is_crowded() { SMALL_PART_BYTES } else { PART_BYTES }
     }
 }
 
@@ -106,6 +111,18 @@ impl Part {
 pub(super) struct WaitingBytes {
     total: Arc<AtomicUsize>,
     bytes: usize,
+}
+
+impl WaitingBytes {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Counts further events.
+    pub(super) fn add(&mut self, bytes: usize) {
+        self.total.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes += bytes;
+    }
 }
 
 impl Drop for WaitingBytes {
@@ -266,37 +283,35 @@ fn position_before(events: &EventStore, cursor: Cursor) -> Option<Position> {
     }
 }
 
-type Reading = Pin<Box<dyn Future<Output = (EventSource, Result<Part, WatchError>)> + Send>>;
-
-/// The old events of a watch. A read that was cancelled continues with the next one.
+/// The old events of a watch.
+///
+/// A read runs in a task, which ends with the watch. If its caller stops waiting, it still finishes and
+/// returns its permit, and the next call gets its result.
+#[derive(Debug)]
 pub(super) struct OldEvents {
     /// `None` during a read, which owns it.
     source: Option<EventSource>,
-    reading: Option<Reading>,
+    reading: JoinSet<(EventSource, Result<Part, WatchError>)>,
 }
 
 impl OldEvents {
     pub(super) fn new(source: EventSource) -> Self {
-        Self { source: Some(source), reading: None }
+        Self { source: Some(source), reading: JoinSet::new() }
     }
 
     /// Returns the next part from the cursor on. The cursor must not change during a read.
     pub(super) async fn next(&mut self, cursor: Cursor) -> Result<Part, WatchError> {
         if let Some(mut source) = self.source.take() {
-            self.reading = Some(Box::pin(async move {
+            task::spawn_in(&mut self.reading, async move {
                 let part = source.next(cursor).await;
                 (source, part)
-            }));
+            });
         }
-        let reading = self.reading.as_mut().expect("without its source, a read is in progress");
-        let (source, part) = reading.await;
-        (self.source, self.reading) = (Some(source), None);
+        // Only the end of the runtime cancels the task.
+        let Some(Ok((source, part))) = self.reading.join_next().await else {
+            return Err(WatchError::Shutdown);
+        };
+        self.source = Some(source);
         part
-    }
-}
-
-impl fmt::Debug for OldEvents {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OldEvents").field("source", &self.source).finish_non_exhaustive()
     }
 }

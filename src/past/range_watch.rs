@@ -24,6 +24,10 @@ const MANY_CHANGES: usize = 1000;
 /// The size of changes that are returned together at most, even if their revision has more.
 const MOST_BYTES: usize = 64 << 20;
 
+/// The same while many events wait for their clients. It is the largest message that gRPC clients accept
+/// by default.
+const CROWDED_BYTES: usize = 4 << 20;
+
 /// How long to look for further changes to return together.
 const GATHERING: Duration = Duration::from_secs(1);
 
@@ -53,15 +57,14 @@ pub struct RangeWatch {
     watch: Option<Watch>,
     /// The changes to return next.
     gathered: Vec<RangeChange>,
-    bytes: usize,
+    /// Their size, which counts until the changes after them are wanted.
+    size: WaitingBytes,
     /// The change after those.
     next: Option<RangeChange>,
     /// The revision up to which there are no further changes.
     reached: Revision,
     /// The last revision that was returned.
     last: Revision,
-    /// Counts the returned changes until the next ones are wanted.
-    returned: Option<WaitingBytes>,
 }
 
 impl Past {
@@ -79,7 +82,7 @@ impl Past {
         };
         let first = first.unwrap_or(revision.next());
         let past = self.clone();
-        let (gathered, bytes, next) = (Vec::new(), 0, None);
+        let (gathered, size, next) = (Vec::new(), self.limits.count(0), None);
         let mut watch = RangeWatch {
             past,
             range,
@@ -88,11 +91,10 @@ impl Past {
             first,
             watch: None,
             gathered,
-            bytes,
+            size,
             next,
             reached: Revision(0),
             last: Revision(0),
-            returned: None,
         };
         if first > revision {
             watch.begin_after(last);
@@ -140,7 +142,9 @@ impl RangeWatch {
             self.begin_after(last);
         }
         let watch = self.watch.as_mut().expect("it has begun");
-        self.returned = None;
+        if self.gathered.is_empty() {
+            self.size = self.past.limits.count(0);
+        }
         let many_bytes = self.past.limits.most_bytes();
         if self.next.is_none() && self.gathered.is_empty() {
             let (past, mut revision) = (&self.past, Revision(0));
@@ -178,16 +182,17 @@ impl RangeWatch {
             if found.revisions.revision < self.first {
                 continue;
             }
-            if self.gathered.last().is_some_and(|last| {
-                is_enough(last, &found, self.gathered.len(), (self.bytes, many_bytes))
-            }) {
+            let (bytes, count) = (self.size.bytes(), self.gathered.len());
+            let is_many = count >= MANY_CHANGES || bytes >= many_bytes;
+            let most = if self.past.limits.is_crowded() { CROWDED_BYTES } else { MOST_BYTES };
+            let ends_revision = self.gathered.last().is_some_and(|last| is_after(&found, last));
+            if (is_many && ends_revision) || bytes >= most {
                 self.next = Some(found);
                 break;
             }
-            self.bytes += found.event.size();
+            self.size.add(found.event.size());
             self.gathered.push(found);
         }
-        self.returned = Some(self.past.limits.count(std::mem::take(&mut self.bytes)));
         self.last = self.gathered.last().map_or(self.last, |last| last.revisions.revision);
         Ok(Some(std::mem::take(&mut self.gathered)))
     }
@@ -232,17 +237,11 @@ impl From<WithRevisions> for RangeChange {
     }
 }
 
-/// Returns whether a change is not returned together with those before it.
-fn is_enough(
-    last: &RangeChange,
-    next: &RangeChange,
-    count: usize,
-    (bytes, many_bytes): (usize, usize),
-) -> bool {
+/// Returns whether a change is not part of the revision of the one before it.
+fn is_after(next: &RangeChange, last: &RangeChange) -> bool {
     // All changes from before log format 7 have the revision 1.
-    let is_next = last.revisions.revision != next.revisions.revision
-        || next.revisions.revision == EventRevisions::default().revision;
-    (is_next && (count >= MANY_CHANGES || bytes >= many_bytes)) || bytes >= MOST_BYTES
+    last.revisions.revision != next.revisions.revision
+        || next.revisions.revision == EventRevisions::default().revision
 }
 
 /// Returns whether clients of etcd v3 see an event as a change of a key in a range.

@@ -5,7 +5,7 @@
 
 use futures_util::FutureExt as _;
 use tokio::runtime::Runtime;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// Spawns a task on the runtime.
 pub(crate) fn spawn<T: Send + 'static>(
@@ -15,8 +15,11 @@ pub(crate) fn spawn<T: Send + 'static>(
 }
 
 /// Spawns a task that belongs to a set.
-pub(crate) fn spawn_in(tasks: &mut JoinSet<()>, future: impl Future<Output = ()> + Send + 'static) {
-    tasks.spawn(future.boxed());
+pub(crate) fn spawn_in<T: Send + 'static>(
+    tasks: &mut JoinSet<T>,
+    future: impl Future<Output = T> + Send + 'static,
+) -> AbortHandle {
+    tasks.spawn(future.boxed())
 }
 
 /// Runs a future to completion on this thread.
