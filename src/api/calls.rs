@@ -22,7 +22,7 @@ use super::http::headers::Headers;
 use super::http::http2::serve_http2;
 use super::http::http2_stream::Http2Stream;
 use super::http::unsent::{Connection, Transport};
-use super::v3::{self, Call, Protobuf, WatchSettings};
+use super::v3::{self, Call, Protobuf, StreamSettings};
 use crate::node::Shutdown;
 
 /// The header with which a client ends its streams when there is no leader.
@@ -98,7 +98,7 @@ async fn call(
     let limit = grpc::time_limit(headers);
     let shown = v3::credentials(request.uri().path(), headers);
     let client = clients.admit(shown.as_deref(), false, true).await?;
-    let settings = WatchSettings {
+    let settings = StreamSettings {
         notify_interval: clients.port.config.watch_progress_interval,
         requires_leader: headers.contains_key(&REQUIRES_LEADER),
     };

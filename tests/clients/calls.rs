@@ -6,19 +6,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, StreamBody};
-use hyper::body::Frame;
+use hyper::body::{Body, Frame};
 use hyper::client::conn::http2::{Builder, SendRequest, handshake};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use crate::caller::Caller;
-use crate::support::{PATIENCE, Server, limit, time_waiting_for_cpu};
+use crate::caller::{Caller, bytes, list, number};
+use crate::support::cluster::Cluster;
+use crate::support::{PATIENCE, Server, eventually, limit, time_waiting_for_cpu};
 
-type Client = SendRequest<Full<Bytes>>;
-
-async fn connect(server: &Server) -> Client {
+async fn connect<B>(server: &Server) -> SendRequest<B>
+where
+    B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
+{
     let address = server.url.trim_start_matches("http://");
     let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
     let (client, connection) = handshake(TokioExecutor::new(), stream).await.unwrap();
@@ -53,6 +56,11 @@ async fn status(response: Response<hyper::body::Incoming>) -> String {
 }
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+
+/// A message that creates a watch of all keys from revision 2 on.
+const WATCH_ALL: &[u8] = b"\x0a\x08\x0a\x01\0\x12\x01\0\x18\x02";
 
 /// A message with the key `a`.
 const KEY: &[u8] = b"\x0a\x01a";
@@ -74,7 +82,7 @@ async fn malformed_calls_have_their_status() {
         ("long time limit", RANGE, &[("grpc-timeout", "99999999H")], framed(KEY), "0"),
         ("no time limit", RANGE, &[("grpc-timeout", "18446744073709551615S")], framed(KEY), "0"),
         ("another site", RANGE, &[("sec-fetch-site", "cross-site")], framed(KEY), "7"),
-        ("watch of a long key", "/etcdserverpb.Watch/Watch", &[], framed(&vec![0; 65 << 10]), "8"),
+        ("watch of a long key", WATCH, &[], framed(&vec![0; 65 << 10]), "8"),
     ] {
         let answer = client.send_request(request(&server, path, headers, body)).await;
         assert_eq!(status(answer.unwrap()).await, expected, "{name}");
@@ -94,8 +102,8 @@ async fn small_request_needs_little_memory() {
     assert_eq!(status(answer.await.unwrap()).await, "3");
     let grown = (server.peak_kib() - before) >> 10;
     assert!(grown < 50, "{grown} MiB for a request of 1.4 MB");
-    let operations = vec![serde_json::json!({"": 0}); 250_000];
-    let request = serde_json::json!({"success": operations});
+    let operations = vec![json!({"": 0}); 250_000];
+    let request = json!({"success": operations});
     assert_eq!(Caller::of(&server.url).call("kv/txn", &request).0, 400);
     let grown = (server.peak_kib() - before) >> 10;
     assert!(grown < 100, "{grown} MiB for a request of 2 MB");
@@ -116,12 +124,10 @@ async fn unread_streams_harm_no_other_client() {
     }
     let before = server.resident_kib();
     let client = connect(&server).await;
-    // All keys from revision 2 on.
-    let create = framed(b"\x0a\x08\x0a\x01\0\x12\x01\0\x18\x02");
+    let create = framed(WATCH_ALL);
     let mut unread = Vec::new();
     for _ in 0..10_000 {
-        let (mut client, request) =
-            (client.clone(), request(&server, "/etcdserverpb.Watch/Watch", &[], create.clone()));
+        let (mut client, request) = (client.clone(), request(&server, WATCH, &[], create.clone()));
         client.ready().await.unwrap();
         unread.push(tokio::spawn(async move { client.send_request(request).await }));
     }
@@ -141,13 +147,88 @@ async fn unread_streams_harm_no_other_client() {
     drop(unread);
 }
 
+/// Reads of the past share a few permits. Watches whose client takes no answers must not keep them.
+#[tokio::test]
+async fn unread_old_watches_do_not_stop_those_of_other_clients() {
+    limit::begin();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let caller = Caller::of(&server.url);
+    // More events than the ring holds.
+    for _ in 0..12 {
+        let put = |key| json!({"key": bytes(&format!("/{key}")), "value": bytes(&"x".repeat(200))});
+        let puts: Vec<_> = (0..100).map(|key| json!({"request_put": put(key)})).collect();
+        caller.succeed("kv/txn", &json!({"success": puts}));
+    }
+    let (mut client, mut unread) = (connect(&server).await, Vec::new());
+    for _ in 0..20 {
+        let creates = framed(WATCH_ALL).repeat(40);
+        unread.push(client.send_request(request(&server, WATCH, &[], creates)).await.unwrap());
+    }
+    let old = json!({"create_request": {"key": bytes("/0"), "start_revision": 2}});
+    let watch = move || {
+        let has_events = |answer: Value| !list(&answer["events"]).is_empty();
+        (0..10).all(|_| caller.stream("watch", &old).any(has_events))
+    };
+    let watched = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(watch)).await;
+    assert!(watched.expect("an old watch hangs").unwrap());
+}
+
+/// A client that is connected to a machine without a leader must learn that early enough to try another.
+#[tokio::test]
+async fn machine_without_a_majority_fails_calls_early() {
+    limit::begin();
+    let mut cluster = Cluster::start(3, &[]);
+    let leader = cluster.leader();
+    let (stays, stopped) = ((leader + 1) % 3, [leader, (leader + 2) % 3]);
+    let caller = Caller::of(&cluster.server(stays).url);
+    let queued = || {
+        let queue = json!({"key": bytes("q/"), "range_end": bytes("q0"), "serializable": true});
+        number(&caller.succeed("kv/range", &queue)["count"])
+    };
+    for id in 1..=2 {
+        caller.succeed("lease/grant", &json!({"ID": id, "TTL": 600}));
+    }
+    caller.succeed("lock/lock", &json!({"name": bytes("q"), "lease": 1}));
+    let mut client = connect(cluster.server(stays)).await;
+    let lock = framed(b"\x0a\x01q\x10\x02");
+    let waiter =
+        client.send_request(request(cluster.server(stays), "/v3lockpb.Lock/Lock", &[], lock));
+    while queued() < 2 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    // The machine has the outcome of the waiter's write before that of a later one.
+    caller.put("/a", "1");
+    for at in stopped {
+        cluster.kill(at);
+    }
+    let server = cluster.server(stays);
+    // This stream stays open, and has nothing to extend.
+    let idle = StreamBody::new(tokio_stream::pending::<Result<Frame<Bytes>, Infallible>>());
+    let keep_alive = request(server, KEEP_ALIVE, &[("hasleader", "true")], Vec::new());
+    let keep_alive = connect(server).await.send_request(keep_alive.map(|_| idle)).await.unwrap();
+    assert_eq!(tokio::time::timeout(PATIENCE, status(keep_alive)).await.unwrap(), "14");
+    drop(waiter);
+    let calls = [("/etcdserverpb.Lease/LeaseRevoke", &b"\x08\x01"[..]), (RANGE, KEY)];
+    let calls = calls.map(|(path, message)| {
+        client.send_request(request(server, path, &[("grpc-timeout", "1H")], framed(message)))
+    });
+    for answer in calls {
+        let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap();
+        assert_eq!(status(answer.unwrap()).await, "14");
+    }
+    // The first attempt to remove the waiter has timed out as well.
+    cluster.launch(leader, &[]);
+    eventually("the waiter leaves the queue", || queued() == 1);
+}
+
 /// etcd's Go client sends all due extensions at once, each in a frame of its own.
 #[tokio::test]
 async fn burst_of_small_messages_keeps_the_connection() {
     limit::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
-    let lease = serde_json::json!({"ID": 1 << 14, "TTL": 600});
+    let lease = json!({"ID": 1 << 14, "TTL": 600});
     assert_eq!(Caller::of(&server.url).call("lease/grant", &lease).0, 200);
     let stream = TcpStream::connect(server.url.trim_start_matches("http://")).await.unwrap();
     // This client has the same limit for small frames, which depends on its window.
@@ -158,7 +239,7 @@ async fn burst_of_small_messages_keeps_the_connection() {
     tokio::spawn(connection);
     let extension = Bytes::from(framed(b"\x08\x80\x80\x01"));
     let frames = (0..20_000).map(move |_| Ok::<_, Infallible>(Frame::data(extension.clone())));
-    let request = request(&server, "/etcdserverpb.Lease/LeaseKeepAlive", &[], Vec::new());
+    let request = request(&server, KEEP_ALIVE, &[], Vec::new());
     let answer = client.send_request(request.map(|_| StreamBody::new(tokio_stream::iter(frames))));
     assert_eq!(status(answer.await.unwrap()).await, "0");
 }

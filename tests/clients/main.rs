@@ -18,3 +18,4 @@ mod snapshots;
 mod support;
 mod tools;
 mod upgrade;
+mod watches;

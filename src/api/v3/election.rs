@@ -8,11 +8,12 @@ use etcd_projections::Change;
 use futures_util::StreamExt as _;
 use prost::Message as _;
 
+use super::events::event;
 use super::kv::{header, key_of};
 use super::message::{self, messages};
 use super::queue::{Head, Queue, only_if, put};
 use super::range::{key_value, signed};
-use super::watch::{count_watch, event};
+use super::watch::count_watch;
 use super::wire::{HeaderResponse, KeyValue, ResponseHeader};
 use super::{DEFAULT_TIMEOUT, Reply};
 use crate::api::http::grpc::{Answers, Code, Failure, Requests};

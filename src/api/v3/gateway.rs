@@ -13,8 +13,7 @@ use hyper::Method;
 use serde_json::json;
 
 use super::form::{Json, check, invalid, line};
-use super::streams::route_stream;
-use super::watch::WatchSettings;
+use super::streams::{StreamSettings, route_stream};
 use super::{Call, ETCD_VERSION, may_wait, route};
 use crate::api::http::answer::Answer;
 use crate::api::http::api_request::ApiRequest;
@@ -111,7 +110,7 @@ pub(in crate::api) async fn gateway(
         Err(error) => return Ok(invalid(&error)),
     };
     let stream = Connection::new(Transport::Http1(Arc::clone(&connection)));
-    let settings = WatchSettings { notify_interval, requires_leader: false };
+    let settings = StreamSettings { notify_interval, requires_leader: false };
     Ok(match route_stream(client, method, body, &stream, settings) {
         Ok(answer) => answer,
         Err(body) => {

@@ -6,7 +6,6 @@ use etcd_log::{KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, encode_value
 use etcd_projections::{KeyTree, check_readable};
 
 use super::Reply;
-use super::error;
 use super::lease::lease_id;
 use super::range::{
     AnswerLimits, Query, directory_of, key_value, range_of, signed, size_of_answer,
@@ -16,6 +15,7 @@ use super::wire::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
+use super::{cap_timeout, error};
 use crate::api::http::grpc::Failure;
 use crate::node::{Client, Freshness, ReadPermit};
 use crate::util::blocking::busy;
@@ -53,7 +53,7 @@ pub(super) async fn range(
     let freshness = if request.serializable { Freshness::Stale } else { Freshness::Linearizable };
     let wanted = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
     let (revision, answer) = {
-        let now = client.read_range(&read, freshness, limit).await?;
+        let now = client.read_range(&read, freshness, cap_timeout(limit)).await?;
         let tree = now.state.tree();
         let current = tree.revision();
         match wanted.map(Revision).filter(|wanted| *wanted != current) {

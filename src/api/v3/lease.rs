@@ -13,7 +13,7 @@ use super::wire::{
     LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use super::{DEFAULT_TIMEOUT, Reply, error};
+use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
 use crate::api::http::grpc::{Answers, Failure, Requests};
 use crate::node::Client;
 
@@ -51,7 +51,7 @@ pub(super) async fn grant(
     }
     let id = if request.id == 0 { LeaseId::random_positive() } else { lease_id(request.id) };
     let ttl = Ttl::new(request.ttl.max(SHORTEST).cast_unsigned()).ok_or(error::TTL_TOO_LARGE)?;
-    client.grant_lease(id, ttl, limit).await?;
+    client.grant_lease(id, ttl, cap_timeout(limit)).await?;
     let header = header(client, client.revision());
     Ok(LeaseGrantResponse { header, id: id_of(id), ttl: seconds(ttl), error: String::new() }.into())
 }
@@ -62,7 +62,7 @@ pub(super) async fn revoke(
     request: LeaseRevokeRequest,
     limit: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    client.revoke_lease(lease_id(request.id), limit).await?;
+    client.revoke_lease(lease_id(request.id), cap_timeout(limit)).await?;
     Ok(done(client))
 }
 
@@ -95,6 +95,7 @@ pub(super) async fn time_to_live(
     request: LeaseTimeToLiveRequest,
     limit: Duration,
 ) -> Result<Reply<LeaseTimeToLiveResponse>, Failure> {
+    let limit = cap_timeout(limit);
     client.authenticated(limit).await?;
     let lease = client.lease(lease_id(request.id), request.keys, limit).await?;
     let (header, id) = (header(client, client.revision()), request.id);
@@ -112,7 +113,7 @@ pub(super) async fn leases(
     _request: Empty,
     limit: Duration,
 ) -> Result<Reply<LeaseLeasesResponse>, Failure> {
-    let leases = client.leases(limit).await?;
+    let leases = client.leases(cap_timeout(limit)).await?;
     let leases = leases.into_iter().map(|lease| LeaseStatus { id: id_of(lease) }).collect();
     Ok(LeaseLeasesResponse { header: header(client, client.revision()), leases }.into())
 }

@@ -11,6 +11,7 @@ mod auth;
 mod cluster;
 mod election;
 mod error;
+mod events;
 mod form;
 #[cfg(test)]
 mod fuzz;
@@ -47,8 +48,7 @@ pub(super) use auth::credentials;
 pub(super) use error::TOO_MANY_REQUESTS;
 pub(super) use form::{Protobuf, failed};
 pub(super) use gateway::{gateway, gateway_method, version};
-pub(super) use streams::route_stream;
-pub(super) use watch::WatchSettings;
+pub(super) use streams::{StreamSettings, route_stream};
 
 /// The maximum size of a request, as in etcd.
 const REQUEST_BYTES: usize = 3 << 19;
@@ -94,6 +94,12 @@ impl<'c, F: Encoding> Call<'c, F> {
         };
         form.answer(answer).await
     }
+}
+
+/// Caps the timeout of a call that clients retry on another machine, so that it fails early enough for
+/// that, as in etcd.
+fn cap_timeout(limit: Duration) -> Duration {
+    limit.min(DEFAULT_TIMEOUT)
 }
 
 /// Returns whether a method waits for other clients, and may take any time.

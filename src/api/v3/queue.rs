@@ -24,12 +24,15 @@ use super::watch::count_watch;
 use super::wire::LeaseGrantRequest;
 use super::{DEFAULT_TIMEOUT, error};
 use crate::api::http::grpc::{Code, Failure};
-use crate::node::{Client, Freshness, RangeWatch, TxnResult};
+use crate::node::{Client, Freshness, RangeWatch, TxnError, TxnResult};
 use crate::util::blocking::busy;
 use crate::util::task;
 
 /// The lifetime of the lease for a client that names none, in seconds, as in etcd.
 const DEFAULT_TTL: i64 = 60;
+
+/// The delay before the removal of a queue key is tried again.
+const RETRY: Duration = Duration::from_millis(500);
 
 const EXPIRED: Failure = Failure(Code::Unknown, "mutex: session is expired");
 
@@ -170,10 +173,16 @@ impl Drop for Waiter {
         // A retry of the client sets the key again, and may hold the lock before this is applied.
         let unchanged = Target::Modified(signed(self.modified.0));
         let remove = only_if(&self.key, unchanged, TxnStep::Delete(KeyRange::of(&self.key)));
-        let client = self.client.clone();
+        let (client, mut shutdown) = (self.client.clone(), self.client.shutdown());
         task::spawn(async move {
-            // If this fails, the key ends with its lease.
-            let _removed = client.execute(remove, &[], DEFAULT_TIMEOUT).await;
+            // The lease may stay alive, and its key would then hold the lock without the client knowing.
+            while let Err(TxnError::Write(_)) =
+                client.execute(remove.clone(), &[], DEFAULT_TIMEOUT).await
+            {
+                if !shutdown.sleep(RETRY).await {
+                    break;
+                }
+            }
         });
     }
 }

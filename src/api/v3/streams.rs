@@ -6,6 +6,7 @@
 //! ```
 
 use std::future::Future;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -17,12 +18,25 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::form::{in_snake_case, invalid, last_line, line};
-use super::watch::{WatchSettings, watch};
+use super::watch::watch;
 use super::{election, error, lease, snapshot};
 use crate::api::http::answer::Answer;
 use crate::api::http::grpc::{self, Answers, Failure, GrpcBody, Requests};
 use crate::api::http::unsent::Connection;
 use crate::node::Client;
+
+/// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
+const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The settings of a stream.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct StreamSettings {
+    /// The interval of the progress notifications of watches (`progress_notify`).
+    pub(in crate::api) notify_interval: Duration,
+    /// Whether the stream ends when this machine knows no leader. Its client can then extend its leases
+    /// through another machine before they end.
+    pub(in crate::api) requires_leader: bool,
+}
 
 /// Answers a call of such a method. Returns the body if it is another one.
 pub(in crate::api) fn route_stream<B: StreamBody>(
@@ -30,25 +44,35 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
     method: &str,
     body: B,
     connection: &Connection,
-    settings: WatchSettings,
+    settings: StreamSettings,
 ) -> Result<B::Answer, B> {
+    let stream = Stream { client, connection, settings };
     Ok(match method {
         "/etcdserverpb.Watch/Watch" => {
-            let watch = |client, requests, answers| watch(client, requests, answers, settings);
-            serve(client, body, connection, watch)
+            let interval = settings.notify_interval;
+            serve(stream, body, |client, requests, answers| {
+                watch(client, requests, answers, interval)
+            })
         }
-        "/etcdserverpb.Lease/LeaseKeepAlive" => serve(client, body, connection, lease::keep_alive),
-        "/etcdserverpb.Maintenance/Snapshot" => serve(client, body, connection, snapshot::snapshot),
-        "/v3electionpb.Election/Observe" => serve(client, body, connection, election::observe),
+        "/etcdserverpb.Lease/LeaseKeepAlive" => serve(stream, body, lease::keep_alive),
+        "/etcdserverpb.Maintenance/Snapshot" => serve(stream, body, snapshot::snapshot),
+        "/v3electionpb.Election/Observe" => serve(stream, body, election::observe),
         _ => return Err(body),
     })
 }
 
-/// Serves a stream with a method until it ends, or the machine shuts down.
+/// What all streams have in common.
+#[derive(Clone, Copy)]
+struct Stream<'c> {
+    client: &'c Client,
+    connection: &'c Connection,
+    settings: StreamSettings,
+}
+
+/// Serves a stream with a method until it ends, the machine shuts down, or a required leader is missing.
 fn serve<B, Q, A, F>(
-    client: &Client,
+    Stream { client, connection, settings }: Stream<'_>,
     body: B,
-    connection: &Connection,
     method: impl FnOnce(Client, Requests<Q>, Answers<A>) -> F,
 ) -> B::Answer
 where
@@ -64,13 +88,28 @@ where
     let mut shutdown = client.shutdown();
     B::answer(grpc::answers(connection.clone(), |answers| {
         let serving = method(client.clone(), requests, answers);
+        let client = client.clone();
         async move {
             tokio::select! {
                 served = serving => served,
                 () = shutdown.begun() => Err(error::STOPPED),
+                () = until_leaderless(&client), if settings.requires_leader => Err(error::NO_LEADER),
             }
         }
     }))
+}
+
+/// Waits until the cluster has had no leader for a while.
+async fn until_leaderless(client: &Client) {
+    let mut was_missing = false;
+    loop {
+        tokio::time::sleep(LEADER_INTERVAL).await;
+        let is_missing = client.raft_status().leader.is_none();
+        if is_missing && was_missing {
+            return;
+        }
+        was_missing = is_missing;
+    }
 }
 
 /// The body of a request, which determines the form of the call.

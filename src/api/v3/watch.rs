@@ -6,36 +6,30 @@
 //!
 //! No answer is queued: a watch continues when its last answer was taken. All changes of a revision are
 //! in one answer, or in fragments of it.
+//!
+//! Each watch waits in a task of its own. A read of the past holds permits that all clients share, so it
+//! must finish even while the client of its stream takes no answers.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use etcd_log::{KeyRange, Revision, decode_value};
-use etcd_projections::{Change, KeyRevisions, later};
+use etcd_log::{KeyRange, Revision};
 use futures_util::StreamExt as _;
-use futures_util::future::{AbortHandle, Abortable, Aborted, BoxFuture, pending};
-use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::task::{AbortHandle, Id as TaskId, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::error;
+use super::events::{Fragment, Options};
 use super::kv::header;
 use super::range::{directory_of, range_of, signed};
-use super::wire::{
-    Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchRequest, WatchRequestUnion,
-    WatchResponse,
-};
-use super::{DEFAULT_TIMEOUT, error};
+use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 use crate::api::http::grpc::{Answers, Failure, Requests};
 use crate::node::{Client, RangeChange, RangeWatch, WatchError};
-use crate::util::memory;
-
-/// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
-const LEADER_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The size at which an answer is cut, if the client accepts fragments.
-const FRAGMENT_BYTES: usize = 2 << 20;
+use crate::util::{memory, task};
 
 /// The id in answers that concern no watch.
 const NO_WATCH: i64 = -1;
@@ -51,25 +45,13 @@ pub(super) fn count_watch() -> Result<SemaphorePermit<'static>, Failure> {
     WATCHES.try_acquire().map_err(|_| error::TOO_MANY_REQUESTS)
 }
 
-/// The settings of a stream of watches.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::api) struct WatchSettings {
-    /// The interval of progress notifications (`progress_notify`).
-    pub(in crate::api) notify_interval: Duration,
-    /// Whether the stream ends when the cluster has no leader.
-    pub(in crate::api) requires_leader: bool,
-}
-
 /// Serves a stream of watches until the client ends it.
 pub(super) async fn watch(
     client: Client,
     mut requests: Requests<WatchRequest>,
     answers: Answers<WatchResponse>,
-    WatchSettings { notify_interval, requires_leader }: WatchSettings,
+    notify_interval: Duration,
 ) -> Result<(), Failure> {
-    let mut leaderless = pin!(async {
-        if requires_leader { until_leaderless(&client).await } else { pending().await }
-    });
     let mut notify = interval(notify_interval);
     notify.set_missed_tick_behavior(MissedTickBehavior::Delay);
     notify.reset();
@@ -77,8 +59,9 @@ pub(super) async fn watch(
         client: &client,
         answers: &answers,
         watches: BTreeMap::new(),
-        waiting: FuturesUnordered::new(),
+        waiting: JoinSet::new(),
         progress: None,
+        unconfirmed: BTreeSet::new(),
         next_id: 0,
     };
     let mut has_requests = true;
@@ -92,15 +75,18 @@ pub(super) async fn watch(
                     None => true,
                 }
             }
-            Some(found) = stream.waiting.next() => match found {
-                Ok(found) => stream.send_found(found).await?,
-                Err(Aborted) => true,
+            Some(found) = stream.waiting.join_next_with_id() => match found {
+                Ok((task, found)) => stream.send_found(task, found).await?,
+                Err(error) if error.is_cancelled() => true,
+                Err(error) => std::panic::resume_unwind(error.into_panic()),
             },
             _ = notify.tick() => {
-                stream.ask(|watch| watch.wants_notice = watch.options.progress_notify);
+                for watched in stream.watches.values_mut().filter(|it| it.options.progress_notify) {
+                    watched.wants_notice = true;
+                    watched.asked.notify_one();
+                }
                 true
             }
-            () = &mut leaderless => return Err(error::NO_LEADER),
             () = answers.closed() => false,
         };
         if !is_taken {
@@ -109,53 +95,18 @@ pub(super) async fn watch(
     }
 }
 
-/// Waits until the cluster has had no leader for a while.
-async fn until_leaderless(client: &Client) {
-    let mut was_missing = false;
-    loop {
-        tokio::time::sleep(LEADER_INTERVAL).await;
-        let is_missing = client.raft_status().leader.is_none();
-        if is_missing && was_missing {
-            return;
-        }
-        was_missing = is_missing;
-    }
-}
-
 /// The state of a stream. Its methods return whether the client still takes answers.
 struct WatchStream<'s> {
     client: &'s Client,
     answers: &'s Answers<WatchResponse>,
     watches: BTreeMap<i64, Watched>,
-    waiting: FuturesUnordered<Abortable<BoxFuture<'static, Found>>>,
+    waiting: JoinSet<Found>,
     /// The revision of the pending progress request.
     progress: Option<Revision>,
+    /// The watches that are not yet known to have sent all changes up to it.
+    unconfirmed: BTreeSet<i64>,
     /// The next id for a watch whose client does not choose one.
     next_id: i64,
-}
-
-/// What a client wants to know of the changes.
-#[derive(Clone, Copy)]
-#[expect(clippy::struct_excessive_bools, reason = "the protocol has them")]
-struct Options {
-    has_puts: bool,
-    has_deletes: bool,
-    prev_kv: bool,
-    fragment: bool,
-    progress_notify: bool,
-}
-
-impl Options {
-    fn of(request: &WatchCreateRequest) -> Self {
-        let has = |filter: FilterType| !request.filters.contains(&(filter as i32));
-        Self {
-            has_puts: has(FilterType::NoPut),
-            has_deletes: has(FilterType::NoDelete),
-            prev_kv: request.prev_kv,
-            fragment: request.fragment,
-            progress_notify: request.progress_notify,
-        }
-    }
 }
 
 /// A watch that waits for changes.
@@ -163,13 +114,24 @@ struct Watched {
     options: Options,
     /// Notified to ask whether there are changes up to now.
     asked: Arc<Notify>,
-    /// Whether the client wants to know when it has all changes up to now.
-    wants_progress: bool,
-    /// The same for this watch alone.
+    /// Whether a progress notification is due once it has sent them.
     wants_notice: bool,
     waiting: AbortHandle,
     first: Revision,
+    /// The last revision that the client was sent. It continues after that if the stream breaks.
+    sent: Revision,
     _place: SemaphorePermit<'static>,
+}
+
+impl Watched {
+    /// Returns the notification that all changes up to a revision were sent. Returns `None` if the client
+    /// would then continue before its first revision.
+    fn notice(&mut self, client: &Client, id: i64, reached: Revision) -> Option<WatchResponse> {
+        self.sent = self.sent.max(reached);
+        let header = header(client, self.sent);
+        let notice = WatchResponse { header, watch_id: id, ..Default::default() };
+        (self.sent.next() >= self.first).then_some(notice)
+    }
 }
 
 /// What a watch has found.
@@ -187,6 +149,7 @@ impl WatchStream<'_> {
             Some(WatchRequestUnion::Cancel(request)) => {
                 let Some(watched) = self.watches.remove(&request.watch_id) else { return Ok(true) };
                 watched.waiting.abort();
+                self.unconfirmed.remove(&request.watch_id);
                 let (watch_id, canceled) = (request.watch_id, true);
                 let is_taken =
                     self.send(WatchResponse { watch_id, canceled, ..Default::default() }).await;
@@ -194,7 +157,8 @@ impl WatchStream<'_> {
             }
             Some(WatchRequestUnion::Progress(_)) => {
                 self.progress = Some(self.client.revision());
-                self.ask(|watch| watch.wants_progress = true);
+                self.unconfirmed = self.watches.keys().copied().collect();
+                self.watches.values().for_each(|watched| watched.asked.notify_one());
                 Ok(self.send_progress().await)
             }
             None => Ok(true),
@@ -244,16 +208,17 @@ impl WatchStream<'_> {
         let (asked, first) = (Arc::<Notify>::default(), watch.first());
         if self.progress.is_some() {
             // Progress must not pass the events of this watch.
+            self.unconfirmed.insert(id);
             asked.notify_one();
         }
         let waiting = self.wait(id, watch, &asked);
         let watched = Watched {
             options: Options::of(&request),
             asked,
-            wants_progress: self.progress.is_some(),
             wants_notice: false,
             waiting,
             first,
+            sent: Revision(0),
             _place: place,
         };
         self.watches.insert(id, watched);
@@ -276,112 +241,131 @@ impl WatchStream<'_> {
         first: Option<Revision>,
     ) -> Result<(RangeWatch, Revision), Failure> {
         let directory = directory_of(&range);
-        Ok(self.client.watch_range(range, directory, first, DEFAULT_TIMEOUT).await?)
+        // A start may take long, and a client would not repeat a watch that was refused meanwhile.
+        Ok(self.client.watch_range(range, directory, first, Duration::MAX).await?)
     }
 
     /// Lets a watch wait for changes.
-    fn wait(&self, id: i64, mut watch: RangeWatch, asked: &Arc<Notify>) -> AbortHandle {
+    fn wait(&mut self, id: i64, mut watch: RangeWatch, asked: &Arc<Notify>) -> AbortHandle {
         let asked = Arc::clone(asked);
-        let waiting: BoxFuture<'static, _> = Box::pin(async move {
+        task::spawn_in(&mut self.waiting, async move {
             let changes = watch.next(asked.notified()).await;
             Found { id, watch, changes }
-        });
-        let (handle, registration) = AbortHandle::new_pair();
-        self.waiting.push(Abortable::new(waiting, registration));
-        handle
+        })
     }
 
-    /// Sends what a watch has found, and lets it continue.
-    async fn send_found(&mut self, found: Found) -> Result<bool, Failure> {
-        let Found { id, watch, changes } = found;
-        let Some(mut watched) = self.watches.remove(&id) else { return Ok(true) };
-        let is_taken = match changes {
-            Ok(Some(changes)) => {
-                let continues = watch.continues_revision();
-                self.send_changes(id, watched.options, &changes, continues).await
-            }
+    /// Sends what the task of a watch has found, and lets the watch continue.
+    async fn send_found(&mut self, task: TaskId, found: Found) -> Result<bool, Failure> {
+        let Found { id, mut watch, changes } = found;
+        let mut watched = match self.watches.entry(id) {
+            Entry::Occupied(entry) if entry.get().waiting.id() == task => entry.remove(),
+            // It was cancelled, and the client may have given its id to another one.
+            _ => return Ok(true),
+        };
+        let sent = match changes {
+            Ok(Some(changes)) => self.send_changes(id, &mut watched, &mut watch, changes).await,
             Ok(None) => {
                 let wants_notice = std::mem::take(&mut watched.wants_notice);
-                watched.wants_progress = false;
-                let revision = watch.reached();
-                // The client would continue after this revision, and miss the first one.
-                let notifies = wants_notice && revision.next() >= watched.first;
-                !notifies || {
-                    let header = header(self.client, revision);
-                    self.send(WatchResponse { header, watch_id: id, ..Default::default() }).await
+                Ok(!wants_notice || {
+                    let notice = watched.notice(self.client, id, watch.reached());
+                    self.send_all(notice).await
+                })
+            }
+            Err(error) => Err(error),
+        };
+        let is_taken = match sent {
+            Ok(is_taken) => {
+                // What it has found may be older than the request. A busy watch never finds nothing.
+                let has_passed = |wanted| watch.reached() >= wanted || watched.sent > wanted;
+                if self.progress.is_some_and(has_passed) {
+                    self.unconfirmed.remove(&id);
                 }
+                if self.unconfirmed.contains(&id) || watched.wants_notice {
+                    // The last question may have been answered with changes.
+                    watched.asked.notify_one();
+                }
+                watched.waiting = self.wait(id, watch, &watched.asked);
+                self.watches.insert(id, watched);
+                is_taken
             }
             Err(error) => {
-                let canceled = canceled(self.client, id, &error)?;
-                return Ok(self.send(canceled).await && self.send_progress().await);
+                self.unconfirmed.remove(&id);
+                self.send(canceled(self.client, id, &error)?).await
             }
         };
-        if watched.wants_progress || watched.wants_notice {
-            // The last question may have been answered with changes.
-            watched.asked.notify_one();
-        }
-        watched.waiting = self.wait(id, watch, &watched.asked);
-        self.watches.insert(id, watched);
         Ok(is_taken && self.send_progress().await)
-    }
-
-    /// Asks each watch whether it has all changes up to now.
-    fn ask(&mut self, note: impl Fn(&mut Watched)) {
-        for watched in self.watches.values_mut() {
-            note(watched);
-            if watched.wants_progress || watched.wants_notice {
-                watched.asked.notify_one();
-            }
-        }
     }
 
     /// Answers the pending progress request once all watches have reached its revision.
     async fn send_progress(&mut self) -> bool {
-        let Some(revision) = self.progress else { return true };
-        if self.watches.values().any(|watched| watched.wants_progress) {
+        let Some(revision) = self.progress.take_if(|_| self.unconfirmed.is_empty()) else {
+            return true;
+        };
+        // As in etcd, there is no answer while a watch begins in the future.
+        let next = self.client.revision().next();
+        if self.watches.values().any(|watched| watched.first > next) {
             return true;
         }
-        self.progress = None;
-        // A watch that begins later would continue here, and get changes that it does not want.
-        if self.watches.values().any(|watched| watched.first > revision.next()) {
-            return true;
+        let fits = |watched: &Watched| watched.sent <= revision && watched.first <= revision.next();
+        if self.watches.values().all(fits) {
+            let header = header(self.client, revision);
+            return self
+                .send(WatchResponse { header, watch_id: NO_WATCH, ..Default::default() })
+                .await;
         }
-        let header = header(self.client, revision);
-        self.send(WatchResponse { header, watch_id: NO_WATCH, ..Default::default() }).await
+        // A watch that is further on would continue here, and get changes twice, or unwanted ones.
+        let notices = self.watches.iter_mut();
+        let notices =
+            notices.filter_map(|(id, watched)| watched.notice(self.client, *id, revision));
+        let notices: Vec<_> = notices.collect();
+        self.send_all(notices).await
     }
 
-    /// Sends changes, in several answers if they are large. `continues` is whether further changes of the
-    /// last revision follow.
+    /// Sends changes with the rest of their last revision, in fragments if they are large. No other answer
+    /// may come between fragments: clients join them without regard to their watch.
     async fn send_changes(
         &mut self,
         id: i64,
-        options: Options,
-        changes: &[RangeChange],
-        continues: bool,
-    ) -> bool {
-        let Some(last) = changes.last() else { return true };
-        let header = header(self.client, last.revisions.revision);
-        let wanted: Vec<_> = changes.iter().filter(|change| is_wanted(options, change)).collect();
-        let most = if options.fragment { FRAGMENT_BYTES } else { usize::MAX };
-        let mut rest = &wanted[..];
-        while !rest.is_empty() {
-            let mut bytes = 0;
-            let is_within = |change: &&&RangeChange| {
-                let fits = bytes < most;
-                bytes += change.event.size();
-                fits
-            };
-            let count = rest.iter().take_while(is_within).count();
-            let (part, more) = rest.split_at(count);
-            rest = more;
-            let answer = || WatchResponse {
-                header,
-                watch_id: id,
-                fragment: continues || !more.is_empty(),
-                events: part.iter().map(|change| event(change, options.prev_kv)).collect(),
-                ..Default::default()
-            };
-            if !self.answers.send_large(bytes, answer).await {
+        watched: &mut Watched,
+        watch: &mut RangeWatch,
+        mut changes: Vec<RangeChange>,
+    ) -> Result<bool, WatchError> {
+        let Some(last) = changes.last() else { return Ok(true) };
+        watched.sent = last.revisions.revision;
+        let (options, mut is_unfinished) = (watched.options, false);
+        loop {
+            let (header, continues) =
+                (header(self.client, watched.sent), watch.continues_revision());
+            let mut parts = options.split(&changes);
+            if parts.is_empty() && is_unfinished && !continues {
+                // The filters have left nothing for the last fragment.
+                parts.push(Fragment::default());
+            }
+            let count = parts.len();
+            for (at, part) in parts.into_iter().enumerate() {
+                is_unfinished = continues || at + 1 < count;
+                let answer = || WatchResponse {
+                    header,
+                    watch_id: id,
+                    fragment: is_unfinished,
+                    events: part.events(options),
+                    ..Default::default()
+                };
+                if !self.answers.send_large(part.bytes, answer).await {
+                    return Ok(false);
+                }
+            }
+            if !continues {
+                return Ok(true);
+            }
+            changes = watch.next(pending()).await?.unwrap_or_default();
+            watched.sent = changes.last().map_or(watched.sent, |last| last.revisions.revision);
+        }
+    }
+
+    async fn send_all(&mut self, responses: impl IntoIterator<Item = WatchResponse>) -> bool {
+        for response in responses {
+            if !self.send(response).await {
                 return false;
             }
         }
@@ -396,15 +380,18 @@ impl WatchStream<'_> {
 
 /// Returns the answer with which a watch ends.
 fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchResponse, Failure> {
-    let reason = match error {
-        WatchError::Shutdown => return Err(error::STOPPED),
-        WatchError::Gone { .. } | WatchError::Restored { .. } => {
-            return Ok(is_compacted(id, client.revision()));
+    match error {
+        WatchError::Shutdown => Err(error::STOPPED),
+        WatchError::Denied(_) => {
+            let cancel_reason = error::PERMISSION_DENIED.to_string();
+            Ok(WatchResponse { watch_id: id, canceled: true, cancel_reason, ..Default::default() })
         }
-        WatchError::Denied(_) => error::PERMISSION_DENIED.to_string(),
-        error => error.to_string(),
-    };
-    Ok(WatchResponse { watch_id: id, canceled: true, cancel_reason: reason, ..Default::default() })
+        // Only this answer makes a client read its keys again. It takes any other for a normal end.
+        WatchError::Gone { .. }
+        | WatchError::Restored { .. }
+        | WatchError::Log(_)
+        | WatchError::NoStore => Ok(is_compacted(id, client.revision())),
+    }
 }
 
 /// Returns the answer to a watch that begins before the first readable revision. Clients recognise it by
@@ -412,37 +399,4 @@ fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchRespons
 fn is_compacted(id: i64, first: Revision) -> WatchResponse {
     let (canceled, compact_revision) = (true, signed(first.0));
     WatchResponse { watch_id: id, canceled, compact_revision, ..Default::default() }
-}
-
-fn is_wanted(options: Options, change: &RangeChange) -> bool {
-    let is_put = matches!(change.event.change, Change::Set { .. });
-    if is_put { options.has_puts } else { options.has_deletes }
-}
-
-/// Converts a change.
-pub(super) fn event(change: &RangeChange, has_previous: bool) -> Event {
-    let (key, revisions) = (change.event.key.as_str().as_bytes(), &change.revisions);
-    let key_value = |value: &str, KeyRevisions { created, modified, version }, lease| KeyValue {
-        key: key.to_vec(),
-        create_revision: signed(created.0),
-        mod_revision: signed(modified.0),
-        version: signed(version),
-        value: decode_value(value).into_owned(),
-        lease: Option::map_or(lease, 0, super::lease::id_of),
-    };
-    let (kind, kv, prev) = match &change.event.change {
-        Change::Set { value, prev, .. } => {
-            let now = revisions.after_set(prev.is_some());
-            (EventType::Put, key_value(value, now, revisions.lease), prev.as_ref())
-        }
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => {
-            let mod_revision = signed(revisions.revision.0);
-            let kv = KeyValue { key: key.to_vec(), mod_revision, ..Default::default() };
-            (EventType::Delete, kv, Some(prev))
-        }
-        change => later(change),
-    };
-    let prev_kv = prev.filter(|_| has_previous);
-    let prev_kv = prev_kv.map(|prev| key_value(prev, revisions.replaced, revisions.released));
-    Event { kind: kind as i32, kv: Some(kv), prev_kv }
 }

@@ -1,0 +1,99 @@
+//! The events in the answers to a watch: its filters, and the fragments of a large answer.
+
+use etcd_log::decode_value;
+use etcd_projections::{Change, KeyRevisions, later};
+
+use super::range::signed;
+use super::wire::{Event, EventType, FilterType, KeyValue, WatchCreateRequest};
+use crate::node::RangeChange;
+
+/// The size of a fragment of several events at most. It leaves room for their other fields in a message
+/// of 2 MiB.
+const FRAGMENT_BYTES: usize = 3 << 19;
+
+/// What a client wants to know of the changes.
+#[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "the protocol has them")]
+pub(super) struct Options {
+    has_puts: bool,
+    has_deletes: bool,
+    prev_kv: bool,
+    fragment: bool,
+    pub(super) progress_notify: bool,
+}
+
+impl Options {
+    pub(super) fn of(request: &WatchCreateRequest) -> Self {
+        let has = |filter: FilterType| !request.filters.contains(&(filter as i32));
+        Self {
+            has_puts: has(FilterType::NoPut),
+            has_deletes: has(FilterType::NoDelete),
+            prev_kv: request.prev_kv,
+            fragment: request.fragment,
+            progress_notify: request.progress_notify,
+        }
+    }
+
+    /// Returns the wanted changes, in several parts if they are large and the client accepts fragments.
+    pub(super) fn split(self, changes: &[RangeChange]) -> Vec<Fragment<'_>> {
+        let mut parts: Vec<Fragment<'_>> = Vec::new();
+        for change in changes.iter().filter(|change| self.wants(change)) {
+            let bytes = change.event.size();
+            match parts.last_mut() {
+                Some(last) if !self.fragment || last.bytes + bytes <= FRAGMENT_BYTES => {
+                    last.changes.push(change);
+                    last.bytes += bytes;
+                }
+                _ => parts.push(Fragment { changes: vec![change], bytes }),
+            }
+        }
+        parts
+    }
+
+    fn wants(self, change: &RangeChange) -> bool {
+        let is_put = matches!(change.event.change, Change::Set { .. });
+        if is_put { self.has_puts } else { self.has_deletes }
+    }
+}
+
+/// The changes of one answer.
+#[derive(Default)]
+pub(super) struct Fragment<'c> {
+    changes: Vec<&'c RangeChange>,
+    /// Their approximate size.
+    pub(super) bytes: usize,
+}
+
+impl Fragment<'_> {
+    pub(super) fn events(&self, options: Options) -> Vec<Event> {
+        self.changes.iter().map(|change| event(change, options.prev_kv)).collect()
+    }
+}
+
+/// Converts a change.
+pub(super) fn event(change: &RangeChange, has_previous: bool) -> Event {
+    let (key, revisions) = (change.event.key.as_str().as_bytes(), &change.revisions);
+    let key_value = |value: &str, KeyRevisions { created, modified, version }, lease| KeyValue {
+        key: key.to_vec(),
+        create_revision: signed(created.0),
+        mod_revision: signed(modified.0),
+        version: signed(version),
+        value: decode_value(value).into_owned(),
+        lease: Option::map_or(lease, 0, super::lease::id_of),
+    };
+    let (kind, kv, prev) = match &change.event.change {
+        Change::Set { value, prev, .. } => {
+            let now = revisions.after_set(prev.is_some());
+            (EventType::Put, key_value(value, now, revisions.lease), prev.as_ref())
+        }
+        Change::Delete { prev, .. } | Change::Expire { prev, .. } => {
+            let mod_revision = signed(revisions.revision.0);
+            let kv = KeyValue { key: key.to_vec(), mod_revision, ..Default::default() };
+            (EventType::Delete, kv, Some(prev))
+        }
+        change => later(change),
+    };
+    let prev_kv = prev.filter(|_| has_previous);
+    let prev_kv = prev_kv.map(|prev| key_value(prev, revisions.replaced, revisions.released));
+    Event { kind: kind as i32, kv: Some(kv), prev_kv }
+}

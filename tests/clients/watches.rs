@@ -1,0 +1,139 @@
+//! Several watches on one stream: what clients rely on to lose no event, and to get none twice.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::caller::{Caller, bytes, list, number, revision};
+use crate::support::{Server, StopOnDrop};
+
+/// Starts a machine with keys below `/big` whose values have a million bytes each.
+fn with_large_keys(count: usize) -> (TempDir, Server, Caller) {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let value = "x".repeat(1_000_000);
+    for number in 0..count {
+        let answer = server.post(&format!("/v1/keys/big/{number:02}"), &[("value", &value)]);
+        assert_eq!(answer.status, 200);
+    }
+    let caller = Caller::of(&server.url);
+    (dir, server, caller)
+}
+
+/// Returns the request for a watch of a range, with further fields.
+fn create(start: &str, end: &str, mut fields: Value) -> Value {
+    (fields["key"], fields["range_end"]) = (json!(bytes(start)), json!(bytes(end)));
+    json!({"create_request": fields})
+}
+
+fn stream(caller: &Caller, requests: &[Value]) -> impl Iterator<Item = Value> + use<> {
+    caller.stream("watch", &requests.iter().map(Value::to_string).collect::<String>())
+}
+
+/// After a broken connection, a client continues after the last revision that it was sent.
+#[test]
+fn progress_is_never_behind_an_event_that_was_sent() {
+    let (_dir, _server, caller) = with_large_keys(16);
+    let requests = [
+        create("/live", "/livf", json!({})),
+        // It is still catching up when the first one gets an event.
+        create("/big", "/bih", json!({"start_revision": 2})),
+        json!({"progress_request": {}}),
+        create("/other", "/othes", json!({})),
+    ];
+    let (mut sent, mut notified) = (BTreeMap::new(), BTreeSet::new());
+    for answer in stream(&caller, &requests) {
+        let is_for_all = answer["watch_id"] == "-1";
+        let ids = if is_for_all { vec![0, 1, 2] } else { vec![number(&answer["watch_id"])] };
+        if answer["created"] == true {
+            if ids == [2] {
+                caller.put("/live", "1");
+            }
+            continue;
+        }
+        for id in ids {
+            let before = sent.insert(id, revision(&answer));
+            assert!(before <= Some(revision(&answer)), "{answer} after revision {before:?}");
+            if list(&answer["events"]).is_empty() {
+                assert!(revision(&answer) >= 17, "{answer}");
+                notified.insert(id);
+            }
+        }
+        if notified.len() == 3 {
+            return;
+        }
+    }
+    panic!("only the watches {notified:?} have progress");
+}
+
+/// A result of a watch may be older than the request that it seems to confirm.
+#[test]
+fn progress_is_never_ahead_of_an_event() {
+    let (_dir, _server, caller) = with_large_keys(0);
+    let mut requests = vec![create("/a", "/b", json!({"start_revision": 2}))];
+    requests.resize(3000, json!({"progress_request": {}}));
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _over = StopOnDrop(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                caller.put("/a", "1");
+            }
+        });
+        let mut last = 1;
+        let answers = stream(&caller, &requests).filter(|answer| answer["created"] != true);
+        for answer in answers {
+            for event in list(&answer["events"]) {
+                last += 1;
+                assert_eq!(number(&event["kv"]["mod_revision"]), last);
+            }
+            // Each revision has an event.
+            assert_eq!(revision(&answer), last, "{answer}");
+            if last > 200 {
+                return;
+            }
+        }
+        panic!("the stream ends at revision {last}");
+    });
+}
+
+/// A client joins fragments without regard to their watch, until one says that it is the last.
+#[test]
+fn fragments_of_a_large_revision_follow_each_other() {
+    const KEYS: usize = 70;
+    let (_dir, _server, caller) = with_large_keys(KEYS);
+    let requests = [
+        create("/a", "/bih", json!({})),
+        create("/a", "/bih", json!({})),
+        create("/a", "/bih", json!({"filters": ["NODELETE"]})),
+        create("/big/00", "/big/03", json!({"fragment": true, "prev_kv": true})),
+    ];
+    let mut answers = stream(&caller, &requests);
+    assert!(answers.by_ref().take(requests.len()).all(|answer| answer["created"] == true));
+    let put = json!({"request_put": {"key": bytes("/a")}});
+    let delete =
+        json!({"request_delete_range": {"key": bytes("/big"), "range_end": bytes("/bih")}});
+    caller.succeed("kv/txn", &json!({"success": [put, delete]}));
+    let mut fragments: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
+    for _ in &requests {
+        let mut watch = None;
+        for answer in answers.by_ref() {
+            let id = number(&answer["watch_id"]);
+            assert_eq!(*watch.get_or_insert(id), id, "after {fragments:?}");
+            fragments.entry(id).or_default().push(list(&answer["events"]).len());
+            if answer["fragment"] != true {
+                break;
+            }
+        }
+    }
+    for id in [0, 1] {
+        assert!(fragments[&id].len() > 1, "{fragments:?}");
+        assert_eq!(fragments[&id].iter().sum::<usize>(), 1 + KEYS);
+    }
+    assert_eq!(fragments[&2], [1, 0]);
+    assert_eq!(fragments[&3], [1, 1, 1]);
+}
