@@ -307,9 +307,11 @@ impl OldEvents {
                 (source, part)
             });
         }
-        // Only the end of the runtime cancels the task.
-        let Some(Ok((source, part))) = self.reading.join_next().await else {
-            return Err(WatchError::Shutdown);
+        let (source, part) = match self.reading.join_next().await {
+            Some(Ok(read)) => read,
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // Only the end of the runtime cancels the task.
+            Some(Err(_)) | None => return Err(WatchError::Shutdown),
         };
         self.source = Some(source);
         part
