@@ -88,7 +88,7 @@ fn unreadable_log_format_is_refused() {
 fn later_log_format_raises_the_format_of_the_node_file() {
     let dirs = upgraded(&[], 8);
     for dir in dirs.iter().map(TempDir::path) {
-        assert_eq!(error_line_in(&refused(dir, &UNMARKED)), unreadable(dir, 8, 5));
+        assert_eq!(error_line_in(&refused(dir, &UNMARKED)), unreadable(dir, 8, 5, "0.5.0"));
     }
 }
 
@@ -98,17 +98,17 @@ fn later_log_format_raises_the_format_of_the_node_file() {
 fn future_log_format_is_refused() {
     let dirs = upgraded(&FUTURE, 9);
     for dir in dirs.iter().map(TempDir::path) {
-        let expected = unreadable(dir, 9, 8);
+        let expected = unreadable(dir, 9, 8, VERSION);
         assert_eq!(error_line_in(&refused(dir, &[])), expected);
         assert_eq!(error_line_in(&refusal(&["log", "show", "-d", text(dir)])), expected);
     }
 }
 
-/// The error for a directory that requires a later log format.
-fn unreadable(dir: &Path, found: u32, reads: u32) -> String {
+/// The error for a directory that requires a later log format, which a version reads.
+fn unreadable(dir: &Path, found: u32, reads: u32, version: &str) -> String {
     let node = dir.join("node.json");
     format!(
-        "etcd: {}: the cluster uses log format {found}, and this program reads up to {reads}; upgrade to etcd {VERSION} or later",
+        "etcd: {}: the cluster uses log format {found}, and this program reads up to {reads}; upgrade to etcd {version} or later",
         text(&node)
     )
 }
