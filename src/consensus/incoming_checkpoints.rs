@@ -10,7 +10,8 @@
 //! up to would be taken for damage.
 //!
 //! Only one checkpoint is received at a time. One from an earlier term is cancelled in favour of a
-//! later one: its sender no longer leads, and may have stopped sending.
+//! later one: its sender no longer leads, and may have stopped sending. A transfer that has stalled
+//! is also cancelled when its leader makes a new offer: the leader has abandoned that connection.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -49,6 +50,10 @@ pub struct CheckpointHeader {
 /// checkpoint.
 const CANCEL_LIMIT: Duration = Duration::from_secs(1);
 
+/// How long a transfer has to wait for a piece before a new offer of its leader cancels it. One that only
+/// waits for the disk continues, or a slow machine would never finish any.
+const STALL: Duration = Duration::from_secs(1);
+
 /// The number of received checkpoints to keep while the log does not continue after them.
 const MAX_KEPT: usize = 3;
 
@@ -62,6 +67,8 @@ pub(crate) struct IncomingCheckpoints {
     slot: Arc<tokio::sync::Mutex<()>>,
     /// The current transfer.
     pending: Arc<Mutex<PendingCheckpoint>>,
+    /// Notified when the leader of the current transfer makes a new offer.
+    offered_again: Arc<Notify>,
 }
 
 /// The current or the last transfer.
@@ -96,7 +103,7 @@ pub(crate) enum ReceiveError {
     Connection(#[from] FrameError),
     #[error("another checkpoint is already being received")]
     Busy,
-    #[error("a newer leader sends another checkpoint")]
+    #[error("the leader sends another checkpoint")]
     Superseded,
     #[error("not enough disk space")]
     NoSpace,
@@ -165,14 +172,24 @@ impl IncomingCheckpoints {
         Ok((slot, Arc::clone(&pending.cancel)))
     }
 
-    /// Cancels the current transfer if it is of an earlier term.
+    /// Cancels the current transfer if it is of an earlier term. If it is of this term and has stalled,
+    /// it ends as well, in time for the next offer.
     fn cancel_earlier(&self, term: Term) -> Result<(), ReceiveError> {
         let pending = lock(&self.pending);
+        if pending.term == term {
+            self.offered_again.notify_waiters();
+        }
         if pending.term >= term {
             return Err(ReceiveError::Busy);
         }
         pending.cancel.notify_one();
         Ok(())
+    }
+
+    /// Waits until the leader makes a new offer, at least for [`STALL`].
+    async fn until_abandoned(&self) {
+        tokio::time::sleep(STALL).await;
+        self.offered_again.notified().await;
     }
 
     /// Reads and verifies the received file, and keeps it.
@@ -217,7 +234,11 @@ impl IncomingCheckpoints {
         let (mut received, mut limit) = (0, ProgressLimit::begin(PIECE_LIMIT));
         let mut next_renewal = bytes.min(PIECE_BYTES as u64);
         loop {
-            let piece = limit.wait(incoming.next_piece()).await.map_err(FrameError::Io)??;
+            let piece = tokio::select! {
+                biased;
+                piece = limit.wait(incoming.next_piece()) => piece.map_err(FrameError::Io)??,
+                () = self.until_abandoned() => return Err(ReceiveError::Superseded),
+            };
             let Some(piece) = piece else { break };
             received += piece.len() as u64;
             if received > bytes {
@@ -407,7 +428,7 @@ mod tests {
     }
 
     /// The former leader may have stopped sending at any point.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn checkpoint_of_an_earlier_term_is_cancelled() {
         limit::begin();
         let dir = TempDir::new().unwrap();
@@ -424,7 +445,21 @@ mod tests {
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "its file is gone");
     }
 
-    #[tokio::test]
+    /// The leader notices a broken connection earlier than the receiver.
+    #[tokio::test(start_paused = true)]
+    async fn stalled_transfer_gives_way_to_the_next_offer() {
+        limit::begin();
+        let dir = TempDir::new().unwrap();
+        let receiver = Receiver::new(&dir);
+        let mut stalled = offer(&receiver, 10).await;
+        assert!(matches!(stalled.next().await, Ok(Part::Piece(_))));
+        tokio::time::sleep(2 * STALL).await;
+        assert_eq!(refusal(&mut offer(&receiver, 10).await).await, Refusal::NotReady);
+        assert_eq!(refusal(&mut stalled).await, Refusal::NotReady);
+        assert!(matches!(offer(&receiver, 10).await.next().await, Ok(Part::Piece(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn one_checkpoint_is_received_at_a_time() {
         limit::begin();
         let dir = TempDir::new().unwrap();
