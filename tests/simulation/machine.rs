@@ -332,6 +332,9 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
     }
     node.introduce().await;
     world.ready(name);
+    if world.is_damaged(name) {
+        tokio::spawn(probe::once(node.client(Principal::Owner)));
+    }
     while world.is_damaged(name) {
         // No client may use the damaged state.
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -50,6 +50,11 @@ pub(crate) async fn small(world: World, name: Arc<str>, node: Client) {
     }
 }
 
+/// Proposes one value, since a leader checks the states only when there is a write.
+pub(crate) async fn once(node: Client) {
+    let _answered = node.propose(set("/probe", "once"), LIMIT).await;
+}
+
 /// Writes large values while links are narrow. Each is retried until it succeeds.
 pub(crate) async fn large(world: World, name: Arc<str>, node: Client) {
     let dice = world.dice();

@@ -11,9 +11,13 @@
 //! if it is the damaged one, it would stop all the others. Without agreement of a majority there is
 //! no check for now. That misses nothing, as the digest covers all of history.
 //!
+//! If the majority has another state than the leader, the check does not wait for a later batch: the
+//! leader would answer reads from its damaged state until then.
+//!
 //! A single machine is its own majority.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::time::Duration;
 
 use etcd_log::{Check, LogFormat, Membership, NodeId, RaftIndex};
@@ -41,9 +45,25 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Checks {
     /// The request to the other voters, which returns the state that a majority agrees on.
     request: Option<JoinHandle<Option<Check>>>,
+    /// Its result, until a batch takes it.
+    agreed: Option<Check>,
 }
 
 impl Checks {
+    /// Waits until a majority has agreed on another state than this machine's. Cancelling this loses
+    /// no answer.
+    pub(super) async fn until_outvoted(&mut self, context: &ProposerContext) {
+        if let Some(request) = &mut self.request {
+            self.agreed = request.await.ok().flatten();
+            self.request = None;
+            let differs = |check| context.published.now().state.compare(check).is_err();
+            if self.agreed.as_ref().is_some_and(differs) {
+                return;
+            }
+        }
+        pending::<()>().await;
+    }
+
     /// Returns the check for a batch of this many commands, if one is due and a majority has
     /// agreed. If not, asks the other voters in the background: no batch waits for them.
     ///
@@ -67,11 +87,11 @@ impl Checks {
             if !request.is_finished() {
                 return None;
             }
-            let found = request.now_or_never();
+            self.agreed = request.now_or_never().and_then(Result::ok).flatten();
             self.request = None;
-            if let Some(Ok(Some(check))) = found {
-                return Some(check);
-            }
+        }
+        if let Some(check) = self.agreed.take() {
+            return Some(check);
         }
         let here = now.state.check_after(now.applied?.index)?;
         let membership = context.consensus.membership();

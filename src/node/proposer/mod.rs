@@ -261,6 +261,7 @@ impl Task {
                         }
                     }
                     () = wait_until_due(&self.context, &self.leases) => is_due = true,
+                    () = self.checks.until_outvoted(&self.context) => is_due = true,
                 }
             } else {
                 let room = BATCH_COMMANDS.saturating_sub(self.waiting.len());
@@ -290,7 +291,7 @@ impl Task {
         }
     }
 
-    /// Proposes the waiting commands, or a tick if a key is due.
+    /// Proposes the waiting commands, or a tick if a key or a check is due.
     async fn lead(&mut self, is_due: bool) {
         let clock = Reading::of(&self.context);
         match self.leases.extension(&self.context, clock) {
