@@ -43,6 +43,16 @@ const SMALL_PART_BYTES: usize = 16 << 10;
 /// that does not read holds its part for as long as it stays connected.
 const MANY_BYTES: usize = 64 << 20;
 
+/// The total size from which revisions are cut into small parts as well.
+const TOO_MANY_BYTES: usize = 256 << 20;
+
+/// The size of a revision's changes that a watch returns together at most.
+const REVISION_BYTES: usize = 64 << 20;
+
+/// The same while many events wait for their clients. It is the largest message that gRPC clients accept
+/// by default.
+const CROWDED_REVISION_BYTES: usize = 4 << 20;
+
 /// The delay before the store is read again, if the event is in no gap.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -76,14 +86,19 @@ impl ReadLimits {
         WaitingBytes { total, bytes }
     }
 
-    /// Returns whether so many events wait for their clients that memory has to be saved.
-    pub(super) fn is_crowded(&self) -> bool {
-        self.waiting_bytes.load(Ordering::Relaxed) > MANY_BYTES
-    }
-
     /// Returns the approximate size to read at once.
     pub(super) fn most_bytes(&self) -> usize {
-        if self.is_crowded() { SMALL_PART_BYTES } else { PART_BYTES }
+        let is_crowded = self.waiting_bytes.load(Ordering::Relaxed) >= MANY_BYTES;
+        if is_crowded { SMALL_PART_BYTES } else { PART_BYTES }
+    }
+
+    /// Returns the size at which the changes of one revision are cut.
+    pub(super) fn revision_bytes(&self) -> usize {
+        match self.waiting_bytes.load(Ordering::Relaxed) {
+            ..MANY_BYTES => REVISION_BYTES,
+            MANY_BYTES..TOO_MANY_BYTES => CROWDED_REVISION_BYTES,
+            TOO_MANY_BYTES.. => SMALL_PART_BYTES,
+        }
     }
 }
 

@@ -21,13 +21,6 @@ use crate::state::filter::Filter;
 /// The number of changes after which no further revision is added to those that are returned together.
 const MANY_CHANGES: usize = 1000;
 
-/// The size of changes that are returned together at most, even if their revision has more.
-const MOST_BYTES: usize = 64 << 20;
-
-/// The same while many events wait for their clients. It is the largest message that gRPC clients accept
-/// by default.
-const CROWDED_BYTES: usize = 4 << 20;
-
 /// How long to look for further changes to return together.
 const GATHERING: Duration = Duration::from_secs(1);
 
@@ -184,9 +177,8 @@ impl RangeWatch {
             }
             let (bytes, count) = (self.size.bytes(), self.gathered.len());
             let is_many = count >= MANY_CHANGES || bytes >= many_bytes;
-            let most = if self.past.limits.is_crowded() { CROWDED_BYTES } else { MOST_BYTES };
             let ends_revision = self.gathered.last().is_some_and(|last| is_after(&found, last));
-            if (is_many && ends_revision) || bytes >= most {
+            if (is_many && ends_revision) || bytes >= self.past.limits.revision_bytes() {
                 self.next = Some(found);
                 break;
             }

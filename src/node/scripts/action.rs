@@ -73,6 +73,7 @@ pub(super) enum Action {
         #[arg(key, optional)]
         on: Option<String>,
     },
+    Step,
     Cut {
         one: String,
         other: String,
@@ -128,6 +129,26 @@ pub(super) enum Action {
     Follow(String),
     Seen(String),
     Drop(String),
+    Txn {
+        #[arg(key, optional)]
+        bytes: Option<usize>,
+        pairs: Vec<(String, String)>,
+    },
+    Range {
+        name: String,
+        key: String,
+        #[arg(key, optional)]
+        revision: Option<u64>,
+    },
+    Changes(String),
+    Unread {
+        count: usize,
+        key: String,
+        #[arg(key)]
+        revision: u64,
+    },
+    Grant(u64),
+    KeepAlive(u64),
     Close {
         #[arg(key, optional)]
         on: Option<String>,

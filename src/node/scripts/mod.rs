@@ -13,6 +13,7 @@
 //! cancel KEY                         cancels a request
 //! sleep MS                           advances the time; no other command does
 //! pause  resume                      makes the disk of a machine hang
+//! step                               lets a hanging disk complete the writes so far
 //! cut ONE OTHER  heal                disconnects two machines; reconnects all
 //! roles  get KEY…  ring  log         shows the roles, values, events, new log entries
 //! expired                            shows how many keys have expired at which logged time
@@ -26,8 +27,8 @@
 //! close                              shuts a machine down
 //! ```
 //!
-//! Commands are sent to n1, or to another machine with `on=n2`. A response is shown below the
-//! command during which it arrived.
+//! `v3` has further ones. Commands are sent to n1, or to another machine with `on=n2`. A response is
+//! shown below the command during which it arrived.
 //!
 //! Each script is a test, and its first lines state what its output shows.
 //!
@@ -43,6 +44,7 @@ mod disk;
 mod hints;
 mod network;
 mod shown;
+mod v3;
 mod world;
 
 use std::collections::BTreeMap;
@@ -58,7 +60,7 @@ use tokio::task::AbortHandle;
 
 use super::Node;
 use super::permit::authored;
-use crate::past::{Seen, Start, Watch};
+use crate::past::{RangeWatch, Seen, Start, Watch};
 use crate::security::Principal;
 use crate::state::filter::{Actions, Filter};
 use crate::storage::checkpoint::Checkpoint;
@@ -97,6 +99,7 @@ struct Runner {
     /// The pending requests, by their keys.
     waiting: BTreeMap<String, AbortHandle>,
     watches: BTreeMap<String, Watch>,
+    ranges: BTreeMap<String, RangeWatch>,
     /// The number of requests whose responses arrive later.
     requests: usize,
 }
@@ -129,6 +132,12 @@ impl goldenscript::Runner for Runner {
             | Action::Follow(_)
             | Action::Seen(_)
             | Action::Drop(_) => self.watch(action)?,
+            Action::Txn { bytes, pairs } => self.txn(pairs, *bytes)?,
+            Action::Grant(id) => self.lease(*id, true)?,
+            Action::KeepAlive(id) => self.lease(*id, false)?,
+            Action::Range { .. } | Action::Changes(_) | Action::Unread { .. } => {
+                self.watch_range(action)?
+            }
             Action::Roles
             | Action::Get { .. }
             | Action::Ring { .. }
@@ -158,6 +167,7 @@ impl Runner {
             world: World::new(),
             waiting: BTreeMap::new(),
             watches: BTreeMap::new(),
+            ranges: BTreeMap::new(),
             requests: 0,
         }
     }
@@ -181,6 +191,10 @@ impl Runner {
             Action::Sleep(millis) => world.pass(Duration::from_millis(*millis)),
             Action::Pause { on: name } => world.machines[on(name.as_ref())].log.pause(),
             Action::Resume { on: name } => world.machines[on(name.as_ref())].log.resume(),
+            Action::Step => {
+                world.machines["n1"].log.resume();
+                world.machines["n1"].log.pause();
+            }
             Action::Cut { one, other } => world.network.cut(one, other),
             Action::Heal => world.network.heal(),
             Action::KeepFrom { entry, on: name } => {

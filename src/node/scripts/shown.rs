@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use etcd_log::{Command, Entry, LogTime, Payload, TestAndSet, Ttl};
-use etcd_projections::{Change, Event, Outcome, OutcomeKind, later};
+use etcd_projections::{Change, Event, Outcome, OutcomeKind, Rejection, later};
 
 use crate::consensus::{Consensus, Role};
 use crate::node::WriteError;
@@ -17,10 +17,12 @@ const NAMED: usize = 6;
 pub(super) fn answer(answer: &Result<Outcome, WriteError>) -> String {
     match answer {
         Ok(outcome) => match &outcome.what {
-            OutcomeKind::Rejection(why) => format!("refused at {}: {why}", outcome.position.index),
-            OutcomeKind::Event(_) | OutcomeKind::Tick => {
+            OutcomeKind::Event(_)
+            | OutcomeKind::Tick
+            | OutcomeKind::Rejection(Rejection::Executed { .. }) => {
                 format!("done at {}", outcome.position.index)
             }
+            OutcomeKind::Rejection(why) => format!("refused at {}: {why}", outcome.position.index),
         },
         Err(error) => error.to_string(),
     }
