@@ -76,7 +76,7 @@ impl Machine {
                 let (clients, peers) = rest.split_once("  peers: http://").unwrap();
                 (url, peer) = (clients.to_owned(), peers.to_owned());
             }
-            if line.contains("ready in") {
+            if line.contains(" ready in ") {
                 break;
             }
             assert!(!line.starts_with("etcd:"), "{line}");

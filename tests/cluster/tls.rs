@@ -80,7 +80,7 @@ fn join(cluster: &Cluster, name: &str, args: &[String]) -> (Option<i32>, String)
         logged.extend(server.new_log_lines());
         let all = logged.join("\n");
         server.has_ended()
-            || all.contains("ready in")
+            || all.contains(" ready in ")
             || all.contains("cannot join the cluster yet")
     });
     let status = if server.has_ended() {
@@ -142,7 +142,7 @@ fn machine_needs_a_valid_certificate_with_its_name() {
     ] {
         let (ended, printed) = join(&cluster, "node4", &args);
         assert_eq!(ended, status, "{what}: {printed}");
-        assert!(printed.contains(why) && !printed.contains("ready in"), "{what}: {printed}");
+        assert!(printed.contains(why) && !printed.contains(" ready in "), "{what}: {printed}");
     }
     assert_eq!(cluster.server(2).post("/v1/keys/a", &[("value", "still")]).status, 200);
 }
@@ -233,7 +233,7 @@ fn certificate_without_a_machine_name_needs_peer_identity_any() {
         let cluster = Cluster::start_each(1, move |_| founder.clone(), None);
         let (status, printed) = join(&cluster, "node4", &args(&node4, &file));
         if is_accepted {
-            assert!(status.is_none() && printed.contains("ready in"), "{identity:?}: {printed}");
+            assert!(status.is_none() && printed.contains(" ready in "), "{identity:?}: {printed}");
             continue;
         }
         assert_eq!(status, Some(3), "{identity:?}: {printed}");

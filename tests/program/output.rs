@@ -19,7 +19,7 @@ fn every_json_log_line_is_an_object() {
     };
     let log = || fs::read_to_string(dir.path().join("log")).unwrap();
     let mut machine = start(["0", "0"]);
-    eventually("the machine is ready", || log().contains("ready in"));
+    eventually("the machine is ready", || log().contains(" ready in "));
     machine.kill().unwrap();
     machine.wait().unwrap();
     fs::write(data.join("node.json"), "damaged").unwrap();

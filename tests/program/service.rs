@@ -32,7 +32,7 @@ fn hangup_never_stops_a_machine() {
         server.signal("-HUP");
         assert!(!server.has_ended(), "{logged:?}");
         logged.extend(server.new_log_lines());
-        let mut wanted = ["ready in", "received SIGHUP"].into_iter();
+        let mut wanted = [" ready in ", "received SIGHUP"].into_iter();
         wanted.all(|wanted| logged.iter().any(|line: &String| line.contains(wanted)))
     });
     let url = logged.iter().find_map(|line| line.split_once("clients: ")).unwrap().1;
@@ -49,7 +49,7 @@ fn machine_continues_when_its_terminal_closes() {
     let mut child = command.arg(dir.path()).stdout(Stdio::null()).spawn().unwrap();
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let (mut line, mut url) = (String::new(), String::new());
-    while !line.contains("ready in") {
+    while !line.contains(" ready in ") {
         line.clear();
         assert!(stderr.read_line(&mut line).unwrap() > 0, "the machine has exited");
         if let Some((_, urls)) = line.split_once("clients: ") {

@@ -127,7 +127,7 @@ impl Server {
     ///
     /// If it ends before.
     pub fn wait_until_ready(&mut self) {
-        while !self.startup_log.last().is_some_and(|line| line.contains("ready in")) {
+        while !self.startup_log.last().is_some_and(|line| line.contains(" ready in ")) {
             self.read_log_line();
         }
     }

@@ -210,7 +210,7 @@ fn live_machine_and_its_directory_give_the_same_table() {
         urls.split_once(' ').map(|(clients, _)| clients.to_owned())
     });
     let url = url.unwrap();
-    printed.find(|line| line.contains("ready in")).unwrap();
+    printed.find(|line| line.contains(" ready in ")).unwrap();
     std::thread::spawn(move || printed.for_each(drop));
     let post = |number: u32| {
         let form = [("value", &*number.to_string()), ("ttl", "1000")];

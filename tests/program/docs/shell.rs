@@ -178,7 +178,7 @@ fn wait_for_start(log: &Path, is_waiting: impl Fn(&str) -> bool) -> String {
     let begun = Instant::now();
     loop {
         let text = fs::read_to_string(log).unwrap_or_default();
-        if text.contains("ready in") || is_waiting(&text) {
+        if text.contains(" ready in ") || is_waiting(&text) {
             return String::new();
         }
         if text.contains("\netcd: ") || begun.elapsed() > PATIENCE {
