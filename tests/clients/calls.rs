@@ -71,6 +71,8 @@ async fn malformed_calls_have_their_status() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let mut client = connect(&server).await;
+    // A value of 2 MiB less 16 KiB, whose length has three bytes.
+    let large_put = [KEY, b"\x12\x80\x80\x7f", &vec![b'x'; 127 << 14]].concat();
     for (name, path, headers, body, expected) in [
         ("a valid one", RANGE, &[][..], framed(KEY), "0"),
         ("unknown method", "/etcdserverpb.KV/None", &[], framed(KEY), "12"),
@@ -79,6 +81,7 @@ async fn malformed_calls_have_their_status() {
         ("not protobuf", RANGE, &[], framed(b"\xff\xff\xff"), "13"),
         ("compressed", RANGE, &[], [&[1], &framed(KEY)[1..]].concat(), "12"),
         ("too long", RANGE, &[], framed(&vec![0; 3 << 20]), "8"),
+        ("larger than etcd allows", "/etcdserverpb.KV/Put", &[], framed(&large_put), "3"),
         ("long time limit", RANGE, &[("grpc-timeout", "99999999H")], framed(KEY), "0"),
         ("no time limit", RANGE, &[("grpc-timeout", "18446744073709551615S")], framed(KEY), "0"),
         ("another site", RANGE, &[("sec-fetch-site", "cross-site")], framed(KEY), "7"),

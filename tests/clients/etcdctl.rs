@@ -1,12 +1,15 @@
 //! etcdctl 3.4, with the output that it has with etcd.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::process::Command;
+use std::process::{Child, Command};
 
+use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 
-use crate::support::{Server, eventually, program};
-use crate::tools;
+use crate::support::certs::{Ca, CertSpec};
+use crate::support::users::enable_auth;
+use crate::support::{Server, etcd, eventually, program};
+use crate::tools::{self, Etcd};
 
 /// The client of the server at a URL.
 pub(crate) struct Etcdctl(pub(crate) String);
@@ -25,6 +28,16 @@ impl Etcdctl {
         let done = self.command(&args).output().unwrap();
         let [out, err] = [done.stdout, done.stderr].map(|text| String::from_utf8(text).unwrap());
         out + &err
+    }
+}
+
+/// A process that does not end by itself. It is killed on drop.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
     }
 }
 
@@ -78,6 +91,49 @@ fn connections_can_have_tls() {
     assert_eq!(etcdctl.run(&line), "OK\n");
     assert!(etcdctl.run(&line.replace("put /a b", "endpoint status")).contains(", 3.6.0, "));
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"b""#));
+}
+
+#[test]
+fn client_certificate_has_the_rights_of_its_user() {
+    if tools::folder().is_none() {
+        return;
+    }
+    let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
+    let own = ca.sign("own", &CertSpec::default());
+    let alice = CertSpec { name: "alice", usages: &[ClientAuth], ..CertSpec::default() };
+    let alice = ca.sign("alice", &alice);
+    let mut command = etcd(&["-c", "0", "-s", "0", "-d"]);
+    command.arg(dir.path()).arg("--client-cert").arg(&own.cert);
+    command.arg("--client-key").arg(&own.key).arg("--client-ca-file").arg(ca.file());
+    let mut server = Server::start_command(&mut command);
+    server.trust = Some(ca.trust(Some(&alice)));
+    enable_auth(&server);
+    let [ca, cert, key] = [ca.file(), alice.cert, alice.key].map(|it| it.display().to_string());
+    let put = |name| format!("--cacert={ca} --cert={cert} --key={key} put {name} 1");
+    let etcdctl = Etcdctl(server.url.clone());
+    assert_eq!(etcdctl.run(&put("/app/a")), "OK\n");
+    assert!(etcdctl.run(&put("/other")).contains("permission denied"));
+}
+
+/// A mirror copies the existing keys, and then every change.
+#[test]
+fn keys_are_mirrored_from_etcd_and_back() {
+    let dir = TempDir::new().unwrap();
+    let Some(etcd) = Etcd::start(&dir.path().join("theirs")) else { return };
+    let server = Server::start(&dir.path().join("ours"));
+    let [theirs, ours] = [&etcd.url, &server.url].map(|url| Etcdctl(url.clone()));
+    for (from, to, prefix) in [(&theirs, &ours, "in/"), (&ours, &theirs, "/out/")] {
+        let run = |etcdctl: &Etcdctl, line: &str| etcdctl.run(&line.replace('*', prefix));
+        run(from, "put *a 1");
+        run(from, "put *b 2");
+        let mirror = from.command(&["make-mirror", "--prefix", prefix, &to.0]).spawn();
+        let _mirror = Running(mirror.unwrap());
+        let values = || run(to, "get --prefix * --print-value-only");
+        eventually("the copy", || values() == "1\n2\n");
+        run(from, "del *a");
+        run(from, "put *c 3");
+        eventually("the changes", || values() == "2\n3\n");
+    }
 }
 
 #[test]

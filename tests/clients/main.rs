@@ -12,6 +12,7 @@ mod gateway;
 mod kubernetes;
 mod locks;
 mod members;
+mod ports;
 mod rights;
 mod snapshots;
 #[path = "../support/mod.rs"]

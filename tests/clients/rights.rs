@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use crate::caller::{Caller, bytes, list, revision, text};
 use crate::choices::{Choices, KEYS};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
-use crate::support::{Credentials, Server};
+use crate::support::{Credentials, PATIENCE, Server};
 
 fn range(start: &str, end: &str) -> Value {
     json!({"key": bytes(start), "range_end": bytes(end)})
@@ -71,6 +71,26 @@ fn every_method_obeys_the_rights_of_the_user() {
     let (status, answer) = Caller::of(&server.url).with(&alice).call("kv/put", &large);
     assert_eq!((status, &answer["code"]), (429, &json!(8)), "{answer}");
     assert!(server.get("/v1/keys/other").body.contains("secret"));
+}
+
+#[test]
+fn token_of_the_v1_api_has_the_rights_of_its_user() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    enable_auth(&server);
+    let token = server.client_as("root", ROOT).add_token("alice", &[]);
+    let alice = Caller::of(&server.url).with(&Credentials::token(&token));
+    assert_eq!(["/app/a", "/other"].map(|key| alice.call("kv/put", &put(key)).0), [200, 403]);
+}
+
+#[test]
+fn page_of_another_site_cannot_write_through_the_gateway() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let request = server.agent(PATIENCE).post(format!("{}/v3/kv/put", server.url));
+    let answer = request.header("origin", "https://other.example").send(put("/a").to_string());
+    assert_eq!(answer.unwrap().status(), 403);
+    assert_eq!(server.get("/v1/keys/a").status, 404);
 }
 
 /// Returns the keys of the tests that are in the range of a request or a permission.

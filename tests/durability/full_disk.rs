@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{Server, etcd, eventually};
+use crate::support::{PATIENCE, Server, etcd, eventually};
 
 const ARGS: [&str; 16] = [
     "-c",
@@ -106,6 +106,12 @@ fn is_refused(server: &Server) -> bool {
     server.post("/v1/keys/probe", &[("value", "x")]).status == 507
 }
 
+/// Calls a method of etcd v3 about a lease, and returns the answer.
+fn call_lease(server: &Server, method: &str, request: &str) -> String {
+    let answer = server.agent(PATIENCE).post(format!("{}/v3/lease/{method}", server.url));
+    answer.send(request).unwrap().body_mut().read_to_string().unwrap_or_default()
+}
+
 fn check(server: &Server, acknowledged: u64) {
     let body = server.get("/v1/keys/k").body;
     let read: serde_json::Value = serde_json::from_str(&body).unwrap();
@@ -126,6 +132,7 @@ fn machine_refuses_writes_while_other_files_fill_the_disk() {
     let server = Server::start_with(&disk.data(), &ARGS);
     server.post("/v1/keys/k", &[("value", &value(0))]);
     assert!(disk.ballast());
+    assert!(call_lease(&server, "grant", r#"{"ID":7,"TTL":600}"#).contains(r#""TTL":"600""#));
     let filler = disk.path().join("filler");
     let taken = SIZE - (24 << 20);
     assert!(run(Command::new("fallocate").arg("-l").arg(taken.to_string()).arg(&filler)));
@@ -133,6 +140,11 @@ fn machine_refuses_writes_while_other_files_fill_the_disk() {
     check(&server, 1);
     assert!(server.get("/v1/watch/k?index=3").body.starts_with(r#"{"action":"SET""#));
     eventually("the ballast is released", || !disk.ballast());
+    // Its client would lose its locks.
+    eventually("a lease is extended", || {
+        call_lease(&server, "keepalive", r#"{"ID":7}"#).contains(r#""TTL":"600""#)
+    });
+    assert!(is_refused(&server));
     fs::remove_file(&filler).unwrap();
     eventually("writes are accepted again", || !is_refused(&server));
     assert!(disk.ballast());

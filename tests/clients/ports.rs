@@ -1,0 +1,36 @@
+//! Port 2379, at which clients look for etcd.
+
+use std::net::{Ipv4Addr, TcpListener};
+
+use tempfile::TempDir;
+
+use crate::support::{PATIENCE, Server, agent};
+
+/// Returns a loopback address that no other test uses, so that the default ports are free on it.
+fn own_address(test: u8) -> String {
+    let [.., high, low] = std::process::id().to_be_bytes();
+    Ipv4Addr::new(127, test, high, low).to_string()
+}
+
+#[test]
+fn default_port_has_the_same_keys_and_the_version_of_etcd() {
+    let (dir, address) = (TempDir::new().unwrap(), own_address(1));
+    let server = Server::start_with(dir.path(), &["-a", &address, "-s", "0"]);
+    let url = |path| format!("http://{address}:2379{path}");
+    let put = agent(PATIENCE).post(url("/v3beta/kv/put")).send(r#"{"key":"L2E=","value":"Yg=="}"#);
+    assert_eq!(put.unwrap().status(), 200);
+    assert!(server.get("/v1/keys/a").body.contains(r#""value":"b""#));
+    let version = agent(PATIENCE).get(url("/version")).call().unwrap().body_mut().read_to_string();
+    assert!(version.unwrap().contains(r#""etcdcluster":"3.6.0""#));
+    assert!(!server.get("/version").body.contains("etcdcluster"));
+}
+
+#[test]
+fn machine_starts_with_a_warning_if_the_default_port_is_taken() {
+    let (dir, address) = (TempDir::new().unwrap(), own_address(2));
+    let _taken = TcpListener::bind((&*address, 2379)).unwrap();
+    let server = Server::start_with(dir.path(), &["-a", &address, "-s", "0"]);
+    let is_warning = |line: &String| line.contains("WARN") && line.contains("--etcd-port");
+    assert!(server.startup_log.iter().any(is_warning), "{:?}", server.startup_log);
+    assert_eq!(server.get("/health").status, 200);
+}
