@@ -74,6 +74,23 @@ fn main() {
             "| CPU for 10,000 leases of 30 s, extended {name} | {ours:.1} % | {theirs:.1} % | |"
         );
     }
+    println!("| sealed files for these extensions | {:.0} MB/h | | |", sealed_per_hour());
+}
+
+/// Returns the megabytes by which the archive grows in an hour while the leases are kept alive.
+fn sealed_per_hour() -> f64 {
+    let dir = TempDir::new().unwrap();
+    // Small files are sealed within the run. They compress no better than large ones.
+    let sizes = ["--segment-bytes", "128KiB", "--checkpoint-bytes", "128KiB"];
+    let machine = Machine::start_with(dir.path(), &sizes);
+    let sealed = || -> u32 {
+        let files = std::fs::read_dir(dir.path().join("archive")).unwrap();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len() as u32)).sum()
+    };
+    grant_leases(&machine.url);
+    let before = sealed();
+    extend_leases(&machine.url, 1);
+    f64::from(sealed() - before) / 1e6 * Duration::from_hours(1).div_duration_f64(TTL)
 }
 
 /// Calls the JSON gateway.
@@ -125,22 +142,36 @@ fn rate(dir: &Path, url: &str, method: &str) -> f64 {
     before(" req/s")
 }
 
-/// Extends each lease three times in its lifetime. Returns the percentage of a core that the server needs.
+/// Returns the percentage of a core that the server needs to keep the leases alive.
 fn keep_alive(url: &str, pid: u32, together: u64) -> f64 {
-    std::thread::scope(|scope| {
-        for first in 1..=16 {
-            let grant =
-                |id| drop(call(url, "lease/grant", &json!({"ID": id, "TTL": TTL.as_secs()})));
-            scope.spawn(move || (first..=LEASES).step_by(16).for_each(grant));
-        }
-    });
+    grant_leases(url);
     let before = cpu_time(pid);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(send_extensions(url, together));
+    extend_leases(url, together);
     let used = cpu_time(pid).saturating_sub(before);
     let alive = call(url, "lease/leases", &json!({}))["leases"].as_array().map_or(0, Vec::len);
     assert_eq!(alive as u64, LEASES);
     100.0 * used.div_duration_f64(TTL)
+}
+
+/// Returns the id of a lease. Clients choose random ones.
+fn lease_id(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1
+}
+
+fn grant_leases(url: &str) {
+    std::thread::scope(|scope| {
+        for first in 1..=16 {
+            let grant =
+                |id| drop(call(url, "lease/grant", &json!({"ID": id, "TTL": TTL.as_secs()})));
+            scope.spawn(move || (first..=LEASES).step_by(16).map(lease_id).for_each(grant));
+        }
+    });
+}
+
+/// Extends each lease three times in its lifetime.
+fn extend_leases(url: &str, together: u64) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(send_extensions(url, together));
 }
 
 async fn send_extensions(url: &str, together: u64) {
@@ -150,7 +181,7 @@ async fn send_extensions(url: &str, together: u64) {
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(socket));
     let (mut client, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
-    let (mut ids, times) = ((1..=LEASES).cycle(), 3 * LEASES / together);
+    let (mut ids, times) = ((1..=LEASES).map(lease_id).cycle(), 3 * LEASES / together);
     let ticks = IntervalStream::new(tokio::time::interval(TTL / times as u32)).take(times as usize);
     let frames = ticks.map(move |_| {
         let due = ids.by_ref().take(together as usize);
