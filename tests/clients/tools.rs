@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 
+use crate::support::port::kept_port;
 use crate::support::{PATIENCE, agent, eventually};
 
 /// The exit status of the script if it cannot fetch them.
@@ -41,8 +42,7 @@ impl Etcd {
     /// Starts on a data directory; `None` if etcd cannot be fetched.
     pub(crate) fn start(dir: &Path) -> Option<Self> {
         let program = folder()?.join("etcd");
-        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let [url, peers] = listeners.map(|it| format!("http://{}", it.local_addr().unwrap()));
+        let [url, peers] = [(); 2].map(|()| format!("http://127.0.0.1:{}", kept_port()));
         let child = Command::new(program)
             .args(["--data-dir", dir.to_str().unwrap()])
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])

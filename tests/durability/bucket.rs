@@ -5,11 +5,11 @@
 //! ```
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::support::port::kept_port;
 use crate::support::{PATIENCE, Server, agent, etcd, eventually};
 
 /// A mock S3 server with one bucket.
@@ -20,8 +20,7 @@ struct Bucket {
 
 impl Bucket {
     fn start() -> Self {
-        // Another process could take the port before the server does, but that is unlikely.
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = kept_port();
         let server = Command::new("moto_server")
             .args(["-H", "127.0.0.1", "-p", &port.to_string()])
             .stdout(Stdio::null())

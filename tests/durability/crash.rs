@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tempfile::TempDir;
 
+use crate::support::port::kept_port;
 use crate::support::{Server, etcd, eventually};
 
 const ROUNDS: usize = 50;
@@ -49,7 +50,8 @@ fn kill_loses_no_acknowledged_write() {
 #[test]
 fn first_read_after_a_restart_returns_the_last_acknowledged_write() {
     let dir = TempDir::new().unwrap();
-    let (mut port, mut url) = ("0".to_owned(), String::new());
+    let port = kept_port().to_string();
+    let url = format!("http://127.0.0.1:{port}");
     for round in 1..=10 {
         let mut command = etcd(&["-c", &port, "-s", "0", "-d"]);
         let mut server = Server::launch(command.arg(dir.path()));
@@ -59,7 +61,6 @@ fn first_read_after_a_restart_returns_the_last_acknowledged_write() {
             assert_eq!(value, format!("value {}", (round - 1) * 100), "round {round}");
         }
         server.wait_until_ready();
-        (port, url) = (server.ports().0, server.url.clone());
         for number in (round - 1) * 100 + 1..=round * 100 {
             let value = format!("value {number}");
             assert_eq!(server.post("/v1/keys/a", &[("value", &value)]).status, 200);

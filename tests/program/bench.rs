@@ -5,13 +5,13 @@
 #![expect(clippy::print_stderr, reason = "a skipped test says so")]
 
 use std::fs::File;
-use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::port::kept_port;
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::{Server, agent, etcd, eventually, limit, signal};
 
@@ -271,8 +271,7 @@ fn etcd_2_and_3_are_measured() {
     let dir = TempDir::new().unwrap();
     let any = "http://127.0.0.1:0";
     // It cannot report a free port of its own choice to its gateway.
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let url = format!("http://{free}");
+    let url = format!("http://127.0.0.1:{}", kept_port());
     let mut server = Command::new(program);
     server.arg("--enable-v2").arg("--data-dir").arg(dir.path());
     server.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);

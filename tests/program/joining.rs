@@ -2,7 +2,6 @@
 //! for it.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
@@ -11,6 +10,7 @@ use std::time::Instant;
 use tempfile::TempDir;
 
 use crate::support::certs::{Ca, CertSpec};
+use crate::support::port::kept_port;
 use crate::support::{PATIENCE, Server, agent, etcd, refusal};
 
 /// Starts a machine that joins through an address, and returns once it waits for that address.
@@ -24,7 +24,7 @@ fn join(command: &mut Command, through: &str) -> Server {
 
 /// Returns an address at which nothing listens.
 fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    format!("127.0.0.1:{}", kept_port())
 }
 
 #[test]

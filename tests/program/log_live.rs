@@ -175,7 +175,7 @@ fn new_events_are_followed() {
 #[test]
 fn tail_waits_for_a_machine() {
     let dir = TempDir::new().unwrap();
-    let server = Server::start(dir.path());
+    let server = Server::start_on_kept_ports(dir.path());
     let (url, (client_port, peer_port)) = (server.url.clone(), server.ports());
     assert!(server.stop("-TERM").0.success());
     let mut tail = RunningTool::run(etcd(&["log", "tail", "-u", &url]).stderr(Stdio::piped()));

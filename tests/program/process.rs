@@ -167,7 +167,7 @@ fn start_logs_version_addresses_and_recovered_state() {
 #[test]
 fn restart_on_the_same_ports_takes_no_index() {
     let dir = TempDir::new().unwrap();
-    let server = Server::start(dir.path());
+    let server = Server::start_on_kept_ports(dir.path());
     let (clients, peers) = server.ports();
     server.post("/v1/keys/a", &[("value", "x")]);
     server.stop("-TERM");
@@ -228,7 +228,7 @@ fn peer_port_serves_the_version() {
 #[test]
 fn machine_with_a_nearly_full_disk_refuses_only_writes() {
     let dir = TempDir::new().unwrap();
-    let server = Server::start(dir.path());
+    let server = Server::start_on_kept_ports(dir.path());
     server.post("/v1/keys/a", &[("value", "x")]);
     let ports = server.ports();
     server.stop("-TERM");

@@ -2,14 +2,12 @@
 #![allow(dead_code, reason = "each test program uses only a part")]
 
 use std::collections::BTreeMap;
-use std::net::{TcpListener, UdpSocket};
-use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tempfile::TempDir;
 use ureq::tls::TlsConfig;
 
+use super::port::Port;
 use super::proxy::{Cut, Network};
 use super::users;
 use super::{Credentials, Server, etcd, eventually, program};
@@ -314,54 +312,4 @@ impl Cluster {
 
 fn name(at: usize) -> String {
     format!("node{}", at + 1)
-}
-
-/// The range in which free ports are searched.
-const PORTS: Range<u16> = 10_000..32_000;
-
-/// A port that stays free for its machine while that does not run.
-///
-/// It is outside the range of outgoing connections. A UDP socket with the same number reserves it:
-/// other tests skip such ports, and machines do not use UDP.
-struct Port(u16, #[expect(dead_code, reason = "it only reserves the port")] UdpSocket);
-
-impl Port {
-    fn keep() -> Self {
-        static TRIED: AtomicUsize = AtomicUsize::new(0);
-        let ephemeral = ephemeral_ports();
-        // Concurrent tests start their search at different ports.
-        let begin = std::process::id() as usize * 64;
-        for _ in PORTS {
-            let tried = begin + TRIED.fetch_add(1, Ordering::Relaxed);
-            let number = PORTS.start + u16::try_from(tried % PORTS.len()).unwrap();
-            if ephemeral.contains(&number) {
-                continue;
-            }
-            let kept = UdpSocket::bind(("127.0.0.1", number));
-            if let (Ok(kept), Ok(_)) = (kept, TcpListener::bind(("127.0.0.1", number))) {
-                return Self(number, kept);
-            }
-        }
-        panic!("no port between {} and {} is free", PORTS.start, PORTS.end);
-    }
-
-    fn number(&self) -> String {
-        self.0.to_string()
-    }
-
-    fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.0)
-    }
-}
-
-/// The port range of outgoing connections. It is ignored if the system does not report it or if it
-/// covers all of `PORTS`.
-fn ephemeral_ports() -> RangeInclusive<u16> {
-    let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
-    let text = text.unwrap_or_default();
-    let mut numbers = text.split_whitespace().map(|number| number.parse().unwrap());
-    match (numbers.next(), numbers.next()) {
-        (Some(first), Some(last)) if first > PORTS.start || last < PORTS.end => first..=last,
-        _ => u16::MAX..=u16::MAX,
-    }
 }

@@ -10,6 +10,7 @@ pub mod http;
 pub mod last_release;
 pub mod limit;
 pub mod pages;
+pub mod port;
 pub mod proxy;
 pub mod scripts_are_tests;
 pub mod users;
@@ -93,6 +94,12 @@ impl Server {
     /// Starts on a data directory and free ports.
     pub fn start(dir: &Path) -> Self {
         Self::start_with(dir, &["-c", "0", "-s", "0"])
+    }
+
+    /// Starts on a data directory and ports that stay free for a restart.
+    pub fn start_on_kept_ports(dir: &Path) -> Self {
+        let [clients, peers] = [(); 2].map(|()| port::kept_port().to_string());
+        Self::start_with(dir, &["-c", &clients, "-s", &peers])
     }
 
     /// Starts on a data directory with further arguments.

@@ -3,11 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -15,6 +13,7 @@ use std::{fs, thread};
 use tempfile::TempDir;
 
 use crate::support::PATIENCE;
+use crate::support::port::kept_port;
 
 /// Marks the end of a command's output. No command prints this character.
 const END: &str = "\u{1}";
@@ -194,7 +193,7 @@ struct Ports(BTreeMap<u16, u16>);
 
 impl Ports {
     fn real(&mut self, named: u16) -> u16 {
-        *self.0.entry(named).or_insert_with(free_port)
+        *self.0.entry(named).or_insert_with(kept_port)
     }
 
     fn in_command(&mut self, command: &str) -> String {
@@ -211,18 +210,6 @@ impl Ports {
             let named = self.0.iter().find(|(_, real)| **real == port);
             named.map(|(named, _)| named.to_string())
         })
-    }
-}
-
-/// Returns a free port below the range of outgoing connections.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let own = u16::try_from(std::process::id() % 100).unwrap() * 100;
-    loop {
-        let port = 20_000 + (own + NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
     }
 }
 
