@@ -11,6 +11,7 @@ use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers;
 use etcd::security::Principal;
+use etcd::server::join::join;
 use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointStore, leads_into};
 use etcd::storage::clock_file::ClockFile;
@@ -212,13 +213,14 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> tur
         Some(identity) => identity,
         None if through.is_empty() => Identity { cluster: CLUSTER, founder: true },
         None => {
-            let cluster = etcd::server::join::join(
-                &described,
-                stored.reads(),
-                &through,
-                Arc::<Network>::clone(&network),
-            )
-            .await?;
+            let ask = async |through: &[String]| {
+                join(&described, stored.reads(), through, Arc::<Network>::clone(&network)).await
+            };
+            let cluster = tokio::select! {
+                biased;
+                cluster = ask(&through) => cluster?,
+                current = addresses_if_all_are_gone(&world, &name, &through) => ask(&current).await?,
+            };
             Identity { cluster, founder: false }
         }
     };
@@ -260,6 +262,18 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> tur
     world.removed(&name);
     node.close();
     Ok(())
+}
+
+/// Returns the addresses of the other machines if none of them has a listed one. Those have died or
+/// moved, so an operator would pass these after a while.
+async fn addresses_if_all_are_gone(world: &World, name: &str, listed: &[String]) -> Vec<String> {
+    loop {
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let current = world.addresses_but(name);
+        if !current.is_empty() && !current.iter().any(|address| listed.contains(address)) {
+            return current;
+        }
+    }
 }
 
 /// Runs a second process of a machine on a copy of its storage, at another address, until one of
