@@ -10,7 +10,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Datelike as _, Timelike as _, Utc};
 use serde::{Deserialize, Serialize};
 
 macro_rules! counter {
@@ -211,7 +211,24 @@ impl LogTime {
 
 impl fmt::Display for LogTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_utc().to_rfc3339_opts(SecondsFormat::Nanos, true))
+        // Each batch and its answers contain a time, and chrono formats it more slowly.
+        let time = self.to_utc();
+        let mut text = *b"0000-00-00T00:00:00.000000000Z";
+        for (digits, mut number) in [
+            (0..4, time.year().unsigned_abs()),
+            (5..7, time.month()),
+            (8..10, time.day()),
+            (11..13, time.hour()),
+            (14..16, time.minute()),
+            (17..19, time.second()),
+            (20..29, time.nanosecond()),
+        ] {
+            for digit in text[digits].iter_mut().rev() {
+                *digit += (number % 10) as u8;
+                number /= 10;
+            }
+        }
+        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -238,6 +255,15 @@ mod tests {
         for nanos in [0, 1, 1_373_599_872_156_146_039, LogTime::MAX.0] {
             let text = LogTime(nanos).to_string();
             assert_eq!(text.parse(), Ok(LogTime(nanos)), "{text}");
+        }
+    }
+
+    #[test]
+    fn time_is_formatted_as_rfc_3339() {
+        let spread = (0..10_000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1);
+        for time in spread.chain([1, LogTime::MAX.0, u64::MAX]).map(LogTime) {
+            let expected = time.to_utc().to_rfc3339_opts(chrono::SecondsFormat::Nanos, true);
+            assert_eq!(time.to_string(), expected);
         }
     }
 

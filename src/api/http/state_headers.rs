@@ -2,7 +2,8 @@
 //! state from which the answer was read.
 //!
 //! Most answers describe the same state as the one before. So each thread caches the headers of its
-//! last answers and copies them, which takes a fifth of the time of building them again.
+//! last answers and copies them, which takes a fifth of the time of building them again. For another
+//! state, it replaces only the values that change with each write.
 
 use std::cell::RefCell;
 
@@ -59,6 +60,14 @@ pub(super) fn state_headers(
     let cached = if event.is_some() { &WITH_EVENT } else { &WITHOUT_EVENT };
     let mut headers = cached.with_borrow_mut(|cached| match cached {
         Some((before, headers)) if *before == described => headers.clone(),
+        Some((before, headers))
+            if before.applied.term == described.applied.term
+                && before.cluster == described.cluster =>
+        {
+            set_position(headers, &described);
+            *before = described;
+            headers.clone()
+        }
         _ => {
             let headers = build(content_type, &described, event);
             cached.insert((described, headers)).1.clone()
@@ -75,7 +84,6 @@ fn build(
     described: &DescribedState,
     event: Option<EventNumber>,
 ) -> HeaderMap {
-    let DescribedState { position, applied, cluster } = described;
     let mut headers = HeaderMap::with_capacity(COUNT);
     // Browsers must neither interpret a value as a page nor load it into pages of other origins.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -83,21 +91,26 @@ fn build(
     if let Some(content_type) = content_type {
         headers.insert(header::CONTENT_TYPE, content_type);
     }
-    let time = HeaderValue::try_from(position.time.to_string());
-    headers.insert(X_ETCD_INDEX, HeaderValue::from(position.index.0));
-    headers.insert(X_ETCD_TIME, time.expect("a time contains only ASCII characters"));
-    headers.insert(X_RAFT_INDEX, HeaderValue::from(applied.index.0));
-    headers.insert(X_RAFT_TERM, HeaderValue::from(applied.term.0));
-    headers.insert(X_ETCD_CLUSTER_ID, cluster.clone());
+    set_position(&mut headers, described);
+    headers.insert(X_RAFT_TERM, HeaderValue::from(described.applied.term.0));
+    headers.insert(X_ETCD_CLUSTER_ID, described.cluster.clone());
     if let Some(event) = event {
         headers.insert(X_ETCD_EVENT, HeaderValue::from(event.0));
     }
     headers
 }
 
+fn set_position(headers: &mut HeaderMap, described: &DescribedState) {
+    let DescribedState { position, applied, .. } = described;
+    let time = HeaderValue::try_from(position.time.to_string());
+    headers.insert(X_ETCD_INDEX, HeaderValue::from(position.index.0));
+    headers.insert(X_ETCD_TIME, time.expect("a time contains only ASCII characters"));
+    headers.insert(X_RAFT_INDEX, HeaderValue::from(applied.index.0));
+}
+
 #[cfg(test)]
 mod tests {
-    use etcd_log::{Index, LogTime};
+    use etcd_log::{Index, LogTime, RaftIndex, Term};
 
     use super::*;
 
@@ -106,12 +119,12 @@ mod tests {
     fn headers_describe_the_state_of_their_answer() {
         let described = |index, cluster| DescribedState {
             position: Position { index: Index(index), event: EventNumber(1), time: LogTime(index) },
-            applied: LogId::default(),
+            applied: LogId { term: Term(index / 3), index: RaftIndex(index), ..LogId::default() },
             cluster: HeaderValue::from_static(cluster),
         };
         let text = Some(HeaderValue::from_static("text/plain"));
         for content_type in [Some(JSON), Some(JSON), text, None, Some(JSON)] {
-            for (index, cluster) in [(1, "a"), (1, "a"), (2, "a"), (2, "b"), (1, "a")] {
+            for (index, cluster) in [(1, "a"), (1, "a"), (2, "a"), (3, "a"), (2, "b"), (1, "a")] {
                 for event in [None, Some(7), Some(8), None] {
                     let (event, described) = (event.map(EventNumber), described(index, cluster));
                     let built = build(content_type.clone(), &described, event);
