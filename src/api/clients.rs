@@ -18,6 +18,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
@@ -346,13 +347,14 @@ impl Clients {
             allocation.answer(|| respond(self.clone(), service, Arc::clone(&state), request))
         };
         let served = connection(guard, service_fn(respond), shutdown, evicted, expired);
-        async move {
-            if let Some(stream) = served.await
+        // An async block that awaits `served` would have space for it twice.
+        served.then(async move |stream| {
+            if let Some(stream) = stream
                 && let Some((clients, shutdown)) = for_calls
             {
                 Box::pin(serve_calls(clients, stream, shutdown, pending())).await;
             }
-        }
+        })
     }
 
     /// Authenticates a client by the credentials that it shows, and counts its request. Without valid
