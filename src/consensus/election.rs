@@ -62,6 +62,9 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
             let may_stand = consensus.role() != Role::Leader;
             let would_be_elected = may_stand && consensus.would_be_elected(&hints).await;
             if would_be_elected && consensus.may_stand(begun) {
+                if consensus.has_wrong_clock() {
+                    consensus.leader_validation.reset_clock();
+                }
                 let _stood = consensus.raft.trigger().elect().await;
             }
         }
@@ -78,11 +81,16 @@ impl Consensus {
     /// after it, for an election that is over by then.
     fn may_stand(&self, begun: Instant) -> bool {
         let (delay, _) = self.unsynced.delay(Duration::ZERO);
-        let has_wrong_clock = !self.is_alone() && self.leader_validation.would_be_refused();
-        let is_fit =
-            delay < self.timing.election.0 && !self.liveness.is_cooling_down() && !has_wrong_clock;
+        let is_fit = delay < self.timing.election.0
+            && !self.liveness.is_cooling_down()
+            && !self.has_wrong_clock();
         let patience = self.timing.election.1 * 3;
         is_fit || self.liveness.last_heard().unwrap_or(begun).elapsed() >= patience
+    }
+
+    /// Returns whether other machines would probably refuse the times that this one writes.
+    fn has_wrong_clock(&self) -> bool {
+        !self.is_alone() && self.leader_validation.would_be_refused()
     }
 
     /// Returns whether this machine is the only voter.

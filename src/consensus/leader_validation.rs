@@ -86,6 +86,15 @@ impl LeaderValidation {
         !is_log_ahead && self.clock.ahead_of_wall(self.clock.now(logged)) > MAX_AHEAD
     }
 
+    /// Sets the log clock to the wall clock, so that the other machines accept the entries of this
+    /// one. If it is the wall clock that is wrong, keys expire late, not early.
+    pub(super) fn reset_clock(&self) {
+        tracing::warn!(
+            "setting the log clock back to the wall clock, as no other leader was elected"
+        );
+        self.clock.reset();
+    }
+
     /// Returns whether a machine has sent a suspicious entry. It gets no vote.
     pub(crate) fn suspects(&self, node: NodeId) -> bool {
         lock(&self.suspect)
@@ -252,6 +261,19 @@ mod tests {
             let validation = LeaderValidation::new(clock, reader());
             assert_eq!(validation.would_be_refused(), is_refused, "{wall}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn leader_that_has_reset_its_clock_is_accepted() {
+        limit::begin();
+        let (wall, log) = (LogTime(700 * SECOND), LogTime(1000 * SECOND));
+        let clock = Clock::new(|| LogTime(1000 * SECOND));
+        let clock = LogClock::resumed(clock, Some(ClockReading { wall, log }));
+        let leader = LeaderValidation::new(clock, published::channel(State::new(10), None).1);
+        let next = || [entry(7, Batch::new(leader.clock.now(LogTime(SECOND)), Vec::new()))];
+        assert!(!Follower::new().validate(1, 6, &next()));
+        leader.reset_clock();
+        assert!(Follower::new().validate(1, 6, &next()) && !leader.would_be_refused());
     }
 
     #[tokio::test(start_paused = true)]

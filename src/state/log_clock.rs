@@ -98,6 +98,12 @@ impl LogClock {
         Self { clock, state: Arc::new(Mutex::new(state)), jumped: Arc::default() }
     }
 
+    /// Drops the difference from the wall clock. The log clock still does not show a time before
+    /// the logged one.
+    pub(crate) fn reset(&self) {
+        *lock(&self.state) = ClockState::default();
+    }
+
     /// Returns the time for a new batch, given the last logged time.
     pub(crate) fn now(&self, logged: LogTime) -> LogTime {
         self.read(logged).log
