@@ -55,15 +55,23 @@ impl Reads {
         freshness: Freshness,
         limit: Duration,
     ) -> Result<StateGuard, Unavailable> {
-        let deadline = Instant::now() + limit;
         match freshness {
             Freshness::Linearizable if self.barrier.is_state_current() => {}
             Freshness::Linearizable => self.barrier.pass(limit).await?,
-            Freshness::Stale | Freshness::AtLeast(_) => {
-                self.startup_gate.wait_until_open(limit).await?;
-            }
+            Freshness::Stale => self.startup_gate.wait_until_open(limit).await?,
+            Freshness::AtLeast(index) => return self.state_at_least(index, limit).await,
         }
-        let Freshness::AtLeast(index) = freshness else { return Ok(self.published.now()) };
+        Ok(self.published.now())
+    }
+
+    /// Returns a state that contains a command, waiting for it up to `limit`.
+    async fn state_at_least(
+        &self,
+        index: Index,
+        limit: Duration,
+    ) -> Result<StateGuard, Unavailable> {
+        let deadline = Instant::now() + limit;
+        self.startup_gate.wait_until_open(limit).await?;
         let reached = |published: &Published| published.state.position().index >= index;
         let waiting = self.published.wait_for(reached);
         let reached = tokio::time::timeout_at(deadline, waiting).await;

@@ -1,6 +1,5 @@
 //! Request parameters: keys from paths, and fields from queries and bodies.
 
-use std::borrow::Cow;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::Arc;
@@ -476,7 +475,10 @@ impl Fields {
 
 /// Parses a key in a field.
 fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
-    let text = std::str::from_utf8(field).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?;
+    clean_key(std::str::from_utf8(field).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?)
+}
+
+fn clean_key(text: &str) -> Result<KeyPath, Problem> {
     KeyPath::clean(text).map_err(|_| {
         let (bytes, parts) = (KeyPath::MAX_BYTES, KeyPath::MAX_PARTS);
         Problem::invalid(format!("Key Must Have At Most {bytes} Bytes And {parts} Parts"))
@@ -485,7 +487,10 @@ fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
 
 /// Parses a key in a path.
 pub(in crate::api) fn key(path: &str) -> Result<KeyPath, Problem> {
-    key_in(&Cow::<[u8]>::from(percent_decode_str(path)))
+    if memchr::memchr(b'%', path.as_bytes()).is_none() {
+        return clean_key(path);
+    }
+    key_in(&percent_decode_str(path).collect::<Vec<_>>())
 }
 
 /// Parses the number of the event after which a watch starts.
