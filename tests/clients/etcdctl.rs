@@ -1,14 +1,14 @@
 //! etcdctl 3.4, with the output that it has with etcd.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::process::{Child, Command};
+use std::process::Command;
 
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::users::enable_auth;
-use crate::support::{Server, etcd, eventually, program};
+use crate::support::{KillOnDrop, Server, etcd, eventually, program};
 use crate::tools::{self, Etcd};
 
 /// The client of the server at a URL.
@@ -28,16 +28,6 @@ impl Etcdctl {
         let done = self.command(&args).output().unwrap();
         let [out, err] = [done.stdout, done.stderr].map(|text| String::from_utf8(text).unwrap());
         out + &err
-    }
-}
-
-/// A process that does not end by itself. It is killed on drop.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
     }
 }
 
@@ -127,7 +117,7 @@ fn keys_are_mirrored_from_etcd_and_back() {
         run(from, "put *a 1");
         run(from, "put *b 2");
         let mirror = from.command(&["make-mirror", "--prefix", prefix, &to.0]).spawn();
-        let _mirror = Running(mirror.unwrap());
+        let _mirror = KillOnDrop(mirror.unwrap());
         let values = || run(to, "get --prefix * --print-value-only");
         eventually("the copy", || values() == "1\n2\n");
         run(from, "del *a");

@@ -6,15 +6,26 @@ use tempfile::TempDir;
 
 use crate::support::{PATIENCE, Server, agent};
 
-/// Returns a loopback address that no other test uses, so that the default ports are free on it.
-fn own_address(test: u8) -> String {
+/// Returns a loopback address that no other test uses, so that the default ports are free on it;
+/// `None` if another server listens on one of them on all addresses. In CI, that is an error.
+#[expect(clippy::print_stderr, reason = "a skipped test says so")]
+fn own_address(test: u8) -> Option<String> {
     let [.., high, low] = std::process::id().to_be_bytes();
-    Ipv4Addr::new(127, test, high, low).to_string()
+    let address = |test| Ipv4Addr::new(127, test, high, low);
+    // Another address: a process that a test starts meanwhile holds a copy of the listener briefly.
+    let is_taken = |port: &u16| TcpListener::bind((address(100 + test), *port)).is_err();
+    if let Some(port) = [2379, 4001].into_iter().find(is_taken) {
+        assert!(std::env::var_os("CI").is_none(), "another server listens on port {port}");
+        eprintln!("skipped: another server listens on port {port}");
+        return None;
+    }
+    Some(address(test).to_string())
 }
 
 #[test]
 fn default_port_has_the_same_keys_and_the_version_of_etcd() {
-    let (dir, address) = (TempDir::new().unwrap(), own_address(1));
+    let Some(address) = own_address(1) else { return };
+    let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-a", &address, "-s", "0"]);
     let url = |path| format!("http://{address}:2379{path}");
     let put = agent(PATIENCE).post(url("/v3beta/kv/put")).send(r#"{"key":"L2E=","value":"Yg=="}"#);
@@ -27,7 +38,8 @@ fn default_port_has_the_same_keys_and_the_version_of_etcd() {
 
 #[test]
 fn machine_starts_with_a_warning_if_the_default_port_is_taken() {
-    let (dir, address) = (TempDir::new().unwrap(), own_address(2));
+    let Some(address) = own_address(2) else { return };
+    let dir = TempDir::new().unwrap();
     let _taken = TcpListener::bind((&*address, 2379)).unwrap();
     let server = Server::start_with(dir.path(), &["-a", &address, "-s", "0"]);
     let is_warning = |line: &String| line.contains("WARN") && line.contains("--etcd-port");

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::support::port::kept_port;
 use crate::support::users::{ROOT, enable_auth};
-use crate::support::{Server, agent, etcd, eventually, limit, signal};
+use crate::support::{KillOnDrop, Server, agent, etcd, eventually, limit, signal};
 
 /// Each workload, and what it measures.
 const WORKLOADS: [(&str, &[&str]); 5] = [
@@ -278,7 +278,7 @@ fn etcd_2_and_3_are_measured() {
     server.args(["--listen-peer-urls", any, "--initial-advertise-peer-urls", any]);
     server.args(["--initial-cluster", &format!("default={any}")]);
     let server = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let server = Ended(server);
+    let server = KillOnDrop(server);
     let health = format!("{url}/health");
     eventually("etcd is healthy", || {
         let answer = agent(Duration::from_secs(1)).get(&health).call();
@@ -288,14 +288,4 @@ fn etcd_2_and_3_are_measured() {
         run_all(&url, &["--api", api, "--clean"]);
     }
     drop(server);
-}
-
-/// A process that ends with the test.
-struct Ended(Child);
-
-impl Drop for Ended {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
 }

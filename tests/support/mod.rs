@@ -39,6 +39,16 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
+/// A process that does not end by itself, and is killed when this is dropped.
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ended = self.0.kill();
+        let _reaped = self.0.wait();
+    }
+}
+
 /// A running server.
 pub struct Server {
     child: Child,
