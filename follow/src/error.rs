@@ -126,14 +126,14 @@ impl Fault {
     /// Returns whether the fault is permanent, so that the stream ends. `rounds` is the number of
     /// consecutive rounds with such a fault, and `all_answered` says whether all machines answered
     /// in the last one.
-    pub(crate) fn is_believed(&self, rounds: u32, all_answered: bool) -> bool {
+    pub(crate) fn is_permanent(&self, rounds: u32, all_answered: bool) -> bool {
         let least = if all_answered { 1 } else { ROUNDS_WITHOUT_ALL };
-        self.believed_after().is_some_and(|most| rounds >= most.max(least))
+        self.permanent_after().is_some_and(|most| rounds >= most.max(least))
     }
 
     /// Returns the number of rounds after which the fault counts as permanent; `None` if it is
     /// temporary.
-    pub(crate) fn believed_after(&self) -> Option<u32> {
+    pub(crate) fn permanent_after(&self) -> Option<u32> {
         match self {
             Self::Gone(_) | Self::OtherCluster { .. } | Self::Refused { .. } => Some(1),
             Self::OutOfOrder { .. } | Self::Unreadable(_) => Some(3),
@@ -175,7 +175,7 @@ mod tests {
             (&Fault::Unhealthy, true, None),
             (&Fault::Ended, false, None),
         ] {
-            let permanent = (1..100).find(|rounds| fault.is_believed(*rounds, all_answered));
+            let permanent = (1..100).find(|rounds| fault.is_permanent(*rounds, all_answered));
             assert_eq!(permanent, first, "{fault} {all_answered}");
         }
     }

@@ -114,7 +114,7 @@ impl Following {
         let has_scheme = [TLS_SCHEME, SOCKET_SCHEME].iter().any(|it| current.starts_with(it));
         let url = if has_scheme { current.to_owned() } else { format!("http://{current}") };
         (self.on_fault)(&url, &fault);
-        if fault.believed_after().is_some() {
+        if fault.permanent_after().is_some() {
             self.lasting = Some((url, fault));
         } else {
             self.all_answered = false;
@@ -123,7 +123,7 @@ impl Following {
         let all_answered = std::mem::replace(&mut self.all_answered, true);
         self.said_in = if self.lasting.is_some() { self.said_in + 1 } else { 0 };
         match self.lasting.take() {
-            Some((url, fault)) if fault.is_believed(self.said_in, all_answered) => {
+            Some((url, fault)) if fault.is_permanent(self.said_in, all_answered) => {
                 Err(fault.into_error(url, self.after.unwrap_or_default()))
             }
             _ => {
@@ -158,7 +158,7 @@ impl Following {
         let after = self.after.unwrap_or_default();
         let answer = self.open("/v1/watch", &format!("stream=true&after={}", after.0)).await?;
         // This machine provides the events, so earlier refusals of other machines are obsolete.
-        self.lasting = self.lasting.take().filter(|(_, fault)| fault.believed_after() > Some(1));
+        self.lasting = self.lasting.take().filter(|(_, fault)| fault.permanent_after() > Some(1));
         self.learn_machines().await;
         Ok(answer.into_stream(self.silence))
     }

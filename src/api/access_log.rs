@@ -161,21 +161,21 @@ impl AccessLog {
     fn log_slow(&self, entry: &AccessLogEntry, took: Duration) {
         if self.last_line.is_due() {
             let suppressed = self.suppressed.swap(0, Ordering::Relaxed);
-            tracing::warn!("{}", Line { entry, took, suppressed });
+            tracing::warn!("{}", SlowRequestLine { entry, took, suppressed });
         } else {
             self.suppressed.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
-struct Line<'a> {
+struct SlowRequestLine<'a> {
     entry: &'a AccessLogEntry,
     took: Duration,
     /// The number of slow requests that were not logged since the last line.
     suppressed: u64,
 }
 
-impl fmt::Display for Line<'_> {
+impl fmt::Display for SlowRequestLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { entry, took, suppressed } = self;
         let path = entry.path.as_ref().map_or("*", PathAndQuery::path);
@@ -228,7 +228,8 @@ mod tests {
         let mut entry = noted(&request.body(()).unwrap());
         let [queued, dequeued] = [2, 252].map(|after| entry.at + Duration::from_millis(after));
         entry.proposed_at = Some((queued, dequeued));
-        let line = Line { entry: &entry, took: Duration::from_millis(312), suppressed: 0 };
+        let line =
+            SlowRequestLine { entry: &entry, took: Duration::from_millis(312), suppressed: 0 };
         assert_eq!(
             line.to_string(),
             "slow request: PUT /v1/keys/a%20b took 312 ms: 2 ms until it was queued, 250 ms in the queue, 60 ms to commit and apply; request id 0f8f; traceparent 00-4bf9-00f0-01"
@@ -236,14 +237,15 @@ mod tests {
         // An id may contain any bytes and have any length.
         let id = HeaderValue::from_bytes(&[b"\xff\t", &b"x".repeat(10_000)[..]].concat()).unwrap();
         let request = Request::get("/leader").header("x-request-id", id).body(()).unwrap();
-        let line = Line { entry: &noted(&request), took: Duration::ZERO, suppressed: 0 };
+        let line = SlowRequestLine { entry: &noted(&request), took: Duration::ZERO, suppressed: 0 };
         let id = format!("\u{fffd}\\t{}...", "x".repeat(ID_CHARS - 2));
         assert_eq!(
             line.to_string(),
             format!("slow request: GET /leader took 0 ms; request id {id}")
         );
         let entry = noted(&Request::get("/leader").body(()).unwrap());
-        let line = Line { entry: &entry, took: Duration::from_millis(312), suppressed: 7 };
+        let line =
+            SlowRequestLine { entry: &entry, took: Duration::from_millis(312), suppressed: 7 };
         let line = line.to_string();
         assert_eq!(line, "slow request: GET /leader took 312 ms; 7 other slow requests not logged");
     }

@@ -21,7 +21,7 @@ use super::http::grpc::{self, Code, Failure, GrpcBody};
 use super::http::headers::Headers;
 use super::http::http2::serve_http2;
 use super::http::http2_stream::Http2Stream;
-use super::http::unsent::{Connection, Transport};
+use super::http::unsent::{AbortableConnection, Transport};
 use super::v3::{self, Call, Protobuf, StreamSettings};
 use crate::node::Shutdown;
 
@@ -46,7 +46,7 @@ pub(super) async fn serve_calls(
     expired: impl Future<Output = ()>,
 ) {
     let aborted = Arc::<Notify>::default();
-    let connection = Connection::new(Transport::Http2(Arc::clone(&aborted)));
+    let connection = AbortableConnection::new(Transport::Http2(Arc::clone(&aborted)));
     let calls = CallCounter::default();
     let full_flag = clients.full_flag();
     let idle = calls.clone().until_idle(move || full_flag.is_full());
@@ -65,7 +65,7 @@ pub(super) async fn serve_calls(
 /// Answers a call.
 async fn answer(
     clients: Clients,
-    connection: Connection,
+    connection: AbortableConnection,
     mut request: Request<Incoming>,
 ) -> Response<GrpcBody> {
     // HTTP/2 has the host in the URI, maybe after a user name (`http::scheme_in_host`).
@@ -84,7 +84,7 @@ async fn answer(
 
 async fn call(
     clients: &Clients,
-    connection: Connection,
+    connection: AbortableConnection,
     request: Request<Incoming>,
     entry: &mut AccessLogEntry,
 ) -> Result<Response<GrpcBody>, Failure> {

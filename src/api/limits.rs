@@ -36,12 +36,12 @@ pub struct Limits {
 #[derive(Clone, Debug)]
 pub(super) struct AddressLimits {
     most: Option<NonZeroUsize>,
-    from: Arc<Mutex<HashMap<IpAddr, Connections>>>,
+    from: Arc<Mutex<HashMap<IpAddr, AddressConnections>>>,
 }
 
 /// The connections from one address.
 #[derive(Debug, Default)]
-struct Connections {
+struct AddressConnections {
     count: usize,
     /// Whether the address has reached its limit.
     full_flag: FullFlag,
@@ -85,7 +85,7 @@ impl AddressLimits {
         address: IpAddr,
     ) -> Result<Arc<CountedConnection>, TooMany> {
         let mut from = lock(&self.from);
-        let Connections { count, full_flag } = from.entry(address).or_default();
+        let AddressConnections { count, full_flag } = from.entry(address).or_default();
         if *count >= most.get() {
             return Err(TooMany);
         }

@@ -223,7 +223,7 @@ pub(super) enum AuthCommand {
 }
 
 /// The action of a command.
-enum Action {
+enum AccountAction {
     Change(Change),
     AddToken(Change),
     ListUsers,
@@ -231,8 +231,8 @@ enum Action {
     ListTokens,
 }
 
-fn change(method: Method, path: String, done: String) -> Action {
-    Action::Change(Change { method, path, fields: Vec::new(), done })
+fn change(method: Method, path: String, done: String) -> AccountAction {
+    AccountAction::Change(Change { method, path, fields: Vec::new(), done })
 }
 
 impl PasswordArgs {
@@ -248,7 +248,7 @@ impl PasswordArgs {
 impl UserCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         let (action, cluster) = match self {
-            Self::List { cluster } => (Action::ListUsers, cluster),
+            Self::List { cluster } => (AccountAction::ListUsers, cluster),
             Self::Add { name, password, no_password, cluster } => {
                 let fields = if no_password {
                     Vec::new()
@@ -256,13 +256,16 @@ impl UserCommand {
                     vec![("password", password.read(&name)?)]
                 };
                 let (path, done) = (format!("/users/{name}"), format!("added user {name}"));
-                (Action::Change(Change { method: Method::POST, path, fields, done }), cluster)
+                (
+                    AccountAction::Change(Change { method: Method::POST, path, fields, done }),
+                    cluster,
+                )
             }
             Self::Password { name, password, cluster } => {
                 let fields = vec![("password", password.read(&name)?)];
                 let path = format!("/users/{name}");
                 let done = format!("changed the password of user {name}");
-                (Action::Change(Change { method: Method::PUT, path, fields, done }), cluster)
+                (AccountAction::Change(Change { method: Method::PUT, path, fields, done }), cluster)
             }
             Self::Grant { name, role, cluster } => {
                 let path = format!("/users/{name}/roles/{role}");
@@ -285,7 +288,7 @@ impl UserCommand {
 impl RoleCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         let (action, cluster) = match self {
-            Self::List { cluster } => (Action::ListRoles, cluster),
+            Self::List { cluster } => (AccountAction::ListRoles, cluster),
             Self::Add { name, cluster } => {
                 let done = format!("added role {name}");
                 (change(Method::POST, format!("/roles/{name}"), done), cluster)
@@ -299,13 +302,16 @@ impl RoleCommand {
                 let done = format!("allowed role {name} to {what} {key} and all keys below it");
                 let fields = vec![("right", right.to_string()), ("key", key.to_string())];
                 let path = format!("/roles/{name}/grants");
-                (Action::Change(Change { method: Method::PUT, path, fields, done }), cluster)
+                (AccountAction::Change(Change { method: Method::PUT, path, fields, done }), cluster)
             }
             Self::Revoke { name, key, cluster } => {
                 let done = format!("revoked access to {key} from role {name}");
                 let fields = vec![("key", key.to_string())];
                 let path = format!("/roles/{name}/grants");
-                (Action::Change(Change { method: Method::DELETE, path, fields, done }), cluster)
+                (
+                    AccountAction::Change(Change { method: Method::DELETE, path, fields, done }),
+                    cluster,
+                )
             }
             Self::Remove { name, cluster } => {
                 let done = format!("removed role {name}");
@@ -319,12 +325,15 @@ impl RoleCommand {
 impl TokenCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         let (action, cluster) = match self {
-            Self::List { cluster } => (Action::ListTokens, cluster),
+            Self::List { cluster } => (AccountAction::ListTokens, cluster),
             Self::Add { name, ttl, cluster } => {
                 let ttl = ttl.map(|ttl| ("ttl", ttl.to_string()));
                 let fields = [("user", name.to_string())].into_iter().chain(ttl).collect();
                 let (path, done) = ("/tokens".to_owned(), String::new());
-                (Action::AddToken(Change { method: Method::POST, path, fields, done }), cluster)
+                (
+                    AccountAction::AddToken(Change { method: Method::POST, path, fields, done }),
+                    cluster,
+                )
             }
             Self::Remove { id, cluster } => {
                 let done = format!("removed token {id}");
@@ -343,11 +352,11 @@ impl AuthCommand {
         };
         let fields = vec![("enabled", enabled.to_string())];
         let (path, done) = (String::new(), done.to_owned());
-        Action::Change(Change { method: Method::PUT, path, fields, done }).run(cluster)
+        AccountAction::Change(Change { method: Method::PUT, path, fields, done }).run(cluster)
     }
 }
 
-impl Action {
+impl AccountAction {
     fn run(self, cluster: ClusterArg) -> Result<(), Box<dyn Error>> {
         let at = cluster.endpoint_or_socket()?;
         wait(async |out| match self {

@@ -13,7 +13,7 @@ use crate::storage::{checkpoint, events, identity};
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A format of files or messages.
-struct Format {
+struct SupportedFormat {
     what: &'static str,
     /// The oldest and the newest version that this program reads.
     reads: (u32, u32),
@@ -21,7 +21,7 @@ struct Format {
     writes: u32,
 }
 
-impl Format {
+impl SupportedFormat {
     const fn only(what: &'static str, version: u32) -> Self {
         Self { what, reads: (version, version), writes: version }
     }
@@ -33,23 +33,23 @@ impl Format {
     }
 }
 
-const FORMATS: [Format; 7] = [
-    Format {
+const FORMATS: [SupportedFormat; 7] = [
+    SupportedFormat {
         what: "data directory",
         reads: (identity::FIRST_FORMAT, identity::NEWEST_FORMAT),
         // With earlier log formats, it writes `FIRST_FORMAT` (see `identity.rs`).
         writes: identity::NEWEST_FORMAT,
     },
-    Format {
+    SupportedFormat {
         what: "log commands",
         reads: (LogFormat::FIRST.0, LogFormat::NEWEST.0),
         writes: LogFormat::NEWEST.0,
     },
-    Format::only("segments", SEGMENT_FORMAT),
-    Format::only("sealed files", SEALED_FILE_FORMAT),
-    Format::only("checkpoints", checkpoint::FORMAT),
-    Format::only("events", events::FORMAT),
-    Format::only("peer protocol", PROTOCOL_VERSION as u32),
+    SupportedFormat::only("segments", SEGMENT_FORMAT),
+    SupportedFormat::only("sealed files", SEALED_FILE_FORMAT),
+    SupportedFormat::only("checkpoints", checkpoint::FORMAT),
+    SupportedFormat::only("events", events::FORMAT),
+    SupportedFormat::only("peer protocol", PROTOCOL_VERSION as u32),
 ];
 
 /// Returns the version, followed by a table of the formats.

@@ -46,20 +46,20 @@ pub(super) struct Appends {
     next: Arc<Mutex<Option<Job>>>,
     /// The mutex only makes the stream `Sync`.
     answers: Mutex<BoxStream<'static, AppendResult>>,
-    under_way: Option<UnderWay>,
+    in_flight: Option<AppendInFlight>,
 }
 
 type Job = (AppendEntriesRequest<TypeConfig>, RPCOption);
 
 /// The entries of the append in flight.
 #[derive(Clone, Copy, Debug)]
-struct UnderWay {
+struct AppendInFlight {
     vote: Vote<u64>,
     previous: Option<openraft::LogId<u64>>,
     last: openraft::LogId<u64>,
 }
 
-impl UnderWay {
+impl AppendInFlight {
     /// Returns whether a request contains the entries in flight, and perhaps more.
     fn is_part_of(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let carries_last = || request.entries.iter().any(|entry| entry.log_id == self.last);
@@ -78,7 +78,7 @@ impl Appends {
         });
         let answers = jobs
             .then(move |(request, option)| append(Arc::clone(&network), target, request, option));
-        Self { next, answers: Mutex::new(answers.boxed()), under_way: None }
+        Self { next, answers: Mutex::new(answers.boxed()), in_flight: None }
     }
 
     /// Sends the entries of a request, or awaits the append in flight if the request repeats it.
@@ -91,18 +91,18 @@ impl Appends {
         last: openraft::LogId<u64>,
         option: RPCOption,
     ) -> AppendResult {
-        if self.under_way.is_some_and(|under_way| !under_way.is_part_of(&request)) {
+        if self.in_flight.is_some_and(|in_flight| !in_flight.is_part_of(&request)) {
             *self = Self::new(Arc::clone(network), target);
         }
-        let under_way = UnderWay { vote: request.vote, previous: request.prev_log_id, last };
-        let sent = self.under_way.get_or_insert_with(|| {
+        let in_flight = AppendInFlight { vote: request.vote, previous: request.prev_log_id, last };
+        let sent = self.in_flight.get_or_insert_with(|| {
             *lock(&self.next) = Some((request, option));
-            under_way
+            in_flight
         });
         let sent = sent.last;
         let answers = self.answers.get_mut().unwrap_or_else(PoisonError::into_inner);
         let answer = answers.next().await;
-        self.under_way = None;
+        self.in_flight = None;
         match answer.expect("there is an answer to each")? {
             AppendEntriesResponse::Success if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))

@@ -52,7 +52,7 @@ struct HeartbeatState {
 
 /// Why a leader steps down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum Reason {
+enum StepDownReason {
     #[error("no majority responds")]
     NoMajority,
     #[error("slow disk: commits waited {} ms for it in 10 s", .0.as_millis())]
@@ -83,9 +83,9 @@ pub(super) async fn run(consensus: Consensus) {
 }
 
 /// Steps down: from here on nothing is sent in this term.
-fn step_down(consensus: &Consensus, vote: Vote, reason: Reason) {
+fn step_down(consensus: &Consensus, vote: Vote, reason: StepDownReason) {
     tracing::warn!("stepped down as leader in term {}: {reason}", vote.term.0);
-    if let Reason::SlowDisk(_) = reason {
+    if let StepDownReason::SlowDisk(_) = reason {
         consensus.liveness.begin_cooldown(COOLDOWN);
     }
     consensus.liveness.step_down(vote.term);
@@ -107,17 +107,18 @@ impl HeartbeatState {
     }
 
     /// Returns why this leader has to step down, if it has to.
-    fn reason_to_step_down(&mut self, consensus: &Consensus) -> Option<Reason> {
+    fn reason_to_step_down(&mut self, consensus: &Consensus) -> Option<StepDownReason> {
         let ConsensusParts { timing, unsynced, .. } = &**consensus;
         // A machine that was paused has responses that it has not read yet. Therefore heartbeats
         // are counted, not time.
         self.missed = if consensus.has_quorum(None) { 0 } else { self.missed + 1 };
         if self.missed > 0 {
-            return (self.missed >= MAX_MISSED).then_some(Reason::NoMajority);
+            return (self.missed >= MAX_MISSED).then_some(StepDownReason::NoMajority);
         }
         let (now, total) = unsynced.delay(DELAY_PERIOD);
         let is_slow = now >= timing.election.1 || total >= DELAY_PERIOD / 2;
-        (is_slow && consensus.has_quorum(Some(consensus.me))).then_some(Reason::SlowDisk(total))
+        (is_slow && consensus.has_quorum(Some(consensus.me)))
+            .then_some(StepDownReason::SlowDisk(total))
     }
 
     /// Makes openraft step down. While the disk hangs, openraft cannot store the vote and goes on

@@ -13,11 +13,11 @@ use crate::util::lock::lock;
 /// The batch that was proposed last. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InFlight {
-    proposed: Arc<Mutex<Proposed>>,
+    proposed: Arc<Mutex<ProposedBatch>>,
 }
 
 #[derive(Debug, Default)]
-struct Proposed {
+struct ProposedBatch {
     batch: Option<Arc<Batch>>,
     appended: bool,
 }
@@ -25,7 +25,7 @@ struct Proposed {
 impl InFlight {
     /// Notes that a batch is about to be proposed.
     pub(crate) fn begin(&self, batch: &Arc<Batch>) {
-        *lock(&self.proposed) = Proposed { batch: Some(Arc::clone(batch)), appended: false };
+        *lock(&self.proposed) = ProposedBatch { batch: Some(Arc::clone(batch)), appended: false };
     }
 
     /// Notes that a batch is about to be appended. Returns whether it is the one in flight.

@@ -32,7 +32,7 @@ pub struct LogStore<L> {
     pub(super) log: L,
     pub(super) me: NodeId,
     /// Replaces the purge point of the log, if given.
-    pub(super) starts_after: Option<Start>,
+    pub(super) starts_after: Option<LogStart>,
     pub(super) in_flight: InFlight,
     pub(super) incoming_checkpoints: IncomingCheckpoints,
     pub(super) unsynced: Unsynced,
@@ -45,7 +45,7 @@ pub struct LogStore<L> {
 /// Raft: a start then needs no older history. If newer checkpoints are damaged, this also brings
 /// back entries that Raft had purged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Start(pub(super) Option<LogId>);
+pub(super) struct LogStart(pub(super) Option<LogId>);
 
 impl<L: LogStorage> LogStore<L> {
     /// Wraps the log of this machine.
@@ -66,7 +66,8 @@ impl<L: LogStorage> LogStore<L> {
     /// Returns the last entry that Raft cannot read.
     fn purged(&self) -> Option<LogId> {
         let state = self.log.state();
-        let purged = self.starts_after.map_or(state.purged, |Start(upto)| upto.max(state.missing));
+        let purged =
+            self.starts_after.map_or(state.purged, |LogStart(upto)| upto.max(state.missing));
         // Forgotten history is gone for Raft, too.
         [purged, state.forgotten].into_iter().flatten().max_by_key(|id| id.index)
     }

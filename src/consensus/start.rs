@@ -21,7 +21,7 @@ use super::in_flight::InFlight;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::liveness::Liveness;
-use super::log_store::{LogStore, Start};
+use super::log_store::{LogStart, LogStore};
 use super::message_validation::{MessageValidator, check_stored_vote};
 use super::network::Network;
 use super::send_checkpoint::PIECE_LIMIT;
@@ -84,7 +84,7 @@ impl Consensus {
         let store = LogStore {
             log: log.clone(),
             me,
-            starts_after: Some(Start(options.starts_after)),
+            starts_after: Some(LogStart(options.starts_after)),
             in_flight: in_flight.clone(),
             incoming_checkpoints: incoming_checkpoints.clone(),
             unsynced: unsynced.clone(),
@@ -180,8 +180,8 @@ impl Consensus {
     async fn check_no_duplicate(&self, address: &str) -> Result<(), ConsensusError> {
         match self.membership().nodes.get(&self.me) {
             Some(known) if **known != *address && self.peers.has_duplicate_at(known).await => {
-                let twin = format!("another process of this machine runs at {known}");
-                Err(failed("start", twin, &self.permanent_failure))
+                let duplicate = format!("another process of this machine runs at {known}");
+                Err(failed("start", duplicate, &self.permanent_failure))
             }
             Some(_) | None => Ok(()),
         }

@@ -30,7 +30,7 @@ const STEP_LIMIT: Duration = Duration::from_secs(10);
 
 /// A step that brings the group closer to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum MembershipStep {
     /// Leaves a joint configuration after an interrupted change.
     LeaveJointConfig,
     Remove(NodeId),
@@ -59,7 +59,7 @@ impl Members {
         tracing::debug!("changing the membership: {step:?}");
         // openraft may never answer a leader that was deposed meanwhile.
         match (tokio::time::timeout(STEP_LIMIT, self.carry_out(&step)).await, step) {
-            (Ok(Ok(())), Step::Remove(node)) => self.notify_removed(node),
+            (Ok(Ok(())), MembershipStep::Remove(node)) => self.notify_removed(node),
             (Ok(Err(error)), _) => {
                 tracing::debug!("cannot change the membership yet: {}", ErrorChain(&error));
             }
@@ -68,7 +68,7 @@ impl Members {
     }
 
     /// Returns the next step, if the group does not match the log.
-    fn next_step(&self) -> Option<Step> {
+    fn next_step(&self) -> Option<MembershipStep> {
         let consensus = &self.consensus;
         let membership = consensus.membership();
         let machines = self.published.machines();
@@ -83,14 +83,14 @@ impl Members {
         next_step(&membership, &machines, |node| may_promote && is_near(node))
     }
 
-    async fn carry_out(&self, step: &Step) -> Result<(), ConsensusError> {
+    async fn carry_out(&self, step: &MembershipStep) -> Result<(), ConsensusError> {
         let consensus = &self.consensus;
         match step {
-            Step::LeaveJointConfig => consensus.leave_joint_config().await,
-            Step::Remove(node) => consensus.remove(*node).await,
-            Step::Add(node, address) => consensus.add_learner(*node, address).await,
-            Step::Move(node, address) => consensus.set_address(*node, address).await,
-            Step::Promote(node) => consensus.promote(*node).await,
+            MembershipStep::LeaveJointConfig => consensus.leave_joint_config().await,
+            MembershipStep::Remove(node) => consensus.remove(*node).await,
+            MembershipStep::Add(node, address) => consensus.add_learner(*node, address).await,
+            MembershipStep::Move(node, address) => consensus.set_address(*node, address).await,
+            MembershipStep::Promote(node) => consensus.promote(*node).await,
         }
     }
 }
@@ -99,21 +99,23 @@ fn next_step(
     membership: &Membership,
     machines: &Machines,
     is_near: impl Fn(NodeId) -> bool,
-) -> Option<Step> {
+) -> Option<MembershipStep> {
     if membership.voters.len() > 1 {
-        return Some(Step::LeaveJointConfig);
+        return Some(MembershipStep::LeaveJointConfig);
     }
     let is_wanted = |node| machines.iter().any(|machine| machine.node == node);
     if let Some(node) = membership.nodes.keys().find(|node| !is_wanted(**node)) {
-        return Some(Step::Remove(*node));
+        return Some(MembershipStep::Remove(*node));
     }
     machines.iter().find_map(|machine| {
         let (node, address) = (machine.node, machine.peer_address());
         let votes = membership.voters.iter().any(|voters| voters.contains(&node));
         match membership.nodes.get(&node) {
-            None => Some(Step::Add(node, Arc::from(address))),
-            Some(known) if **known != *address => Some(Step::Move(node, Arc::from(address))),
-            Some(_) if !votes && is_near(node) => Some(Step::Promote(node)),
+            None => Some(MembershipStep::Add(node, Arc::from(address))),
+            Some(known) if **known != *address => {
+                Some(MembershipStep::Move(node, Arc::from(address)))
+            }
+            Some(_) if !votes && is_near(node) => Some(MembershipStep::Promote(node)),
             Some(_) => None,
         }
     })

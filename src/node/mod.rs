@@ -45,9 +45,11 @@ pub use transactions::{AnsweredBy, RaftStatus, RefusedTxn, TxnError, TxnResult};
 pub use view::{ReadPermit, View};
 
 pub use crate::members::{JoinError, LeaveError, MemberStatus};
+#[expect(deprecated, reason = "programs may use the former name")]
+pub use crate::past::LivesOn;
 pub use crate::past::{
-    Cursor, Diff, HistoryQuery, LivesOn, NetChange, PastError, PastEvents, PointInTime,
-    RangeChange, RangeWatch, RestoreQuery, Restored, Seen, Start, TimelinePart, Watch, WatchError,
+    Cursor, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RangeChange,
+    RangeWatch, RestoreQuery, Restored, Seen, Start, TimelinePart, TtlPolicy, Watch, WatchError,
 };
 
 pub(crate) use accounts::Accounts;

@@ -30,14 +30,14 @@ const SILENCE: Duration = Duration::from_secs(30);
 /// How long to wait for a machine that does not answer, and may have older history than the others.
 /// Meanwhile nothing is sealed, and the log's segments accumulate. If no other machine has any of
 /// the missing history, the wait lasts until the disk is nearly full.
-const PATIENCE: Duration = Duration::from_mins(10);
+const WAIT_LIMIT: Duration = Duration::from_mins(10);
 
 /// How long the disk may be nearly full before backfill is abandoned, which releases the space of
 /// what has arrived.
 const SHORTAGE: Duration = Duration::from_mins(1);
 
 /// How long to wait before the first log line about silent machines.
-const WORD: Duration = Duration::from_secs(10);
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// Why a backfill was interrupted.
 #[derive(Debug, thiserror::Error)]
@@ -54,22 +54,22 @@ enum FetchError {
 
 /// The state of waiting for other machines.
 #[derive(Debug, Default)]
-struct Waiting {
+struct BackfillWait {
     since: Option<Instant>,
-    told: RateLimit,
+    log_limit: RateLimit,
     /// Since when the disk is nearly full.
     short_since: Option<Instant>,
 }
 
-impl Waiting {
+impl BackfillWait {
     /// Returns whether to wait for these machines, and logs that from time to time.
-    fn goes_on(&mut self, silent: &[Arc<str>]) -> bool {
+    fn keeps_waiting(&mut self, silent: &[Arc<str>]) -> bool {
         let since = *self.since.get_or_insert_with(Instant::now);
-        if !silent.is_empty() && since.elapsed() > WORD && self.told.is_due() {
+        if !silent.is_empty() && since.elapsed() > WARN_AFTER && self.log_limit.is_due() {
             let names = silent.join(", ");
             tracing::warn!("waiting for old history from unreachable or lagging machines: {names}");
         }
-        !silent.is_empty() && since.elapsed() < PATIENCE
+        !silent.is_empty() && since.elapsed() < WAIT_LIMIT
     }
 }
 
@@ -83,19 +83,19 @@ impl Past {
     /// Fetches missing history whenever there is any.
     pub(super) async fn backfill(self, fill: BackfillSource) {
         let mut shutdown = self.shutdown.clone();
-        let mut waiting = Waiting::default();
+        let mut waiting = BackfillWait::default();
         loop {
             let next = tokio::time::sleep_until(self.consensus.next_beat(INTERVAL));
             if !shutdown.allows(next).await {
                 return;
             }
             if self.log.missing().is_none() {
-                waiting = Waiting::default();
+                waiting = BackfillWait::default();
                 continue;
             }
             let make = Arc::clone(&fill.0);
             let Some(filler) = blocking(move || make()).await else {
-                waiting = Waiting::default();
+                waiting = BackfillWait::default();
                 continue;
             };
             match self.fetch_missing(filler, &mut waiting).await {
@@ -109,7 +109,7 @@ impl Past {
     async fn fetch_missing(
         &self,
         filler: Box<dyn FillHistory>,
-        waiting: &mut Waiting,
+        waiting: &mut BackfillWait,
     ) -> Result<(), FetchError> {
         if self.disk.is_low() {
             let since = *waiting.short_since.get_or_insert_with(Instant::now);
@@ -124,12 +124,12 @@ impl Past {
         let furthest = known.into_iter().min_by_key(|(_, oldest)| oldest.entry);
         // If no answering machine has it, a silent one may.
         match furthest.filter(|(_, oldest)| oldest.entry <= upto) {
-            Some((_, oldest)) if oldest.entry > from && waiting.goes_on(&silent) => Ok(()),
+            Some((_, oldest)) if oldest.entry > from && waiting.keeps_waiting(&silent) => Ok(()),
             Some((node, oldest)) => {
                 fetch(&self.others.peers, &self.disk, node, oldest, filler).await
             }
             None if !silent.is_empty() => {
-                waiting.goes_on(&silent);
+                waiting.keeps_waiting(&silent);
                 Ok(())
             }
             None => give_up(filler, "no machine keeps it").await,

@@ -19,7 +19,7 @@ use etcd_log::{Digest, LogId, RaftIndex};
 use etcd_projections::{Position, State};
 use tokio::time::Instant;
 
-use super::fill::Stints;
+use super::fill::ReplayThrottle;
 use super::handle::Past;
 use crate::state::replay::{Replay, ReplayError};
 
@@ -80,13 +80,13 @@ impl Past {
         range: Range<RaftIndex>,
         digest: Digest,
         stored: Position,
-        stints: &mut Stints,
+        throttle: &mut ReplayThrottle,
     ) -> Result<Confirmed, ReplayError> {
         let Range { start, end } = range;
         let first = state.position().index;
         let (mut replay, mut next) = (Replay::new(state, self.log.read(range)), start);
         let mut confirmed = None;
-        while stints.go_on(&self.gaps).await {
+        while throttle.pause(&self.gaps).await {
             let checked = replay.state().checked();
             let step = match replay.next().await {
                 Ok(Some(step)) => step,

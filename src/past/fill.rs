@@ -25,22 +25,22 @@ use crate::util::error_chain::ErrorChain;
 
 /// How long filling runs before it pauses for the same time, so that it uses at most half a core.
 /// It does not pause while a request waits for it.
-const STINT: Duration = Duration::from_millis(10);
+const TIME_SLICE: Duration = Duration::from_millis(10);
 
 /// The number of entries that are replayed at a time from the start of the log, where the state is
 /// always right.
 const PART_ENTRIES: u64 = 1000;
 
 /// The pauses of a long replay.
-pub(super) struct Stints {
+pub(super) struct ReplayThrottle {
     begun: Instant,
     shutdown: Shutdown,
 }
 
-impl Stints {
+impl ReplayThrottle {
     /// Pauses if it is time, unless a request waits. Returns `false` if the machine shuts down.
-    pub(super) async fn go_on(&mut self, gaps: &Gaps) -> bool {
-        if self.begun.elapsed() >= STINT {
+    pub(super) async fn pause(&mut self, gaps: &Gaps) -> bool {
+        if self.begun.elapsed() >= TIME_SLICE {
             let pause = if gaps.is_awaited() { Duration::ZERO } else { self.begun.elapsed() };
             tokio::select! {
                 // Timers must not be polled while the runtime shuts down.
@@ -62,7 +62,7 @@ struct Filling {
     /// The missing events.
     missing: Range<Position>,
     filler: EventFiller,
-    stints: Stints,
+    throttle: ReplayThrottle,
 }
 
 /// A state, and the next entry to apply to it.
@@ -166,8 +166,8 @@ impl Past {
             }
         };
         let Checkpoint { applied: began, state, .. } = start;
-        let stints = Stints { begun: Instant::now(), shutdown: self.shutdown.clone() };
-        let mut replay = Filling { events: events.clone(), began, missing, filler, stints };
+        let throttle = ReplayThrottle { begun: Instant::now(), shutdown: self.shutdown.clone() };
+        let mut replay = Filling { events: events.clone(), began, missing, filler, throttle };
         let (this, (sender, done)) = (self.clone(), oneshot::channel());
         spawn_busy(async move {
             let result = this.replay_into(&mut replay, (state, next_entry(began))).await;
@@ -237,7 +237,7 @@ impl Past {
             let now = self.published.now();
             (next_entry(now.applied), now.state.digest())
         };
-        let Filling { began, missing, stints, .. } = filling;
+        let Filling { began, missing, throttle, .. } = filling;
         let (mut state, mut next) = reached;
         let Some(began) = *began else {
             let upto = end.min(RaftIndex(next.0 + PART_ENTRIES));
@@ -245,7 +245,7 @@ impl Past {
         };
         loop {
             let (range, stored) = (next..end, missing.start);
-            match self.confirm(state.clone(), range, digest, stored, stints).await {
+            match self.confirm(state.clone(), range, digest, stored, throttle).await {
                 Ok(Confirmed::Upto(upto)) => return Ok(Some(((state, next), upto))),
                 Ok(Confirmed::Passed(passed, entry)) => (state, next) = (*passed, entry),
                 Ok(Confirmed::Wrong) => return Err(FillError::WrongCheckpoint(began)),
@@ -264,10 +264,10 @@ impl Past {
         (state, mut next): Reached,
         upto: RaftIndex,
     ) -> Result<Option<Reached>, FillError> {
-        let Filling { missing, filler, stints, .. } = filling;
+        let Filling { missing, filler, throttle, .. } = filling;
         let mut replay = Replay::new(state, self.log.read(next..upto));
         while next < upto && replay.state().position() < missing.end {
-            if !stints.go_on(&self.gaps).await {
+            if !throttle.pause(&self.gaps).await {
                 return Ok(None);
             }
             let before = replay.state().position();

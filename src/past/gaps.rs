@@ -128,13 +128,13 @@ impl Gaps {
         current.find(|part| wanted.is_within(&part.range)).map(|part| part.why.clone())
     }
 
-    fn want(&self, wanted: Cursor) -> Place<'_> {
+    fn want(&self, wanted: Cursor) -> WaiterSlot<'_> {
         let mut shared = self.shared();
         let number = shared.next;
         shared.next += 1;
         shared.wanted.insert(number, wanted);
         self.asked.notify_one();
-        Place { gaps: self, number }
+        WaiterSlot { gaps: self, number }
     }
 
     /// Waits until a request waits for a gap, or until this time.
@@ -198,12 +198,12 @@ impl Gaps {
 }
 
 /// The place of a waiting request.
-struct Place<'g> {
+struct WaiterSlot<'g> {
     gaps: &'g Gaps,
     number: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaiterSlot<'_> {
     fn drop(&mut self) {
         self.gaps.shared().wanted.remove(&self.number);
     }

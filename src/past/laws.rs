@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::deadline::Deadline;
 use super::history::{HistoryQuery, PastEvents};
 use super::net::{NetChange, net, touched};
-use super::restore::{LivesOn, RestoreQuery, is_untouched};
+use super::restore::{RestoreQuery, TtlPolicy, is_untouched};
 use super::restore_plan::{Plan, plan};
 use super::view::take_back;
 use super::{PastError, PointInTime};
@@ -31,7 +31,7 @@ struct World {
 
 /// A restore in a random log: after which entry, of which key, to which earlier state, and the time
 /// to live.
-type Restoring = (Any, KeyPath, Any, LivesOn);
+type Restoring = (Any, KeyPath, Any, TtlPolicy);
 
 impl World {
     /// Applies a log command by command, with restores in between.
@@ -73,7 +73,7 @@ impl World {
         take_back(&self.store, tree.clone(), (*now, then), key, in_time()).unwrap().0
     }
 
-    fn plan(&self, key: &KeyPath, at: usize, ttl: LivesOn) -> Result<Plan, PastError> {
+    fn plan(&self, key: &KeyPath, at: usize, ttl: TtlPolicy) -> Result<Plan, PastError> {
         let (then, base) = (self.states[at].0, self.state.position());
         let moment = PointInTime::Index(then.index);
         let query = RestoreQuery { key: key.clone(), at: moment, if_index: None, ttl };
@@ -138,12 +138,12 @@ fn deadline(node: &TreeNode) -> Option<LogTime> {
     }
 }
 
-fn lives_on() -> impl Strategy<Value = LivesOn> {
-    proptest::sample::select(vec![LivesOn::Rest, LivesOn::Keep, LivesOn::Drop])
+fn ttl_policy() -> impl Strategy<Value = TtlPolicy> {
+    proptest::sample::select(vec![TtlPolicy::Rest, TtlPolicy::Keep, TtlPolicy::Drop])
 }
 
 fn restores() -> impl Strategy<Value = Vec<Restoring>> {
-    proptest::collection::vec((any::<Any>(), prefix(), any::<Any>(), lives_on()), 0..4)
+    proptest::collection::vec((any::<Any>(), prefix(), any::<Any>(), ttl_policy()), 0..4)
 }
 
 fn collected(mut events: PastEvents) -> Vec<Arc<Event>> {
@@ -294,7 +294,7 @@ proptest! {
         restores in restores(),
         key in prefix(),
         at in any::<Any>(),
-        ttl in lives_on(),
+        ttl in ttl_policy(),
     ) {
         let mut world = World::of(&log, &restores);
         let at = at.index(world.states.len());
@@ -340,22 +340,22 @@ proptest! {
         let mut expected = then_held.clone();
         expected.retain(|key, node| {
             let has_passed = deadline(node).is_some_and(|deadline| deadline <= base.time);
-            ttl != LivesOn::Keep || !has_passed || before.get(key) == Some(node)
+            ttl != TtlPolicy::Keep || !has_passed || before.get(key) == Some(node)
         });
         prop_assert_eq!(values(&after), values(&expected));
         let is_left = net(&world.store, (then, position), &key, in_time()).unwrap();
-        prop_assert!(ttl == LivesOn::Keep || is_left.is_empty(), "{is_left:?}");
+        prop_assert!(ttl == TtlPolicy::Keep || is_left.is_empty(), "{is_left:?}");
         for (key, node) in after.iter().filter(|(_, node)| **node != TreeNode::Directory) {
             let (was, is) = (deadline(&then_held[key]), deadline(node));
             let rest = |was: LogTime, since: LogTime| {
                 base.time.plus_seconds((was.0 - since.0).div_ceil(1_000_000_000))
             };
             let expected = was.map(|was| match ttl {
-                LivesOn::Rest => rest(was, then.time),
-                LivesOn::Keep => rest(was, base.time),
-                LivesOn::Drop => was,
+                TtlPolicy::Rest => rest(was, then.time),
+                TtlPolicy::Keep => rest(was, base.time),
+                TtlPolicy::Drop => was,
             });
-            let is_dropped = ttl == LivesOn::Drop && is.is_none();
+            let is_dropped = ttl == TtlPolicy::Drop && is.is_none();
             prop_assert!(is == was || is == expected || is_dropped, "{key}: {was:?} {is:?}");
         }
         // No new directory is left, and every directory with a file is back.

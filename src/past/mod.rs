@@ -53,6 +53,10 @@ pub use history::{HistoryQuery, PastEvents};
 pub use moment::PointInTime;
 pub use net::{Diff, NetChange};
 pub use range_watch::{RangeChange, RangeWatch};
-pub use restore::{LivesOn, RestoreQuery, RestoreTarget, Restored};
+pub use restore::{RestoreQuery, RestoreTarget, Restored, TtlPolicy};
 pub use timeline::TimelinePart;
 pub use watch::{Seen, Start, Watch};
+
+/// The former name of [`TtlPolicy`].
+#[deprecated(note = "use `TtlPolicy`")]
+pub type LivesOn = TtlPolicy;

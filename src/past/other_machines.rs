@@ -74,7 +74,7 @@ enum Item {
 
 /// Why a machine's events cannot be used.
 #[derive(Debug, thiserror::Error)]
-enum ReceiveError {
+enum EventsError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("machine {0} sent invalid history: {1}")]
@@ -163,7 +163,7 @@ impl OtherMachines {
                     *self.last() = Some(node);
                     return Ok(Some(part));
                 }
-                Err(ReceiveError::Call(CallError::Refused {
+                Err(EventsError::Call(CallError::Refused {
                     refusal: Refusal::NoLongerKept { oldest: is },
                     ..
                 })) => oldest = Some(oldest.unwrap_or(is).min(is)),
@@ -185,7 +185,7 @@ impl OtherMachines {
         &self,
         node: NodeId,
         request: &HistoryRequest,
-    ) -> Result<Received, ReceiveError> {
+    ) -> Result<Received, EventsError> {
         let message = Request::History(request.clone());
         let conversation = self.peers.open_stream(node, &message, SILENCE).await?;
         let mut receiving = Receiving { node, request, conversation, last: None };
@@ -217,26 +217,26 @@ impl OtherMachines {
 }
 
 /// Logs why events were not received: as a warning if they are invalid.
-fn log(error: &ReceiveError, warning_limit: &RateLimit) {
+fn log(error: &EventsError, warning_limit: &RateLimit) {
     match error {
-        ReceiveError::Invalid(..) if warning_limit.is_due() => {
+        EventsError::Invalid(..) if warning_limit.is_due() => {
             tracing::warn!("cannot fetch history: {}", ErrorChain(error));
         }
-        ReceiveError::Invalid(..) | ReceiveError::Call(_) => {
+        EventsError::Invalid(..) | EventsError::Call(_) => {
             tracing::debug!("cannot fetch history: {}", ErrorChain(error));
         }
     }
 }
 
 impl Receiving<'_> {
-    async fn receive(&mut self) -> Result<Item, ReceiveError> {
+    async fn receive(&mut self) -> Result<Item, EventsError> {
         loop {
             match self.conversation.next().await? {
                 // A sign of life: the machine is still searching.
                 AnswerPart::Piece(text) if text.is_empty() => {}
                 AnswerPart::Piece(text) => {
                     let event = self.valid_event(&text);
-                    let event = event.map_err(|what| ReceiveError::Invalid(self.node, what))?;
+                    let event = event.map_err(|what| EventsError::Invalid(self.node, what))?;
                     self.last = Some(event.number);
                     return Ok(Item::Event(event));
                 }
@@ -330,7 +330,7 @@ mod tests {
     }
 
     /// Returns the numbers of the events received, and how far there are no more.
-    async fn receive(sender: Sender) -> Result<(Vec<u64>, EventNumber), ReceiveError> {
+    async fn receive(sender: Sender) -> Result<(Vec<u64>, EventNumber), EventsError> {
         let (_publisher, published) = published::channel(State::new(10), None);
         let others = OtherMachines::new(NodeId(1), peers_with(sender), published);
         let request = HistoryRequest {
@@ -358,7 +358,7 @@ mod tests {
         limit::begin();
         for first in [event(2, "/a"), event(10, "/a"), event(u64::MAX, "/a"), event(5, "/b")] {
             let result = receive(Sender { events: vec![first], reached: Some(UPTO) }).await;
-            assert!(matches!(result, Err(ReceiveError::Invalid(NodeId(2), _))), "{result:?}");
+            assert!(matches!(result, Err(EventsError::Invalid(NodeId(2), _))), "{result:?}");
         }
         for second in [event(4, "/a"), event(5, "/a")] {
             let events = vec![event(5, "/a"), second];

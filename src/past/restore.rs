@@ -58,13 +58,13 @@ pub struct RestoreQuery {
     /// Fails if anything there has changed after this command.
     pub if_index: Option<Index>,
     /// The time to live of the restored keys.
-    pub ttl: LivesOn,
+    pub ttl: TtlPolicy,
 }
 
 /// The time to live of a restored key that had a deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum LivesOn {
+pub enum TtlPolicy {
     /// The time that was left at the point in time.
     #[default]
     Rest,
@@ -116,9 +116,9 @@ impl RestoreQuery {
         };
         let if_index = if_index.map_or_else(String::new, |index| index.0.to_string());
         let ttl = match ttl {
-            LivesOn::Rest => "rest",
-            LivesOn::Keep => "keep",
-            LivesOn::Drop => "drop",
+            TtlPolicy::Rest => "rest",
+            TtlPolicy::Keep => "keep",
+            TtlPolicy::Drop => "drop",
         };
         RequestHash::of(["restore", key.as_str(), &at, &if_index, ttl])
     }
@@ -133,7 +133,7 @@ fn command_of(restore: Restore, once: Option<&Once>) -> Command {
 }
 
 /// The computed changes of a restore.
-struct WorkedOut {
+struct ComputedRestore {
     command: Restore,
     /// The number of keys that change.
     changed: usize,
@@ -210,9 +210,9 @@ impl Past {
                     return Ok(before);
                 }
             }
-            let WorkedOut { command, changed, is_current } =
-                match self.work_out(&query, now, deadline).await {
-                    Ok(worked_out) => worked_out,
+            let ComputedRestore { command, changed, is_current } =
+                match self.compute_restore(&query, now, deadline).await {
+                    Ok(computed) => computed,
                     // The restore may have succeeded meanwhile, which may have caused the error.
                     Err(error) => {
                         let Some(once) = &once else { return Err(error) };
@@ -271,17 +271,17 @@ impl Past {
     }
 
     /// Computes the command of a restore for the current state.
-    async fn work_out(
+    async fn compute_restore(
         &self,
         query: &RestoreQuery,
         now: LogTime,
         deadline: Deadline,
-    ) -> Result<WorkedOut, PastError> {
+    ) -> Result<ComputedRestore, PastError> {
         let Planned { plan: Plan { mut command, diff }, base, view, .. } =
             self.plan(query, now, deadline).await?;
         drop(view);
         if command.changes.is_empty() {
-            return Ok(WorkedOut { command, changed: 0, is_current: true });
+            return Ok(ComputedRestore { command, changed: 0, is_current: true });
         }
         let events = self.events.clone().ok_or(PastError::NoStore)?;
         let (newest, key) = (self.published.position(), command.key.clone());
@@ -291,7 +291,7 @@ impl Past {
         if is_current {
             command.base = newest.index;
         }
-        Ok(WorkedOut { command, changed: diff.len(), is_current })
+        Ok(ComputedRestore { command, changed: diff.len(), is_current })
     }
 
     /// Computes a restore for the current state, once the events since then are stored.
@@ -434,13 +434,13 @@ mod tests {
         };
         let index = PointInTime::Index(Index(4));
         let hashes = [
-            query(index, None, LivesOn::Rest),
-            query(PointInTime::Index(Index(5)), None, LivesOn::Rest),
-            query(PointInTime::Time(LogTime(4)), None, LivesOn::Rest),
-            query(PointInTime::Ago(4), None, LivesOn::Rest),
-            query(index, Some(4), LivesOn::Rest),
-            query(index, None, LivesOn::Keep),
-            query(index, None, LivesOn::Drop),
+            query(index, None, TtlPolicy::Rest),
+            query(PointInTime::Index(Index(5)), None, TtlPolicy::Rest),
+            query(PointInTime::Time(LogTime(4)), None, TtlPolicy::Rest),
+            query(PointInTime::Ago(4), None, TtlPolicy::Rest),
+            query(index, Some(4), TtlPolicy::Rest),
+            query(index, None, TtlPolicy::Keep),
+            query(index, None, TtlPolicy::Drop),
         ];
         for (at, hash) in hashes.iter().enumerate() {
             assert_eq!(hashes.iter().filter(|other| *other == hash).count(), 1, "{at}");

@@ -8,7 +8,7 @@ use etcd_projections::{KeyTree, Position, Rejection, TreeNode, is_reserved};
 
 use super::error::PastError;
 use super::net::{NetChange, Touched};
-use super::restore::{LivesOn, RestoreQuery};
+use super::restore::{RestoreQuery, TtlPolicy};
 
 /// The command of a restore, and its net changes.
 pub(super) struct Plan {
@@ -61,7 +61,7 @@ fn check_size(restore: &Restore) -> Result<(), PastError> {
 struct Planner<'a> {
     now: &'a KeyTree,
     then: &'a KeyTree,
-    ttl: LivesOn,
+    ttl: TtlPolicy,
     /// The logged times of the past and of the current state.
     times: (LogTime, LogTime),
 }
@@ -136,9 +136,9 @@ impl<'a> Planner<'a> {
             Ttl::new(nanos.div_ceil(1_000_000_000))
         };
         match self.ttl {
-            LivesOn::Drop => Some(None),
-            LivesOn::Rest => left(then).map(Some),
-            LivesOn::Keep => left(now).map(Some),
+            TtlPolicy::Drop => Some(None),
+            TtlPolicy::Rest => left(then).map(Some),
+            TtlPolicy::Keep => left(now).map(Some),
         }
     }
 

@@ -198,20 +198,20 @@ impl Watch {
         let mut end = pin!(end);
         loop {
             let signal = self.listener.signal();
-            let mut rung = pin!(signal.notified());
+            let mut notified = pin!(signal.notified());
             // Events published from here on are not missed.
-            rung.as_mut().enable();
+            notified.as_mut().enable();
             if self.shutdown.has_begun() {
                 return Err(WatchError::Shutdown);
             }
             let found = match self.advance() {
-                Look::Found(found) => Some(found),
+                RingLookup::Found(found) => Some(found),
                 // Boxed: few watches are behind for long, and otherwise the future of each would be
                 // larger.
-                Look::Behind => Box::pin(self.next_old(rung.as_mut())).await?,
-                Look::Nothing => {
+                RingLookup::Behind => Box::pin(self.next_old(notified.as_mut())).await?,
+                RingLookup::Nothing => {
                     tokio::select! {
-                        () = rung => None,
+                        () = notified => None,
                         // Boxed for the same reason.
                         () = end.as_mut() => return Box::pin(self.next_until_now()).await,
                         () = self.shutdown.begun() => return Err(WatchError::Shutdown),
@@ -228,12 +228,12 @@ impl Watch {
     async fn next_until_now(&mut self) -> Result<Option<WithRevisions>, WatchError> {
         loop {
             let signal = self.listener.signal();
-            let mut rung = pin!(signal.notified());
-            rung.as_mut().enable();
+            let mut notified = pin!(signal.notified());
+            notified.as_mut().enable();
             let found = match self.advance() {
-                Look::Found(found) => Some(found),
-                Look::Behind => self.next_old(rung).await?,
-                Look::Nothing => return Ok(None),
+                RingLookup::Found(found) => Some(found),
+                RingLookup::Behind => self.next_old(notified).await?,
+                RingLookup::Nothing => return Ok(None),
             };
             if let Some(found) = found {
                 return self.take(found).map(Some);
@@ -252,15 +252,15 @@ impl Watch {
     }
 
     /// Advances to the next event in the ring, and not past it.
-    fn advance(&mut self) -> Look {
+    fn advance(&mut self) -> RingLookup {
         let now = self.past.published.now();
         let position = now.state.position();
         match self.behind.as_ref().and_then(|behind| behind.has_more(position)) {
-            Some(true) => return Look::Behind,
-            Some(false) => return Look::Nothing,
+            Some(true) => return RingLookup::Behind,
+            Some(false) => return RingLookup::Nothing,
             None => {}
         }
-        let Some(number) = self.next_in(now.state.ring()) else { return Look::Behind };
+        let Some(number) = self.next_in(now.state.ring()) else { return RingLookup::Behind };
         // The ring has what was read from the store and not returned yet.
         self.behind = None;
         let ring = now.state.ring();
@@ -268,14 +268,14 @@ impl Watch {
             self.cursor = Cursor::Number(event.number);
             self.seen.index = upto(event.index).index;
             let revisions = self.range.as_ref().and_then(|_| ring.revisions(event.number));
-            return Look::Found((Arc::clone(event), revisions.copied().map(Box::new)));
+            return RingLookup::Found((Arc::clone(event), revisions.copied().map(Box::new)));
         }
         let next = now.state.position().event.next();
         // The cursor of a watch that starts in the future stays where it is.
         self.cursor = Cursor::Number(next.max(number));
         self.seen = now.state.position();
         self.has_begun |= self.seen.index >= self.from_index;
-        Look::Nothing
+        RingLookup::Nothing
     }
 
     /// Returns the event number at which to continue in the ring, or `None` if the ring does not
@@ -297,11 +297,11 @@ impl Watch {
     /// Returns the next event that is older than the ring. Returns `None` if none was found yet:
     /// the ring may have the next one.
     ///
-    /// A watch that asks for refreshes waits here once it has read everything. `rung` must be
+    /// A watch that asks for refreshes waits here once it has read everything. `notified` must be
     /// enabled.
     async fn next_old(
         &mut self,
-        rung: Pin<&mut Notified<'_>>,
+        notified: Pin<&mut Notified<'_>>,
     ) -> Result<Option<WithRevisions>, WatchError> {
         // The ring begins after skipped numbers, so each watch from before them gets here.
         self.cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
@@ -346,7 +346,7 @@ impl Watch {
         // Changes of other keys do not ring. Under constant writes, looking again would never end.
         if next.is_none() && behind.read_upto.is_some_and(|upto| upto >= now) {
             tokio::select! {
-                () = rung => {}
+                () = notified => {}
                 () = self.shutdown.begun() => return Err(WatchError::Shutdown),
             }
         }
@@ -395,7 +395,7 @@ fn upto(index: Index) -> Position {
     Position { index: Index(index.0.saturating_sub(1)), ..Position::default() }
 }
 
-enum Look {
+enum RingLookup {
     Found(WithRevisions),
     /// The ring does not reach back that far.
     Behind,

@@ -50,13 +50,13 @@ type Key = (String, IpAddr);
 /// The login attempts by user and address.
 #[derive(Debug, Default)]
 pub(super) struct LoginThrottle {
-    failed: Mutex<HashMap<Key, Entry>>,
+    failed: Mutex<HashMap<Key, ThrottleEntry>>,
     /// Limits the parallel password checks for each address.
     checks: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct ThrottleEntry {
     turn: Arc<Turn<FailedAttempts>>,
     used: Instant,
 }
@@ -107,7 +107,8 @@ impl LoginThrottle {
         if failed.len() >= MOST && !failed.contains_key(&key) {
             evict_half(&mut failed);
         }
-        let entry = failed.entry(key).or_insert_with(|| Entry { turn: Arc::default(), used: now });
+        let entry =
+            failed.entry(key).or_insert_with(|| ThrottleEntry { turn: Arc::default(), used: now });
         entry.used = now;
         Arc::clone(&entry.turn)
     }
@@ -115,8 +116,8 @@ impl LoginThrottle {
 
 /// Removes the half of the entries with the fewest failed attempts, the oldest of these first. So
 /// an attacker cannot reset a count by trying many user names.
-fn evict_half(failed: &mut HashMap<Key, Entry>) {
-    let weight = |entry: &Entry| {
+fn evict_half(failed: &mut HashMap<Key, ThrottleEntry>) {
+    let weight = |entry: &ThrottleEntry| {
         // An entry with an attempt in progress is kept.
         let count = entry.turn.try_lock().map_or(u32::MAX, |failed| failed.counted());
         (count, entry.used)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use etcd_log::{ClusterId, LogError, LogReader, sync_dir};
 
 use super::error::{ServeError, system};
-use super::founding::{Search, Start};
+use super::founding::{BootstrapMode, Search};
 use super::listen::{Listeners, describe};
 use super::options::Options;
 use crate::peers::Connect;
@@ -50,8 +50,10 @@ pub(crate) async fn bootstrap(
         machine.client_url
     );
     match Search::new(&machine, options.log_format, &options.join, network).run(listeners).await {
-        Ok(Start::Joined(cluster)) => Ok(Identity { cluster, ..identity }),
-        Ok(Start::Founds { machines }) => found(data_dir, &identity.name, machines, &options.join),
+        Ok(BootstrapMode::Joined(cluster)) => Ok(Identity { cluster, ..identity }),
+        Ok(BootstrapMode::Founds { machines }) => {
+            found(data_dir, &identity.name, machines, &options.join)
+        }
         Err(refused) => {
             // The next attempt may use another name.
             data_dir.clear_pending_join()?;

@@ -24,10 +24,10 @@ const MOST_BYTES: usize = 256 << 20;
 
 /// The views. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct TxnViews(Arc<Mutex<Views>>);
+pub struct TxnViews(Arc<Mutex<RecentViews>>);
 
 #[derive(Debug, Default)]
-struct Views {
+struct RecentViews {
     /// The number of waiting clients, by the value of `noted` when they began to wait.
     waiting: BTreeMap<u64, usize>,
     /// The number of views noted so far.
@@ -97,7 +97,7 @@ fn replaced_by(event: &Event) -> usize {
 }
 
 /// Drops the first views, which can take long, without the lock.
-fn drop_first(mut views: MutexGuard<'_, Views>, count: usize) {
+fn drop_first(mut views: MutexGuard<'_, RecentViews>, count: usize) {
     let dropped: Vec<_> = views.trees.drain(..count).collect();
     if views.trees.is_empty() {
         views.replaced = 0;

@@ -49,7 +49,7 @@ enum ClockFileError {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Contents {
+struct ClockFileContents {
     format: u32,
     wall: LogTime,
     log: LogTime,
@@ -89,7 +89,7 @@ impl ClockFile {
             return Err(ClockFileError::NewerFormat { path, found });
         }
         let contents = serde_json::from_slice(&text);
-        let Contents { wall, log, sum, .. } =
+        let ClockFileContents { wall, log, sum, .. } =
             contents.map_err(|source| ClockFileError::Malformed { path: path.clone(), source })?;
         let reading = ClockReading { wall, log };
         if reading.sum() == sum { Ok(Some(reading)) } else { Err(ClockFileError::Checksum(path)) }
@@ -112,7 +112,7 @@ impl ClockFile {
             return removed.map_or(Ok(()), |()| sync_dir(dir));
         };
         let ClockReading { wall, log } = reading;
-        let contents = Contents { format: FORMAT, wall, log, sum: reading.sum() };
+        let contents = ClockFileContents { format: FORMAT, wall, log, sum: reading.sum() };
         let text = serde_json::to_string(&contents).expect("times serialize");
         write_durably(path, |mut file: &File| writeln!(file, "{text}"))
     }

@@ -94,14 +94,14 @@ pub(super) struct Material {
     pub(super) own: Arc<CertifiedKey>,
     /// The identity and validity of the port's own certificate.
     pub(super) identity: CertificateIdentity,
-    pub(super) authorities: Option<Authorities>,
+    pub(super) authorities: Option<TrustedAuthorities>,
     /// Whether certificates for the other port are valid for this one, too.
     pub(super) is_shared: bool,
 }
 
 /// The trusted certificate authorities.
 #[derive(Debug)]
-pub(super) struct Authorities {
+pub(super) struct TrustedAuthorities {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) revoked: Vec<CertificateRevocationListDer<'static>>,
 }
@@ -148,7 +148,7 @@ impl TlsFiles {
                     }
                     _ => Vec::new(),
                 };
-                Some(Authorities { roots, revoked })
+                Some(TrustedAuthorities { roots, revoked })
             }
             _ => None,
         };

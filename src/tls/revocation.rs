@@ -22,7 +22,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::files::{Authorities, TlsFault};
+use super::files::{TlsFault, TrustedAuthorities};
 use super::identity::Issuer;
 use super::provider;
 
@@ -38,7 +38,7 @@ struct Verifier<V: ?Sized> {
 /// Returns the verifier for clients. With `allow_joining`, clients without a certificate are
 /// accepted.
 pub(super) fn client_verifier(
-    authorities: &Authorities,
+    authorities: &TrustedAuthorities,
     allow_joining: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsFault> {
     let roots = &authorities.roots;
@@ -53,7 +53,7 @@ pub(super) fn client_verifier(
 
 /// Returns the verifier for servers.
 pub(super) fn server_verifier(
-    authorities: &Authorities,
+    authorities: &TrustedAuthorities,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsFault> {
     let roots = &authorities.roots;
     Ok(Arc::new(Verifier::<WebPkiServerVerifier>::new(&authorities.revoked, |list| {
@@ -216,7 +216,7 @@ mod tests {
         let pem: String = all.iter().map(|one| &*one.authority.certificate).collect();
         let list = |pem: &&str| CertificateRevocationListDer::from_pem_slice(pem.as_bytes());
         let revoked = lists.iter().map(|pem| list(pem).unwrap()).collect();
-        let authorities = Authorities { roots: roots(pem.as_bytes()).unwrap(), revoked };
+        let authorities = TrustedAuthorities { roots: roots(pem.as_bytes()).unwrap(), revoked };
         client_verifier(&authorities, false).unwrap()
     }
 
@@ -252,7 +252,7 @@ mod tests {
         let mut bytes = list.to_vec();
         *bytes.last_mut().unwrap() ^= 1;
         let roots = roots(signed.authority.certificate.as_bytes()).unwrap();
-        let authorities = Authorities { roots, revoked: vec![bytes.into()] };
+        let authorities = TrustedAuthorities { roots, revoked: vec![bytes.into()] };
         let verifier = client_verifier(&authorities, false).unwrap();
         assert!(verified(&*verifier, &signed.good).is_err());
     }

@@ -44,7 +44,7 @@ pub struct Change {
 
 /// A key in a listing of the API.
 #[derive(Debug, Deserialize)]
-struct Line {
+struct AccountLine {
     key: KeyPath,
     value: String,
     #[serde(default)]
@@ -187,7 +187,7 @@ pub async fn list_tokens(at: &Endpoint, out: &mut impl Write) -> Result<(), Acco
 }
 
 /// Lists the accounts of one kind.
-async fn lines(at: &Endpoint, kind: &str) -> Result<Vec<Line>, AccountError> {
+async fn lines(at: &Endpoint, kind: &str) -> Result<Vec<AccountLine>, AccountError> {
     let path = format!("/v1/keys/_etcd/auth/{kind}?recursive=true");
     let answer = from_machine(at, ask(at, Method::GET, &path, "").await).await?;
     match answer.status {

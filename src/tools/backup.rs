@@ -60,7 +60,7 @@ pub enum BackupCommandError {
 
 /// A backup series of a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct BackupSeries {
     pub(super) cluster: String,
     pub(super) machine: String,
     /// The path below the URL.
@@ -138,7 +138,7 @@ async fn ask_for_backup(dir: &Path, to: &BackupUrl) -> Result<BackupStatus, Back
 /// If there are none, or they cannot be read.
 pub fn list(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCommandError> {
     let rows = found(&*from.open()?, from)?.into_iter().map(|found| {
-        let Found { cluster, machine, first, last, bytes, written, .. } = found;
+        let BackupSeries { cluster, machine, first, last, bytes, written, .. } = found;
         let (commands, size) = (format!("{} to {}", first.0, last.0), ByteSize(bytes).to_string());
         let written = DateTime::<Utc>::from(written).to_rfc3339_opts(SecondsFormat::Secs, true);
         [cluster, machine, commands, size, written]
@@ -237,7 +237,7 @@ pub(super) fn fetch(
 pub(super) fn found(
     destination: &dyn BackupStore,
     url: &BackupUrl,
-) -> Result<Vec<Found>, BackupCommandError> {
+) -> Result<Vec<BackupSeries>, BackupCommandError> {
     let mut all = Vec::new();
     for (cluster, machine, folder) in folders(destination, url)? {
         let files = destination.list(&format!("{folder}/archive"))?;
@@ -248,7 +248,7 @@ pub(super) fn found(
         let (first, last) = (*first, *last);
         let bytes = files.iter().map(|file| file.bytes).sum();
         let written = files.iter().map(|file| file.written).max().unwrap_or(SystemTime::UNIX_EPOCH);
-        all.push(Found { cluster, machine, folder, first, last, bytes, written });
+        all.push(BackupSeries { cluster, machine, folder, first, last, bytes, written });
     }
     if all.is_empty() { Err(BackupCommandError::Nothing(url.clone())) } else { Ok(all) }
 }

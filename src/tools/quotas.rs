@@ -16,7 +16,7 @@ use crate::util::printable::Printable;
 
 /// A quota in a listing of the API.
 #[derive(Debug, Deserialize)]
-struct Line {
+struct QuotaLine {
     prefix: KeyPath,
     bytes: u64,
     used: u64,
@@ -52,8 +52,8 @@ pub async fn set(
 pub async fn list(at: &Endpoint, out: &mut impl Write) -> Result<(), AccountError> {
     let answer = ask_for(at, Method::GET, "/v1/quotas/", "").await?;
     let lines = answer.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let lines = lines.map(serde_json::from_slice).collect::<Result<Vec<Line>, _>>()?;
-    let rows = lines.into_iter().map(|Line { prefix, bytes, used }| {
+    let lines = lines.map(serde_json::from_slice).collect::<Result<Vec<QuotaLine>, _>>()?;
+    let rows = lines.into_iter().map(|QuotaLine { prefix, bytes, used }| {
         [prefix.to_string(), ByteSize(bytes).to_string(), ByteSize(used).to_string()]
     });
     Ok(table::write(out, ["KEY", "QUOTA", "USED"], rows)?)

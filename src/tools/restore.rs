@@ -19,7 +19,7 @@ use std::sync::Arc;
 use etcd_log::{Index, IoError, LogError, Wal, WalOptions};
 use etcd_projections::Position;
 
-use super::backup::{BackupCommandError, Found, Purpose, fetch, found};
+use super::backup::{BackupCommandError, BackupSeries, Purpose, fetch, found};
 use super::force_new_cluster::{RecoverError, SurvivingLog, append, replay};
 use super::log::{Fork, LogPath, ToolError, fork_into};
 use super::new_cluster::Founding;
@@ -148,7 +148,7 @@ fn is_of_backup(error: &RestoreError) -> bool {
 /// Removes all files if that fails.
 async fn restore_from(
     destination: &dyn BackupStore,
-    (found, newest): (&Found, Index),
+    (found, newest): (&BackupSeries, Index),
     data_dir: &DataDir,
     restore: &Restore,
 ) -> Result<(Identity, Position), RestoreError> {
@@ -182,7 +182,10 @@ fn is_free(dir: &Path) -> bool {
 
 /// Returns the backups of the only cluster, those with the latest commands first. For a point in
 /// time, only those with the complete history.
-fn best_first(mut all: Vec<Found>, restore: &Restore) -> Result<Vec<Found>, RestoreError> {
+fn best_first(
+    mut all: Vec<BackupSeries>,
+    restore: &Restore,
+) -> Result<Vec<BackupSeries>, RestoreError> {
     let mut clusters: Vec<_> = all.iter().map(|found| found.cluster.clone()).collect();
     clusters.dedup();
     if clusters.len() > 1 {
@@ -213,7 +216,7 @@ fn best_first(mut all: Vec<Found>, restore: &Restore) -> Result<Vec<Found>, Rest
 async fn restore_all(
     data_dir: &DataDir,
     fetched: &Path,
-    found: &Found,
+    found: &BackupSeries,
     restore: &Restore,
     founding: Founding,
 ) -> Result<(Identity, Position), RestoreError> {

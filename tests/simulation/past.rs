@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd::node::{
-    Client, Freshness, HistoryQuery, LivesOn, Node, PastError, PointInTime, RestoreQuery, Restored,
-    WriteError,
+    Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RestoreQuery, Restored,
+    TtlPolicy, WriteError,
 };
 use etcd::security::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
@@ -48,7 +48,7 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
         return;
     }
     let point = PointInTime::Index(at);
-    let query = RestoreQuery { key: top.clone(), at: point, if_index: None, ttl: LivesOn::Rest };
+    let query = RestoreQuery { key: top.clone(), at: point, if_index: None, ttl: TtlPolicy::Rest };
     let id: Option<RequestId> = world.dice().one_in(2).then(|| world.unique().parse().unwrap());
     let restored = node.restore(query.clone(), id.clone(), LIMIT).await;
     if let (Ok(first), Some(id)) = (&restored, id)

@@ -13,17 +13,17 @@ const IDLE_CHECKS: u32 = 3;
 
 /// Counts the calls on a connection.
 #[derive(Clone, Debug, Default)]
-pub(in crate::api) struct CallCounter(Arc<Counts>);
+pub(in crate::api) struct CallCounter(Arc<CallCounts>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct CallCounts {
     begun: AtomicU64,
     ended: AtomicU64,
 }
 
 /// A call, until its answer was sent.
 #[derive(Debug)]
-pub(in crate::api) struct CountedCall(Arc<Counts>);
+pub(in crate::api) struct CountedCall(Arc<CallCounts>);
 
 impl CallCounter {
     pub(in crate::api) fn begin(&self) -> CountedCall {

@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::call_counter::CountedCall;
-use super::unsent::{Connection, Unsent};
+use super::unsent::{AbortableConnection, Unsent};
 use crate::node::ReadPermit;
 use crate::util::task;
 
@@ -111,7 +111,7 @@ pub(in crate::api) type SentAnswers<M> = ReceiverStream<Result<(M, Option<Unsent
 /// Takes the answers of a stream. It holds only one, so that a slow client delays those that follow.
 pub(in crate::api) struct Answers<M> {
     sender: mpsc::Sender<Result<(M, Option<Unsent>), Failure>>,
-    connection: Connection,
+    connection: AbortableConnection,
 }
 
 impl<M> Answers<M> {
@@ -240,7 +240,7 @@ pub(in crate::api) fn answer_stream<M: Message + 'static>(
 
 /// Returns the messages that a task sends, until it ends. Its failure is the last one.
 pub(in crate::api) fn answers<M, F>(
-    connection: Connection,
+    connection: AbortableConnection,
     serve: impl FnOnce(Answers<M>) -> F,
 ) -> SentAnswers<M>
 where
@@ -280,7 +280,7 @@ pub(in crate::api) fn time_limit(headers: &HeaderMap) -> Option<Duration> {
 pub(in crate::api) async fn answer(
     message: &impl Message,
     permit: Option<ReadPermit>,
-    connection: &Connection,
+    connection: &AbortableConnection,
 ) -> Response<GrpcBody> {
     let Ok(unsent) = Unsent::reserve(message.encoded_len(), permit, connection).await else {
         return failed(BUSY);

@@ -68,7 +68,7 @@ pub(in crate::api) fn check(bytes: &[u8]) -> Result<Option<Head>, Refusal> {
         // Such as a TLS handshake or a frame of another machine, which may contain no newline.
         return Err(Refusal::Malformed);
     }
-    let mut fields: Option<Fields> = None;
+    let mut fields: Option<HeadFields> = None;
     loop {
         let Some(length) = memchr::memchr(b'\n', &bytes[at..]) else {
             return if bytes.len() < HEAD_BYTES { Ok(None) } else { Err(Refusal::TooLarge) };
@@ -79,7 +79,7 @@ pub(in crate::api) fn check(bytes: &[u8]) -> Result<Option<Head>, Refusal> {
             return Err(Refusal::TooLarge);
         }
         match &mut fields {
-            None => fields = Some(Fields::below(line)?),
+            None => fields = Some(HeadFields::below(line)?),
             Some(fields) if line.is_empty() => {
                 return Ok(Some(Head { length: at, body: fields.body()? }));
             }
@@ -90,7 +90,7 @@ pub(in crate::api) fn check(bytes: &[u8]) -> Result<Option<Head>, Refusal> {
 
 /// The relevant fields of a head.
 #[derive(Debug, Default)]
-struct Fields {
+struct HeadFields {
     /// Whether the version is HTTP/1.1 rather than 1.0.
     is_1_1: bool,
     count: usize,
@@ -99,7 +99,7 @@ struct Fields {
     is_chunked: bool,
 }
 
-impl Fields {
+impl HeadFields {
     /// Checks the request line.
     fn below(request_line: &[u8]) -> Result<Self, Refusal> {
         let version = request_line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();

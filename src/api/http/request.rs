@@ -16,7 +16,7 @@ use super::form::{check_form, check_raw, decode, decode_in_place};
 use super::head::number;
 use super::problem::Problem;
 use crate::backup::{BackupUrl, InvalidUrl};
-use crate::node::{Client, Freshness, LivesOn, PointInTime};
+use crate::node::{Client, Freshness, PointInTime, TtlPolicy};
 use crate::security::PASSWORD_BYTES;
 use crate::state::filter::Actions;
 use crate::util::blocking::{LONG_BYTES, busy, busy_limited};
@@ -372,11 +372,11 @@ impl Fields {
     }
 
     /// Returns how a restore sets the time to live of keys.
-    pub(in crate::api) fn lives_on(&self) -> Result<LivesOn, Problem> {
+    pub(in crate::api) fn ttl_policy(&self) -> Result<TtlPolicy, Problem> {
         match self.get("ttl") {
-            None | Some(b"rest") => Ok(LivesOn::Rest),
-            Some(b"keep") => Ok(LivesOn::Keep),
-            Some(b"drop") => Ok(LivesOn::Drop),
+            None | Some(b"rest") => Ok(TtlPolicy::Rest),
+            Some(b"keep") => Ok(TtlPolicy::Keep),
+            Some(b"drop") => Ok(TtlPolicy::Drop),
             Some(_) => Err(Problem::invalid("Restore: TTL Must Be rest, keep Or drop")),
         }
     }

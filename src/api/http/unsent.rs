@@ -41,7 +41,7 @@ fn all_kib() -> usize {
 
 /// A connection that can be aborted.
 #[derive(Clone, Debug)]
-pub(in crate::api) struct Connection {
+pub(in crate::api) struct AbortableConnection {
     transport: Transport,
     /// When the client has last read a piece of any answer.
     read_at: Arc<Mutex<Instant>>,
@@ -53,7 +53,7 @@ pub(in crate::api) enum Transport {
     Http2(Arc<Notify>),
 }
 
-impl Connection {
+impl AbortableConnection {
     pub(in crate::api) fn new(transport: Transport) -> Self {
         Self { transport, read_at: Arc::new(Mutex::new(Instant::now())) }
     }
@@ -69,7 +69,7 @@ impl Connection {
 /// An answer that was not sent yet. Its memory is free when this is dropped.
 #[derive(Debug)]
 pub(in crate::api) struct Unsent {
-    connection: Connection,
+    connection: AbortableConnection,
     _sent: oneshot::Sender<()>,
 }
 
@@ -86,7 +86,7 @@ impl Unsent {
     pub(in crate::api) async fn reserve(
         bytes: usize,
         permit: Option<ReadPermit>,
-        connection: &Connection,
+        connection: &AbortableConnection,
     ) -> Result<Option<Self>, NoMemory> {
         let reserving = Self::reserve_for(bytes, permit, connection, PIECE_LIMIT);
         timeout(MEMORY_LIMIT, reserving).await.map_err(|_| NoMemory)
@@ -95,7 +95,7 @@ impl Unsent {
     /// As [`Self::reserve`], for a message of a stream, which waits as long as necessary.
     pub(in crate::api) async fn reserve_message(
         bytes: usize,
-        connection: &Connection,
+        connection: &AbortableConnection,
     ) -> Option<Self> {
         Self::reserve_for(bytes, None, connection, MESSAGE_LIMIT).await
     }
@@ -103,7 +103,7 @@ impl Unsent {
     async fn reserve_for(
         bytes: usize,
         permit: Option<ReadPermit>,
-        connection: &Connection,
+        connection: &AbortableConnection,
         limit: Duration,
     ) -> Option<Self> {
         if bytes <= SMALL_BYTES && permit.is_none() {

@@ -323,18 +323,18 @@ impl Listing {
     }
 
     /// Returns a writer for the listing.
-    fn writer(&self) -> Writer {
-        Writer { kind: self.kind, has_begun: false }
+    fn writer(&self) -> ListingWriter {
+        ListingWriter { kind: self.kind, has_begun: false }
     }
 }
 
 /// Writes the entries of a listing.
-struct Writer {
+struct ListingWriter {
     kind: ListingKind,
     has_begun: bool,
 }
 
-impl Writer {
+impl ListingWriter {
     /// Writes an entry.
     fn write(&mut self, out: &mut Vec<u8>, key: &KeyPath, node: &TreeNode, view: &View) {
         out.extend_from_slice(match (self.kind, self.has_begun) {

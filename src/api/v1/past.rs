@@ -210,7 +210,7 @@ pub(super) async fn restore(
         return Err(Rejection::Reserved(key).into());
     }
     let at = fields.point_in_time("at", "At")?.ok_or(Problem::invalid("Restore: At Required"))?;
-    let (if_index, ttl) = (fields.if_index()?, fields.lives_on()?);
+    let (if_index, ttl) = (fields.if_index()?, fields.ttl_policy()?);
     let query = RestoreQuery { key: key.clone(), at, if_index, ttl };
     let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
     let problem = |error| {

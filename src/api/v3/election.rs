@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::events::event;
 use super::kv::{header, key_of};
 use super::message::{self, messages};
-use super::queue::{Head, Queue, only_if, put};
+use super::queue::{QueueHead, WaitQueue, only_if, put};
 use super::range::{key_value, signed};
 use super::watch::count_watch;
 use super::wire::{HeaderResponse, KeyValue, ResponseHeader};
@@ -66,8 +66,8 @@ pub(super) async fn campaign(
     limit: Duration,
 ) -> Result<Reply<CampaignResponse>, Failure> {
     let CampaignRequest { name, lease, value } = request;
-    let Head { key, lease, created, revision } =
-        Queue::of(client, &name, limit)?.enter(lease, &value).await?;
+    let QueueHead { key, lease, created, revision } =
+        WaitQueue::of(client, &name, limit)?.enter(lease, &value).await?;
     let leader = LeaderKey { name, key: key.as_str().into(), rev: signed(created.0), lease };
     Ok(CampaignResponse { header: header(client, revision), leader: Some(leader) }.into())
 }
@@ -107,7 +107,7 @@ pub(super) async fn leader(
     request: LeaderRequest,
     limit: Duration,
 ) -> Result<Reply<LeaderResponse>, Failure> {
-    let (revision, kv) = current_leader(&Queue::of(client, &request.name, limit)?).await?;
+    let (revision, kv) = current_leader(&WaitQueue::of(client, &request.name, limit)?).await?;
     Ok(LeaderResponse { header: header(client, revision), kv: Some(kv.ok_or(NO_LEADER)?) }.into())
 }
 
@@ -119,7 +119,8 @@ pub(super) async fn observe(
     answers: Answers<LeaderResponse>,
 ) -> Result<(), Failure> {
     let Some(request) = requests.next().await.transpose()? else { return Ok(()) };
-    let (queue, _counted) = (Queue::of(&client, &request.name, DEFAULT_TIMEOUT)?, count_watch()?);
+    let (queue, _counted) =
+        (WaitQueue::of(&client, &request.name, DEFAULT_TIMEOUT)?, count_watch()?);
     loop {
         tokio::select! {
             observed = observe_one(&client, &queue, &answers) => observed?,
@@ -131,7 +132,7 @@ pub(super) async fn observe(
 /// Sends the values of the current leader until it is gone. Without a leader, waits for a candidate.
 async fn observe_one(
     client: &Client,
-    queue: &Queue<'_>,
+    queue: &WaitQueue<'_>,
     answers: &Answers<LeaderResponse>,
 ) -> Result<(), Failure> {
     let send = |revision, kv| {
@@ -155,6 +156,6 @@ async fn observe_one(
     }
 }
 
-async fn current_leader(queue: &Queue<'_>) -> Result<(Revision, Option<KeyValue>), Failure> {
+async fn current_leader(queue: &WaitQueue<'_>) -> Result<(Revision, Option<KeyValue>), Failure> {
     queue.read(|tree| queue.first(tree).map(|first| key_value(&first, false))).await
 }

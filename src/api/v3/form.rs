@@ -15,7 +15,7 @@ use crate::api::http::answer::Answer;
 use crate::api::http::grpc::{self, Code, Failure, GrpcBody, TOO_MANY_FIELDS};
 use crate::api::http::large::{LONGEST, PIECE_BYTES, spawn_writer};
 use crate::api::http::request_guard::ConnectionState;
-use crate::api::http::unsent::Connection;
+use crate::api::http::unsent::AbortableConnection;
 use crate::util::text_file::without_mark;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred
@@ -43,7 +43,7 @@ pub(in crate::api) trait Encoding {
 
 /// Protobuf over gRPC.
 pub(in crate::api) struct Protobuf {
-    pub(in crate::api) connection: Connection,
+    pub(in crate::api) connection: AbortableConnection,
 }
 
 impl Encoding for Protobuf {

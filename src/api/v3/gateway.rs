@@ -19,7 +19,7 @@ use crate::api::http::answer::Answer;
 use crate::api::http::api_request::ApiRequest;
 use crate::api::http::body::read_message;
 use crate::api::http::problem::Problem;
-use crate::api::http::unsent::{Connection, Transport};
+use crate::api::http::unsent::{AbortableConnection, Transport};
 use crate::node::Client;
 
 /// The paths of the methods below `/v3`.
@@ -109,7 +109,7 @@ pub(in crate::api) async fn gateway(
         Ok(body) => body,
         Err(error) => return Ok(invalid(&error)),
     };
-    let stream = Connection::new(Transport::Http1(Arc::clone(&connection)));
+    let stream = AbortableConnection::new(Transport::Http1(Arc::clone(&connection)));
     let settings = StreamSettings { notify_interval, requires_leader: false };
     Ok(match route_stream(client, method, body, &stream, settings) {
         Ok(answer) => answer,

@@ -7,7 +7,7 @@ use etcd_log::{KeyRange, Txn, TxnStep};
 use super::Reply;
 use super::kv::{header, key_of};
 use super::message::{self, messages};
-use super::queue::{Head, Queue};
+use super::queue::{QueueHead, WaitQueue};
 use super::wire::{HeaderResponse, ResponseHeader};
 use crate::api::http::grpc::Failure;
 use crate::node::Client;
@@ -34,8 +34,8 @@ pub(super) async fn lock(
     request: LockRequest,
     limit: Duration,
 ) -> Result<Reply<LockResponse>, Failure> {
-    let queue = Queue::of(client, &request.name, limit)?;
-    let Head { key, revision, .. } = queue.enter(request.lease, b"").await?;
+    let queue = WaitQueue::of(client, &request.name, limit)?;
+    let QueueHead { key, revision, .. } = queue.enter(request.lease, b"").await?;
     Ok(LockResponse { header: header(client, revision), key: key.as_str().into() }.into())
 }
 

@@ -37,7 +37,7 @@ const RETRY: Duration = Duration::from_millis(500);
 const EXPIRED: Failure = Failure(Code::Unknown, "mutex: session is expired");
 
 /// The queue of a name.
-pub(super) struct Queue<'c> {
+pub(super) struct WaitQueue<'c> {
     client: &'c Client,
     name: &'c [u8],
     pub(super) keys: KeyRange,
@@ -46,7 +46,7 @@ pub(super) struct Queue<'c> {
 }
 
 /// The first place of a queue.
-pub(super) struct Head {
+pub(super) struct QueueHead {
     pub(super) key: KeyPath,
     pub(super) lease: i64,
     pub(super) created: Revision,
@@ -54,7 +54,7 @@ pub(super) struct Head {
     pub(super) revision: Revision,
 }
 
-impl<'c> Queue<'c> {
+impl<'c> WaitQueue<'c> {
     pub(super) fn of(client: &'c Client, name: &'c [u8], limit: Duration) -> Result<Self, Failure> {
         let keys = range_of(&[name, b"/"].concat(), &[name, b"0"].concat());
         Ok(Self { client, name, keys: keys.ok_or(error::INVALID_KEY)?, limit })
@@ -62,7 +62,7 @@ impl<'c> Queue<'c> {
 
     /// Takes a place, or keeps the one that the lease has, and waits until it is the first. If the call
     /// ends while it waits, the place is removed.
-    pub(super) async fn enter(&self, mut lease: i64, value: &[u8]) -> Result<Head, Failure> {
+    pub(super) async fn enter(&self, mut lease: i64, value: &[u8]) -> Result<QueueHead, Failure> {
         let Self { client, limit, .. } = *self;
         let _counted = count_watch()?;
         if lease == 0 {
@@ -76,7 +76,7 @@ impl<'c> Queue<'c> {
             let (created, before) = place.ok_or(EXPIRED)?;
             waiter.is_waiting = before.is_some();
             let Some(before) = before else {
-                return Ok(Head { key, lease, created, revision });
+                return Ok(QueueHead { key, lease, created, revision });
             };
             let mut before = self.watch(KeyRange::of(&before), revision).await?;
             let mut own = self.watch(KeyRange::of(&key), revision).await?;

@@ -22,7 +22,7 @@ use super::watch::watch;
 use super::{election, error, lease, snapshot};
 use crate::api::http::answer::Answer;
 use crate::api::http::grpc::{self, Answers, Failure, GrpcBody, Requests};
-use crate::api::http::unsent::Connection;
+use crate::api::http::unsent::AbortableConnection;
 use crate::node::Client;
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
@@ -43,7 +43,7 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
     client: &Client,
     method: &str,
     body: B,
-    connection: &Connection,
+    connection: &AbortableConnection,
     settings: StreamSettings,
 ) -> Result<B::Answer, B> {
     let stream = Stream { client, connection, settings };
@@ -65,7 +65,7 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
 #[derive(Clone, Copy)]
 struct Stream<'c> {
     client: &'c Client,
-    connection: &'c Connection,
+    connection: &'c AbortableConnection,
     settings: StreamSettings,
 }
 

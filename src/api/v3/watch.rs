@@ -100,7 +100,7 @@ struct WatchStream<'s> {
     client: &'s Client,
     answers: &'s Answers<WatchResponse>,
     watches: BTreeMap<i64, Watched>,
-    waiting: JoinSet<Found>,
+    waiting: JoinSet<WatchResult>,
     /// The revision of the pending progress request.
     progress: Option<Revision>,
     /// The watches that are not yet known to have sent all changes up to it.
@@ -135,7 +135,7 @@ impl Watched {
 }
 
 /// What a watch has found.
-struct Found {
+struct WatchResult {
     id: i64,
     watch: RangeWatch,
     changes: Result<Option<Vec<RangeChange>>, WatchError>,
@@ -250,13 +250,13 @@ impl WatchStream<'_> {
         let asked = Arc::clone(asked);
         task::spawn_in(&mut self.waiting, async move {
             let changes = watch.next(asked.notified()).await;
-            Found { id, watch, changes }
+            WatchResult { id, watch, changes }
         })
     }
 
     /// Sends what the task of a watch has found, and lets the watch continue.
-    async fn send_found(&mut self, task: TaskId, found: Found) -> Result<bool, Failure> {
-        let Found { id, mut watch, changes } = found;
+    async fn send_found(&mut self, task: TaskId, found: WatchResult) -> Result<bool, Failure> {
+        let WatchResult { id, mut watch, changes } = found;
         let mut watched = match self.watches.entry(id) {
             Entry::Occupied(entry) if entry.get().waiting.id() == task => entry.remove(),
             // It was cancelled, and the client may have given its id to another one.

@@ -96,7 +96,7 @@ impl Runner {
         Self { state: State::new(5), group, near: BTreeSet::new() }
     }
 
-    fn next(&self) -> Option<Step> {
+    fn next(&self) -> Option<MembershipStep> {
         next_step(&self.group, self.state.machines(), |node| self.near.contains(&node))
     }
 
@@ -109,15 +109,15 @@ impl Runner {
         let without = |node| last.iter().copied().filter(|other| *other != node).collect();
         let votes = |node| last.contains(&node);
         match &step {
-            Step::LeaveJointConfig => group.voters.push(last),
-            Step::Promote(node) => group.voters.push(with(*node)),
-            Step::Remove(node) if votes(*node) => group.voters.push(without(*node)),
-            Step::Remove(node) => drop(group.nodes.remove(node)),
-            Step::Add(node, address) | Step::Move(node, address) => {
+            MembershipStep::LeaveJointConfig => group.voters.push(last),
+            MembershipStep::Promote(node) => group.voters.push(with(*node)),
+            MembershipStep::Remove(node) if votes(*node) => group.voters.push(without(*node)),
+            MembershipStep::Remove(node) => drop(group.nodes.remove(node)),
+            MembershipStep::Add(node, address) | MembershipStep::Move(node, address) => {
                 group.nodes.insert(*node, Arc::clone(address));
             }
         }
-        if whole || step == Step::LeaveJointConfig {
+        if whole || step == MembershipStep::LeaveJointConfig {
             leave_joint(&mut group);
         }
         self.group = group;
@@ -246,13 +246,13 @@ fn port_shown(address: &str) -> String {
     if port == PORT.to_string() { String::new() } else { format!(":{port}") }
 }
 
-fn step_shown(step: &Step) -> String {
+fn step_shown(step: &MembershipStep) -> String {
     match step {
-        Step::LeaveJointConfig => "leave the joint configuration".to_owned(),
-        Step::Remove(node) => format!("remove n{}", node.0),
-        Step::Add(node, address) => format!("add n{} at {address}", node.0),
-        Step::Move(node, address) => format!("move n{} to {address}", node.0),
-        Step::Promote(node) => format!("promote n{}", node.0),
+        MembershipStep::LeaveJointConfig => "leave the joint configuration".to_owned(),
+        MembershipStep::Remove(node) => format!("remove n{}", node.0),
+        MembershipStep::Add(node, address) => format!("add n{} at {address}", node.0),
+        MembershipStep::Move(node, address) => format!("move n{} to {address}", node.0),
+        MembershipStep::Promote(node) => format!("promote n{}", node.0),
     }
 }
 

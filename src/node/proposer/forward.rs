@@ -13,7 +13,7 @@ use etcd_log::{Command, NodeId};
 use tokio::time::Instant;
 
 use super::{
-    BATCH_LIMIT, LEADERSHIP_LOST_LIMIT, Queued, RETRY, Task, Waiting, answer_all, refuse_all,
+    BATCH_LIMIT, LEADERSHIP_LOST_LIMIT, Queued, RETRY, Recipient, Task, answer_all, refuse_all,
 };
 use crate::consensus::{Applied, Consensus};
 use crate::peers::{
@@ -75,7 +75,7 @@ async fn answer_when_applied(
     ticket: Ticket,
     placed: LogPosition,
     count: usize,
-    waiting: Vec<Waiting>,
+    waiting: Vec<Recipient>,
 ) {
     let LogPosition { entry, skip } = placed;
     let applied = published.wait_for(|now| now.applied.map(|id| id.index) >= Some(entry));

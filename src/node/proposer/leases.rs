@@ -59,7 +59,7 @@ pub(super) struct LeaseGuard {
     /// The last reading of the log clock.
     reading: Option<Reading>,
     /// The last extension, if the log clock was catching up then.
-    catch_up_extension: Option<Start>,
+    catch_up_extension: Option<LifetimeStart>,
 }
 
 impl Default for LeaseGuard {
@@ -131,7 +131,7 @@ impl Reading {
                     _ => lease(tree, *id).map(|lease| lease.ttl),
                 };
                 let margin = lifetime.map_or(0, |ttl| ttl.get().saturating_mul(SECOND / 10));
-                let start = Start { time: self.time, margin }.with_margin();
+                let start = LifetimeStart { time: self.time, margin }.with_margin();
                 *from = (start > batch).then_some(start);
             }
         }
@@ -140,13 +140,13 @@ impl Reading {
 
 /// The start of a lifetime.
 #[derive(Clone, Copy, Debug)]
-struct Start {
+struct LifetimeStart {
     time: LogTime,
     /// The nanoseconds that the log clock may gain from then on.
     margin: u64,
 }
 
-impl Start {
+impl LifetimeStart {
     fn with_margin(self) -> LogTime {
         LogTime(self.time.0.saturating_add(self.margin))
     }
@@ -196,9 +196,9 @@ impl LeaseGuard {
             // If the clock gained the margin during the extension itself, no other command would follow.
             let least = SECOND * (1 + self.took.as_secs() / 5);
             let margin = least.max(2 * clock.gained_since(time));
-            self.catch_up_extension = Some(Start { time, margin });
+            self.catch_up_extension = Some(LifetimeStart { time, margin });
         }
-        let from = self.catch_up_extension.map_or(time, Start::with_margin);
+        let from = self.catch_up_extension.map_or(time, LifetimeStart::with_margin);
         let logged = now.state.position().time;
         Extension::Due(term, Batch::new(logged, vec![Command::ExtendLeases { from }]))
     }
@@ -212,7 +212,7 @@ impl LeaseGuard {
         if let Some(last) = last.filter(|last| clock.has_jumped_since(*last)) {
             return Some(clock.time_at(last.at));
         }
-        let Start { time, margin } = self.catch_up_extension?;
+        let LifetimeStart { time, margin } = self.catch_up_extension?;
         (clock.gained_since(time) > margin).then_some(time)
     }
 

@@ -61,7 +61,7 @@ struct Shared {
 
 /// Which waiting requests a batch took.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Selection {
+pub(super) enum BatchSelection {
     /// The first ones, all of them small.
     AllSmall,
     /// The first ones, with a large one among them.
@@ -72,9 +72,9 @@ pub(super) enum Selection {
 
 /// A request in progress.
 #[derive(Debug)]
-pub(super) struct RequestGuard<'l>(&'l Shared);
+pub(super) struct RequestInProgress<'l>(&'l Shared);
 
-impl Drop for RequestGuard<'_> {
+impl Drop for RequestInProgress<'_> {
     fn drop(&mut self) {
         self.0.in_progress.fetch_sub(1, Ordering::Relaxed);
     }
@@ -82,9 +82,9 @@ impl Drop for RequestGuard<'_> {
 
 impl Load {
     /// Counts a request that has arrived, until the guard is dropped.
-    pub(super) fn begin(&self) -> RequestGuard<'_> {
+    pub(super) fn begin(&self) -> RequestInProgress<'_> {
         self.shared.in_progress.fetch_add(1, Ordering::Relaxed);
-        RequestGuard(&self.shared)
+        RequestInProgress(&self.shared)
     }
 
     /// Returns whether to admit a request with this time limit.
@@ -114,9 +114,9 @@ impl Load {
         self.shared.time_per_request.store(smooth, Ordering::Relaxed);
     }
 
-    fn note(&self, is_closed: bool, wait: Duration, selection: Selection) {
+    fn note(&self, is_closed: bool, wait: Duration, selection: BatchSelection) {
         // After a large request, the small ones are next.
-        let small_wait = if selection == Selection::WithLarge { Duration::ZERO } else { wait };
+        let small_wait = if selection == BatchSelection::WithLarge { Duration::ZERO } else { wait };
         self.note_small_wait(small_wait);
         self.shared.wait.store(millis(wait), Ordering::Relaxed);
         self.shared.is_closed.store(is_closed, Ordering::Relaxed);
@@ -154,12 +154,12 @@ impl LoadGauge {
         last_arrived: Instant,
         took: u32,
         is_more: bool,
-        selection: Selection,
+        selection: BatchSelection,
     ) {
         let now = Instant::now();
         self.measure(now, took, is_more);
         let waited = now - last_arrived;
-        if selection == Selection::SmallFirst && is_more {
+        if selection == BatchSelection::SmallFirst && is_more {
             // This says nothing about the large requests that were overtaken.
             self.load.note_small_wait(waited);
             return;
@@ -191,7 +191,7 @@ impl LoadGauge {
     pub(super) fn failed(&mut self) {
         (self.since, self.before) = (None, None);
         self.load.note_time_per_request(None);
-        self.load.note(false, Duration::ZERO, Selection::AllSmall);
+        self.load.note(false, Duration::ZERO, BatchSelection::AllSmall);
     }
 }
 
@@ -214,16 +214,18 @@ mod tests {
         limit::begin();
         let (mut gauge, load) = gauge();
         advance(LONG_LIMIT * 4).await;
-        for selection in [Selection::WithLarge, Selection::SmallFirst, Selection::WithLarge] {
+        for selection in
+            [BatchSelection::WithLarge, BatchSelection::SmallFirst, BatchSelection::WithLarge]
+        {
             let waited =
-                if selection == Selection::WithLarge { LONG_LIMIT * 2 } else { millis(300) };
+                if selection == BatchSelection::WithLarge { LONG_LIMIT * 2 } else { millis(300) };
             gauge.packed(Instant::now() - waited, 1, true, selection);
             assert!(
                 load.admits(true, LONG_LIMIT) && !load.admits(false, LONG_LIMIT),
                 "{selection:?}"
             );
         }
-        gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, true, Selection::SmallFirst);
+        gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, true, BatchSelection::SmallFirst);
         assert!(!load.admits(true, LONG_LIMIT));
     }
 
@@ -234,11 +236,11 @@ mod tests {
         let (mut gauge, load) = gauge();
         advance(LONG_LIMIT * 4).await;
         for _ in 0..=BATCHES {
-            gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, true, Selection::WithLarge);
+            gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, true, BatchSelection::WithLarge);
             advance(INTERVAL).await;
         }
         assert!(!load.admits(true, Duration::MAX), "it is closed");
-        gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, false, Selection::SmallFirst);
+        gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, false, BatchSelection::SmallFirst);
         assert!(load.admits(true, LONG_LIMIT) && load.admits(false, LONG_LIMIT));
     }
 
@@ -252,14 +254,14 @@ mod tests {
         limit::begin();
         let (mut gauge, load) = gauge();
         for _ in 0..BATCHES {
-            gauge.packed(Instant::now() - millis(900), 1, true, Selection::AllSmall);
+            gauge.packed(Instant::now() - millis(900), 1, true, BatchSelection::AllSmall);
             assert!(load.admits(true, LONG_LIMIT));
         }
         let mut admits = Vec::new();
         // For each batch: how long ago its last request arrived, and whether more are waiting.
         for (waited, is_more) in [(800, true), (800, true), (300, true), (200, true), (900, true)] {
             advance(millis(1000)).await;
-            gauge.packed(Instant::now() - millis(waited), 1, is_more, Selection::AllSmall);
+            gauge.packed(Instant::now() - millis(waited), 1, is_more, BatchSelection::AllSmall);
             admits.push(load.admits(true, LONG_LIMIT));
         }
         assert_eq!(admits, [false, false, false, true, true]);
@@ -273,12 +275,12 @@ mod tests {
         advance(LONG_LIMIT).await;
         let arrived = Instant::now() - millis(3000);
         for _ in 0..9 {
-            gauge.packed(arrived, 1, true, Selection::AllSmall);
+            gauge.packed(arrived, 1, true, BatchSelection::AllSmall);
             assert!(load.admits(true, LONG_LIMIT));
             advance(millis(100)).await;
         }
         advance(millis(500)).await;
-        gauge.packed(arrived, 1, false, Selection::AllSmall);
+        gauge.packed(arrived, 1, false, BatchSelection::AllSmall);
         assert!(load.admits(true, LONG_LIMIT), "nothing is left");
     }
 
@@ -287,7 +289,7 @@ mod tests {
         limit::begin();
         let (mut gauge, load) = gauge();
         advance(LONG_LIMIT).await;
-        gauge.packed(Instant::now() - millis(150), 1, true, Selection::AllSmall);
+        gauge.packed(Instant::now() - millis(150), 1, true, BatchSelection::AllSmall);
         assert!(load.admits(true, millis(150)) && !load.admits(true, millis(149)));
         gauge.failed();
         assert!(load.admits(true, Duration::ZERO));
@@ -300,25 +302,25 @@ mod tests {
         limit::begin();
         let (mut gauge, load) = gauge();
         let mut in_progress: Vec<_> = (0..1000).map(|_| load.begin()).collect();
-        gauge.packed(Instant::now(), 100, true, Selection::AllSmall);
+        gauge.packed(Instant::now(), 100, true, BatchSelection::AllSmall);
         assert!(load.admits(true, LONG_LIMIT), "the time for each is not known yet");
         advance(millis(100)).await;
-        gauge.packed(Instant::now(), 100, true, Selection::AllSmall);
+        gauge.packed(Instant::now(), 100, true, BatchSelection::AllSmall);
         assert!(!load.admits(true, LONG_LIMIT), "a second");
         in_progress.truncate(300);
         assert!(load.admits(true, LONG_LIMIT), "300 ms");
         // A few requests may take any time.
         advance(millis(100_000)).await;
-        gauge.packed(Instant::now(), 1, true, Selection::AllSmall);
+        gauge.packed(Instant::now(), 1, true, BatchSelection::AllSmall);
         assert!(!load.admits(true, LONG_LIMIT));
         in_progress.truncate(64);
         assert!(load.admits(true, LONG_LIMIT));
         in_progress.extend((0..1000).map(|_| load.begin()));
         // Batches of other machines' requests take time, but none of this machine's requests.
-        gauge.packed(Instant::now(), 10, true, Selection::AllSmall);
+        gauge.packed(Instant::now(), 10, true, BatchSelection::AllSmall);
         for took in [0, 0, 10] {
             advance(millis(100)).await;
-            gauge.packed(Instant::now(), took, true, Selection::AllSmall);
+            gauge.packed(Instant::now(), took, true, BatchSelection::AllSmall);
         }
         assert!(!load.admits(true, LONG_LIMIT), "ten in 300 ms");
         gauge.failed();

@@ -45,7 +45,7 @@ use crate::util::task;
 use check::Checks;
 use expiry::{batch_time, extend_ttls, wait_until_due};
 use leases::{Extension, LeaseGuard, Reading};
-use load::{Load, LoadGauge, Selection};
+use load::{BatchSelection, Load, LoadGauge};
 use queue::{Queue, QueueTicket, Queued, SMALL_BYTES, queue};
 use rebase::rebase;
 
@@ -111,7 +111,7 @@ pub(crate) struct Proposer {
 }
 
 /// The receiver of the outcomes of a part of a batch.
-enum Waiting {
+enum Recipient {
     Command(oneshot::Sender<Result<Outcome, WriteError>>),
     Group { count: usize, answer: oneshot::Sender<Result<LogPosition, ProposalError>> },
 }
@@ -324,7 +324,7 @@ impl Task {
     }
 
     /// Packs the requests that were not cancelled, up to the limits.
-    fn pack(&mut self) -> (Vec<Command>, Vec<Waiting>) {
+    fn pack(&mut self) -> (Vec<Command>, Vec<Recipient>) {
         let (mut packed, mut waiting) = (Vec::new(), Vec::new());
         let ((selected, selection), term) =
             (self.select_requests(), self.context.consensus.leads_in());
@@ -344,11 +344,11 @@ impl Task {
                 Queued::Command { queued, answer, .. } => {
                     if let Some(command) = queued.take(now) {
                         packed.push(command);
-                        waiting.push(Waiting::Command(answer));
+                        waiting.push(Recipient::Command(answer));
                     }
                 }
                 Queued::Group { commands, answer, .. } => {
-                    waiting.push(Waiting::Group { count: commands.len(), answer });
+                    waiting.push(Recipient::Group { count: commands.len(), answer });
                     packed.extend(commands);
                 }
             }
@@ -358,7 +358,7 @@ impl Task {
 
     /// Takes the requests for one batch: as many as fit, in order, and always the first. After a
     /// large request it takes only small ones, if there are any.
-    fn select_requests(&mut self) -> (Vec<Queued>, Selection) {
+    fn select_requests(&mut self) -> (Vec<Queued>, BatchSelection) {
         let only_small = self.after_large && self.waiting.iter().any(Queued::is_small);
         let was_full = std::mem::take(&mut self.after_disk_full);
         let only_alive = was_full && self.waiting.iter().any(Queued::keeps_alive);
@@ -379,9 +379,9 @@ impl Task {
         let selected: Vec<_> = self.waiting.extract_if(.., fits).collect();
         self.after_large = !selected.iter().all(Queued::is_small);
         let selection = match (only_small, self.after_large) {
-            (true, _) => Selection::SmallFirst,
-            (false, true) => Selection::WithLarge,
-            (false, false) => Selection::AllSmall,
+            (true, _) => BatchSelection::SmallFirst,
+            (false, true) => BatchSelection::WithLarge,
+            (false, false) => BatchSelection::AllSmall,
         };
         (selected, selection)
     }
@@ -400,7 +400,7 @@ impl Task {
     }
 
     /// Proposes a batch, and returns whether it was applied.
-    async fn propose(&mut self, batch: Batch, waiting: Vec<Waiting>) -> bool {
+    async fn propose(&mut self, batch: Batch, waiting: Vec<Recipient>) -> bool {
         let consensus = &self.context.consensus;
         let proposed = consensus.propose(Arc::new(batch));
         let proposed = tokio::time::timeout(BATCH_LIMIT, proposed);
@@ -446,19 +446,19 @@ impl Task {
 }
 
 /// Sends each receiver the outcomes of its part of a batch.
-fn answer_all(waiting: Vec<Waiting>, applied: Applied) {
+fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
     let Applied { entry, outcomes } = applied;
     let mut outcomes = outcomes.into_iter();
     let mut skip = 0;
     for one in waiting {
         // A closed receiver has already reported the timeout.
         match one {
-            Waiting::Command(answer) => {
+            Recipient::Command(answer) => {
                 let outcome = outcomes.next().expect("each command has one outcome");
                 let _gone = answer.send(Ok(outcome));
                 skip += 1;
             }
-            Waiting::Group { count, answer } => {
+            Recipient::Group { count, answer } => {
                 outcomes.by_ref().take(count).for_each(drop);
                 let _gone = answer.send(Ok(LogPosition { entry, skip }));
                 skip += count;
@@ -467,13 +467,13 @@ fn answer_all(waiting: Vec<Waiting>, applied: Applied) {
     }
 }
 
-fn refuse_all(waiting: Vec<Waiting>, why: ProposalError) {
+fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
     for one in waiting {
         match one {
-            Waiting::Command(answer) => {
+            Recipient::Command(answer) => {
                 let _gone = answer.send(Err(why.into()));
             }
-            Waiting::Group { answer, .. } => {
+            Recipient::Group { answer, .. } => {
                 let _gone = answer.send(Err(why));
             }
         }

@@ -10,7 +10,7 @@ use etcd_log::{ClusterId, NodeId};
 
 /// The answer at a listed address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum FoundingAnswer {
     /// A new machine.
     New {
         /// The id of its process.
@@ -42,22 +42,22 @@ pub(super) enum Decision {
 
 /// A new machine that asks all listed addresses, round by round.
 #[derive(Debug)]
-pub(super) struct Rounds {
+pub(super) struct FoundingRounds {
     /// The id of this process.
     process: NodeId,
     /// The list with which this machine was started.
     list: Vec<String>,
     /// The answers of the previous round.
-    previous: Vec<Answer>,
+    previous: Vec<FoundingAnswer>,
 }
 
-impl Rounds {
+impl FoundingRounds {
     pub(super) fn new(process: NodeId, list: &[String]) -> Self {
         Self { process, list: list.to_vec(), previous: Vec::new() }
     }
 
     /// Decides from the answers of a round, one for each listed address.
-    pub(super) fn decide(&mut self, answers: &[Answer]) -> Decision {
+    pub(super) fn decide(&mut self, answers: &[FoundingAnswer]) -> Decision {
         let decision = decide(self.process, &self.list, answers);
         let is_confirmed = self.previous == answers;
         self.previous = answers.to_vec();
@@ -70,12 +70,12 @@ impl Rounds {
     }
 }
 
-fn decide(process: NodeId, list: &[String], answers: &[Answer]) -> Decision {
-    if answers.iter().any(|answer| matches!(answer, Answer::Member(_))) {
+fn decide(process: NodeId, list: &[String], answers: &[FoundingAnswer]) -> Decision {
+    if answers.iter().any(|answer| matches!(answer, FoundingAnswer::Member(_))) {
         return Decision::Join;
     }
     let agreeing = answers.iter().map_while(|answer| match answer {
-        Answer::New { process, list: theirs } if theirs == list => Some(*process),
+        FoundingAnswer::New { process, list: theirs } if theirs == list => Some(*process),
         _ => None,
     });
     let mut agreeing: Vec<_> = agreeing.collect();

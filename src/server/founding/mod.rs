@@ -59,7 +59,7 @@ use crate::peers::{CallError, Connect, Peers, Refusal, Request, Response, SAME_P
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
-use decision::{Answer, Decision, Rounds};
+use decision::{Decision, FoundingAnswer, FoundingRounds};
 use shared_address::shared_address;
 
 /// How long a machine may take to answer.
@@ -73,7 +73,7 @@ const LIST_BYTES: usize = 16 << 10;
 
 /// How a new machine gets its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Start {
+pub(super) enum BootstrapMode {
     /// A cluster has accepted it.
     Joined(ClusterId),
     /// It founds a cluster with the other machines of the list.
@@ -119,15 +119,15 @@ impl<'a> Search<'a> {
     /// # Errors
     ///
     /// If a cluster refuses the machine permanently.
-    pub(super) async fn run(&self, listeners: &Listeners) -> Result<Start, JoinRefused> {
+    pub(super) async fn run(&self, listeners: &Listeners) -> Result<BootstrapMode, JoinRefused> {
         tokio::select! {
             never = self.machine.serve(&listeners.ports.peers, &listeners.peer_port) => match never {},
             start = self.ask_until_decided() => start,
         }
     }
 
-    async fn ask_until_decided(&self) -> Result<Start, JoinRefused> {
-        let mut rounds = Rounds::new(self.machine.process(), self.list);
+    async fn ask_until_decided(&self) -> Result<BootstrapMode, JoinRefused> {
+        let mut rounds = FoundingRounds::new(self.machine.process(), self.list);
         let (shortest, longest) = PAUSES;
         let mut pause = shortest;
         loop {
@@ -136,7 +136,7 @@ impl<'a> Search<'a> {
                 Decision::Found { machines } => {
                     let Some(address) = shared_address(self.list).await else {
                         self.machine.set_waiting(false);
-                        return Ok(Start::Founds { machines });
+                        return Ok(BootstrapMode::Founds { machines });
                     };
                     self.report_shared(address);
                 }
@@ -144,7 +144,7 @@ impl<'a> Search<'a> {
                     // A machine that may be a member from here on is not new for others.
                     self.machine.set_waiting(false);
                     if let Some(cluster) = self.join.send_to_each(&self.members(&answers)).await? {
-                        return Ok(Start::Joined(cluster));
+                        return Ok(BootstrapMode::Joined(cluster));
                     }
                     self.machine.set_waiting(true);
                 }
@@ -158,19 +158,19 @@ impl<'a> Search<'a> {
 
     /// Asks all listed addresses at the same time. Returns an answer for each, and the errors of
     /// those that gave none.
-    async fn ask_all(&self) -> (Vec<Answer>, Vec<(&str, CallError)>) {
+    async fn ask_all(&self) -> (Vec<FoundingAnswer>, Vec<(&str, CallError)>) {
         let asked = join_all(self.list.iter().map(|address| self.ask(address))).await;
         let mut failures = Vec::new();
         let answers = self.list.iter().zip(asked).map(|(address, asked)| {
             asked.unwrap_or_else(|error| {
                 failures.push((&**address, error));
-                Answer::Silent
+                FoundingAnswer::Silent
             })
         });
         (answers.collect(), failures)
     }
 
-    async fn ask(&self, address: &str) -> Result<Answer, CallError> {
+    async fn ask(&self, address: &str) -> Result<FoundingAnswer, CallError> {
         let ask = |request| async move { self.peers.ask_at(address, &request, ANSWER_LIMIT).await };
         let asked = match ask(Request::Founding).await {
             // An earlier version. As a member, it refuses any other request with its cluster id.
@@ -181,7 +181,7 @@ impl<'a> Search<'a> {
         };
         match asked {
             Ok((process, Response::New { list })) if is_valid(&list) => {
-                Ok(Answer::New { process, list })
+                Ok(FoundingAnswer::New { process, list })
             }
             Ok(_) => Err(CallError::Refused {
                 to: Arc::from(address),
@@ -190,16 +190,16 @@ impl<'a> Search<'a> {
             Err(CallError::Refused { refusal: Refusal::OtherCluster(cluster), .. })
                 if cluster != ClusterId(0) =>
             {
-                Ok(Answer::Member(cluster))
+                Ok(FoundingAnswer::Member(cluster))
             }
             Err(error) => Err(error),
         }
     }
 
     /// Returns the addresses at which members have answered.
-    fn members(&self, answers: &[Answer]) -> Vec<String> {
+    fn members(&self, answers: &[FoundingAnswer]) -> Vec<String> {
         let answers = self.list.iter().zip(answers);
-        let members = answers.filter(|(_, answer)| matches!(answer, Answer::Member(_)));
+        let members = answers.filter(|(_, answer)| matches!(answer, FoundingAnswer::Member(_)));
         members.map(|(address, _)| address.clone()).collect()
     }
 
@@ -210,14 +210,14 @@ impl<'a> Search<'a> {
     /// If an address is that of a client port.
     fn report(
         &self,
-        answers: &[Answer],
+        answers: &[FoundingAnswer],
         failures: &[(&str, CallError)],
     ) -> Result<(), JoinRefused> {
         if let Some((address, _)) = failures.iter().find(|(_, error)| speaks_http(error)) {
             return Err(JoinRefused::Http(Arc::from(*address)));
         }
         let me = self.machine.process();
-        let own = |answer: &Answer| matches!(answer, Answer::New { process, .. } if *process == me);
+        let own = |answer: &FoundingAnswer| matches!(answer, FoundingAnswer::New { process, .. } if *process == me);
         let (is_listed, is_first) = (answers.iter().any(own), answers.first().is_some_and(own));
         if is_listed {
             self.report_other_lists(answers);
@@ -253,9 +253,9 @@ impl<'a> Search<'a> {
     }
 
     /// Warns of the first machine that was started with another list.
-    fn report_other_lists(&self, answers: &[Answer]) {
+    fn report_other_lists(&self, answers: &[FoundingAnswer]) {
         let other = self.list.iter().zip(answers).find_map(|(address, answer)| match answer {
-            Answer::New { list, .. } if list != self.list => Some((address, list)),
+            FoundingAnswer::New { list, .. } if list != self.list => Some((address, list)),
             _ => None,
         });
         if let Some((address, theirs)) = other.filter(|_| self.differing.is_due()) {

@@ -15,12 +15,12 @@ pub(super) type EachPair<'e> = &'e mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>
 pub(super) struct PageReader<R> {
     file: R,
     bytes: usize,
-    meta: Meta,
+    meta: MetaPage,
 }
 
 /// Ordered by age.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Meta {
+struct MetaPage {
     transaction: usize,
     page_size: usize,
     root: usize,
@@ -35,7 +35,7 @@ impl<R: Read + Seek> PageReader<R> {
     /// Opens the database in the first `bytes` of a file.
     pub(super) fn open(file: R, bytes: u64) -> io::Result<Self> {
         let bytes = usize::try_from(bytes).map_err(io::Error::other)?;
-        let mut reader = Self { file, bytes, meta: Meta::default() };
+        let mut reader = Self { file, bytes, meta: MetaPage::default() };
         let first = reader.meta_at(0)?;
         reader.meta = reader.meta_at(first.page_size).map_or(first, |second| first.max(second));
         Ok(reader)
@@ -77,14 +77,14 @@ impl<R: Read + Seek> PageReader<R> {
         Ok(())
     }
 
-    fn meta_at(&mut self, offset: usize) -> io::Result<Meta> {
+    fn meta_at(&mut self, offset: usize) -> io::Result<MetaPage> {
         let page = self.read(offset, HEADER + META_FIELDS + 8)?;
         let (fields, sum) = page[HEADER..].split_at(META_FIELDS);
         if !is_database(&page) || sum != checksum(fields).to_le_bytes() {
             return Err(damaged("a meta page has a wrong checksum"));
         }
         let (page_size, root) = (number(fields, 8, 4)?, number(fields, 16, 8)?);
-        Ok(Meta { transaction: number(fields, 48, 8)?, page_size, root })
+        Ok(MetaPage { transaction: number(fields, 48, 8)?, page_size, root })
     }
 
     fn page(&mut self, id: usize) -> io::Result<Vec<u8>> {

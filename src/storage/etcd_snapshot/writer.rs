@@ -55,7 +55,7 @@ impl<'t> SnapshotWriter<'t> {
 
     /// Writes the file. The hash is flushed separately, as etcd does.
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut hashing = Hashing { out, hash: Context::new(&SHA256) };
+        let mut hashing = Sha256Writer { out, hash: Context::new(&SHA256) };
         self.write_database(&mut hashing)?;
         hashing.flush()?;
         let hash = hashing.hash.finish();
@@ -102,12 +102,12 @@ fn revision_key(revision: Revision, number: u64) -> Vec<u8> {
 }
 
 /// Hashes what is written.
-struct Hashing<'w> {
+struct Sha256Writer<'w> {
     out: &'w mut dyn Write,
     hash: Context,
 }
 
-impl Write for Hashing<'_> {
+impl Write for Sha256Writer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
         self.hash.update(&bytes[..written]);

@@ -52,14 +52,14 @@ impl BlockPlace {
 
 /// The head of a block.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
+pub(super) struct BlockHeader {
     pub(super) place: BlockPlace,
     raw: u32,
     count: u32,
     body_sum: u64,
 }
 
-impl Head {
+impl BlockHeader {
     /// Parses a head without verifying its checksum. The error is the reason.
     pub(super) fn read(bytes: &[u8; HEAD], offset: u64) -> Result<Self, String> {
         let number = |at: usize| u32_at(bytes, at);

@@ -11,7 +11,9 @@ use etcd_log::{ClusterId, IoError, NodeId};
 use etcd_projections::Position;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::block::{BlockPlace, HEAD, Head, POSITION, position_at, position_bytes, u32_at, u64_at};
+use super::block::{
+    BlockHeader, BlockPlace, HEAD, POSITION, position_at, position_bytes, u32_at, u64_at,
+};
 use super::filter::may_hold;
 use super::open_files::{NamedFile, OpenFiles};
 use super::record::{Interest, StoredOutcome};
@@ -154,7 +156,7 @@ impl EventFile {
     ) -> Result<Vec<(Position, StoredOutcome)>, FileFault> {
         let wrong = |what| self.damaged(place.offset, what);
         let bytes = self.read(place.offset, place.head_length())?;
-        let head = Head::check(&bytes, place.offset).map_err(wrong)?;
+        let head = BlockHeader::check(&bytes, place.offset).map_err(wrong)?;
         if head.place != *place {
             return Err(wrong(format!("block ends at {:?}", head.place.after)));
         }
@@ -221,15 +223,17 @@ impl EventFile {
             return Ok(None);
         }
         let head = self.read(offset, HEAD)?;
-        let head =
-            Head::read(head.first_chunk().expect("the buffer has the length of a head"), offset);
+        let head = BlockHeader::read(
+            head.first_chunk().expect("the buffer has the length of a head"),
+            offset,
+        );
         let Some(place) = head.ok().map(|head| head.place) else { return Ok(None) };
         if !fits(place.length as usize) {
             return Ok(None);
         }
         let bytes = self.read(offset, place.length as usize)?;
         let (head, body) = bytes.split_at(place.head_length());
-        let head = Head::check(head, offset);
+        let head = BlockHeader::check(head, offset);
         Ok(head.and_then(|head| head.check_body(body).map(|()| head.place)).ok())
     }
 }

@@ -36,13 +36,13 @@ pub(super) struct Recorder {
     builder: BlockBuilder,
     /// The position up to which outcomes are processed.
     at: Position,
-    open: Option<Open>,
+    open: Option<OpenFile>,
     file_bytes: u64,
     warning_limit: RateLimit,
 }
 
 /// The file that is being written.
-struct Open {
+struct OpenFile {
     file: EventFile,
     /// The position before its first outcome.
     start: Position,
@@ -50,7 +50,7 @@ struct Open {
     end: u64,
 }
 
-impl Open {
+impl OpenFile {
     /// Undoes a partly written block: truncates the file, or deletes it if it has no other blocks.
     fn undo_block(self) {
         let Self { file, end, .. } = self;
@@ -59,7 +59,7 @@ impl Open {
 }
 
 /// The next step: outcomes to compare with a file, or to write.
-struct Step {
+struct RecordStep {
     block: NextBlock,
     /// The existing block that contains the first outcome, if there is one.
     known: Option<(EventFile, BlockPlace)>,
@@ -114,7 +114,7 @@ impl Recorder {
         self.close();
     }
 
-    fn next_step(&mut self) -> Option<Step> {
+    fn next_step(&mut self) -> Option<RecordStep> {
         let block = self.store.next_block(self.at);
         let at = self.at.max(block.batches.first()?.before);
         if at != self.at {
@@ -124,7 +124,7 @@ impl Recorder {
         }
         let files = self.store.files();
         let (known, limit) = (files.following(at), files.next_start(at));
-        Some(Step { block, known, limit })
+        Some(RecordStep { block, known, limit })
     }
 
     /// Compares outcomes with the existing block that covers their positions. If they differ,
@@ -154,7 +154,7 @@ impl Recorder {
     }
 
     /// Writes the next block, up to the start of the next file.
-    fn write_block(&mut self, next_step: &Step) {
+    fn write_block(&mut self, next_step: &RecordStep) {
         self.builder.begin(self.at);
         let batches = &next_step.block.batches;
         let outcomes = batches.iter().flat_map(|batch| {
@@ -200,7 +200,7 @@ impl Recorder {
     fn append(&mut self, source: &NextBlock) -> Result<bool, IoError> {
         let mut open = match self.open.take() {
             Some(open) => open,
-            None => Open { file: self.create()?, start: self.at, end: HEADER as u64 },
+            None => OpenFile { file: self.create()?, start: self.at, end: HEADER as u64 },
         };
         let written = self.write(&open);
         let is_added = written.as_ref().is_ok_and(|block| {
@@ -221,7 +221,7 @@ impl Recorder {
     }
 
     /// Writes the block at the end of a file.
-    fn write(&mut self, open: &Open) -> Result<BlockPlace, IoError> {
+    fn write(&mut self, open: &OpenFile) -> Result<BlockPlace, IoError> {
         let finished = self.builder.finish(open.end);
         let (bytes, block) = finished.map_err(IoError::at("compress", open.file.path()))?;
         open.file.write(bytes, open.end)?;

@@ -114,10 +114,10 @@ impl EventStore {
             (pending.first(), pending.ranges().collect::<Vec<_>>())
         };
         let files: Vec<_> = self.files().ranges().collect();
-        let believed = files.into_iter().map(|range| range.start..range.end.min(first));
-        let believed = believed.filter(|range| range.start < range.end);
+        let written = files.into_iter().map(|range| range.start..range.end.min(first));
+        let written = written.filter(|range| range.start < range.end);
         let mut ranges: Vec<Range<Position>> = Vec::new();
-        for range in believed.chain(pending) {
+        for range in written.chain(pending) {
             match ranges.last_mut() {
                 Some(last) if last.end == range.start => last.end = range.end,
                 _ => ranges.push(range),

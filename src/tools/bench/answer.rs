@@ -17,11 +17,11 @@ const MAX_FIELDS: usize = 64;
 /// The bytes are not an answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed answer: {0}")]
-pub(super) struct Malformed(pub(super) String);
+pub(super) struct MalformedAnswer(pub(super) String);
 
 /// The head of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct AnswerHead {
     /// The HTTP status.
     pub(super) status: u16,
     /// Whether the machine closes the connection after this answer.
@@ -68,14 +68,14 @@ impl AnswerReader {
     }
 
     /// Returns the space for the next bytes.
-    pub(super) fn space(&mut self) -> Result<&mut [u8], Malformed> {
+    pub(super) fn space(&mut self) -> Result<&mut [u8], MalformedAnswer> {
         if self.unread.is_empty() {
             self.unread = 0..0;
         } else if self.unread.end == self.buffer.len() {
             self.buffer.copy_within(self.unread.clone(), 0);
             self.unread = 0..self.unread.len();
             if self.unread.end == MAX_BYTES {
-                return Err(Malformed("its head is too long".to_owned()));
+                return Err(MalformedAnswer("its head is too long".to_owned()));
             }
             if self.unread.end == self.buffer.len() {
                 self.buffer.resize(2 * self.buffer.len(), 0);
@@ -90,7 +90,7 @@ impl AnswerReader {
     }
 
     /// Reads the head of the next answer; `None` if it is incomplete.
-    pub(super) fn head(&mut self) -> Result<Option<Head>, Malformed> {
+    pub(super) fn head(&mut self) -> Result<Option<AnswerHead>, MalformedAnswer> {
         let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
         let mut response = Response::new(&mut []);
         let unread = &self.buffer[self.unread.clone()];
@@ -99,7 +99,7 @@ impl AnswerReader {
             unread,
             &mut fields,
         );
-        let length = match parsed.map_err(|error| Malformed(error.to_string()))? {
+        let length = match parsed.map_err(|error| MalformedAnswer(error.to_string()))? {
             Status::Complete(length) => length,
             Status::Partial => return Ok(None),
         };
@@ -118,14 +118,14 @@ impl AnswerReader {
         self.next = match next {
             _ if matches!(status, 204 | 304) => Next::Nothing,
             Some(next) => next,
-            None => return Err(Malformed("its body has no length".to_owned())),
+            None => return Err(MalformedAnswer("its body has no length".to_owned())),
         };
         self.unread.start += length;
-        Ok(Some(Head { status, closes }))
+        Ok(Some(AnswerHead { status, closes }))
     }
 
     /// Reads the next part of the body.
-    pub(super) fn piece(&mut self) -> Result<Piece, Malformed> {
+    pub(super) fn piece(&mut self) -> Result<Piece, MalformedAnswer> {
         loop {
             let unread = &self.buffer[self.unread.clone()];
             match self.next {
@@ -135,7 +135,7 @@ impl AnswerReader {
                 Next::Chunk(rest) => return Ok(self.take(rest, Next::Chunk)),
                 Next::ChunkLength => {
                     let parsed = httparse::parse_chunk_size(unread);
-                    let wrong = || Malformed("it has a chunk without a length".to_owned());
+                    let wrong = || MalformedAnswer("it has a chunk without a length".to_owned());
                     let Status::Complete((line, length)) = parsed.map_err(|_| wrong())? else {
                         return Ok(Piece::Incomplete);
                     };
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     /// Reads all answers, which arrive in parts of this length.
-    fn read(text: &[u8], part: usize) -> Result<Vec<(Head, String)>, Malformed> {
+    fn read(text: &[u8], part: usize) -> Result<Vec<(AnswerHead, String)>, MalformedAnswer> {
         let (mut reader, mut answers) = (AnswerReader::new(), Vec::new());
         let mut rest = text;
         let mut receive = |reader: &mut AnswerReader| {
@@ -220,7 +220,7 @@ mod tests {
             HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\
             3\r\nabc\r\nA;x=1\r\n0123456789\r\n0\r\nX: y\r\n\r\n\
             HTTP/1.1 503 Busy\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-        let head = |status, closes| Head { status, closes };
+        let head = |status, closes| AnswerHead { status, closes };
         let expected = [
             (head(200, false), "hello".to_owned()),
             (head(204, false), String::new()),

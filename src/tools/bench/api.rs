@@ -15,7 +15,7 @@ use percent_encoding::utf8_percent_encode;
 use super::mark::MARK_BYTES;
 use super::plan::{Api, Plan, Workload};
 use super::random::Random;
-use super::template::{Encoding, Template};
+use super::template::{Template, TextEncoding};
 use crate::tools::client::{UNIX, address_of};
 use crate::util::path_encoding::ENCODED;
 
@@ -94,12 +94,12 @@ fn form(
     let (mut path, mut form) = (Template::default(), Template::default());
     let method = match operation {
         Operation::Put => {
-            path.key(&directory, Encoding::Plain);
-            value(form.text("value="), plan, Encoding::Plain);
+            path.key(&directory, TextEncoding::Plain);
+            value(form.text("value="), plan, TextEncoding::Plain);
             "PUT"
         }
         Operation::Get => {
-            path.key(&directory, Encoding::Plain).text(match (plan.api, plan.is_stale) {
+            path.key(&directory, TextEncoding::Plain).text(match (plan.api, plan.is_stale) {
                 (Api::V1, true) => "?stale=true",
                 (Api::V2, false) => "?quorum=true",
                 _ => "",
@@ -107,7 +107,7 @@ fn form(
             "GET"
         }
         Operation::Delete => {
-            path.key(&directory, Encoding::Plain);
+            path.key(&directory, TextEncoding::Plain);
             "DELETE"
         }
         Operation::RemoveDirectory => {
@@ -143,17 +143,17 @@ fn json(operation: Operation, plan: &Plan, owner: &str) -> (&'static str, Templa
     let (mut path, mut json) = (Template::default(), Template::default());
     path.text(match operation {
         Operation::Put => {
-            json.text(r#"{"key":""#).key(&directory, Encoding::Base64).text(r#"","value":""#);
-            value(&mut json, plan, Encoding::Base64).text(r#""}"#);
+            json.text(r#"{"key":""#).key(&directory, TextEncoding::Base64).text(r#"","value":""#);
+            value(&mut json, plan, TextEncoding::Base64).text(r#""}"#);
             "/v3/kv/put"
         }
         Operation::Get => {
-            json.text(r#"{"key":""#).key(&directory, Encoding::Base64);
+            json.text(r#"{"key":""#).key(&directory, TextEncoding::Base64);
             json.text(if plan.is_stale { r#"","serializable":true}"# } else { r#""}"# });
             "/v3/kv/range"
         }
         Operation::Delete => {
-            json.text(r#"{"key":""#).key(&directory, Encoding::Base64).text(r#""}"#);
+            json.text(r#"{"key":""#).key(&directory, TextEncoding::Base64).text(r#""}"#);
             "/v3/kv/deleterange"
         }
         Operation::RemoveDirectory => unreachable!("etcd 3 has no directories"),
@@ -187,7 +187,7 @@ fn json(operation: Operation, plan: &Plan, owner: &str) -> (&'static str, Templa
 }
 
 /// Appends a value. Its beginning can be replaced by a mark, or by other characters for each request.
-fn value<'a>(to: &'a mut Template, plan: &Plan, encoding: Encoding) -> &'a mut Template {
+fn value<'a>(to: &'a mut Template, plan: &Plan, encoding: TextEncoding) -> &'a mut Template {
     // Only a mark has to be complete.
     let is_marked = matches!(plan.workload, Workload::Watch { .. });
     let start = if is_marked { MARK_BYTES } else { plan.value_bytes.min(MARK_BYTES) };
@@ -197,8 +197,8 @@ fn value<'a>(to: &'a mut Template, plan: &Plan, encoding: Encoding) -> &'a mut T
     let rest = plan.value_bytes.saturating_sub(start);
     let text: Vec<_> = (0..rest).map(|_| random.character()).collect();
     match encoding {
-        Encoding::Plain => to.text(text),
-        Encoding::Base64 => to.base64(text),
+        TextEncoding::Plain => to.text(text),
+        TextEncoding::Base64 => to.base64(text),
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::answer::{AnswerReader, Head, Malformed, Piece};
+use super::answer::{AnswerHead, AnswerReader, MalformedAnswer, Piece};
 use super::counters::{Fault, FaultKind};
 use crate::tools::client::{self, Cause, Stream};
 use crate::tools::trust::Trust;
@@ -100,7 +100,7 @@ pub(super) fn refusal(status: u16, body: &[u8]) -> Fault {
 
 impl Http {
     /// Sends a request and waits for the head of its answer.
-    async fn send(&mut self, request: &[u8]) -> Result<Head, Fault> {
+    async fn send(&mut self, request: &[u8]) -> Result<AnswerHead, Fault> {
         self.stream.write_all(request).await?;
         self.stream.flush().await?;
         loop {
@@ -138,8 +138,8 @@ impl From<io::Error> for Fault {
     }
 }
 
-impl From<Malformed> for Fault {
-    fn from(Malformed(why): Malformed) -> Self {
+impl From<MalformedAnswer> for Fault {
+    fn from(MalformedAnswer(why): MalformedAnswer) -> Self {
         Self { kind: FaultKind::Malformed, why }
     }
 }

@@ -10,7 +10,7 @@ pub(super) const KEY_DIGITS: usize = 8;
 
 /// How a text is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(super) enum TextEncoding {
     /// As it is.
     Plain,
     /// In Base64.
@@ -22,17 +22,17 @@ pub(super) enum Encoding {
 pub(super) struct Template {
     bytes: Vec<u8>,
     /// Where the key is. Its last digits are its number.
-    key: Option<Slot>,
+    key: Option<Placeholder>,
     /// Where the mark at the start of the value is.
-    mark: Option<Slot>,
+    mark: Option<Placeholder>,
 }
 
 /// A part that can be replaced.
-struct Slot {
+struct Placeholder {
     /// The position of the encoded text.
     start: usize,
     text: Vec<u8>,
-    encoding: Encoding,
+    encoding: TextEncoding,
 }
 
 impl Template {
@@ -48,7 +48,7 @@ impl Template {
     }
 
     /// Appends `before` and the number of a key.
-    pub(super) fn key(&mut self, before: &str, encoding: Encoding) -> &mut Self {
+    pub(super) fn key(&mut self, before: &str, encoding: TextEncoding) -> &mut Self {
         let text = format!("{before}{:0KEY_DIGITS$}", 0).into_bytes();
         let slot = self.slot(text, encoding);
         self.key = Some(slot);
@@ -56,25 +56,25 @@ impl Template {
     }
 
     /// Appends a mark.
-    pub(super) fn mark(&mut self, mark: &[u8], encoding: Encoding) -> &mut Self {
+    pub(super) fn mark(&mut self, mark: &[u8], encoding: TextEncoding) -> &mut Self {
         let slot = self.slot(mark.to_vec(), encoding);
         self.mark = Some(slot);
         self
     }
 
-    fn slot(&mut self, text: Vec<u8>, encoding: Encoding) -> Slot {
+    fn slot(&mut self, text: Vec<u8>, encoding: TextEncoding) -> Placeholder {
         let start = self.bytes.len();
         match encoding {
-            Encoding::Plain => self.text(&text),
-            Encoding::Base64 => self.base64(&text),
+            TextEncoding::Plain => self.text(&text),
+            TextEncoding::Base64 => self.base64(&text),
         };
-        Slot { start, text, encoding }
+        Placeholder { start, text, encoding }
     }
 
     /// Appends another template.
     pub(super) fn append(&mut self, other: Self) -> &mut Self {
         let start = self.bytes.len();
-        let moved = |slot: Slot| Slot { start: start + slot.start, ..slot };
+        let moved = |slot: Placeholder| Placeholder { start: start + slot.start, ..slot };
         self.bytes.extend(other.bytes);
         self.key = self.key.take().or(other.key.map(moved));
         self.mark = self.mark.take().or(other.mark.map(moved));
@@ -105,12 +105,12 @@ impl Template {
     }
 }
 
-impl Slot {
+impl Placeholder {
     fn write_to(&self, bytes: &mut [u8]) {
         let place = &mut bytes[self.start..];
         match self.encoding {
-            Encoding::Plain => place[..self.text.len()].copy_from_slice(&self.text),
-            Encoding::Base64 => {
+            TextEncoding::Plain => place[..self.text.len()].copy_from_slice(&self.text),
+            TextEncoding::Base64 => {
                 let written = STANDARD.encode_slice(&self.text, place);
                 written.expect("the new text is as long as the one before");
             }
@@ -133,14 +133,14 @@ mod tests {
     #[test]
     fn slots_are_replaced_in_place() {
         let (mut head, mut body) = (Template::default(), Template::default());
-        body.text("{").base64("a").text(",").mark(b"abcdef", Encoding::Base64).text("}");
-        head.text("GET /").key("x/", Encoding::Plain).text("?").append(body);
+        body.text("{").base64("a").text(",").mark(b"abcdef", TextEncoding::Base64).text("}");
+        head.text("GET /").key("x/", TextEncoding::Plain).text("?").append(body);
         assert_eq!(head.bytes(), b"GET /x/00000000?{YQ==,YWJjZGVm}");
         head.set_key(1234);
         head.set_mark(b"ABCDEF");
         assert_eq!(head.bytes(), b"GET /x/00001234?{YQ==,QUJDREVG}");
         let mut key = Template::default();
-        key.key("/", Encoding::Base64);
+        key.key("/", TextEncoding::Base64);
         key.set_key(99_999_999);
         assert_eq!(STANDARD.decode(key.bytes()).unwrap(), b"/99999999");
     }

@@ -19,7 +19,7 @@ use etcd_projections::is_reserved;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::MAX_VALUE_BYTES;
-use super::entry::{Content, Reason};
+use super::entry::{Content, SkipReason};
 
 /// A write of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,30 +76,35 @@ impl Checker {
         key: &[u8],
         content: Content,
         now: DateTime<Utc>,
-    ) -> Result<(Write, bool), Reason> {
+    ) -> Result<(Write, bool), SkipReason> {
         let write = self.to_write(key, content, now)?;
         if self.directories.contains(write.key.as_str()) {
-            return Err(Reason::IsDirectory);
+            return Err(SkipReason::IsDirectory);
         }
         let is_new = self.keys.insert(write.key.as_str());
         Ok((write, !is_new))
     }
 
-    fn to_write(&self, key: &[u8], content: Content, now: DateTime<Utc>) -> Result<Write, Reason> {
+    fn to_write(
+        &self,
+        key: &[u8],
+        content: Content,
+        now: DateTime<Utc>,
+    ) -> Result<Write, SkipReason> {
         let Content { value, expires, has_lease } = content;
         if value.is_empty() && key.ends_with(b"/") {
-            return Err(Reason::DirectoryMark);
+            return Err(SkipReason::DirectoryMark);
         }
         let key = self.path(key)?;
         if is_reserved(&key) {
-            return Err(Reason::Reserved);
+            return Err(SkipReason::Reserved);
         }
         if value.len() > MAX_VALUE_BYTES {
-            return Err(Reason::TooLarge);
+            return Err(SkipReason::TooLarge);
         }
         let ttl = match expires {
-            Some(time) => Some(seconds_until(time, now).ok_or(Reason::Expired(time))?),
-            None if has_lease => Some(self.lease_ttl.ok_or(Reason::Lease)?),
+            Some(time) => Some(seconds_until(time, now).ok_or(SkipReason::Expired(time))?),
+            None if has_lease => Some(self.lease_ttl.ok_or(SkipReason::Lease)?),
             None => None,
         };
         Ok(Write { key, value: value.into(), ttl })
@@ -107,16 +112,16 @@ impl Checker {
 
     /// Returns the path of a key. Only a slash at its beginning may be missing: any other change
     /// could give two keys the same path.
-    fn path(&self, key: &[u8]) -> Result<KeyPath, Reason> {
-        let key = str::from_utf8(key).map_err(|_| Reason::KeyNotUtf8)?;
+    fn path(&self, key: &[u8]) -> Result<KeyPath, SkipReason> {
+        let key = str::from_utf8(key).map_err(|_| SkipReason::KeyNotUtf8)?;
         let prefix = if self.prefix.is_root() { "" } else { self.prefix.as_str() };
         let text = format!("{prefix}/{}", key.strip_prefix('/').unwrap_or(key));
-        let path = KeyPath::clean(&text).map_err(|_| Reason::NotAPath)?;
+        let path = KeyPath::clean(&text).map_err(|_| SkipReason::NotAPath)?;
         if path.as_str() == text && !path.is_root() {
             return Ok(path);
         }
         let meant = KeyPath::clean(key).ok().filter(|path| !path.is_root());
-        Err(meant.map_or(Reason::NotAPath, Reason::UncleanPath))
+        Err(meant.map_or(SkipReason::NotAPath, SkipReason::UncleanPath))
     }
 }
 
@@ -141,7 +146,7 @@ mod tests {
     }
 
     /// The path of a key with a value, or why there is none.
-    fn path(checker: &mut Checker, key: &str) -> Result<String, Reason> {
+    fn path(checker: &mut Checker, key: &str) -> Result<String, SkipReason> {
         let accepted = checker.check(key.as_bytes(), Content::lasting("x"), now());
         accepted.map(|(write, _)| write.key.to_string())
     }
@@ -163,17 +168,17 @@ mod tests {
     fn key_that_no_path_names_is_refused() {
         let long = "x".repeat(KeyPath::MAX_BYTES);
         for key in ["", "/", "a/..", &long] {
-            assert_eq!(path(&mut checker("/"), key), Err(Reason::NotAPath), "{key}");
+            assert_eq!(path(&mut checker("/"), key), Err(SkipReason::NotAPath), "{key}");
         }
         for (key, meant) in
             [("//a", "/a"), ("a//b", "/a/b"), ("a/", "/a"), ("a/./b", "/a/b"), ("../a", "/a")]
         {
-            let meant = Reason::UncleanPath(KeyPath::clean(meant).unwrap());
+            let meant = SkipReason::UncleanPath(KeyPath::clean(meant).unwrap());
             assert_eq!(path(&mut checker("/old"), key), Err(meant), "{key}");
         }
-        assert_eq!(path(&mut checker("/"), "_etcd/x"), Err(Reason::Reserved));
+        assert_eq!(path(&mut checker("/"), "_etcd/x"), Err(SkipReason::Reserved));
         let checked = checker("/").check(b"\xff", Content::lasting("x"), now());
-        assert_eq!(checked, Err(Reason::KeyNotUtf8));
+        assert_eq!(checked, Err(SkipReason::KeyNotUtf8));
     }
 
     /// A directory of Consul is a key without a value, whose name ends with a slash.
@@ -183,12 +188,12 @@ mod tests {
         for key in ["app", "app/", "app/x", "app-2", "a/b/c"] {
             checker.survey(key.as_bytes(), Content::lasting(""), now());
         }
-        assert_eq!(path(&mut checker, "app"), Err(Reason::IsDirectory));
-        assert_eq!(path(&mut checker, "a/b"), Err(Reason::IsDirectory));
+        assert_eq!(path(&mut checker, "app"), Err(SkipReason::IsDirectory));
+        assert_eq!(path(&mut checker, "a/b"), Err(SkipReason::IsDirectory));
         assert_eq!(path(&mut checker, "app/x").as_deref(), Ok("/app/x"));
         assert_eq!(path(&mut checker, "app-2").as_deref(), Ok("/app-2"));
         let mark = checker.check(b"app/", Content::default(), now());
-        assert_eq!(mark, Err(Reason::DirectoryMark));
+        assert_eq!(mark, Err(SkipReason::DirectoryMark));
     }
 
     /// `foo` and `/foo` are two keys in etcd 3.
@@ -213,7 +218,7 @@ mod tests {
             checker("/").check(b"a", content, now()).map(|_| ())
         };
         assert_eq!([0, MAX_VALUE_BYTES].map(check), [Ok(()), Ok(())]);
-        assert_eq!(check(MAX_VALUE_BYTES + 1), Err(Reason::TooLarge));
+        assert_eq!(check(MAX_VALUE_BYTES + 1), Err(SkipReason::TooLarge));
     }
 
     #[test]
@@ -223,7 +228,7 @@ mod tests {
             let content = Content { expires: Some(time), ..Content::default() };
             let checked = checker("/").check(b"a", content, now());
             checked.map(|(write, _)| write.ttl.map(NonZeroU64::get)).map_err(|why| {
-                assert_eq!(why, Reason::Expired(time));
+                assert_eq!(why, SkipReason::Expired(time));
             })
         };
         assert_eq!(
@@ -236,7 +241,7 @@ mod tests {
     fn key_with_a_lease_needs_a_ttl() {
         let leased = || Content { has_lease: true, ..Content::default() };
         let mut checker = checker("/");
-        assert_eq!(checker.check(b"a", leased(), now()), Err(Reason::Lease));
+        assert_eq!(checker.check(b"a", leased(), now()), Err(SkipReason::Lease));
         checker.lease_ttl = NonZeroU64::new(60);
         assert_eq!(checker.check(b"a", leased(), now()).unwrap().0.ttl, NonZeroU64::new(60));
     }

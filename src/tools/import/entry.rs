@@ -38,7 +38,7 @@ impl fmt::Display for Format {
 
 /// The place of an entry in the input: the number of a line, or a path for `jq`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum InputPosition {
     /// A line, from 1.
     Line(u64),
     /// A revision in a snapshot.
@@ -54,7 +54,7 @@ pub(super) enum Place {
     },
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for InputPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
@@ -70,9 +70,9 @@ impl fmt::Display for Place {
 /// A key of an export, as its program stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub(super) place: Place,
+    pub(super) place: InputPosition,
     pub(super) key: Vec<u8>,
-    pub(super) content: Result<Content, Reason>,
+    pub(super) content: Result<Content, SkipReason>,
 }
 
 /// The value of a key, and its lifetime.
@@ -94,7 +94,7 @@ impl Content {
 
 /// The reason why an entry is not imported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Reason {
+pub(super) enum SkipReason {
     #[error("no tab between key and value")]
     NoTab,
     #[error("not valid Base64")]
@@ -133,7 +133,7 @@ pub(super) enum Reason {
     Refused(String),
 }
 
-impl Reason {
+impl SkipReason {
     /// Returns whether the import is complete without the entry.
     pub(super) fn is_harmless(&self) -> bool {
         matches!(

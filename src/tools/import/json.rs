@@ -23,7 +23,7 @@ use serde::de::{
 };
 use serde_json::Value;
 
-use super::entry::{Content, Entry, Format, Place, Reason};
+use super::entry::{Content, Entry, Format, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
 use super::tree::Root;
 
@@ -96,8 +96,9 @@ impl<'de> Visitor<'de> for Export<'_> {
                 }
                 Field::More => {
                     if map.next_value()? {
-                        let place = Place::Json { root: ".more", field: "", at: Box::default() };
-                        let content = Err(Reason::Incomplete);
+                        let place =
+                            InputPosition::Json { root: ".more", field: "", at: Box::default() };
+                        let content = Err(SkipReason::Incomplete);
                         (self.each)(Entry { place, key: Vec::new(), content })
                             .map_err(A::Error::custom)?;
                     }
@@ -123,7 +124,7 @@ trait Pair: DeserializeOwned {
     /// The path of the array.
     const ROOT: &str;
 
-    fn decode(self) -> (Vec<u8>, Result<Content, Reason>);
+    fn decode(self) -> (Vec<u8>, Result<Content, SkipReason>);
 }
 
 /// An array of pairs.
@@ -152,7 +153,7 @@ impl<'de, P: Pair> Visitor<'de> for Pairs<'_, P> {
         let mut at = 0;
         while let Some(pair) = list.next_element::<P>()? {
             let (key, content) = pair.decode();
-            let place = Place::Json { root: P::ROOT, field: "", at: Box::new([at]) };
+            let place = InputPosition::Json { root: P::ROOT, field: "", at: Box::new([at]) };
             (self.0)(Entry { place, key, content }).map_err(A::Error::custom)?;
             at += 1;
         }
@@ -172,9 +173,9 @@ struct ConsulPair {
 impl Pair for ConsulPair {
     const ROOT: &str = ".";
 
-    fn decode(self) -> (Vec<u8>, Result<Content, Reason>) {
+    fn decode(self) -> (Vec<u8>, Result<Content, SkipReason>) {
         let value = STANDARD.decode(self.value.unwrap_or_default());
-        (self.key.into_bytes(), value.map(Content::lasting).map_err(|_| Reason::NotBase64))
+        (self.key.into_bytes(), value.map(Content::lasting).map_err(|_| SkipReason::NotBase64))
     }
 }
 
@@ -193,12 +194,12 @@ struct Etcd3Pair {
 impl Pair for Etcd3Pair {
     const ROOT: &str = ".kvs";
 
-    fn decode(self) -> (Vec<u8>, Result<Content, Reason>) {
+    fn decode(self) -> (Vec<u8>, Result<Content, SkipReason>) {
         let has_lease = !(self.lease.is_null() || self.lease == 0 || self.lease == "0");
         let Ok(key) = STANDARD.decode(&self.key) else {
-            return (self.key.into_bytes(), Err(Reason::NotBase64));
+            return (self.key.into_bytes(), Err(SkipReason::NotBase64));
         };
-        let value = STANDARD.decode(self.value).map_err(|_| Reason::NotBase64);
+        let value = STANDARD.decode(self.value).map_err(|_| SkipReason::NotBase64);
         (key, value.map(|value| Content { value, expires: None, has_lease }))
     }
 }

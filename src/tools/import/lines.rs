@@ -18,7 +18,7 @@ use etcd_log::KeyPath;
 use memchr::memchr;
 
 use super::MAX_VALUE_BYTES;
-use super::entry::{Content, Entry, Place, Reason};
+use super::entry::{Content, Entry, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
 
 /// How much of a line is read: the longest valid key and value, a tab, CR LF, and one byte that
@@ -44,9 +44,9 @@ pub(super) fn read(mut input: impl BufRead, each: Each<'_>) -> Result<(), ReadEr
 fn entry(line: &[u8], number: u64) -> Entry {
     let (key, content) = match memchr(b'\t', line) {
         Some(tab) => (&line[..tab], Ok(Content::lasting(&line[tab + 1..]))),
-        None => (line, Err(Reason::NoTab)),
+        None => (line, Err(SkipReason::NoTab)),
     };
-    Entry { place: Place::Line(number), key: key.to_vec(), content }
+    Entry { place: InputPosition::Line(number), key: key.to_vec(), content }
 }
 
 /// Returns why a key cannot come from a file of lines.
@@ -84,12 +84,12 @@ mod tests {
     use super::*;
 
     /// The number of a line, its key, and its value.
-    type Line = (u64, Vec<u8>, Result<Vec<u8>, Reason>);
+    type Line = (u64, Vec<u8>, Result<Vec<u8>, SkipReason>);
 
     fn entries(text: &[u8]) -> Vec<Line> {
         let mut all = Vec::new();
         let mut each = |entry: Entry| {
-            let Place::Line(line) = entry.place else { panic!("{entry:?}") };
+            let InputPosition::Line(line) = entry.place else { panic!("{entry:?}") };
             all.push((line, entry.key, entry.content.map(|content| content.value)));
             Ok(())
         };
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn line_without_a_tab_has_no_value() {
-        let no_tab = |line, key: &str| (line, key.into(), Err(Reason::NoTab));
+        let no_tab = |line, key: &str| (line, key.into(), Err(SkipReason::NoTab));
         assert_eq!(
             entries(b"a=1\nb\t2\nc"),
             [no_tab(1, "a=1"), entry(2, "b", b"2"), no_tab(3, "c")]

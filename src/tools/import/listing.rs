@@ -15,7 +15,7 @@ use etcd_log::{KeyPath, decode_value};
 use etcd_projections::is_reserved;
 use serde::Deserialize;
 
-use super::entry::{Content, Entry, Place, Reason};
+use super::entry::{Content, Entry, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
 use super::lines::next_line;
 use crate::util::printable::Printable;
@@ -28,7 +28,7 @@ pub(super) const NOT_RECURSIVE: &str =
 const LINE_BYTES: usize = 32 << 20;
 
 #[derive(Deserialize)]
-struct Line {
+struct ListingLine {
     #[serde(default)]
     action: String,
     #[serde(default)]
@@ -49,7 +49,7 @@ pub(super) fn read(mut input: impl BufRead, each: Each<'_>) -> Result<(), ReadEr
             continue;
         }
         let refused = |why| ReadError::Line { line: number, why };
-        let line: Line =
+        let line: ListingLine =
             serde_json::from_slice(&text).map_err(|error| refused(without_place(&error)))?;
         if let Some(error) = &line.error {
             return Err(refused(format!("the listing is incomplete: {}", Printable(error))));
@@ -66,11 +66,11 @@ pub(super) fn read(mut input: impl BufRead, each: Each<'_>) -> Result<(), ReadEr
 
 fn entry(key: String, value: &str, expires: Option<DateTime<Utc>>, number: u64) -> Entry {
     let content = if KeyPath::clean(&key).is_ok_and(|key| is_reserved(&key)) {
-        Err(Reason::System)
+        Err(SkipReason::System)
     } else {
         Ok(Content { value: decode_value(value).into_owned(), expires, has_lease: false })
     };
-    Entry { place: Place::Line(number), key: key.into_bytes(), content }
+    Entry { place: InputPosition::Line(number), key: key.into_bytes(), content }
 }
 
 /// Returns the text of an error without its place, which counts from the beginning of the line.

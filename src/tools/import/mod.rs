@@ -32,11 +32,11 @@ use crate::tools::keys::KeyError;
 use crate::tools::log::Remote;
 use check::Checker;
 pub use entry::Format;
-use entry::{Entry, Reason};
+use entry::{Entry, SkipReason};
 use export::{Closed, ReadError};
 use input::Input;
 use report::{Report, count, progress};
-use writer::{Step, Writer};
+use writer::{ImportWrite, Writer};
 
 /// The maximum size of a value: that of a request body.
 const MAX_VALUE_BYTES: usize = 1 << 20;
@@ -160,7 +160,7 @@ fn survey(
     let (now, bar) = (Utc::now(), progress("checking", input.bytes()));
     let (mut has_keys, mut has_text) = (false, false);
     let mut each = |Entry { key, content, .. }: Entry| {
-        has_text |= content == Err(Reason::NoTab);
+        has_text |= content == Err(SkipReason::NoTab);
         if let Ok(content) = content {
             has_keys = true;
             checker.survey(&key, content, now);
@@ -172,14 +172,14 @@ fn survey(
     read.map(|()| has_keys || !has_text)
 }
 
-fn step(Entry { place, key, content }: Entry, checker: &mut Checker) -> Step {
+fn step(Entry { place, key, content }: Entry, checker: &mut Checker) -> ImportWrite {
     let write = content.and_then(|content| checker.check(&key, content, Utc::now()));
-    Step { place, key, checked: write }
+    ImportWrite { place, key, checked: write }
 }
 
 /// Reports what an import would do.
 async fn check_only(
-    mut steps: mpsc::Receiver<Step>,
+    mut steps: mpsc::Receiver<ImportWrite>,
     report: &mut Report,
 ) -> Result<(), ImportError> {
     while let Some(step) = steps.recv().await {

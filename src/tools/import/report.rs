@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::entry::Reason;
-use super::writer::Step;
+use super::entry::SkipReason;
+use super::writer::ImportWrite;
 use crate::util::printable::Printable;
 
 /// How much of a key is shown. A line without a tab can be long.
@@ -44,7 +44,7 @@ impl Report {
     }
 
     /// Adds the result of an entry.
-    pub(super) fn add(&mut self, step: &Step, result: Result<(), Reason>) {
+    pub(super) fn add(&mut self, step: &ImportWrite, result: Result<(), SkipReason>) {
         match result {
             Ok(()) => {
                 self.imported += 1;
@@ -52,7 +52,7 @@ impl Report {
                     self.say(step, "replaces an earlier value of the same key");
                 }
             }
-            Err(Reason::Exists) => self.kept += 1,
+            Err(SkipReason::Exists) => self.kept += 1,
             Err(reason) => {
                 let (count, what) = if reason.is_harmless() {
                     (&mut self.skipped, "skipped")
@@ -65,7 +65,7 @@ impl Report {
         }
     }
 
-    fn say(&self, step: &Step, what: &str) {
+    fn say(&self, step: &ImportWrite, what: &str) {
         let key = String::from_utf8_lossy(&step.key);
         let end = key.char_indices().nth(KEY_CHARS).map_or(key.len(), |(at, _)| at);
         let (key, rest) = (Printable(&key[..end]), if end < key.len() { "…" } else { "" });

@@ -15,7 +15,7 @@ use serde::de::{
     DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor,
 };
 
-use super::entry::{Content, Entry, Place, Reason};
+use super::entry::{Content, Entry, InputPosition, SkipReason};
 use super::export::Each;
 
 /// The outermost node: a directory, or a single key.
@@ -30,13 +30,13 @@ impl<'de> DeserializeSeed<'de> for Root<'_> {
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
         let Self { now, each } = self;
-        let mut walk = Walk { now, each, at: Vec::new() };
-        Node { walk: &mut walk, inherited: None }.deserialize(json)
+        let mut walk = TreeWalk { now, each, at: Vec::new() };
+        Etcd2Node { walk: &mut walk, inherited: None }.deserialize(json)
     }
 }
 
 /// The way through the tree.
-struct Walk<'e> {
+struct TreeWalk<'e> {
     now: DateTime<Utc>,
     each: Each<'e>,
     /// The position of the current node in each array above it.
@@ -44,14 +44,14 @@ struct Walk<'e> {
 }
 
 /// A node, and when the directories above it expire.
-struct Node<'w, 'e> {
-    walk: &'w mut Walk<'e>,
+struct Etcd2Node<'w, 'e> {
+    walk: &'w mut TreeWalk<'e>,
     inherited: Option<DateTime<Utc>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum Field {
+enum NodeField {
     Key,
     Value,
     Dir,
@@ -82,7 +82,7 @@ impl Expiry {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Node<'_, '_> {
+impl<'de> DeserializeSeed<'de> for Etcd2Node<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
@@ -90,7 +90,7 @@ impl<'de> DeserializeSeed<'de> for Node<'_, '_> {
     }
 }
 
-impl<'de> Visitor<'de> for Node<'_, '_> {
+impl<'de> Visitor<'de> for Etcd2Node<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -103,17 +103,17 @@ impl<'de> Visitor<'de> for Node<'_, '_> {
         let (mut expiry, mut nodes) = (Expiry::default(), None);
         while let Some(field) = map.next_key()? {
             match field {
-                Field::Key => key = map.next_value()?,
-                Field::Value => value = map.next_value()?,
-                Field::Dir => is_dir = map.next_value()?,
-                Field::Expiration => expiry.expiration = map.next_value()?,
-                Field::Ttl => expiry.ttl = map.next_value()?,
-                Field::Nodes => {
+                NodeField::Key => key = map.next_value()?,
+                NodeField::Value => value = map.next_value()?,
+                NodeField::Dir => is_dir = map.next_value()?,
+                NodeField::Expiration => expiry.expiration = map.next_value()?,
+                NodeField::Ttl => expiry.ttl = map.next_value()?,
+                NodeField::Nodes => {
                     let inherited = expiry.earliest(walk.now, inherited);
                     let count = map.next_value_seed(Nodes { walk: &mut *walk, inherited })?;
                     nodes = Some((count, inherited));
                 }
-                Field::Other => drop(map.next_value::<IgnoredAny>()?),
+                NodeField::Other => drop(map.next_value::<IgnoredAny>()?),
             }
         }
         let expires = expiry.earliest(walk.now, inherited);
@@ -125,20 +125,21 @@ impl<'de> Visitor<'de> for Node<'_, '_> {
             Some((1.., _)) => return Ok(()),
             // An empty root is a cluster without keys.
             _ if is_dir && walk.at.is_empty() => return Ok(()),
-            _ if is_dir => Err(Reason::EmptyDirectory),
+            _ if is_dir => Err(SkipReason::EmptyDirectory),
             _ => {
                 let value = value.unwrap_or_default().into_bytes();
                 Ok(Content { value, expires, has_lease: false })
             }
         };
-        let place = Place::Json { root: ".node", field: ".nodes", at: walk.at.clone().into() };
+        let place =
+            InputPosition::Json { root: ".node", field: ".nodes", at: walk.at.clone().into() };
         (walk.each)(Entry { place, key: key.into_bytes(), content }).map_err(A::Error::custom)
     }
 }
 
 /// The nodes of a directory. Returns their number.
 struct Nodes<'w, 'e> {
-    walk: &'w mut Walk<'e>,
+    walk: &'w mut TreeWalk<'e>,
     inherited: Option<DateTime<Utc>>,
 }
 
@@ -166,7 +167,7 @@ impl<'de> Visitor<'de> for Nodes<'_, '_> {
         let mut count = 0;
         loop {
             walk.at.push(count);
-            let next = list.next_element_seed(Node { walk: &mut *walk, inherited })?;
+            let next = list.next_element_seed(Etcd2Node { walk: &mut *walk, inherited })?;
             walk.at.pop();
             if next.is_none() {
                 return Ok(count);

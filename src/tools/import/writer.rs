@@ -18,7 +18,7 @@ use tokio::sync::mpsc::Receiver;
 
 use super::ImportError;
 use super::check::Write;
-use super::entry::{Place, Reason};
+use super::entry::{InputPosition, SkipReason};
 use super::report::Report;
 use crate::tools::keys::{KeyError, Reply, Session, path_of};
 use crate::tools::log::Remote;
@@ -28,15 +28,15 @@ const SESSIONS: usize = 16;
 
 /// An entry of the export, and how to write it.
 #[derive(Debug)]
-pub(super) struct Step {
-    pub(super) place: Place,
+pub(super) struct ImportWrite {
+    pub(super) place: InputPosition,
     /// The key in the export.
     pub(super) key: Vec<u8>,
     /// The write, and whether it replaces an earlier one of the same key.
-    pub(super) checked: Result<(Write, bool), Reason>,
+    pub(super) checked: Result<(Write, bool), SkipReason>,
 }
 
-impl Step {
+impl ImportWrite {
     fn replaces_earlier(&self) -> bool {
         matches!(self.checked, Ok((_, true)))
     }
@@ -58,7 +58,7 @@ impl Writer {
     /// Writes and reports all steps, in their order.
     pub(super) async fn run(
         &mut self,
-        mut steps: Receiver<Step>,
+        mut steps: Receiver<ImportWrite>,
         report: &mut Report,
     ) -> Result<(), ImportError> {
         let mut waiting = Vec::with_capacity(SESSIONS);
@@ -84,9 +84,9 @@ impl Writer {
 /// Writes a key. The inner error is the reason why only this one cannot be written.
 async fn write(
     session: &mut Session,
-    step: &Step,
+    step: &ImportWrite,
     if_absent: bool,
-) -> Result<Result<(), Reason>, ImportError> {
+) -> Result<Result<(), SkipReason>, ImportError> {
     let write = match &step.checked {
         Ok((write, _)) => write,
         Err(reason) => return Ok(Err(reason.clone())),
@@ -105,10 +105,10 @@ async fn write(
             return Ok(Ok(()));
         }
         match reply.code() {
-            "key-exists" => return Ok(Err(Reason::Exists)),
+            "key-exists" => return Ok(Err(SkipReason::Exists)),
             "too-many-requests" => tokio::time::sleep(pause(&reply)).await,
             "invalid-request" | "not-a-file" | "not-a-directory" | "not-permitted" | "reserved"
-            | "too-large" | "quota-exceeded" => return Ok(Err(Reason::Refused(reply.text()))),
+            | "too-large" | "quota-exceeded" => return Ok(Err(SkipReason::Refused(reply.text()))),
             _ if reply.status == StatusCode::SERVICE_UNAVAILABLE => {
                 let why = format!("{} cannot answer: {}; try again later", reply.url, reply.text());
                 return Err(KeyError::Unreachable(why).into());

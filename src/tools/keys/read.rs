@@ -46,7 +46,7 @@ pub struct ListQuery {
 
 /// A key in an answer of the API.
 #[derive(Debug, Deserialize)]
-struct Node {
+struct ListedKey {
     key: KeyPath,
     value: Option<String>,
 }
@@ -76,7 +76,7 @@ pub async fn get(
         };
         return write_nodes(first, &mut nodes, &query, out).await;
     }
-    let node: Node = serde_json::from_slice(&first)?;
+    let node: ListedKey = serde_json::from_slice(&first)?;
     let value = decode_value(node.value.as_deref().unwrap_or_default()).into_owned();
     match format {
         Format::Raw => out.write_all(&value)?,
@@ -169,7 +169,8 @@ async fn write_nodes(
 
 /// Writes a key of a listing. A listing of `/` omits the keys of the system.
 fn write_node(json: &[u8], query: &ListQuery, out: &mut dyn Write) -> Result<(), KeyError> {
-    let Node { key, value } = serde_json::from_slice(json).map_err(|error| ending(json, error))?;
+    let ListedKey { key, value } =
+        serde_json::from_slice(json).map_err(|error| ending(json, error))?;
     if query.key.is_root() && is_reserved(&key) {
         return Ok(());
     }

@@ -58,7 +58,7 @@ const CHECK_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub struct Session {
     machines: Machines,
-    open: Option<Open>,
+    open: Option<OpenConnection>,
     /// Whether a machine has answered a request.
     has_begun: bool,
     /// When the list of machines was last requested.
@@ -70,7 +70,7 @@ pub struct Session {
 }
 
 /// An open connection.
-struct Open {
+struct OpenConnection {
     sender: Sender,
     _connection: Connection,
 }
@@ -255,7 +255,7 @@ impl Session {
             connecting.await
         };
         let (sender, connection) = connected.map_err(Failure::NotSent)?;
-        let mut open = Open { sender, _connection: connection };
+        let mut open = OpenConnection { sender, _connection: connection };
         if let Some(cluster) = expected {
             let checked = self.check_cluster(&mut open, cluster, request.limit).await;
             checked.map_err(Failure::NotSent)?;
@@ -266,7 +266,7 @@ impl Session {
     /// Checks that a machine belongs to a cluster, without credentials.
     async fn check_cluster(
         &self,
-        open: &mut Open,
+        open: &mut OpenConnection,
         expected: ClusterId,
         limit: Duration,
     ) -> Result<(), Cause> {
@@ -286,7 +286,11 @@ impl Session {
     }
 
     /// Sends a request on a connection, and keeps the connection after a complete answer.
-    async fn exchange(&mut self, mut open: Open, request: &Repeated<'_>) -> Result<Reply, Failure> {
+    async fn exchange(
+        &mut self,
+        mut open: OpenConnection,
+        request: &Repeated<'_>,
+    ) -> Result<Reply, Failure> {
         let (url, trust) = (self.machines.url(), &self.machines.given.trust);
         let (method, body) = (request.method.clone(), request.body.clone());
         let sent = client::request((url, trust), method, request.path, body);
@@ -336,7 +340,7 @@ impl Session {
     }
 }
 
-impl std::fmt::Debug for Open {
+impl std::fmt::Debug for OpenConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Open")
     }

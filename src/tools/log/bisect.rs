@@ -49,7 +49,7 @@ pub enum Condition {
 
 /// The result of a search.
 #[derive(Debug, Serialize)]
-struct Found {
+struct BisectResult {
     #[serde(flatten)]
     position: Position,
     /// The number of replayed commands.
@@ -71,7 +71,7 @@ pub fn bisect(
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     let source = Source::open(from)?;
-    let mut search = Search { source: &source, condition, checkpoints: 0 };
+    let mut search = Bisection { source: &source, condition, checkpoints: 0 };
     let mut walk = search.start()?.shown(Progress::of("bisect", &source));
     let begun = walk.position();
     let mut state = ConditionState::of(condition, walk.state().tree());
@@ -86,7 +86,7 @@ pub fn bisect(
             state.follow(shown.outcome);
             if state.holds() {
                 let position = shown.outcome.position;
-                let found = Found { position, replayed, checkpoints: search.checkpoints };
+                let found = BisectResult { position, replayed, checkpoints: search.checkpoints };
                 return if json {
                     write_json(out, &found)
                 } else {
@@ -99,7 +99,7 @@ pub fn bisect(
     Err(ToolError::NeverHolds { what: condition.to_string(), last: before.index })
 }
 
-impl Found {
+impl BisectResult {
     fn write(
         &self,
         shown: &CommandOutcome<'_>,
@@ -127,13 +127,13 @@ pub(super) fn write_effort(
 }
 
 /// A binary search over checkpoints.
-struct Search<'a> {
+struct Bisection<'a> {
     source: &'a Source,
     condition: &'a Condition,
     checkpoints: u64,
 }
 
-impl Search<'_> {
+impl Bisection<'_> {
     /// Starts a replay from the last checkpoint without the condition, or from the beginning.
     fn start(&mut self) -> Result<Walk, ToolError> {
         let mut files = usable(self.source)?;

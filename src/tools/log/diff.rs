@@ -56,7 +56,7 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
     walk.go(to)?;
     walk.check_end(query.to, to)?;
     let changes =
-        Changes { then: files(&then, &query.key), now: files(walk.state().tree(), &query.key) };
+        ChangedKeys { then: files(&then, &query.key), now: files(walk.state().tree(), &query.key) };
     changes.write(query, out)
 }
 
@@ -90,12 +90,12 @@ fn files<'a>(tree: &'a KeyTree, key: &'a KeyPath) -> Vec<File<'a>> {
 }
 
 /// The keys at both points in time.
-struct Changes<'a> {
+struct ChangedKeys<'a> {
     then: Vec<File<'a>>,
     now: Vec<File<'a>>,
 }
 
-impl Changes<'_> {
+impl ChangedKeys<'_> {
     fn write(&self, query: &DiffQuery, out: &mut dyn Write) -> Result<(), ToolError> {
         let (mut then, mut now) = (self.then.iter().peekable(), self.now.iter().peekable());
         loop {

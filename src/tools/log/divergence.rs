@@ -59,7 +59,7 @@ pub fn first_difference(
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     let sources = [Source::open(logs[0])?, Source::open(logs[1])?];
-    let mut search = Search::of(&sources)?;
+    let mut search = DivergenceSearch::of(&sources)?;
     let first_difference = search.search()?;
     if json {
         return write_json(out, &first_difference);
@@ -110,7 +110,7 @@ fn show_next(
 }
 
 /// A binary search over the checkpoints of both logs.
-struct Search<'a> {
+struct DivergenceSearch<'a> {
     sources: &'a [Source; 2],
     files: [Vec<CheckpointFile>; 2],
     last: [Index; 2],
@@ -120,7 +120,7 @@ struct Search<'a> {
     checkpoints: u64,
 }
 
-impl<'a> Search<'a> {
+impl<'a> DivergenceSearch<'a> {
     fn of(sources: &'a [Source; 2]) -> Result<Self, ToolError> {
         let files = [usable(&sources[0])?, usable(&sources[1])?];
         let last = [sources[0].last()?, sources[1].last()?];

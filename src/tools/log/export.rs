@@ -44,7 +44,7 @@ pub fn export(
     let is_begun = source.directory().is_none_or(|opened| opened.log.first() == RaftIndex(0));
     let from = from.filter(|from| !is_begun || !matches!(from, PointInTime::Index(Index(0 | 1))));
     let (last, time) = (Index(0), LogTime(0));
-    let mut lines = Lines { out, last, time, is_empty: true, is_part: false, with_secrets };
+    let mut lines = LineWriter { out, last, time, is_empty: true, is_part: false, with_secrets };
     let digest = if from.is_none() && is_begun {
         Some(whole(&source, to, &mut lines)?)
     } else {
@@ -62,7 +62,7 @@ pub fn export(
 fn whole(
     source: &Source,
     to: Option<PointInTime>,
-    lines: &mut Lines<'_>,
+    lines: &mut LineWriter<'_>,
 ) -> Result<Digest, ToolError> {
     let bound = span::up_to(source, to)?;
     let mut walk = source.walk(1)?.shown(Progress::of("export", source));
@@ -79,7 +79,7 @@ fn whole(
 fn part(
     source: &Source,
     (from, to): (Option<PointInTime>, Option<PointInTime>),
-    lines: &mut Lines<'_>,
+    lines: &mut LineWriter<'_>,
 ) -> Result<(), ToolError> {
     let span = Span::of(source, from, to)?;
     let (before, reads) = source.unfolded()?;
@@ -108,7 +108,7 @@ fn part(
 }
 
 /// The writer of the output.
-struct Lines<'a> {
+struct LineWriter<'a> {
     out: &'a mut dyn Write,
     /// The last command.
     last: Index,
@@ -122,7 +122,7 @@ struct Lines<'a> {
     with_secrets: bool,
 }
 
-impl Lines<'_> {
+impl LineWriter<'_> {
     /// Writes the header of a partial export, unless it was written already.
     fn begin_part(&mut self, before: Index) -> Result<(), ToolError> {
         if !self.is_part {

@@ -13,7 +13,7 @@ use super::source::{LogPath, Source};
 use super::span::Span;
 use super::style::OutputStyle;
 use super::text::{write_event, write_lines};
-use super::walk::Step;
+use super::walk::AppliedEntry;
 use crate::api::v1::json;
 use crate::storage::events::{EntryOutcomes, Origin};
 use crate::util::point_in_time::PointInTime;
@@ -97,7 +97,7 @@ pub fn history(from: &LogPath, query: &HistoryQuery, out: &mut dyn Write) -> Res
 }
 
 /// Returns what tells the origins of an entry's events. `state` must include the entry.
-fn origins_of(step: &Step, state: &State) -> EntryOutcomes {
+fn origins_of(step: &AppliedEntry, state: &State) -> EntryOutcomes {
     let (nothing, node) = (EntryOutcomes::default(), step.id.map(|id| id.node).unwrap_or_default());
     match &step.payload {
         Payload::Batch(batch) => nothing.of(batch, node, state),

@@ -217,7 +217,7 @@ pub(in crate::tools) fn write_net_change(
     query: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let NetChange { key, from, to } = serde_json::from_slice(line).map_err(|_| broken(line))?;
+    let DiffLine { key, from, to } = serde_json::from_slice(line).map_err(|_| broken(line))?;
     write_change(&key, (from.as_deref(), to.as_deref()), query, out)
 }
 
@@ -259,7 +259,7 @@ struct Numbered {
 
 /// A line of a diff.
 #[derive(Deserialize)]
-struct NetChange {
+struct DiffLine {
     key: KeyPath,
     from: Option<String>,
     to: Option<String>,

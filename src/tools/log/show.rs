@@ -21,7 +21,7 @@ use super::source::{LogPath, Source};
 use super::span::{Span, report_last};
 use super::style::OutputStyle;
 use super::text::{CommandText, EventText, OutcomeText, write_json};
-use super::walk::Step;
+use super::walk::AppliedEntry;
 use crate::util::point_in_time::PointInTime;
 
 /// The arguments of `show`.
@@ -118,7 +118,7 @@ fn span(source: &Source, selection: &Selection) -> Result<Span, ToolError> {
 }
 
 fn show_step(
-    step: &Step,
+    step: &AppliedEntry,
     before: Position,
     (selection, span): (&Selection, &Span),
     out: &mut dyn Write,

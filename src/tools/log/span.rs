@@ -16,7 +16,7 @@ use etcd_projections::{Position, State};
 
 use super::ToolError;
 use super::source::Source;
-use super::walk::{Step, Walk, check_end, check_start, report_end};
+use super::walk::{AppliedEntry, Walk, check_end, check_start, report_end};
 use crate::util::clock::Clock;
 use crate::util::point_in_time::{Bound, PointInTime};
 
@@ -131,7 +131,7 @@ impl Span {
 
 impl SpanWalk {
     /// Returns the next entry with its outcomes inside the span; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<Step>, ToolError> {
+    pub(super) fn next(&mut self) -> Result<Option<AppliedEntry>, ToolError> {
         let Some(mut step) = self.walk.next(self.span.bound())? else { return Ok(None) };
         // Each index of a skip stands for the whole command, so its first one counts.
         let is_skip = matches!(&step.payload, Payload::Batch(batch) if batch.is_skip());

@@ -49,8 +49,8 @@ struct Stats {
     first: LogTime,
     last: LogTime,
     by_action: BTreeMap<&'static str, u64>,
-    busiest_keys: Vec<Busy>,
-    busiest_directories: Vec<Busy>,
+    busiest_keys: Vec<BusyKey>,
+    busiest_directories: Vec<BusyKey>,
     rate: Rate,
     #[serde(skip)]
     by_key: HashMap<String, u64>,
@@ -60,7 +60,7 @@ struct Stats {
 
 /// A key or a directory, with its number of commands and expiries.
 #[derive(Debug, Serialize)]
-struct Busy {
+struct BusyKey {
     key: String,
     count: u64,
 }
@@ -156,7 +156,7 @@ impl Stats {
             [("keys", &self.busiest_keys), ("directories", &self.busiest_directories)]
         {
             writeln!(out, "{title}busiest {what}:{title:#}")?;
-            for Busy { key, count } in busiest {
+            for BusyKey { key, count } in busiest {
                 writeln!(out, "{count:>8}  {}", Printable(key))?;
             }
         }
@@ -165,10 +165,10 @@ impl Stats {
 }
 
 /// Returns the keys with the highest counts, ordered by count and name.
-fn busiest(counts: &HashMap<String, u64>) -> Vec<Busy> {
+fn busiest(counts: &HashMap<String, u64>) -> Vec<BusyKey> {
     let mut sorted: Vec<_> = counts.iter().collect();
     sorted.sort_by_key(|(key, count)| (Reverse(**count), *key));
-    let busy = |(key, count): (&String, &u64)| Busy { key: key.clone(), count: *count };
+    let busy = |(key, count): (&String, &u64)| BusyKey { key: key.clone(), count: *count };
     sorted.into_iter().take(BUSIEST).map(busy).collect()
 }
 

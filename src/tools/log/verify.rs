@@ -28,7 +28,7 @@ const ATTEMPTS: usize = 5;
 /// The result of a successful verification.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct Verification {
     /// Whether the segments were left out because a machine may be running.
     live: bool,
     /// The number of log entries; zero for an exported log.
@@ -45,12 +45,12 @@ struct Report {
     segment_bytes: u64,
     frames: u64,
     #[serde(flatten)]
-    checkpoints: Checkpoints,
+    checkpoints: CheckpointCount,
 }
 
 /// The number of valid checkpoints.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-struct Checkpoints {
+struct CheckpointCount {
     /// Checkpoints that were compared with the log.
     #[serde(rename = "checkpoints")]
     compared: usize,
@@ -80,23 +80,23 @@ pub fn verify(
     if json { write_json(out, &report) } else { report.write(out) }
 }
 
-fn verify_source(source: &Source) -> Result<Report, ToolError> {
+fn verify_source(source: &Source) -> Result<Verification, ToolError> {
     let walk = source.walk(WatchRing::DEFAULT_CAPACITY)?;
     let mut walk = walk.shown(Progress::of("verify", source));
     if let Some(opened) = source.directory() {
         return verify_opened(opened, walk);
     }
     walk.go(None)?;
-    Ok(Report::of(walk.state()))
+    Ok(Verification::of(walk.state()))
 }
 
 /// Verifies the directory of a running machine. If the machine deletes old files meanwhile, starts
 /// again.
-fn verify_live(from: &LogPath) -> Result<Report, ToolError> {
+fn verify_live(from: &LogPath) -> Result<Verification, ToolError> {
     let attempt = || {
         let opened = Opened::open_sealed(&from.path)?;
         let walk = opened.walk(WatchRing::DEFAULT_CAPACITY)?;
-        Ok(Report { live: true, ..verify_opened(&opened, walk)? })
+        Ok(Verification { live: true, ..verify_opened(&opened, walk)? })
     };
     for _ in 1..ATTEMPTS {
         match attempt() {
@@ -107,12 +107,12 @@ fn verify_live(from: &LogPath) -> Result<Report, ToolError> {
     attempt()
 }
 
-fn verify_opened(opened: &Opened, mut walk: Walk) -> Result<Report, ToolError> {
+fn verify_opened(opened: &Opened, mut walk: Walk) -> Result<Verification, ToolError> {
     opened.log.verify_archive()?;
     let checkpoints = verify_checkpoints(opened, &mut walk)?;
     let recovered = &opened.recovered;
     let (sealed_files, sealed_bytes) = opened.log.archived();
-    Ok(Report {
+    Ok(Verification {
         entries: opened.settled.end.0 - opened.settled.start.0,
         sealed_files,
         sealed_bytes,
@@ -120,15 +120,15 @@ fn verify_opened(opened: &Opened, mut walk: Walk) -> Result<Report, ToolError> {
         segment_bytes: recovered.bytes,
         frames: recovered.frames,
         checkpoints,
-        ..Report::of(walk.state())
+        ..Verification::of(walk.state())
     })
 }
 
 /// Replays the log to its end, and verifies every checkpoint on the way.
-fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<Checkpoints, ToolError> {
+fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCount, ToolError> {
     let store = opened.checkpoints(WatchRing::DEFAULT_CAPACITY);
     let files = store.list()?;
-    let (mut ahead, mut found) = (files.iter().peekable(), Checkpoints::default());
+    let (mut ahead, mut found) = (files.iter().peekable(), CheckpointCount::default());
     while let Some(step) = walk.next(None)? {
         let entry = step.id.map(|id| id.index);
         while let Some(file) = ahead.next_if(|file| Some(file.raft_index) <= entry) {
@@ -164,7 +164,7 @@ fn is_missing_file(error: &ToolError) -> bool {
     }
 }
 
-impl Report {
+impl Verification {
     fn of(state: &State) -> Self {
         let Position { index, event, time } = state.position();
         let unused = Skipped::of(state.tree()).unused_numbers();
@@ -175,7 +175,7 @@ impl Report {
 
     fn write(&self, out: &mut dyn Write) -> Result<(), ToolError> {
         let Self { entries, commands, events, index, time, .. } = self;
-        let Checkpoints { compared, before, behind } = self.checkpoints;
+        let CheckpointCount { compared, before, behind } = self.checkpoints;
         let last = format_args!(
             "{commands} commands, {events} events; the last command is {index} at {time}"
         );

@@ -25,7 +25,7 @@ pub(super) enum Read {
 pub(super) type Reads = Box<dyn Iterator<Item = Result<Read, ToolError>> + Send>;
 
 /// An applied entry.
-pub(super) struct Step {
+pub(super) struct AppliedEntry {
     /// The ID of the entry; `None` in an exported log.
     pub(super) id: Option<LogId>,
     /// The payload; of a batch, the part that was applied.
@@ -39,7 +39,7 @@ pub(super) struct Walk {
     state: State,
     reads: Reads,
     /// An item that was read, but not applied completely.
-    pending: Option<Pending>,
+    pending: Option<PartlyApplied>,
     /// Whether the clock has advanced since the last command.
     has_ticked: bool,
     progress: Option<Progress>,
@@ -49,7 +49,7 @@ pub(super) struct Walk {
 }
 
 /// An item that was not applied completely.
-struct Pending {
+struct PartlyApplied {
     read: Read,
     /// The number of its commands that were applied.
     applied: usize,
@@ -95,7 +95,7 @@ impl Walk {
 
     /// Applies the next entry, or the part of it before the bound. Returns `None` at the bound or
     /// at the end.
-    pub(super) fn next(&mut self, bound: Option<Bound>) -> Result<Option<Step>, ToolError> {
+    pub(super) fn next(&mut self, bound: Option<Bound>) -> Result<Option<AppliedEntry>, ToolError> {
         let limit = match bound {
             Some(Bound::Index(last)) => last.0.saturating_sub(self.position().index.0),
             Some(Bound::Time(_)) | None => u64::MAX,
@@ -103,13 +103,13 @@ impl Walk {
         if limit == 0 {
             return Ok(None);
         }
-        let Some(Pending { read, applied }) = self.read()? else { return Ok(None) };
+        let Some(PartlyApplied { read, applied }) = self.read()? else { return Ok(None) };
         match read {
             Read::Entry { id, payload: Payload::Batch(batch) } => {
                 if matches!(bound, Some(Bound::Time(last)) if last < batch.time.max(self.position().time))
                 {
                     let read = Read::Entry { id, payload: Payload::Batch(batch) };
-                    self.pending = Some(Pending { read, applied });
+                    self.pending = Some(PartlyApplied { read, applied });
                     return Ok(None);
                 }
                 let limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -119,7 +119,7 @@ impl Walk {
                 if let Some(id) = id {
                     self.state.apply_entry(id.index, None);
                 }
-                Ok(Some(Step { id, payload, outcomes: Vec::new() }))
+                Ok(Some(AppliedEntry { id, payload, outcomes: Vec::new() }))
             }
             Read::End(end) => {
                 self.state.compare_end(&end)?;
@@ -128,10 +128,12 @@ impl Walk {
         }
     }
 
-    fn read(&mut self) -> Result<Option<Pending>, ToolError> {
+    fn read(&mut self) -> Result<Option<PartlyApplied>, ToolError> {
         match self.pending.take() {
             Some(pending) => Ok(Some(pending)),
-            None => Ok(self.reads.next().transpose()?.map(|read| Pending { read, applied: 0 })),
+            None => {
+                Ok(self.reads.next().transpose()?.map(|read| PartlyApplied { read, applied: 0 }))
+            }
         }
     }
 
@@ -142,7 +144,7 @@ impl Walk {
         batch: &Arc<Batch>,
         applied: usize,
         limit: usize,
-    ) -> Result<Step, ToolError> {
+    ) -> Result<AppliedEntry, ToolError> {
         let rest = batch.commands.len() - applied;
         let (is_whole, is_end) = (applied == 0 && rest <= limit, rest <= limit);
         let part = if is_whole { Arc::clone(batch) } else { Arc::new(batch.part(applied, limit)) };
@@ -157,12 +159,12 @@ impl Walk {
         }
         if !is_end {
             let read = Read::Entry { id, payload: Payload::Batch(Arc::clone(batch)) };
-            self.pending = Some(Pending { read, applied: applied + limit });
+            self.pending = Some(PartlyApplied { read, applied: applied + limit });
         }
         if let Some(progress) = &mut self.progress {
             progress.reach(self.state.position().index);
         }
-        Ok(Step { id, payload: Payload::Batch(part), outcomes })
+        Ok(AppliedEntry { id, payload: Payload::Batch(part), outcomes })
     }
 
     /// Returns the final state.

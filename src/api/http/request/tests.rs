@@ -37,7 +37,7 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
             fields.lines(),
             fields.start(true),
             fields.actions(),
-            fields.lives_on(),
+            fields.ttl_policy(),
         );
         let _moments = ["at", "from", "to"].map(|field| fields.point_in_time(field, "At"));
         if let Ok(Some(limit)) = fields.limit() {

@@ -12,9 +12,10 @@ fn list(addresses: &[&str]) -> Vec<String> {
 #[test]
 fn only_the_first_machine_founds_and_only_with_all_others() {
     let ours = list(&["a:1", "b:1", "c:1"]);
-    let new = |process| Answer::New { process: NodeId(process), list: ours.clone() };
-    let other = |process| Answer::New { process: NodeId(process), list: list(&["a:1", "b:1"]) };
-    let (member, silent) = (Answer::Member(ClusterId(9)), Answer::Silent);
+    let new = |process| FoundingAnswer::New { process: NodeId(process), list: ours.clone() };
+    let other =
+        |process| FoundingAnswer::New { process: NodeId(process), list: list(&["a:1", "b:1"]) };
+    let (member, silent) = (FoundingAnswer::Member(ClusterId(9)), FoundingAnswer::Silent);
     let found = |machines| Decision::Found { machines };
     // This machine has the id 1.
     for (answers, expected) in [
@@ -34,7 +35,7 @@ fn only_the_first_machine_founds_and_only_with_all_others() {
         assert_eq!(decide(NodeId(1), &ours, &answers), expected, "{answers:?}");
     }
     let alone = list(&["a:1"]);
-    let own = Answer::New { process: NodeId(1), list: alone.clone() };
+    let own = FoundingAnswer::New { process: NodeId(1), list: alone.clone() };
     assert_eq!(decide(NodeId(1), &alone, &[own]), found(1));
     assert_eq!(decide(NodeId(1), &alone, &[silent]), Decision::Wait);
     assert_eq!(decide(NodeId(1), &[], &[]), Decision::Wait);
@@ -44,14 +45,14 @@ fn only_the_first_machine_founds_and_only_with_all_others() {
 fn answers_must_be_the_same_in_two_rounds() {
     let ours = list(&["a:1", "b:1"]);
     let round = |other| {
-        let new = |process| Answer::New { process: NodeId(process), list: ours.clone() };
+        let new = |process| FoundingAnswer::New { process: NodeId(process), list: ours.clone() };
         [new(1), new(other)]
     };
-    let mut rounds = Rounds::new(NodeId(1), &ours);
+    let mut rounds = FoundingRounds::new(NodeId(1), &ours);
     assert_eq!(rounds.decide(&round(2)), Decision::Confirm);
     // The other machine was restarted.
     assert_eq!(rounds.decide(&round(3)), Decision::Confirm);
-    assert_eq!(rounds.decide(&[round(3)[0].clone(), Answer::Silent]), Decision::Wait);
+    assert_eq!(rounds.decide(&[round(3)[0].clone(), FoundingAnswer::Silent]), Decision::Wait);
     assert_eq!(rounds.decide(&round(3)), Decision::Confirm);
     assert_eq!(rounds.decide(&round(3)), Decision::Found { machines: 2 });
 }
@@ -76,9 +77,9 @@ struct Machine {
     list: Vec<String>,
     cluster: Option<ClusterId>,
     process: NodeId,
-    rounds: Rounds,
+    rounds: FoundingRounds,
     /// The answers of the current round.
-    answers: Vec<Answer>,
+    answers: Vec<FoundingAnswer>,
     /// A decision that the machine has yet to carry out.
     decided: Option<Decision>,
 }
@@ -86,15 +87,15 @@ struct Machine {
 impl Machine {
     fn start(list: Vec<String>, cluster: Option<ClusterId>, process: u64) -> Self {
         let (process, answers) = (NodeId(process), Vec::new());
-        let rounds = Rounds::new(process, &list);
+        let rounds = FoundingRounds::new(process, &list);
         Self { list, cluster, process, rounds, answers, decided: None }
     }
 
-    fn answer(&self) -> Answer {
+    fn answer(&self) -> FoundingAnswer {
         match (self.cluster, self.decided) {
-            (Some(cluster), _) => Answer::Member(cluster),
-            (None, Some(_)) => Answer::Silent,
-            (None, None) => Answer::New { process: self.process, list: self.list.clone() },
+            (Some(cluster), _) => FoundingAnswer::Member(cluster),
+            (None, Some(_)) => FoundingAnswer::Silent,
+            (None, None) => FoundingAnswer::New { process: self.process, list: self.list.clone() },
         }
     }
 }
@@ -148,7 +149,7 @@ impl Model {
     fn ask(&mut self, at: usize, is_lost: bool) {
         let machine = &self.machines[at];
         let asked: usize = machine.list[machine.answers.len()].parse().unwrap();
-        let answer = if is_lost { Answer::Silent } else { self.machines[asked].answer() };
+        let answer = if is_lost { FoundingAnswer::Silent } else { self.machines[asked].answer() };
         let machine = &mut self.machines[at];
         machine.answers.push(answer);
         if machine.answers.len() == machine.list.len() {
@@ -163,7 +164,7 @@ impl Model {
     /// Joins through the first member that has answered, if it still is one.
     fn join(&mut self, at: usize, is_lost: bool) {
         let machine = &self.machines[at];
-        let is_member = |answer: &Answer| matches!(answer, Answer::Member(_));
+        let is_member = |answer: &FoundingAnswer| matches!(answer, FoundingAnswer::Member(_));
         let through = machine.answers.iter().position(is_member).unwrap();
         let through: usize = machine.list[through].parse().unwrap();
         let cluster = self.machines[through].cluster.filter(|_| !is_lost);
