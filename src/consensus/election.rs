@@ -60,11 +60,11 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
             // A leader without a majority sends pre-votes too: another machine may lead in a later
             // term.
             let may_stand = consensus.role() != Role::Leader;
+            if may_stand && consensus.has_wrong_clock() {
+                consensus.align_log_clock().await;
+            }
             let would_be_elected = may_stand && consensus.would_be_elected(&hints).await;
             if would_be_elected && consensus.may_stand(begun) {
-                if consensus.has_wrong_clock() {
-                    consensus.leader_validation.reset_clock();
-                }
                 let _stood = consensus.raft.trigger().elect().await;
             }
         }
@@ -91,6 +91,37 @@ impl Consensus {
     /// Returns whether other machines would probably refuse the times that this one writes.
     fn has_wrong_clock(&self) -> bool {
         !self.is_alone() && self.leader_validation.would_be_refused()
+    }
+
+    /// Asks the other voters for their log clocks. If no majority would accept the time of this
+    /// machine, sets its log clock back to the latest of those that would refuse it.
+    ///
+    /// The machine cannot decide that alone: it may be its wall clock that is wrong.
+    async fn align_log_clock(&self) {
+        let (membership, limit) = (self.membership(), self.timing.election.0);
+        let voters = &membership.voters;
+        let mut asking = FuturesUnordered::new();
+        for &node in membership.nodes.keys() {
+            if node != self.me && voters.iter().any(|voters| voters.contains(&node)) {
+                let asked = self.peers.ask(node, &Request::LogClock, &[], limit);
+                asking.push(async move { (node, asked.await) });
+            }
+        }
+        let (mut accepting, mut latest) = (vec![self.me], None);
+        while let Some((node, answer)) = asking.next().await {
+            let Ok(Response::LogTime(time)) = answer else { continue };
+            if self.leader_validation.is_accepted_at(time) {
+                accepting.push(node);
+            } else {
+                latest = latest.max(Some(time));
+            }
+            if quorum::has_majority(voters, None, |node| accepting.contains(&node)) {
+                return;
+            }
+        }
+        if let Some(time) = latest {
+            self.leader_validation.set_clock_back(time);
+        }
     }
 
     /// Returns whether this machine is the only voter.

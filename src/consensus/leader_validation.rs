@@ -86,13 +86,20 @@ impl LeaderValidation {
         !is_log_ahead && self.clock.ahead_of_wall(self.clock.now(logged)) > MAX_AHEAD
     }
 
-    /// Sets the log clock to the wall clock, so that the other machines accept the entries of this
-    /// one. If it is the wall clock that is wrong, keys expire late, not early.
-    pub(super) fn reset_clock(&self) {
-        tracing::warn!(
-            "setting the log clock back to the wall clock, as no other leader was elected"
-        );
-        self.clock.reset();
+    /// Returns whether a machine whose log clock shows `other` accepts the time of this one.
+    pub(super) fn is_accepted_at(&self, other: LogTime) -> bool {
+        self.ahead_of(other) <= MAX_AHEAD
+    }
+
+    /// Sets the log clock back to that of another machine.
+    pub(super) fn set_clock_back(&self, other: LogTime) {
+        let ahead = self.ahead_of(other).as_secs();
+        tracing::warn!("log clock is {ahead} s ahead of those of other machines: setting it back");
+        self.clock.set_back(other);
+    }
+
+    fn ahead_of(&self, other: LogTime) -> Duration {
+        Duration::from_nanos(self.clock.now(self.published.logged()).0.saturating_sub(other.0))
     }
 
     /// Returns whether a machine has sent a suspicious entry. It gets no vote.
@@ -264,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn leader_that_has_reset_its_clock_is_accepted() {
+    async fn leader_that_has_set_its_clock_back_is_accepted() {
         limit::begin();
         let (wall, log) = (LogTime(700 * SECOND), LogTime(1000 * SECOND));
         let clock = Clock::new(|| LogTime(1000 * SECOND));
@@ -272,8 +279,12 @@ mod tests {
         let leader = LeaderValidation::new(clock, published::channel(State::new(10), None).1);
         let next = || [entry(7, Batch::new(leader.clock.now(LogTime(SECOND)), Vec::new()))];
         assert!(!Follower::new().validate(1, 6, &next()));
-        leader.reset_clock();
+        assert!(!leader.is_accepted_at(log) && leader.is_accepted_at(LogTime(1250 * SECOND)));
+        leader.set_clock_back(log);
         assert!(Follower::new().validate(1, 6, &next()) && !leader.would_be_refused());
+        // The clock of the other machine may be wrong, too.
+        leader.set_clock_back(LogTime(0));
+        assert_eq!(leader.clock.now(LogTime(SECOND)), log);
     }
 
     #[tokio::test(start_paused = true)]

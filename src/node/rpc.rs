@@ -78,6 +78,7 @@ impl Handler for Node {
                 consensus.check_leads()?;
                 Ok(Response::LogTime(self.time(&self.current())))
             }
+            Request::LogClock => Ok(Response::LogTime(self.time(&self.current()))),
             Request::Status => Ok(Response::Status(members.own_status())),
             Request::StateAfter { entry } => {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })

@@ -132,6 +132,8 @@ pub enum Request {
     },
     /// Ask the leader for the time that it would log next. Earlier versions refuse this request.
     LogTime,
+    /// Ask any machine for the time of its log clock. Earlier versions refuse this request.
+    LogClock,
     /// Ask for a range of events, which are streamed.
     History(HistoryRequest),
     /// Ask for a range of log entries, which are streamed.

@@ -98,10 +98,10 @@ impl LogClock {
         Self { clock, state: Arc::new(Mutex::new(state)), jumped: Arc::default() }
     }
 
-    /// Drops the difference from the wall clock. The log clock still does not show a time before
-    /// the logged one.
-    pub(crate) fn reset(&self) {
-        *lock(&self.state) = ClockState::default();
+    /// Sets the log clock back to `time`, but not behind the wall clock or the logged time.
+    pub(crate) fn set_back(&self, time: LogTime) {
+        let set = Some((time.max(self.clock.now()), Instant::now()));
+        *lock(&self.state) = ClockState { ahead: set, returned: set, has_jumped: false };
     }
 
     /// Returns the time for a new batch, given the last logged time.

@@ -87,3 +87,32 @@ fn no_key_expires_when_a_leader_starts_a_year_ahead() {
         assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
     });
 }
+
+/// The clock of a machine is corrected while it is stopped, so that its log clock is five minutes
+/// ahead. No other machine can be elected: one is down, and the other has a shorter log.
+#[test]
+fn writes_continue_if_only_a_machine_with_a_wrong_log_clock_can_lead() {
+    in_own_process(
+        "directed::clocks::writes_continue_if_only_a_machine_with_a_wrong_log_clock_can_lead",
+        || {
+            let mut simulation = Simulation::at_rest();
+            let (leader, wrong) = simulation.leader_and_follower();
+            let is_third = |name: &&String| ![&leader, &wrong].contains(name);
+            let behind = simulation.names.iter().find(is_third).unwrap().clone();
+            let forever = simulation.sim.elapsed() + 10 * LONG;
+            simulation.begin(Fault::ClockJumps(wrong.clone(), -300), forever);
+            simulation.begin(Fault::Crash(vec![behind]), forever);
+            simulation.run_for(LONG / 4);
+            simulation.begin(Fault::Crash(vec![wrong]), forever);
+            simulation.begin(Fault::Crash(vec![leader]), forever);
+            // All faults end, except the crash of the leader.
+            while simulation.faults.len() > 1 {
+                let (_, fault) = simulation.faults.remove(0);
+                simulation.end(&fault);
+            }
+            // Each step checks that the healthy majority acknowledges writes in time.
+            simulation.run_for(LONG / 2);
+            simulation.finish_and_check();
+        },
+    );
+}

@@ -29,6 +29,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::Knows { .. }
         | Request::LogFormat
         | Request::LogTime
+        | Request::LogClock
         | Request::Process
         | Request::Status
         | Request::StateAfter { .. }
