@@ -10,7 +10,7 @@
 //! ```
 //!
 //! This crate contains every effect and no decision: `etcd-projections` decides what a command
-//! does, `etcd-log` defines how the log lies on disk. `docs/architecture.md` has the terms, the
+//! does, `etcd-log` defines the log's format on disk. `docs/architecture.md` has the terms, the
 //! invariants, the path of a write, a watch and an expiry through these files, the hazards of
 //! openraft and okaywal, and how to work here.
 //!
@@ -54,7 +54,7 @@
 //! | [`tools`] | the commands beside the server: logs, backups, certificates, administration | |
 //! | [`server`] | one process: start, serve, stop | accepted requests are finished before it stops |
 //! | [`api`] | HTTP: requests, answers, limits | invalid requests never reach the log |
-//! | [`node`] | a machine's operations: propose, read, watch, history, members | nothing is acknowledged before it is applied |
+//! | [`node`] | a machine's operations, with permission checks; the proposer and the read barrier | nothing is acknowledged before it is applied |
 //! | [`past`] | earlier events and states: watches, history, restores; the event store and its gaps | no event is skipped or repeated |
 //! | [`members`] | the members of the cluster: machines join, move and leave | the next leader completes an interrupted change |
 //! | [`consensus`] | Raft; the only folder that knows openraft | messages are validated before openraft sees them |

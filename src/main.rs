@@ -1,11 +1,11 @@
-//! The program `etcd`: a machine of the store, and the tools for its log.
+//! The program `etcd`: the server, and its command-line tools.
 
 use std::process::ExitCode;
 
 use etcd::cli::Cli;
 
 fn main() -> ExitCode {
-    // First: a service may be told to reload as soon as it runs.
+    // Handle SIGHUP first: a service manager may request a reload right after the start.
     if etcd::cli::runs_machine(std::env::args_os())
         && let Err(error) = etcd::server::survive_hangup()
     {
@@ -16,7 +16,7 @@ fn main() -> ExitCode {
     match Cli::read().and_then(Cli::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // That a line makes no sense may turn out late.
+            // Some usage errors are only detected after the arguments are parsed.
             if let Some(usage) = error.downcast_ref::<clap::Error>() {
                 let _written = usage.print();
                 return ExitCode::from(2);
@@ -27,8 +27,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Ends the process with the first panic, in builds that would unwind: half a
-/// machine must not go on.
+/// Aborts the process at the first panic, also in builds that unwind, so that no task continues with
+/// an inconsistent state.
 fn stop_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -54,7 +54,7 @@ After the loss of all machines, restore one, and let new ones join it:
   etcd restore /mnt/backups -d node1 && etcd -d node1
   etcd -d node2 -c 4002 -s 7002 -C 127.0.0.1:7001
 
-To restore earlier values of keys while the cluster runs, use POST /v1/restore.")]
+To restore earlier values of keys while the cluster runs, use etcd revert.")]
 pub(super) struct RestoreArgs {
     /// Path or URL of the backups
     #[arg(value_name = "PATH|URL")]

@@ -41,8 +41,8 @@ impl LogArg {
 #[derive(Debug, Args)]
 pub(super) struct SpanArgs {
     /// Start at this point in time: an index, a time (RFC
-    /// 3339), or a duration before the end (with --url:
-    /// before now)
+    /// 3339), or a duration before the end of the log (in
+    /// a running cluster: before now)
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment)]
     pub(super) from: Option<PointInTime>,
@@ -81,9 +81,10 @@ pub(super) struct FilterArgs {
     #[arg(long, value_name = "KEY", value_parser = parse_key)]
     key: Option<KeyPath>,
     /// Show only these: set, create, testAndSet, delete,
-    /// deleteDir, testAndDelete, restore, expire, sync,
-    /// join, leave, upgrade, user, role, token, auth,
-    /// quota, txn, compact, lease, alarm, skip
+    /// deleteDir, deleteTree, testAndDelete, refresh,
+    /// restore, expire, sync, join, leave, upgrade, user,
+    /// role, token, auth, quota, txn, compact, lease,
+    /// extendLeases, alarm, skip
     #[arg(long, value_name = "ACTION,...", value_delimiter = ',', verbatim_doc_comment)]
     pub(super) action: Vec<Action>,
     /// Show only commands of this user

@@ -83,7 +83,8 @@ use tls_args::current_flag;
                   On three computers, with the same list on each and its own address:\n  \
                     etcd -a 10.0.0.1 -C 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001\n\n\
                   Flags can also be set in the environment (ETCD_CLIENT_PORT=4002), or in the file\n\
-                  that --config names (client-port = 4002). All commands read ETCD_DATA_DIR."
+                  that --config names (client-port = 4002). ETCD_DATA_DIR is the default of\n\
+                  --data-dir in all commands."
 )]
 pub struct Cli {
     #[command(flatten)]

@@ -119,7 +119,7 @@ pub(super) struct ServeArgs {
 
     /// Keep this many events in memory for
     /// watches, 64 MiB at most; older events are
-    /// read from the log
+    /// read from disk
     #[arg(short = 'm', long, value_name = "N", verbatim_doc_comment,
           default_value_t = WatchRing::DEFAULT_CAPACITY as u32,
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
@@ -138,8 +138,8 @@ pub(super) struct ServeArgs {
     retain: Retain,
 
     /// Keep a backup of the log up to date in
-    /// this directory on another disk, for
-    /// etcd restore
+    /// this directory on another disk, or at
+    /// this s3:// URL, for etcd restore
     #[arg(long, value_name = "PATH|URL", verbatim_doc_comment)]
     backup_to: Option<BackupUrl>,
 

@@ -88,7 +88,7 @@ pub(super) struct ImplausibleStoredTerm(#[from] ImplausibleTerm);
 pub(super) enum Implausible {
     #[error(transparent)]
     ImplausibleTerm(#[from] ImplausibleTerm),
-    #[error("the answer has this machine vote in {0}, a term that it has not reached")]
+    #[error("the answer claims a vote of this machine in {0}, a term that it has not reached")]
     NotMine(Term),
     #[error("the answer acknowledges entries that were not sent, up to {0}")]
     NotSent(LogId),

@@ -127,10 +127,10 @@ impl Members {
             }
         }
         if is_known {
-            tracing::info!("accepting messages of machine {node}: another member knows it");
+            tracing::info!("accepting messages from machine {node}: another member knows it");
         } else if has_others && !one_is_led && self.consensus.leader().is_none() {
             tracing::info!(
-                "accepting messages of machine {node}: no member has a leader, and it may be one"
+                "accepting messages from unknown machine {node}: no member knows a leader, and this one may be the leader"
             );
         } else {
             return;

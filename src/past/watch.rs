@@ -343,7 +343,8 @@ impl Watch {
             }
             self.seen = self.seen.max(part.reached);
         }
-        // Changes of other keys do not ring. Under constant writes, looking again would never end.
+        // Changes of other keys do not notify this watch. Without this wait, it would spin under
+        // constant writes.
         if next.is_none() && behind.read_upto.is_some_and(|upto| upto >= now) {
             tokio::select! {
                 () = notified => {}

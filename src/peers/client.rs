@@ -263,7 +263,7 @@ impl Peers {
         let hints = &self.inner.hints;
         let is_known = self.address(hint.node).is_some_and(|known| known == hint.address);
         if !is_known && !hints.admit(hint) {
-            let text = "too many wrong leader addresses, or this one is too long";
+            let text = "the reported leader address is too long, or too many reported addresses were wrong";
             let source = io::Error::new(io::ErrorKind::InvalidInput, text);
             return Err(CallError::NotSent { to: Arc::from(hint.node.to_string()), source });
         }

@@ -100,7 +100,7 @@ impl ConnectionSlots {
             evict(&mut slots, |slot| slot.member.is_none());
             if self.table.last_warning.is_due() {
                 tracing::warn!(
-                    "{non_members} connections at the peer port are not of members: closing the oldest for each new one"
+                    "limit of {non_members} peer connections from non-members reached: closing the oldest for each new one"
                 );
             }
         }

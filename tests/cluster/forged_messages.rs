@@ -257,7 +257,7 @@ fn connections_of_non_members_do_not_block_members() {
     assert_eq!(written.status, 200, "{}", written.body);
     let other = (follower + 1) % 3;
     let logged = cluster.server(other).new_log_lines();
-    let is_warning = |line: &&String| line.contains("are not of members");
+    let is_warning = |line: &&String| line.contains("from non-members reached");
     assert_eq!(logged.iter().filter(is_warning).count(), 1, "{logged:#?}");
     drop(held);
 }

@@ -39,7 +39,7 @@ fn directory_in_use_gets_a_one_line_error() {
     );
     assert_eq!(last_error_line(&["-d", text(dir.path()), "-c", "0", "-s", "0"]), expected);
     let expected = format!(
-        "etcd: {} is in use by a running machine: ask the machine (--url), read archive/ in that directory, or check it with verify --live",
+        "etcd: {} is in use by a running machine: stop it, query it with --url, read its archive/ with -d, or run etcd log verify --live",
         text(dir.path())
     );
     for tool in ["stats", "replay", "verify", "export"] {

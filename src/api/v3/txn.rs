@@ -261,7 +261,7 @@ pub(super) async fn answer(
         TxnAnswer { client, before, now, revision, has_written, limit, permit: None, bytes: 0 };
     match answers.txn(request, txn, succeeded).await {
         Ok(message) => Ok(Reply::large(message, answers.permit)),
-        // The client must not take the reason for one why nothing was written.
+        // The transaction has written, so this error must not suggest that it failed.
         Err(_) if has_writes(txn) => Err(error::OUTCOME_UNKNOWN),
         Err(failure) => Err(failure),
     }

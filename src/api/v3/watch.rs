@@ -275,13 +275,13 @@ impl WatchStream<'_> {
         };
         let is_taken = match sent {
             Ok(is_taken) => {
-                // What it has found may be older than the request. A busy watch never finds nothing.
+                // The result may predate the request, and a busy watch never returns an empty one.
                 let has_passed = |wanted| watch.reached() >= wanted || watched.sent > wanted;
                 if self.progress.is_some_and(has_passed) {
                     self.unconfirmed.remove(&id);
                 }
                 if self.unconfirmed.contains(&id) || watched.wants_notice {
-                    // The last question may have been answered with changes.
+                    // The last wake-up may have returned changes instead of progress.
                     watched.asked.notify_one();
                 }
                 watched.waiting = self.wait(id, watch, &watched.asked);

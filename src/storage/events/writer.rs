@@ -46,7 +46,7 @@ impl EventWriter {
                 let is_open = if is_done {
                     wakes.recv().await.is_some()
                 } else {
-                    // Further outcomes do not give the disk space, and it may have some without them.
+                    // Retry on a timer: new outcomes free no disk space, and it may become free without any.
                     let closed = async { while wakes.recv().await.is_some() {} };
                     timeout(SPACE_INTERVAL, closed).await.is_err()
                 };
@@ -74,7 +74,7 @@ impl EventWriter {
     pub fn warn_dropped(&self) {
         if self.warning_limit.is_due() {
             tracing::warn!(
-                "the disk is too slow or too full for further events; they will be restored from the log"
+                "dropping events from the event store: the disk is too slow or nearly full; they will be restored from the log"
             );
         }
     }

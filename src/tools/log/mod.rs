@@ -81,7 +81,7 @@ pub enum ToolError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// A running machine uses the directory.
-    #[error("{} is in use by a running machine: ask the machine (--url), read archive/ in that directory, or check it with verify --live", .0.display())]
+    #[error("{} is in use by a running machine: stop it, query it with --url, read its archive/ with -d, or run etcd log verify --live", .0.display())]
     InUse(PathBuf),
     /// The log cannot be opened.
     #[error(transparent)]
