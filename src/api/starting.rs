@@ -27,11 +27,12 @@ use super::clients::{ClientPort, Clients, Service, accept_tls, certificate_user,
 use super::dispatch::respond;
 use super::http::answer::Answer;
 use super::http::connection::connection;
+use super::http::connection_state::ConnectionState;
 use super::http::error_code::ErrorCode;
 use super::http::handler_allocation::HandlerResult;
 use super::http::problem::Problem;
 use super::http::request::REQUEST_LIMIT;
-use super::http::request_guard::{ConnectionState, FullFlag, RequestGuard};
+use super::http::request_guard::{FullFlag, RequestGuard};
 use super::http::socket::Socket;
 use super::v1;
 use crate::metrics::{Metrics, Readings};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use hyper::Request;
 use hyper::body::Incoming;
 
+use super::connection_state::ConnectionState;
 use super::headers::Headers;
 use super::idempotency::RequestIdUse;
-use super::request_guard::ConnectionState;
 
 /// A request to the API. It is passed by reference: each function that took it by value would make
 /// the future of the request larger by its size.

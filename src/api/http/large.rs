@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::answer::{Pieces, TruncatedBody};
-use super::request_guard::ConnectionState;
+use super::connection_state::ConnectionState;
 use crate::util::task;
 
 /// The minimum size of a piece, except the last one.

@@ -7,6 +7,7 @@ mod body_timeout;
 pub(super) mod call_counter;
 pub(super) mod connection;
 pub(super) mod connection_budget;
+pub(super) mod connection_state;
 pub mod error_code;
 pub(super) mod escapes;
 mod form;

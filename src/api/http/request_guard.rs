@@ -26,17 +26,17 @@ use std::future::Future as _;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep};
 
+use super::connection_state::ConnectionState;
 use super::head::{self, Body, HEAD_BYTES, Refusal};
 use super::http2_stream::Http2Stream;
 use super::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE};
@@ -71,48 +71,6 @@ const REFUSAL_WITH_TEXT: &[u8] =
 /// The beginning of an HTTP/2 connection without TLS (RFC 9113, section 3.4), up to the part that every
 /// complete head has.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n";
-
-/// The state that the guard shares with the request handler.
-#[derive(Debug, Default)]
-pub(in crate::api) struct ConnectionState {
-    refusal: OnceLock<Refusal>,
-    has_request: AtomicBool,
-    /// Notified when a response is aborted.
-    aborted: Notify,
-    is_aborted: AtomicBool,
-    /// Whether a client that closes its sending side counts as gone.
-    pub(in crate::api) ends_at_half_close: AtomicBool,
-}
-
-impl ConnectionState {
-    /// Records that a request has reached the handler. Returns the reason if it stands in for an
-    /// invalid one.
-    pub(in crate::api) fn begin_request(&self) -> Option<Refusal> {
-        self.has_request.store(true, Ordering::Relaxed);
-        self.refusal.get().copied()
-    }
-
-    /// Aborts the response: the connection is reset.
-    pub(in crate::api) fn abort(&self) {
-        self.is_aborted.store(true, Ordering::Relaxed);
-        self.aborted.notify_one();
-    }
-
-    /// Waits until a response is aborted.
-    pub(in crate::api) async fn aborted(&self) {
-        self.aborted.notified().await;
-    }
-
-    /// Returns whether a response was aborted.
-    pub(in crate::api) fn is_aborted(&self) -> bool {
-        self.is_aborted.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether the last accepted request has reached the handler.
-    pub(in crate::api) fn has_request(&self) -> bool {
-        self.has_request.load(Ordering::Relaxed)
-    }
-}
 
 /// A flag that is set while all slots of a port or an address are taken. Its connections share it.
 #[derive(Clone, Debug, Default)]
@@ -222,15 +180,14 @@ impl RequestGuard {
                 Body::Chunks => u64::MAX,
             };
             self.deadline = None;
-            self.state.has_request.store(false, Ordering::Relaxed);
+            self.state.expect_request();
         }
         Ok(())
     }
 
     /// Replaces the received data by the substitute request, and accepts no more.
     fn refuse(&mut self, refusal: Refusal) {
-        // The reason can only be set once, since nothing is checked after this.
-        let _is_first = self.state.refusal.set(refusal);
+        self.state.refuse(refusal);
         self.buffered = SUBSTITUTE.to_vec();
         self.remaining = SUBSTITUTE.len() as u64;
         self.is_closed = true;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::request_guard::ConnectionState;
+use super::connection_state::ConnectionState;
 use crate::node::ReadPermit;
 use crate::util::lock::lock;
 use crate::util::memory;

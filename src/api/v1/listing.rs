@@ -24,10 +24,10 @@ use super::json;
 use super::stream::StreamFormat;
 use crate::api::http::answer::{Answer, Pieces, TruncatedBody};
 use crate::api::http::api_request::ApiRequest;
+use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::large::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::api::http::problem::Problem;
 use crate::api::http::request::Fields;
-use crate::api::http::request_guard::ConnectionState;
 use crate::node::{Client, View};
 use crate::util::path_encoding::ENCODED;
 

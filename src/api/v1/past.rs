@@ -19,11 +19,11 @@ use super::json;
 use super::listing::{Listing, ListingKind, Selection};
 use crate::api::http::answer::{Answer, TruncatedBody};
 use crate::api::http::api_request::ApiRequest;
+use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::idempotency::idempotency_key;
 use crate::api::http::large::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::api::http::problem::Problem;
 use crate::api::http::request::{Fields, REQUEST_LIMIT};
-use crate::api::http::request_guard::ConnectionState;
 use crate::node::{
     Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RestoreQuery,
     Restored, Unavailable,

@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 
 use super::Reply;
 use crate::api::http::answer::Answer;
+use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::grpc::{self, Code, Failure, GrpcBody, TOO_MANY_FIELDS};
 use crate::api::http::large::{LONGEST, PIECE_BYTES, spawn_writer};
-use crate::api::http::request_guard::ConnectionState;
 use crate::api::http::unsent::AbortableConnection;
 use crate::util::text_file::without_mark;
 
