@@ -8,7 +8,8 @@
 //! ```
 //!
 //! While one batch is in flight, the next one fills up: under load, batches are larger and each
-//! command costs less of an fsync.
+//! command costs less of an fsync. After a slow batch, it also waits for the clients of that one
+//! (`gather`).
 //!
 //! After a batch with a large request, the waiting small ones are next, wherever they are in the
 //! queue. A small write therefore waits for at most one large one, however many there are, and
@@ -21,6 +22,7 @@
 mod check;
 mod expiry;
 mod forward;
+mod gather;
 mod leases;
 mod load;
 mod queue;
@@ -44,6 +46,7 @@ use crate::state::published::StateReader;
 use crate::util::task;
 use check::Checks;
 use expiry::{batch_time, extend_ttls, wait_until_due};
+use gather::AppliedBatch;
 use leases::{Extension, LeaseGuard, Reading};
 use load::{BatchSelection, Load, LoadGauge};
 use queue::{Queue, QueueTicket, Queued, SMALL_BYTES, queue};
@@ -72,6 +75,9 @@ pub(super) const RETRY: Duration = Duration::from_millis(20);
 /// How many times the answers to a batch yield to the scheduler, so that the next batch is sent
 /// before hundreds of connections are served: 10 % more writes.
 const MAX_YIELDS: usize = 3;
+
+/// Up to this many recipients of a batch get their outcomes at once: that is faster than yielding.
+const FEW_ANSWERS: usize = 4;
 
 /// How long a batch may take before its outcome counts as unknown.
 const BATCH_LIMIT: Duration = Duration::from_mins(1);
@@ -319,15 +325,22 @@ impl Task {
         // All waiting requests may have been cancelled.
         if is_due || !waiting.is_empty() {
             let batch = self.batch(commands, clock);
-            self.propose(batch, waiting).await;
+            let is_own = |recipient: &&Recipient| matches!(recipient, Recipient::Command(_));
+            let (begun, requests) = (Instant::now(), waiting.iter().filter(is_own).count());
+            // Requests that did not fit into this batch may fill the next one.
+            if self.propose(batch, waiting).await && self.waiting.is_empty() {
+                let applied = AppliedBatch { took: begun.elapsed(), requests };
+                applied.gather(&mut self.waiting, &mut self.requests, BATCH_COMMANDS).await;
+            }
         }
     }
 
     /// Packs the requests that were not cancelled, up to the limits.
     fn pack(&mut self) -> (Vec<Command>, Vec<Recipient>) {
-        let (mut packed, mut waiting) = (Vec::new(), Vec::new());
         let ((selected, selection), term) =
             (self.select_requests(), self.context.consensus.leads_in());
+        let (mut packed, mut waiting) =
+            (Vec::with_capacity(selected.len()), Vec::with_capacity(selected.len()));
         let now = Instant::now();
         if let Some(last) = selected.last() {
             let is_more = !self.waiting.is_empty() || !self.requests.is_empty();
@@ -376,7 +389,8 @@ impl Task {
             is_full = !is_first && (commands > BATCH_COMMANDS || bytes > BATCH_BYTES);
             !is_full
         };
-        let selected: Vec<_> = self.waiting.extract_if(.., fits).collect();
+        let mut selected = Vec::with_capacity(self.waiting.len());
+        selected.extend(self.waiting.extract_if(.., fits));
         self.after_large = !selected.iter().all(Queued::is_small);
         let selection = match (only_small, self.after_large) {
             (true, _) => BatchSelection::SmallFirst,
@@ -402,14 +416,14 @@ impl Task {
     /// Proposes a batch, and returns whether it was applied.
     async fn propose(&mut self, batch: Batch, waiting: Vec<Recipient>) -> bool {
         let consensus = &self.context.consensus;
-        let proposed = consensus.propose(Arc::new(batch));
-        let proposed = tokio::time::timeout(BATCH_LIMIT, proposed);
         let applied = tokio::select! {
-            applied = proposed => applied.unwrap_or(Err(ProposalError::Unknown)),
-            () = leadership_lost(consensus) => Err(ProposalError::Unknown),
+            biased;
+            applied = consensus.propose(Arc::new(batch)) => applied,
+            () = batch_timeout(consensus) => Err(ProposalError::Unknown),
         };
         let is_applied = applied.is_ok();
         match applied {
+            Ok(applied) if waiting.len() <= FEW_ANSWERS => answer_all(waiting, applied),
             Ok(applied) => {
                 task::spawn(async move {
                     for _ in 0..MAX_YIELDS {
@@ -480,11 +494,11 @@ fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
     }
 }
 
-/// Waits until this machine has not led for a while: another one may lead, or the majority is
-/// unreachable.
-async fn leadership_lost(consensus: &Consensus) {
-    let mut since = None;
-    loop {
+/// Waits until the time for a batch has passed, or this machine has not led for a while: another one
+/// may lead, or the majority is unreachable.
+async fn batch_timeout(consensus: &Consensus) {
+    let (end, mut since) = (Instant::now() + BATCH_LIMIT, None);
+    while Instant::now() < end {
         tokio::time::sleep(consensus.timing.heartbeat).await;
         if consensus.leads() {
             since = None;
