@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use etcd_log::{Batch, LogState, NodeId, RaftIndex};
 use etcd_projections::Outcome;
-use openraft::Raft;
 use openraft::error::{ClientWriteError, Fatal, RaftError};
-use tokio::sync::Semaphore;
+use openraft::metrics::RaftServerMetrics;
+use openraft::{BasicNode, Raft};
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use super::in_flight::InFlight;
@@ -43,6 +44,8 @@ pub struct Consensus {
 /// The parts of the engine.
 pub struct ConsensusParts {
     pub(super) raft: Raft<TypeConfig>,
+    /// The role, vote and members. Kept, because every read looks at them.
+    pub(super) server_metrics: watch::Receiver<RaftServerMetrics<u64, BasicNode>>,
     pub(super) me: NodeId,
     /// The address at which other machines reach this one.
     pub(super) address: Arc<str>,

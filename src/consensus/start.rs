@@ -106,6 +106,7 @@ impl Consensus {
             compared.entries(range, most).unwrap_or_default()
         });
         let parts = ConsensusParts {
+            server_metrics: raft.server_metrics(),
             raft,
             me,
             address: Arc::from(address),

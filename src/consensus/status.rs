@@ -34,8 +34,7 @@ impl Consensus {
 
     /// Returns the role of this machine.
     pub fn role(&self) -> Role {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.server_metrics.borrow();
         let within = self.timing.election.1;
         if metrics.state != ServerState::Leader {
             return self.liveness.leader(within).map_or(Role::NoLeader, Role::Follower);
@@ -54,8 +53,7 @@ impl Consensus {
     /// Returns the vote with which this machine leads according to openraft. Another machine may
     /// have been elected since.
     pub(super) fn leads_by(&self) -> Option<Vote> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.server_metrics.borrow();
         (metrics.state == ServerState::Leader).then(|| to_vote(metrics.vote))
     }
 
@@ -84,8 +82,7 @@ impl Consensus {
     /// Returns whether a majority has answered this leader recently. With `without`, the other
     /// members need a majority of themselves.
     pub(crate) fn has_quorum(&self, without: Option<NodeId>) -> bool {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.server_metrics.borrow();
         let membership = metrics.membership_config.membership();
         self.liveness.has_majority(self.me, membership, self.timing.election.1, without)
     }
@@ -121,8 +118,7 @@ impl Consensus {
     /// through a joint configuration, which still needs that vote, and which the metrics show before
     /// the final configuration can be proposed.
     pub(crate) fn leads_alone(&self) -> Option<(Term, Option<RaftIndex>)> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = self.server_metrics.borrow();
         let (config, term) = (&metrics.membership_config, Term(metrics.vote.leader_id.term));
         let is_alone = is_only_member(self.me, config.membership());
         let leads = metrics.state == ServerState::Leader && !self.liveness.has_stepped_down(term);
@@ -132,12 +128,12 @@ impl Consensus {
 
     /// Returns the latest term that this machine knows.
     pub fn term(&self) -> Term {
-        Term(self.raft.server_metrics().borrow().vote.leader_id.term)
+        Term(self.server_metrics.borrow().vote.leader_id.term)
     }
 
     /// Returns the members of the group according to this machine's log.
     pub fn membership(&self) -> Membership {
-        to_membership(self.raft.server_metrics().borrow().membership_config.membership())
+        to_membership(self.server_metrics.borrow().membership_config.membership())
     }
 
     /// Returns whether a machine has a vote.
@@ -180,7 +176,10 @@ impl Consensus {
 /// Returns whether a settled configuration has only this machine, with a vote.
 fn is_only_member(me: NodeId, membership: &openraft::Membership<u64, BasicNode>) -> bool {
     let config = membership.get_joint_config();
-    matches!(&config[..], [voters] if voters.iter().eq([&me.0])) && membership.nodes().count() == 1
+    let votes_alone =
+        matches!(&config[..], [voters] if voters.len() == 1 && voters.contains(&me.0));
+    // Every voter is a node, so an upper bound is enough. It takes no counting.
+    votes_alone && membership.nodes().size_hint().1 == Some(1)
 }
 
 #[cfg(test)]

@@ -23,14 +23,13 @@ pub struct Visitor {
 impl Node {
     /// Returns the principal of a request if that is possible without waiting.
     pub fn recall(&self, visitor: &Visitor, shown: Option<&[u8]>) -> Option<Principal> {
+        let Some(shown) = shown.filter(|_| visitor.principal != Principal::Owner) else {
+            return Some(visitor.principal.clone());
+        };
         let now = self.current();
         let access = now.state.access();
-        match shown.filter(|_| visitor.principal != Principal::Owner) {
-            None => Some(visitor.principal.clone()),
-            Some(shown) if access.is_enabled() => self.recall_in(access, shown),
-            // This machine may not have applied yet that authentication is enabled.
-            Some(_) => None,
-        }
+        // This machine may not have applied yet that authentication is enabled.
+        if access.is_enabled() { self.recall_in(access, shown) } else { None }
     }
 
     /// Returns the user of credentials for which no password must be hashed.

@@ -253,6 +253,12 @@ impl KeyPath {
         self.split().map(|slash| &self.text[..slash])
     }
 
+    /// Compares the directories, then the names. Not inlined, so that the usual comparison is short.
+    #[inline(never)]
+    fn cmp_parts(&self, other: &Self) -> Ordering {
+        (self.directory(), self.name()).cmp(&(other.directory(), other.name()))
+    }
+
     fn split(&self) -> Option<usize> {
         let slash = self.slash & !UNCLEAN;
         (slash != NO_SLASH).then_some(slash as usize)
@@ -263,6 +269,15 @@ impl KeyPath {
 /// normalized.
 fn is_clean(path: &str) -> bool {
     let Some(rest) = path.strip_prefix('/') else { return false };
+    // Most paths are short, and no part is empty or begins with a dot. This loop is vectorized.
+    let pairs = path.bytes().zip(rest.bytes());
+    let may_be_unclean = |(first, next)| (first == b'/') & ((next == b'/') | (next == b'.'));
+    if path.len() <= 2 * KeyPath::MAX_PARTS
+        && !path.ends_with('/')
+        && !pairs.fold(false, |found, pair| found | may_be_unclean(pair))
+    {
+        return true;
+    }
     let mut parts = 0;
     let clean = rest.as_bytes().split(|byte| *byte == b'/').all(|part| {
         parts += 1;
@@ -296,6 +311,7 @@ fn to_u32(length: usize) -> u32 {
 }
 
 impl Ord for KeyPath {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         // If both names begin at the same position, so do the slashes before them, and byte order
         // is key order. Most compared keys share a directory, and lookups spend most of their time
@@ -303,7 +319,7 @@ impl Ord for KeyPath {
         if self.slash == other.slash {
             return self.text.as_bytes().cmp(other.text.as_bytes());
         }
-        (self.directory(), self.name()).cmp(&(other.directory(), other.name()))
+        self.cmp_parts(other)
     }
 }
 
