@@ -62,8 +62,10 @@ const ROUTES: [&str; 31] = [
     "other",
 ];
 
+const METHOD_COUNT: usize = 6;
+
 /// The methods that are counted separately; the last one stands for all others.
-const METHODS: [(Method, &str); 6] = [
+static METHODS: [(Method, &str); METHOD_COUNT] = [
     (Method::GET, "GET"),
     (Method::PUT, "PUT"),
     (Method::POST, "POST"),
@@ -85,7 +87,7 @@ const ID_CHARS: usize = 128;
 pub(super) struct AccessLog {
     metrics: Metrics,
     /// The counters for responses with status 200, which are nearly all.
-    ok_answers: [[OnceLock<Histogram>; METHODS.len()]; ROUTES.len()],
+    ok_answers: [[OnceLock<Histogram>; METHOD_COUNT]; ROUTES.len()],
     /// The duration from which a request is slow.
     slow: Duration,
     last_line: RateLimit,

@@ -42,7 +42,7 @@ use super::http::idempotency::RequestIdUse;
 use super::http::problem::Problem;
 use super::http::protocol_detection::{HANDSHAKE, USE_TLS, first_byte, refuse};
 use super::http::request_guard::{FullFlag, RequestGuard};
-use super::http::same_origin::{AllowedOrigin, SameOrigin};
+use super::http::same_origin::{AllowedHost, AllowedOrigin, SameOrigin};
 use super::http::socket::Socket;
 use super::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
 use super::reserve_slots::ReserveSlots;
@@ -400,7 +400,7 @@ impl Clients {
         method: &Method,
         headers: Headers<'_>,
     ) -> Result<Option<AllowedOrigin>, Problem> {
-        self.port.config.same_origin.check(method, headers)
+        self.port.config.same_origin.check(method, headers, &AllowedHost::new())
     }
 
     /// Records an answer in the access log.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, Response};
 
 use super::access_log::AccessLogEntry;
@@ -19,6 +19,9 @@ use super::page;
 use super::v1::{self, Reply};
 use super::v3;
 
+/// The path of the metrics.
+const METRICS: &str = "/metrics";
+
 /// Answers a request.
 pub(super) async fn respond(
     clients: Clients,
@@ -33,9 +36,13 @@ pub(super) async fn respond(
     // The request guard cannot find the end of a chunked body, so no request may follow one.
     let is_last = is_limited || headers.get(&header::TRANSFER_ENCODING).is_some();
     let entry = AccessLogEntry::of(&request, headers);
-    let mut framing =
-        Framing { is_last, allowed_origin: None, port: Arc::clone(&clients.port), entry };
-    let check_origin = |()| config.same_origin.check(request.method(), headers);
+    // With `Expect`, hyper may write `100 Continue` first, so no header lines can be inserted.
+    let connection =
+        headers.get(&header::EXPECT).is_none().then(|| Arc::clone(&request.connection));
+    let port = Arc::clone(&clients.port);
+    let mut framing = Framing { port, connection, is_last, allowed_origin: None, entry };
+    let check_origin =
+        |()| config.same_origin.check(request.method(), headers, &request.connection.allowed_host);
     let answer = match request.connection.begin_request() {
         Some(refusal) => Err(refusal.into()),
         None => match service.permit(&request).and_then(check_origin) {
@@ -50,14 +57,16 @@ pub(super) async fn respond(
         // Boxed, since few requests are answered before their body is read.
         framing.is_last = !Box::pin(skip_rest(&mut request)).await;
     }
-    match answer {
-        Ok(Reply::Answer(answer)) => HandlerResult::Ready(framing.respond(Ok(answer))),
+    let answer = match answer {
+        Ok(Reply::Answer(answer)) => Ok(answer),
         Ok(Reply::Deferred(answer)) => {
             framing.entry.may_wait = true;
-            HandlerResult::Deferred(Box::pin(async move { framing.respond(answer.await) }))
+            let response = async move { framing.respond(answer.await, HeaderMap::new()) };
+            return HandlerResult::Deferred(Box::pin(response));
         }
-        Err(problem) => HandlerResult::Ready(framing.respond(Err(problem))),
-    }
+        Err(problem) => Err(problem),
+    };
+    HandlerResult::Ready(framing.respond(answer, request.take_header_map()))
 }
 
 /// Routes an accepted request: CORS preflights, the web page, then the API. Authenticates its user
@@ -70,17 +79,19 @@ async fn route(
     if framing.allowed_origin.is_some() && is_preflight(request) {
         return Ok(Reply::Answer(Answer::preflight()));
     }
-    if let Some(answer) = clients.port.config.has_page.then(|| page::answer(request)).flatten() {
+    let path = request.uri().path();
+    let has_page = clients.port.config.has_page && !path.starts_with("/v1/");
+    if has_page && let Some(answer) = page::answer(request) {
         return Ok(Reply::Answer(answer));
     }
-    if let Some(method) = v3::gateway_method(request.uri().path()) {
+    if let Some(method) = v3::gateway_method(path) {
         let answer = Box::pin(call_gateway(clients, method, request, &mut framing.entry));
         return answer.await.map(Reply::Answer);
     }
     let shown = request.rare_headers().get(&header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let (is_health_check, is_counted) = (is_health_check(request), !is_monitoring(request));
+    let is_health_check = is_health_check(path);
+    let is_counted = !is_health_check && path != METRICS;
     let client = clients.admit(shown, is_health_check, is_counted).await?;
-    let path = request.uri().path();
     let reply = if clients.is_etcd_port && path == "/version" {
         Ok(Reply::Answer(v3::version()))
     } else {
@@ -112,6 +123,8 @@ async fn call_gateway(
 /// The parts of a response that do not depend on the route.
 struct Framing {
     port: Arc<Port>,
+    /// The connection, if the response is the next thing that hyper writes to it.
+    connection: Option<Arc<ConnectionState>>,
     /// Whether the connection is closed after the response.
     is_last: bool,
     /// The origin of the web page that may read the response, if it is another one.
@@ -120,13 +133,21 @@ struct Framing {
 }
 
 impl Framing {
-    fn respond(self, answer: Result<Answer, Problem>) -> Response<Body> {
-        let Self { port, is_last, allowed_origin, entry } = self;
-        let Port { node, cluster, access_log, .. } = &*port;
-        let answer = answer.unwrap_or_else(|problem| problem.explained(node).into_answer());
-        let answer = if is_last { answer.closing() } else { answer };
-        let response = answer.allow_origin(allowed_origin).into_response(node, cluster);
-        access_log.note(&entry, response.status());
+    /// Builds the response. `headers` is an empty map, which is reused.
+    fn respond(&mut self, answer: Result<Answer, Problem>, headers: HeaderMap) -> Response<Body> {
+        let Port { node, cluster, access_log, .. } = &*self.port;
+        let mut answer = answer.unwrap_or_else(|problem| problem.explained(node).into_answer());
+        if self.is_last {
+            answer = answer.closing();
+        }
+        if let Some(origin) = self.allowed_origin.take() {
+            answer = answer.allow_origin(origin);
+        }
+        let response = match &self.connection {
+            Some(connection) => answer.into_response_on(connection, headers, (node, cluster)),
+            None => answer.into_response(node, cluster),
+        };
+        access_log.note(&self.entry, response.status());
         response
     }
 }
@@ -134,10 +155,11 @@ impl Framing {
 /// Returns whether a request is served even when all regular slots are taken: monitoring must work
 /// under any load.
 pub(super) fn is_monitoring<B>(request: &Request<B>) -> bool {
-    is_health_check(request) || request.uri().path() == "/metrics"
+    let path = request.uri().path();
+    is_health_check(path) || path == METRICS
 }
 
 /// Returns whether a request is answered without authentication.
-fn is_health_check<B>(request: &Request<B>) -> bool {
-    matches!(request.uri().path(), "/health" | "/livez" | "/readyz" | "/version")
+fn is_health_check(path: &str) -> bool {
+    matches!(path, "/health" | "/livez" | "/readyz" | "/version")
 }

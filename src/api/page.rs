@@ -65,7 +65,7 @@ pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
     };
     let (_, kind, text) = FILES.iter().find(|(name, ..)| *name == path)?;
     let policy: HeaderName = header::CONTENT_SECURITY_POLICY;
-    Some(Answer::file(HeaderValue::from_static(kind), text).with(policy, POLICY))
+    Some(Answer::file(kind, text).with(policy, POLICY))
 }
 
 fn wants_page<B>(request: &Request<B>) -> bool {

@@ -256,6 +256,42 @@ fn pipelined_request_is_validated() {
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"2""#));
 }
 
+/// The client reads only after it has sent everything, so that the server's socket is full many times.
+#[test]
+fn pipelined_responses_have_their_own_headers() {
+    const ROUNDS: usize = 60;
+    let (_dir, server) = fresh();
+    let large = "v".repeat(200_000);
+    let first = server.post("/v1/keys/large", &[("value", &large)]).number("x-etcd-index");
+    let write = "PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 7\r\n";
+    let round = format!(
+        "{write}\r\nvalue=1\
+         GET /v1/keys/large HTTP/1.1\r\nHost: localhost\r\n\r\n\
+         HEAD /v1/keys/large HTTP/1.1\r\nHost: localhost\r\n\r\n\
+         GET /v1/keys/nothing HTTP/1.1\r\nHost: localhost\r\n\r\n\
+         {write}Expect: 100-continue\r\n\r\nvalue=2"
+    );
+    let last = "GET /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let reply = rest(send(&server, (round.repeat(ROUNDS) + last).as_bytes()));
+
+    let reply = reply.replace("HTTP/1.1 100 Continue\r\n\r\n", "");
+    let responses: Vec<_> = reply.split("HTTP/1.1 ").skip(1).collect();
+    assert_eq!(responses.len(), 5 * ROUNDS + 1);
+    let mut writes = 0;
+    for (at, response) in responses[..5 * ROUNDS].iter().enumerate() {
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        let header = |name: &str| {
+            let values: Vec<_> = head.lines().filter_map(|line| line.strip_prefix(name)).collect();
+            assert_eq!(values.len(), 1, "{name} in {head}");
+            values[0].parse::<u64>().unwrap()
+        };
+        writes += u64::from(matches!(at % 5, 0 | 4));
+        assert_eq!(header("x-etcd-index: "), first + writes, "{head}");
+        let length = if at % 5 == 2 { 0 } else { header("content-length: ") };
+        assert_eq!(body.len() as u64, length, "{head}");
+    }
+}
+
 #[test]
 fn head_request_gets_the_headers_of_get() {
     let (_dir, server) = fresh();

@@ -9,16 +9,18 @@ use etcd_log::{EventNumber, Index, LogId, decode_value};
 use etcd_projections::Position;
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use tokio_stream::Stream;
 
+use super::connection_state::ConnectionState;
 use super::error_code::{ErrorCode, X_ETCD_ERROR};
 use super::same_origin::AllowedOrigin;
-use super::state_headers::{DescribedState, STATE_HEADERS, state_headers};
+use super::state_headers::{DescribedState, STATE_HEADERS, StateHeaders};
 use crate::node::Node;
 use crate::state::published::Published;
 use crate::util::blocking::{LONG_BYTES, busy};
+use crate::util::lock::lock;
 use crate::util::printable::Printable;
 
 /// A stream of the pieces of a body.
@@ -32,11 +34,11 @@ pub struct TruncatedBody;
 /// The body of an answer: complete, or streamed.
 pub type Body = Either<Full<Bytes>, StreamBody<Pieces>>;
 
-pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
-const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
-const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
-const METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
-const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
+const JSON: &str = "application/json";
+const BYTES: &str = "application/octet-stream";
+const TEXT: &str = "text/plain; charset=utf-8";
+const METRICS: &str = "text/plain; version=0.0.4";
+const EVENT_STREAM: &str = "text/event-stream";
 
 /// The methods that pages of allowed origins may use.
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
@@ -57,16 +59,23 @@ const X_ETCD_REPLAYED: HeaderName = HeaderName::from_static("x-etcd-replayed");
 /// An answer without the common headers.
 pub struct Answer {
     status: StatusCode,
-    /// The kind of the error, if it is one.
-    error: Option<ErrorCode>,
-    content_type: Option<HeaderValue>,
+    content_type: Option<&'static str>,
     body: Body,
     /// The number of the event in the answer, or up to which a watch has read.
     event: Option<EventNumber>,
+    /// The state that was read; `None` for the current state.
+    read_at: Option<DescribedState>,
+    /// Boxed, because an answer is moved many times on its way.
+    rare: Option<Box<RareHeaders>>,
+}
+
+/// The headers that few answers have.
+#[derive(Default)]
+struct RareHeaders {
+    /// The kind of the error, if it is one.
+    error: Option<ErrorCode>,
     /// The index to report instead of that of the state.
     index: Option<Index>,
-    /// The position and entry of the state that was read; `None` for the current state.
-    read_at: Option<(Position, LogId)>,
     /// The `start=` of the next part of a listing.
     next: Option<HeaderValue>,
     extra: Option<(HeaderName, HeaderValue)>,
@@ -76,20 +85,8 @@ pub struct Answer {
 }
 
 impl Answer {
-    fn new(status: StatusCode, content_type: Option<HeaderValue>, body: Body) -> Self {
-        Self {
-            status,
-            error: None,
-            content_type,
-            body,
-            event: None,
-            index: None,
-            read_at: None,
-            next: None,
-            extra: None,
-            allowed_origin: None,
-            closes_connection: false,
-        }
+    fn new(status: StatusCode, content_type: Option<&'static str>, body: Body) -> Self {
+        Self { status, content_type, body, event: None, read_at: None, rare: None }
     }
 
     /// Creates an answer of one line of JSON, and appends the newline.
@@ -129,7 +126,7 @@ impl Answer {
     }
 
     /// Creates an answer from a file that is compiled in.
-    pub(in crate::api) fn file(kind: HeaderValue, text: &'static str) -> Self {
+    pub(in crate::api) fn file(kind: &'static str, text: &'static str) -> Self {
         Self::new(StatusCode::OK, Some(kind), Either::Left(Full::from(text)))
     }
 
@@ -145,7 +142,8 @@ impl Answer {
 
     /// Creates the answer of several lines to a request that fails, without escaping.
     pub fn error_lines(code: ErrorCode, lines: String) -> Self {
-        Self { status: code.status(), error: Some(code), ..Self::lines(lines) }
+        Self { status: code.status(), ..Self::lines(lines) }
+            .with_rare(|rare| rare.error = Some(code))
     }
 
     /// Creates an empty answer with status 204.
@@ -167,8 +165,8 @@ impl Answer {
     pub fn stream(pieces: Pieces, server_sent_events: bool) -> Self {
         let content_type = if server_sent_events { EVENT_STREAM } else { JSON };
         let body = Either::Right(StreamBody::new(pieces));
-        let extra = Some((header::CACHE_CONTROL, HeaderValue::from_static("no-cache")));
-        Self { extra, ..Self::new(StatusCode::OK, Some(content_type), body) }
+        let answer = Self::new(StatusCode::OK, Some(content_type), body);
+        answer.with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
     }
 
     /// Adds the number of the event in the answer, or up to which a watch has read.
@@ -178,7 +176,7 @@ impl Answer {
 
     /// Replaces the reported index. A watch continues after it.
     pub fn with_index(self, index: Index) -> Self {
-        Self { index: Some(index), ..self }
+        self.with_rare(|rare| rare.index = Some(index))
     }
 
     /// Records that the answer was read from `state`.
@@ -188,7 +186,7 @@ impl Answer {
 
     /// Records the position and entry of the state from which the answer was read.
     pub fn read_at(self, position: Position, applied: Option<LogId>) -> Self {
-        Self { read_at: Some((position, applied.unwrap_or_default())), ..self }
+        Self { read_at: Some(DescribedState::new(position, applied.unwrap_or_default())), ..self }
     }
 
     /// Adds the `start=` of the next part of a listing.
@@ -198,7 +196,7 @@ impl Answer {
     /// If it is not a valid header value.
     pub fn with_next(self, next: Option<&str>) -> Self {
         let next = next.map(|next| HeaderValue::try_from(next).expect("the value is encoded"));
-        Self { next, ..self }
+        self.with_rare(|rare| rare.next = next)
     }
 
     /// Marks the answer as that of an earlier request with the same idempotency key.
@@ -208,7 +206,7 @@ impl Answer {
 
     /// Adds a header. Only the last one added is kept.
     pub(in crate::api) fn with(self, name: HeaderName, value: HeaderValue) -> Self {
-        Self { extra: Some((name, value)), ..self }
+        self.with_rare(|rare| rare.extra = Some((name, value)))
     }
 
     /// Creates the answer to a CORS preflight request.
@@ -217,22 +215,38 @@ impl Answer {
     }
 
     /// Allows a page of another origin to read the answer.
-    pub(in crate::api) fn allow_origin(self, allowed_origin: Option<AllowedOrigin>) -> Self {
-        Self { allowed_origin, ..self }
+    pub(in crate::api) fn allow_origin(self, origin: AllowedOrigin) -> Self {
+        self.with_rare(|rare| rare.allowed_origin = Some(origin))
     }
 
     /// Closes the connection after the answer.
     pub fn closing(self) -> Self {
-        Self { closes_connection: true, ..self }
+        self.with_rare(|rare| rare.closes_connection = true)
     }
 
     /// Builds the response, with headers that describe the state.
     pub fn into_response(self, node: &Node, cluster: &HeaderValue) -> Response<Body> {
-        let (position, applied) = self.read_at.unwrap_or_else(|| {
-            let now = node.current();
-            (now.state.position(), now.applied.unwrap_or_default())
-        });
-        self.into_response_of(position, applied, cluster)
+        let state = self.described_state(node);
+        self.into_response_at(state, cluster)
+    }
+
+    /// Builds the response that hyper writes to a connection next. The headers that describe the state
+    /// may go to the connection as lines instead. `headers` is an empty map, which is reused.
+    pub(in crate::api) fn into_response_on(
+        self,
+        connection: &ConnectionState,
+        mut headers: HeaderMap,
+        (node, cluster): (&Node, &HeaderValue),
+    ) -> Response<Body> {
+        let state_headers = self.state_headers(self.described_state(node), cluster);
+        match lock(&connection.header_lines).begin_response() {
+            Some(lines) => state_headers.write(lines),
+            None => state_headers.insert_into(&mut headers),
+        }
+        if matches!(self.body, Either::Left(_)) {
+            connection.note_answered();
+        }
+        self.into_response_with(headers)
     }
 
     /// Builds the response of a machine without a state, and omits the headers that describe it.
@@ -252,12 +266,52 @@ impl Answer {
         applied: LogId,
         cluster: &HeaderValue,
     ) -> Response<Body> {
+        self.into_response_at(DescribedState::new(position, applied), cluster)
+    }
+
+    fn into_response_at(self, state: DescribedState, cluster: &HeaderValue) -> Response<Body> {
+        let mut headers = HeaderMap::new();
+        self.state_headers(state, cluster).insert_into(&mut headers);
+        self.into_response_with(headers)
+    }
+
+    /// Returns the state from which the answer was read, or else the current one.
+    fn described_state(&self, node: &Node) -> DescribedState {
+        self.read_at.unwrap_or_else(|| {
+            let now = node.current();
+            DescribedState::new(now.state.position(), now.applied.unwrap_or_default())
+        })
+    }
+
+    fn state_headers<'c>(
+        &self,
+        mut state: DescribedState,
+        cluster: &'c HeaderValue,
+    ) -> StateHeaders<'c> {
+        state.index = self.rare.as_ref().and_then(|rare| rare.index).unwrap_or(state.index);
+        StateHeaders { content_type: self.content_type, state, cluster, event: self.event }
+    }
+
+    /// Builds the response, and adds the headers that only some answers have.
+    fn into_response_with(self, mut headers: HeaderMap) -> Response<Body> {
+        if let Some(rare) = self.rare {
+            rare.insert_into(&mut headers);
+        }
         let mut response = Response::new(self.body);
         *response.status_mut() = self.status;
-        let headers = response.headers_mut();
-        let position = Position { index: self.index.unwrap_or(position.index), ..position };
-        let described = DescribedState { position, applied, cluster: cluster.clone() };
-        *headers = state_headers(self.content_type, described, self.event);
+        *response.headers_mut() = headers;
+        response
+    }
+
+    /// Changes the parts that few answers have.
+    fn with_rare(mut self, change: impl FnOnce(&mut RareHeaders)) -> Self {
+        change(self.rare.get_or_insert_default());
+        self
+    }
+}
+
+impl RareHeaders {
+    fn insert_into(self, headers: &mut HeaderMap) {
         if let Some(next) = self.next {
             headers.insert(X_ETCD_NEXT, next);
         }
@@ -276,7 +330,6 @@ impl Answer {
         if self.closes_connection {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        response
     }
 }
 

@@ -3,8 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::{HeaderMap, Request};
 
 use super::connection_state::ConnectionState;
 use super::headers::Headers;
@@ -34,6 +34,13 @@ impl ApiRequest {
     /// Returns the headers, for lookups of those that few requests have.
     pub(in crate::api) fn rare_headers(&self) -> Headers<'_> {
         Headers { all: self.http.headers(), has_rare: self.has_rare_headers }
+    }
+
+    /// Takes the map of the headers, and empties it. hyper parses the next request into the map of
+    /// the response, so passing it on saves its allocations.
+    pub(in crate::api) fn take_header_map(&mut self) -> HeaderMap {
+        self.http.headers_mut().clear();
+        std::mem::take(self.http.headers_mut())
     }
 
     pub(in crate::api) fn body_mut(&mut self) -> &mut Incoming {

@@ -59,7 +59,7 @@ pub(super) type BodyMemory = SemaphorePermit<'static>;
 pub(super) async fn read(
     request: &mut ApiRequest,
 ) -> Result<(Vec<u8>, Option<BodyMemory>), Problem> {
-    let expects_continue = request.headers().contains_key(header::EXPECT);
+    let expects_continue = request.rare_headers().get(&header::EXPECT).is_some();
     let body = request.body_mut();
     if body.size_hint().lower() > BODY_BYTES as u64 {
         // A client that expects `100 Continue` has not sent the body yet.

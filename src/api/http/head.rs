@@ -63,8 +63,8 @@ pub enum Refusal {
 pub(in crate::api) fn check(bytes: &[u8]) -> Result<Option<Head>, Refusal> {
     // Some clients send an empty line after a body.
     let mut at = bytes.chunks_exact(2).take_while(|line| line == b"\r\n").count() * 2;
-    let method = bytes[at..].split(|byte| b" \r\n".contains(byte)).next().unwrap_or_default();
-    if bytes.get(at) == Some(&b' ') || !method.iter().all(u8::is_ascii_graphic) {
+    let after_method = bytes[at..].iter().find(|byte| !byte.is_ascii_graphic());
+    if bytes.get(at) == Some(&b' ') || !matches!(after_method, None | Some(b' ' | b'\r' | b'\n')) {
         // Such as a TLS handshake or a frame of another machine, which may contain no newline.
         return Err(Refusal::Malformed);
     }
@@ -102,7 +102,10 @@ struct HeadFields {
 impl HeadFields {
     /// Checks the request line.
     fn below(request_line: &[u8]) -> Result<Self, Refusal> {
-        let version = request_line.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
+        // Searching for the last space would take longer.
+        let usual = request_line.ends_with(b" HTTP/1.1").then_some(&b"HTTP/1.1"[..]);
+        let version = usual.or_else(|| request_line.rsplit(|byte| *byte == b' ').next());
+        let version = version.unwrap_or_default();
         match version {
             b"HTTP/1.1" => Ok(Self { is_1_1: true, ..Self::default() }),
             b"HTTP/1.0" => Ok(Self::default()),
@@ -121,9 +124,9 @@ impl HeadFields {
             self.hosts += 1;
         } else if let Some(value) = value_of(line, b"content-length") {
             let is_first = self.length.is_none();
-            self.length = number(value).filter(|_| is_first);
+            self.length = number(value.trim_ascii()).filter(|_| is_first);
             self.length.ok_or(Refusal::Length)?;
-        } else if let Some(value) = value_of(line, b"transfer-encoding") {
+        } else if let Some(value) = value_of(line, b"transfer-encoding").map(<[u8]>::trim_ascii) {
             if self.is_chunked || !self.is_1_1 || !value.eq_ignore_ascii_case(b"chunked") {
                 return Err(Refusal::Coding);
             }
@@ -145,18 +148,20 @@ impl HeadFields {
     }
 }
 
-/// Returns the value of a field if the line has this name.
+/// Returns the value of a field, with the spaces around it, if the line has this name.
 fn value_of<'l>(line: &'l [u8], name: &[u8]) -> Option<&'l [u8]> {
     let (found, rest) = line.split_at_checked(name.len())?;
     // Hardly any other name has the same length, so this is checked first.
     let value = rest.strip_prefix(b":")?;
-    found.eq_ignore_ascii_case(name).then(|| value.trim_ascii())
+    found.eq_ignore_ascii_case(name).then_some(value)
 }
 
 /// Parses a number of digits only; `parse` would also accept a plus sign.
 pub(in crate::api) fn number(bytes: &[u8]) -> Option<u64> {
-    let digits = bytes.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(bytes).ok().filter(|_| digits)?.parse().ok()
+    let append = |number: u64, digit: &u8| {
+        number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
+    };
+    bytes.iter().try_fold(0, append).filter(|_| !bytes.is_empty())
 }
 
 #[cfg(test)]

@@ -7,16 +7,16 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 /// Returns whether a header is never looked up with [`Headers::get`].
 fn is_ordinary(name: &HeaderName) -> bool {
-    [
-        header::HOST,
-        header::USER_AGENT,
-        header::ACCEPT,
-        header::CONTENT_LENGTH,
-        header::CONTENT_TYPE,
-        header::ACCEPT_ENCODING,
-        header::CONNECTION,
-    ]
-    .contains(name)
+    matches!(
+        *name,
+        header::HOST
+            | header::USER_AGENT
+            | header::ACCEPT
+            | header::CONTENT_LENGTH
+            | header::CONTENT_TYPE
+            | header::ACCEPT_ENCODING
+            | header::CONNECTION
+    )
 }
 
 /// The headers of a request.
@@ -40,7 +40,9 @@ impl<'r> Headers<'r> {
 
     /// Returns the host to which the request was sent; empty if it names none.
     pub(in crate::api) fn host(self) -> &'r [u8] {
-        self.all.get(header::HOST).map_or(&[], HeaderValue::as_bytes)
+        // It is nearly always the first header.
+        let host = self.all.iter().find(|(name, _)| **name == header::HOST);
+        host.map_or(&[], |(_, host)| host.as_bytes())
     }
 }
 

@@ -13,15 +13,22 @@ pub(in crate::api) struct JsonObject {
 }
 
 impl JsonObject {
-    /// Begins an object whose names and values have this size.
-    pub(in crate::api) fn with_capacity(bytes: usize) -> Self {
+    /// Begins an object of this size with the field `action`, which has no character to escape.
+    pub(in crate::api) fn of_action(action: &str, bytes: usize) -> Self {
         let mut text = Vec::with_capacity(bytes);
-        text.push(b'{');
+        text.extend_from_slice(br#"{"action":""#);
+        text.extend_from_slice(action.as_bytes());
+        text.push(b'"');
         Self { text }
     }
 
     /// Adds a text, unless it is `None`.
-    pub(in crate::api) fn text<'t>(&mut self, name: &str, text: impl Into<Option<&'t str>>) {
+    #[inline]
+    pub(in crate::api) fn text<'t, const N: usize>(
+        &mut self,
+        name: &[u8; N],
+        text: impl Into<Option<&'t str>>,
+    ) {
         if let Some(text) = text.into() {
             self.name(name);
             self.string(text);
@@ -29,15 +36,20 @@ impl JsonObject {
     }
 
     /// Adds a number, unless it is `None`.
-    pub(in crate::api) fn number(&mut self, name: &str, number: impl Into<Option<u64>>) {
+    #[inline]
+    pub(in crate::api) fn number<const N: usize>(
+        &mut self,
+        name: &[u8; N],
+        number: impl Into<Option<u64>>,
+    ) {
         if let Some(number) = number.into() {
             self.name(name);
-            self.text.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+            self.digits(number);
         }
     }
 
     /// Adds a flag if it is set.
-    pub(in crate::api) fn flag(&mut self, name: &str, flag: bool) {
+    pub(in crate::api) fn flag<const N: usize>(&mut self, name: &[u8; N], flag: bool) {
         if flag {
             self.name(name);
             self.text.extend_from_slice(b"true");
@@ -50,26 +62,33 @@ impl JsonObject {
         self.text
     }
 
-    /// Begins a field. The names are constants without characters to escape.
-    fn name(&mut self, name: &str) {
-        if self.text.len() > 1 {
-            self.text.push(b',');
-        }
-        self.quoted(name);
-        self.text.push(b':');
+    /// Begins a field. The names are constants without characters to escape. Their lengths
+    /// are constants too, so that they are copied without a call.
+    fn name<const N: usize>(&mut self, name: &[u8; N]) {
+        self.text.reserve(N + 4);
+        self.text.extend_from_slice(br#",""#);
+        self.text.extend_from_slice(name);
+        self.text.extend_from_slice(br#"":"#);
     }
 
+    #[inline(never)]
+    fn digits(&mut self, number: u64) {
+        self.text.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    }
+
+    #[inline(never)]
     fn string(&mut self, text: &str) {
-        if needs_no_escape(text.as_bytes()) {
-            return self.quoted(text);
+        if !needs_no_escape(text.as_bytes()) {
+            return self.escaped(text);
         }
-        let mut serializer = serde_json::Serializer::with_formatter(&mut self.text, AsGoDid);
-        text.serialize(&mut serializer).expect("any text can be written");
-    }
-
-    fn quoted(&mut self, text: &str) {
         self.text.push(b'"');
         self.text.extend_from_slice(text.as_bytes());
         self.text.push(b'"');
+    }
+
+    #[cold]
+    fn escaped(&mut self, text: &str) {
+        let mut serializer = serde_json::Serializer::with_formatter(&mut self.text, AsGoDid);
+        text.serialize(&mut serializer).expect("any text can be written");
     }
 }

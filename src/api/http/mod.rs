@@ -14,6 +14,7 @@ mod form;
 pub(super) mod grpc;
 pub(super) mod handler_allocation;
 pub(super) mod head;
+mod header_lines;
 pub(super) mod headers;
 pub(super) mod http2;
 pub(super) mod http2_stream;

@@ -97,7 +97,7 @@ impl Fields {
     /// Parses the query of a request.
     pub(in crate::api) fn of_query<B>(request: &Request<B>) -> Self {
         let mut fields = Self::default();
-        fields.add(request.uri().query().unwrap_or_default().as_bytes());
+        fields.add_query(request);
         fields
     }
 
@@ -138,7 +138,7 @@ impl Fields {
         let (text, memory) = body::read(request).await?;
         let known = vec![("value", 0..text.len())];
         let mut fields = Self { text, known, _memory: memory, ..Self::default() };
-        fields.add(request.uri().query().unwrap_or_default().as_bytes());
+        fields.add_query(request);
         Ok(fields)
     }
 
@@ -150,8 +150,15 @@ impl Fields {
         let is_long = fields.text.len() > LONG_BYTES;
         let parse = || check_form(&fields.text, is_known).map(|()| fields.parse(0));
         busy_limited(is_long, parse).await?;
-        fields.add(request.uri().query().unwrap_or_default().as_bytes());
+        fields.add_query(request);
         Ok(fields)
+    }
+
+    /// Parses the query, if there is one.
+    fn add_query<B>(&mut self, request: &Request<B>) {
+        if let Some(query) = request.uri().query() {
+            self.add(query.as_bytes());
+        }
     }
 
     /// Parses urlencoded text.
@@ -238,11 +245,12 @@ impl Fields {
     }
 
     /// Returns a field that is true or false.
+    #[inline]
     pub(in crate::api) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None | Some(b"false" | b"0") => Ok(false),
             Some(b"true" | b"1") => Ok(true),
-            Some(_) => Err(Problem::invalid(format!("{name} Must Be true Or false"))),
+            Some(_) => Err(not_a_flag(name)),
         }
     }
 
@@ -473,6 +481,11 @@ impl Fields {
     }
 }
 
+#[cold]
+fn not_a_flag(name: &str) -> Problem {
+    Problem::invalid(format!("{name} Must Be true Or false"))
+}
+
 /// Parses a key in a field.
 fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
     clean_key(std::str::from_utf8(field).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?)
@@ -487,7 +500,8 @@ fn clean_key(text: &str) -> Result<KeyPath, Problem> {
 
 /// Parses a key in a path.
 pub(in crate::api) fn key(path: &str) -> Result<KeyPath, Problem> {
-    if memchr::memchr(b'%', path.as_bytes()).is_none() {
+    // Paths are short, and this loop is vectorized.
+    if !path.bytes().fold(false, |found, byte| found | (byte == b'%')) {
         return clean_key(path);
     }
     key_in(&percent_decode_str(path).collect::<Vec<_>>())

@@ -15,6 +15,8 @@
 //! response is written by hyper, in order after those of earlier requests, and with the common
 //! headers. If hyper itself refuses a request, its empty response is replaced by one with a text.
 //!
+//! The guard also writes the headers that do not go through hyper (`header_lines`).
+//!
 //! hyper does not read while a request is handled, so the guard detects clients that disconnect. A
 //! silent client costs nothing: the socket wakes the connection when anything arrives. After a
 //! client has closed its sending side, the socket reports nothing more, although the client may
@@ -41,6 +43,7 @@ use super::head::{self, Body, HEAD_BYTES, Refusal};
 use super::http2_stream::Http2Stream;
 use super::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE};
 use super::socket::Socket;
+use crate::util::lock::lock;
 
 /// How long a head may take to arrive, and how long a connection may be idle while all slots are
 /// taken.
@@ -114,9 +117,11 @@ pub(in crate::api) struct RequestGuard {
 impl RequestGuard {
     /// Creates the guard of a connection.
     pub(in crate::api) fn new(socket: Socket, full_flag: FullFlag) -> Self {
+        let state = Arc::<ConnectionState>::default();
+        lock(&state.header_lines).flushed();
         Self {
             socket,
-            state: Arc::default(),
+            state,
             full_flag,
             address_full_flag: None,
             buffered: Vec::new(),
@@ -415,14 +420,11 @@ impl AsyncRead for RequestGuard {
 
 impl AsyncWrite for RequestGuard {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.is_empty_refusal(bytes) {
-            return self.write_with_text(cx, bytes.len());
-        }
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -433,16 +435,21 @@ impl AsyncWrite for RequestGuard {
         if slices.first().is_some_and(|bytes| self.is_empty_refusal(bytes)) {
             return self.write_with_text(cx, slices.iter().map(|slice| slice.len()).sum());
         }
-        Pin::new(&mut self.socket).poll_write_vectored(cx, slices)
+        let Self { state, socket, .. } = &mut *self;
+        lock(&state.header_lines).poll_write(Pin::new(socket), cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
         self.socket.is_write_vectored()
     }
 
-    /// hyper calls this after each wakeup.
+    /// hyper calls this after each wakeup, once it has written all that it has.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.wakes_on_disconnect(cx) {
+        lock(&self.state.header_lines).flushed();
+        let flushed = Pin::new(&mut self.socket).poll_flush(cx);
+        // Once a whole response is sent, hyper reads again, and notices a disconnection itself.
+        let is_sent = flushed.is_ready() && self.state.is_answered();
+        if !is_sent && !self.wakes_on_disconnect(cx) {
             if self.state.ends_at_half_close.load(Ordering::Relaxed) && self.is_half_closed() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
@@ -450,7 +457,7 @@ impl AsyncWrite for RequestGuard {
                 self.check_client()?;
             }
         }
-        Pin::new(&mut self.socket).poll_flush(cx)
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -40,22 +40,21 @@ impl<'a> EventLine<'a> {
     pub(super) fn to_vec(&self) -> Vec<u8> {
         let values = [self.prev_value, self.value].into_iter().flatten().map(str::len);
         let bytes = FRAME_BYTES + self.key.len() + values.sum::<usize>();
-        let mut line = JsonObject::with_capacity(bytes);
-        line.text("action", self.action);
-        line.text("key", self.key);
-        line.text("prevValue", self.prev_value);
-        line.text("value", self.value);
-        line.flag("newKey", self.new_key);
-        line.flag("dir", self.dir);
-        line.text("expiration", self.expiration.as_deref());
-        line.number("ttl", (self.ttl > 0).then_some(self.ttl));
-        line.number("index", self.index);
-        line.number("event", self.event);
-        line.text("time", self.time.as_deref());
-        line.text("by", self.by);
-        line.text("client", self.client.map(|client| client.to_string()).as_deref());
-        line.number("restored", self.restored);
-        line.text("machine", self.machine);
+        let mut line = JsonObject::of_action(self.action, bytes);
+        line.text(b"key", self.key);
+        line.text(b"prevValue", self.prev_value);
+        line.text(b"value", self.value);
+        line.flag(b"newKey", self.new_key);
+        line.flag(b"dir", self.dir);
+        line.text(b"expiration", self.expiration.as_deref());
+        line.number(b"ttl", (self.ttl > 0).then_some(self.ttl));
+        line.number(b"index", self.index);
+        line.number(b"event", self.event);
+        line.text(b"time", self.time.as_deref());
+        line.text(b"by", self.by);
+        line.text(b"client", self.client.map(|client| client.to_string()).as_deref());
+        line.number(b"restored", self.restored);
+        line.text(b"machine", self.machine);
         line.end()
     }
 }

@@ -17,7 +17,7 @@ use crate::api::http::answer::{Answer, Body};
 use crate::api::http::headers::Headers;
 use crate::api::http::problem::Problem;
 use crate::api::http::request::{self, Fields};
-use crate::api::http::same_origin::SameOrigin;
+use crate::api::http::same_origin::{AllowedHost, SameOrigin};
 use crate::node::{PointInTime, View};
 
 /// Answers a request from a fixed state.
@@ -35,7 +35,7 @@ fn cluster(state: &State) -> HeaderValue {
 async fn answer<B>(state: &State, request: &Request<B>) -> Result<Answer, Problem> {
     // This is a local tool: only loopback host names, and no web pages of other origins.
     let rules = SameOrigin::new(Vec::new(), Vec::new(), true);
-    rules.check(request.method(), Headers::of(request.headers()))?;
+    rules.check(request.method(), Headers::of(request.headers()), &AllowedHost::new())?;
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(Problem::method("GET, HEAD"));
     }

@@ -29,7 +29,6 @@ pub(super) use admin::version;
 pub(super) use health::{NEW_CLUSTER, live};
 
 /// The result of a route.
-#[expect(clippy::large_enum_variant, reason = "it is taken apart at once")]
 pub(super) enum Reply {
     /// An answer, which may be streamed.
     Answer(Answer),
@@ -91,7 +90,8 @@ async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Answer, Pro
 
 /// Splits a path after its second part: `/v1/keys/a/b` into `/v1/keys` and `/a/b`.
 fn split(path: &str) -> (&str, &str) {
-    path.split_at(memchr::memchr_iter(b'/', path.as_bytes()).nth(2).unwrap_or(path.len()))
+    let mut slashes = path.bytes().enumerate().filter(|(_, byte)| *byte == b'/');
+    path.split_at(slashes.nth(2).map_or(path.len(), |(at, _)| at))
 }
 
 /// Returns the rest of a path after a prefix that ends at a separator.
