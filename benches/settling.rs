@@ -3,15 +3,19 @@
 //!
 //! ```text
 //! cargo bench --bench settling           a million keys, 30 s of load
-//! cargo bench --bench settling -- 10     10 s of load
+//! cargo bench --bench settling -- 600    ten minutes of load
 //! ```
 //!
-//! 256 connections set the keys to values of 100 random hexadecimal digits, in an order different
-//! from that of their names. Needs `wrk` in `PATH`.
+//! 64 connections set the keys to values of 100 random hexadecimal digits, in an order different
+//! from that of their names. Then the same load goes to hyper in front of a bare log, whose slowest
+//! write shows the stalls of the disk itself. Needs `wrk` in `PATH`.
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 #![expect(clippy::cast_precision_loss, reason = "figures are rounded anyway")]
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 
+#[path = "compare/bare.rs"]
+#[expect(dead_code, reason = "only one of the bare servers is needed")]
+mod bare;
 mod support;
 
 use std::fs::File;
@@ -25,6 +29,8 @@ use support::{Machine, word_after, wrk};
 use tempfile::TempDir;
 
 const KEYS: u64 = 1_000_000;
+
+const CONNECTIONS: usize = 64;
 
 /// The number of commands in a batch of the recorded log.
 const BATCH: usize = 1000;
@@ -76,10 +82,7 @@ fn main() {
     let script = dir.path().join("put.lua");
     std::fs::write(&script, SCRIPT).unwrap();
     machine.reset_peak();
-    let text = wrk(&script, 256, seconds, &machine.url);
-    println!("{:<46} {:>8}", "PUT/s", word_after(&text, "Requests/sec:"));
-    println!("{:<46} {:>8} ms", "99.9th percentile of a PUT", word_after(&text, "P99.9:"));
-    println!("{:<46} {:>8} ms", "slowest PUT", word_after(&text, "Slowest:"));
+    measure_writes(&script, seconds, &machine.url);
     let peak_kib = machine.peak_kib() - idle_kib;
     let ratio = peak_kib as f64 / keys_kib as f64;
     println!("{:<46} {:>8} MiB, {ratio:.2} times as much", "peak memory", peak_kib >> 10);
@@ -95,6 +98,21 @@ fn main() {
         format!("{} {}", before.1, count(&data.join("archive"), "sealed")),
         size(&data.join("archive")) >> 20
     );
+
+    drop(machine);
+    let restarted = Machine::start(&data).healthy_after;
+    println!("{:<46} {:>8} ms", "start after SIGKILL", restarted.as_millis());
+
+    println!("hyper and okaywal alone:");
+    measure_writes(&script, seconds, &bare::start_with_log(&dir.path().join("bare")));
+}
+
+/// Prints the rate and the latency of the writes of a script.
+fn measure_writes(script: &Path, seconds: usize, url: &str) {
+    let text = wrk(script, CONNECTIONS, seconds, url);
+    println!("{:<46} {:>8}", "PUT/s", word_after(&text, "Requests/sec:"));
+    println!("{:<46} {:>8} ms", "99.9th percentile of a PUT", word_after(&text, "P99.9:"));
+    println!("{:<46} {:>8} ms", "slowest PUT", word_after(&text, "Slowest:"));
 }
 
 /// Creates a data directory with a log that sets each key once.
