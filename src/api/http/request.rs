@@ -1,5 +1,7 @@
 //! Request parameters: keys from paths, and fields from queries and bodies.
 
+mod key;
+
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,7 +10,6 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use etcd_log::{EventNumber, Index, KeyPath, KeyRange, Right, Ttl, encode_value};
 use hyper::Request;
-use percent_encoding::percent_decode_str;
 
 use super::api_request::ApiRequest;
 use super::body::{self, BodyMemory};
@@ -20,6 +21,9 @@ use crate::node::{Client, Freshness, PointInTime, TtlPolicy};
 use crate::security::PASSWORD_BYTES;
 use crate::state::filter::Actions;
 use crate::util::blocking::{LONG_BYTES, busy, busy_limited};
+use key::key_in;
+
+pub(in crate::api) use key::key;
 
 /// The default time limit of a request.
 pub(in crate::api) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
@@ -484,27 +488,6 @@ impl Fields {
 #[cold]
 fn not_a_flag(name: &str) -> Problem {
     Problem::invalid(format!("{name} Must Be true Or false"))
-}
-
-/// Parses a key in a field.
-fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
-    clean_key(std::str::from_utf8(field).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?)
-}
-
-fn clean_key(text: &str) -> Result<KeyPath, Problem> {
-    KeyPath::clean(text).map_err(|_| {
-        let (bytes, parts) = (KeyPath::MAX_BYTES, KeyPath::MAX_PARTS);
-        Problem::invalid(format!("Key Must Have At Most {bytes} Bytes And {parts} Parts"))
-    })
-}
-
-/// Parses a key in a path.
-pub(in crate::api) fn key(path: &str) -> Result<KeyPath, Problem> {
-    // Paths are short, and this loop is vectorized.
-    if !path.bytes().fold(false, |found, byte| found | (byte == b'%')) {
-        return clean_key(path);
-    }
-    key_in(&percent_decode_str(path).collect::<Vec<_>>())
 }
 
 /// Parses the number of the event after which a watch starts.

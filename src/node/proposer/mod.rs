@@ -27,18 +27,19 @@ mod leases;
 mod load;
 mod queue;
 mod rebase;
+mod recipient;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, Term};
 use etcd_projections::{Outcome, OutcomeKind, Rejection};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::error::{Unavailable, WriteError, unavailable};
 use super::proposed::Proposed;
-use crate::consensus::{Applied, Consensus, Role};
+use crate::consensus::{Consensus, Role};
 use crate::metrics::Metrics;
 use crate::peers::{LogPosition, Peers, ProposalError};
 use crate::state::log_clock::LogClock;
@@ -51,6 +52,7 @@ use leases::{Extension, LeaseGuard, Reading};
 use load::{BatchSelection, Load, LoadGauge};
 use queue::{Queue, QueueTicket, Queued, SMALL_BYTES, queue};
 use rebase::rebase;
+use recipient::{Recipient, answer_all, refuse_all};
 
 pub(super) use check::LIMIT as CHECK_LIMIT;
 pub(crate) use check::is_confirmed;
@@ -114,12 +116,6 @@ pub(crate) struct Proposer {
     queue: Queue,
     load: Load,
     consensus: Consensus,
-}
-
-/// The receiver of the outcomes of a part of a batch.
-enum Recipient {
-    Command(oneshot::Sender<Result<Outcome, WriteError>>),
-    Group { count: usize, answer: oneshot::Sender<Result<LogPosition, ProposalError>> },
 }
 
 impl Proposer {
@@ -454,41 +450,6 @@ impl Task {
                 Queued::Group { answer, .. } => {
                     let _gone = answer.send(Err(why));
                 }
-            }
-        }
-    }
-}
-
-/// Sends each receiver the outcomes of its part of a batch.
-fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
-    let Applied { entry, outcomes } = applied;
-    let mut outcomes = outcomes.into_iter();
-    let mut skip = 0;
-    for one in waiting {
-        // A closed receiver has already reported the timeout.
-        match one {
-            Recipient::Command(answer) => {
-                let outcome = outcomes.next().expect("each command has one outcome");
-                let _gone = answer.send(Ok(outcome));
-                skip += 1;
-            }
-            Recipient::Group { count, answer } => {
-                outcomes.by_ref().take(count).for_each(drop);
-                let _gone = answer.send(Ok(LogPosition { entry, skip }));
-                skip += count;
-            }
-        }
-    }
-}
-
-fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
-    for one in waiting {
-        match one {
-            Recipient::Command(answer) => {
-                let _gone = answer.send(Err(why.into()));
-            }
-            Recipient::Group { answer, .. } => {
-                let _gone = answer.send(Err(why));
             }
         }
     }

@@ -1,0 +1,50 @@
+//! Those who wait for a batch, and how they get its outcomes.
+
+use etcd_projections::Outcome;
+use tokio::sync::oneshot;
+
+use crate::consensus::Applied;
+use crate::node::error::WriteError;
+use crate::peers::{LogPosition, ProposalError};
+
+/// The receiver of the outcomes of a part of a batch.
+pub(super) enum Recipient {
+    Command(oneshot::Sender<Result<Outcome, WriteError>>),
+    Group { count: usize, answer: oneshot::Sender<Result<LogPosition, ProposalError>> },
+}
+
+/// Sends each receiver the outcomes of its part of a batch.
+pub(super) fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
+    let Applied { entry, outcomes } = applied;
+    let mut outcomes = outcomes.into_iter();
+    let mut skip = 0;
+    for one in waiting {
+        // A closed receiver has already reported the timeout.
+        match one {
+            Recipient::Command(answer) => {
+                let outcome = outcomes.next().expect("each command has one outcome");
+                let _gone = answer.send(Ok(outcome));
+                skip += 1;
+            }
+            Recipient::Group { count, answer } => {
+                outcomes.by_ref().take(count).for_each(drop);
+                let _gone = answer.send(Ok(LogPosition { entry, skip }));
+                skip += count;
+            }
+        }
+    }
+}
+
+/// Tells each receiver why there are no outcomes.
+pub(super) fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
+    for one in waiting {
+        match one {
+            Recipient::Command(answer) => {
+                let _gone = answer.send(Err(why.into()));
+            }
+            Recipient::Group { answer, .. } => {
+                let _gone = answer.send(Err(why));
+            }
+        }
+    }
+}
