@@ -8,15 +8,17 @@
 //! Many clients send their next write as soon as they have an answer. It just misses the next
 //! batch, and waits for all of it. With slow links or a slow disk, that is long.
 //!
-//! So the proposer waits, one slice of time after another, while requests arrive more than twice as
-//! fast as they did during the batch. Clients that send at a steady rate usually lose one slice.
+//! So the proposer waits, one slice of time after another. A slice pays if requests arrive more than
+//! twice as fast as they did during the batch. The others may cost the requests that wait, in sum, as
+//! much as a tenth of the batch has cost its own. So clients that send at a steady rate lose a tenth
+//! of a batch, and while hardly any request waits, the proposer is patient.
 
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-/// The time from which a batch is slow. A slice is a tenth of it.
+/// The time from which a batch is slow.
 const SLOW: Duration = Duration::from_millis(10);
 
 /// The number of requests from which a batch is followed by a wait. So a quiet cluster has no delay.
@@ -51,16 +53,21 @@ impl AppliedBatch {
         let before = waiting.len() + queue.len();
         let expected = most.min(before + self.requests);
         let end = Instant::now() + LONGEST.min(self.took / 2);
+        // In seconds, summed over requests.
+        let mut allowed_loss = to_f64(self.requests) * self.took.as_secs_f64() / 10.0;
         let mut count = before;
-        while count < expected {
+        while count < expected && allowed_loss > 0.0 && Instant::now() < end {
             let begun = Instant::now();
             let _has_all = timeout_at(begun + SLICE, receive(waiting, queue, expected)).await;
-            let usual = begun.elapsed().div_duration_f64(self.took) * to_f64(before);
-            let arrived = waiting.len().saturating_sub(count);
-            if to_f64(arrived) <= (2.0 * usual).max(1.0) || Instant::now() >= end {
+            let (slice, arrived) = (begun.elapsed(), waiting.len().saturating_sub(count));
+            let usual = to_f64(before) * slice.div_duration_f64(self.took);
+            count += arrived;
+            if to_f64(arrived) <= (2.0 * usual).max(1.0) {
+                allowed_loss -= to_f64(count) * slice.as_secs_f64();
+            }
+            if queue.is_closed() {
                 return;
             }
-            count += arrived;
         }
     }
 }
@@ -104,10 +111,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn steady_or_absent_clients_cost_one_slice() {
+    async fn steady_or_absent_clients_cost_a_tenth_of_a_batch() {
         limit::begin();
-        assert_eq!(gather(20, 5, 1000).await.0, 1);
-        assert_eq!(gather(20, 0, 1000).await, (1, 100));
+        assert_eq!(gather(20, 4, 1000).await.0, 2);
+        assert_eq!(gather(25, 0, 1000).await, (3, 100));
+    }
+
+    /// Otherwise batches of one request and of all others would alternate.
+    #[tokio::test(start_paused = true)]
+    async fn first_client_to_return_waits_for_the_others() {
+        limit::begin();
+        let (sender, mut queue) = mpsc::channel(100);
+        task::spawn(async move {
+            for count in [1, 99] {
+                sleep(4 * SLICE).await;
+                (0..count).for_each(|_| sender.try_send(()).unwrap());
+            }
+        });
+        let mut waiting = Vec::new();
+        let batch = AppliedBatch { took: 2 * SLOW, requests: 100 };
+        batch.gather(&mut waiting, &mut queue, 1000).await;
+        assert_eq!(waiting.len(), 100);
     }
 
     #[tokio::test(start_paused = true)]
