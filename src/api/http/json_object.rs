@@ -64,8 +64,8 @@ impl JsonObject {
 
     /// Begins a field. The names are constants without characters to escape. Their lengths
     /// are constants too, so that they are copied without a call.
+    #[inline]
     fn name<const N: usize>(&mut self, name: &[u8; N]) {
-        self.text.reserve(N + 4);
         self.text.extend_from_slice(br#",""#);
         self.text.extend_from_slice(name);
         self.text.extend_from_slice(br#"":"#);

@@ -249,7 +249,11 @@ impl Fields {
     }
 
     /// Returns a field that is true or false.
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "a read checks several flags, which are mostly absent"
+    )]
     pub(in crate::api) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None | Some(b"false" | b"0") => Ok(false),
