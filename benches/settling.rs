@@ -65,15 +65,19 @@ fn main() {
     let idle_kib = empty.resident_kib();
     drop(empty);
     import(dir.path(), &data);
-    // The first start replays the log and writes a checkpoint. The second start loads this
-    // checkpoint, so that the memory holds nothing else.
+    // The first start replays the log and writes a checkpoint on the way. The second start loads it,
+    // and replays the rest.
     let first = Machine::start(&data);
     while count(&data.join("checkpoints"), "checkpoint") == 0 {
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
     first.stop();
     let machine = Machine::start(&data);
-    println!("{:<46} {:>8} ms", "start from a checkpoint", machine.healthy_after.as_millis());
+    println!(
+        "{:<46} {:>8} ms",
+        "start from a checkpoint and the log",
+        machine.healthy_after.as_millis()
+    );
     let keys_kib = machine.resident_kib() - idle_kib;
     println!("{:<46} {:>8} MiB", "memory of the keys", keys_kib >> 10);
 
