@@ -9,9 +9,9 @@
 //! batch, and waits for all of it. With slow links or a slow disk, that is long.
 //!
 //! So the proposer waits, one slice of time after another. A slice pays if requests arrive more than
-//! twice as fast as they did during the batch. The others may cost the requests that wait, in sum, as
-//! much as a tenth of the batch has cost its own. So clients that send at a steady rate lose a tenth
-//! of a batch, and while hardly any request waits, the proposer is patient.
+//! twice as fast as they did during the batch. Any other slice is a loss for each request that waits,
+//! and the sum of these losses is limited: clients that send at a steady rate lose about a tenth of a
+//! batch. While hardly any request waits, the proposer therefore waits longer.
 
 use std::time::Duration;
 
