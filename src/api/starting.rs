@@ -155,10 +155,12 @@ impl EarlyPort {
         let mut connections = JoinSet::new();
         loop {
             let stream = tokio::select! {
-                stream = accept(&listener, "client connections", &failed), if connections.len() < SLOTS => stream,
-                Some(_) = connections.join_next() => continue,
+                // A connection that arrives after the start belongs to the machine.
+                biased;
                 _ = stage.wait_for(&is_over) => break,
                 () = shutdown.begun() => break,
+                Some(_) = connections.join_next() => continue,
+                stream = accept(&listener, "client connections", &failed), if connections.len() < SLOTS => stream,
             };
             task::spawn_in(&mut connections, Arc::clone(&early).serve_connection(stream));
         }
@@ -258,5 +260,28 @@ impl EarlyPort {
         let serving = stage.wait_for(|stage| matches!(stage, Stage::Serving(_)));
         let stage = tokio::time::timeout(limit, serving).await.ok()?.ok()?;
         stage.node().cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::util::limit;
+
+    /// Otherwise a client that connects once the machine is ready could get only one answer.
+    #[tokio::test]
+    async fn connection_after_the_start_is_left_to_the_machine() {
+        limit::begin();
+        // Of several branches that are ready, `select!` may choose any.
+        for _ in 0..40 {
+            let machine = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            machine.set_nonblocking(true).unwrap();
+            let shared = TcpListener::from_std(machine.try_clone().unwrap()).unwrap();
+            let _client = TcpStream::connect(machine.local_addr().unwrap()).await.unwrap();
+            let (startup, metrics) = (Startup::default(), Metrics::default());
+            let early = EarlyPort { startup, port: None, metrics, waiting: Semaphore::new(0) };
+            early.serve(shared, |_| true).await;
+            assert!(machine.accept().is_ok(), "the port of the start has taken the connection");
+        }
     }
 }
