@@ -281,7 +281,13 @@ mod tests {
             let (startup, metrics) = (Startup::default(), Metrics::default());
             let early = EarlyPort { startup, port: None, metrics, waiting: Semaphore::new(0) };
             early.serve(shared, |_| true).await;
-            assert!(machine.accept().is_ok(), "the port of the start has taken the connection");
+            // The system may list a connection a moment after its client knows of it.
+            let machine = TcpListener::from_std(machine).unwrap();
+            let accepted = tokio::time::timeout(Duration::from_secs(30), machine.accept()).await;
+            assert!(
+                matches!(accepted, Ok(Ok(_))),
+                "the port of the start has taken the connection"
+            );
         }
     }
 }
