@@ -5,9 +5,9 @@
 //!          └─▶ lines of text ────────┴─ inserted ───┘
 //! ```
 //!
-//! Every answer has up to nine such headers (`state_headers`). Putting them into a map, which hyper takes apart
-//! again, takes a sixth of the instructions of a read. So the handler leaves them here as text, and
-//! they are written after the next status line.
+//! Every answer has up to nine such headers (`state_headers`). Putting them into a map, which hyper
+//! takes apart again, takes a sixth of the instructions of a read. So the handler leaves them here as
+//! text, and they are written after the next status line.
 //!
 //! That status line must be the next thing that hyper writes. If hyper may still hold a part of an
 //! earlier response, no lines are accepted, and the handler uses the map.

@@ -66,8 +66,8 @@ impl FromStr for Origin {
 /// and every waiting request would reserve memory for it.
 pub(in crate::api) type AllowedOrigin = Box<HeaderValue>;
 
-/// A `Host` that was allowed on a connection. Its later requests have the same one, and comparing takes
-/// a tenth of the time of checking.
+/// A `Host` that was allowed on a connection. Its later requests have the same one, and comparing is
+/// faster than parsing an address.
 pub(in crate::api) type AllowedHost = OnceLock<Box<[u8]>>;
 
 /// The rules for web pages that use a port.
