@@ -28,14 +28,13 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use etcd_log::{KeyPath, LeaseId, LogTime, Revision};
-use imbl::OrdMap;
 
 use crate::attachments::Attachments;
 use crate::directories::Directories;
 use crate::event::{Change, Event};
 use crate::outcome::{Outcome, Position, Projection, Undo};
-use crate::packed::PackedMap;
 use crate::revisions::{EventRevisions, KeyRevisions, RevisionCounter};
+use crate::sorted_map::SortedMap;
 use crate::subtree::{Files, Walk};
 use crate::system_keys::{is_reserved, system_key};
 
@@ -71,7 +70,7 @@ pub struct KeyTree {
     position: Position,
     revisions: RevisionCounter,
     /// The files, without directories.
-    files: OrdMap<KeyPath, File>,
+    files: SortedMap<KeyPath, File>,
     directories: Directories,
     attachments: Attachments,
 }
@@ -175,7 +174,7 @@ impl KeyTree {
     pub fn file_above(&self, key: &KeyPath) -> Option<KeyPath> {
         // All nodes above a file are directories.
         let missing = self.directories.first_missing(&key.parent()?)?;
-        self.files.contains_key(&missing).then_some(missing)
+        self.files.get(&missing).is_some().then_some(missing)
     }
 
     /// Returns all nodes except the root, in the order of keys.
@@ -240,16 +239,16 @@ impl KeyTree {
         position: Position,
         nodes: impl IntoIterator<Item = (KeyPath, TreeNode, KeyRevisions)>,
     ) -> Self {
-        let (mut files, mut directories) = (PackedMap::new(), Directories::default());
-        for (key, node, revisions) in nodes {
-            match node {
-                TreeNode::File { .. } => files.push(key, File { node, revisions }),
-                TreeNode::Directory => {
-                    directories.make(&key);
-                }
+        let mut directories = Directories::default();
+        let files = nodes.into_iter().filter_map(|(key, node, revisions)| match node {
+            TreeNode::File { .. } => Some((key, File { node, revisions })),
+            TreeNode::Directory => {
+                directories.make(&key);
+                None
             }
-        }
-        let tree = Self { position, files: files.finish(), directories, ..Self::default() };
+        });
+        let files = files.collect();
+        let tree = Self { position, files, directories, ..Self::default() };
         let mut attachments = Attachments::default();
         tree.system_files().for_each(|(key, _)| attachments.add(key));
         Self { attachments, ..tree }
@@ -267,7 +266,7 @@ impl KeyTree {
         name: &str,
     ) -> impl Iterator<Item = (&'a KeyPath, &'a File)> + use<'a> {
         let (first, above) = (directory.bound(name), directory.clone());
-        self.files.range(first..).take_while(move |(key, _)| above.is_parent_of(key))
+        self.files.iter_from(&first).take_while(move |(key, _)| above.is_parent_of(key))
     }
 
     /// Applies an outcome. Returns the data that is needed to undo it, in addition to its event.

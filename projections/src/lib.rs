@@ -70,7 +70,7 @@ mod directories;
 
 mod subtree;
 
-mod packed;
+mod sorted_map;
 
 mod revisions;
 

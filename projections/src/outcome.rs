@@ -429,10 +429,25 @@ impl Position {
     /// # Panics
     ///
     /// If the outcome does not directly follow. A missing outcome would make all later state wrong.
+    #[inline]
     pub fn follow(&mut self, outcome: &Outcome) {
         let next = outcome.position;
+        // Every projection checks every outcome, so the most frequent case comes first.
+        let is_next_event = matches!(outcome.what, OutcomeKind::Event(_))
+            && self.event.0.checked_add(1) == Some(next.event.0)
+            && self.index.0.checked_add(1) == Some(next.index.0)
+            && next.time >= self.time;
+        if !is_next_event {
+            self.check_next(outcome);
+        }
+        *self = next;
+    }
+
+    /// Panics if an outcome does not directly follow.
+    #[inline(never)]
+    fn check_next(&self, outcome: &Outcome) {
+        let next = outcome.position;
         let events = u64::from(matches!(outcome.what, OutcomeKind::Event(_)));
-        // Every projection checks this for every outcome, so it builds no positions to compare with.
         let is_next = next.event.0 == self.event.0.saturating_add(events)
             && (next.index == self.index || next.index == self.index.next());
         assert!(
@@ -441,7 +456,6 @@ impl Position {
                 && next != *self,
             "outcome at {next:?} does not follow {self:?}"
         );
-        *self = next;
     }
 }
 

@@ -1,0 +1,367 @@
+//! A sorted map whose copies share their nodes: a B+ tree with copy on write.
+//!
+//! ```text
+//! branch          (a, ·)           (k, ·)        a child has the keys from its own to the next one
+//!                    │                │
+//! leaves     (a, 1) (c, 2)    (k, 3) (m, 4) (z, 5)
+//! ```
+//!
+//! A copy takes constant time. A change then copies the nodes on its path, once.
+//!
+//! This map holds the keys, and so most of the memory of a machine. Unlike those of imbl, its leaves
+//! take only as much memory as their entries, and it is built from sorted entries without a search.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+use std::{fmt, mem, slice};
+
+/// The most entries of a leaf. Copying a shared leaf touches each of its values.
+const LEAF: usize = 16;
+
+/// The most children of a branch.
+const BRANCH: usize = 32;
+
+/// A node with fewer entries or children is joined with its neighbour.
+const FEWEST: usize = 4;
+
+/// The number of entries by which the memory of a node grows.
+const GROWTH: usize = 2;
+
+/// A sorted map that is copied in constant time.
+#[derive(Clone)]
+pub(crate) struct SortedMap<K, V> {
+    root: Node<K, V>,
+    len: usize,
+}
+
+/// All leaves have the same depth.
+#[derive(Clone)]
+enum Node<K, V> {
+    Leaf(Arc<Vec<(K, V)>>),
+    /// The key of the first child is not searched. It is the key of the branch in its parent, unless
+    /// the branch is the first of its level.
+    Branch(Arc<Vec<Child<K, V>>>),
+}
+
+/// A node, with a key that is after all keys of earlier nodes, and after none of its own.
+type Child<K, V> = (K, Node<K, V>);
+
+impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
+    /// Returns the number of entries.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns the value of a key.
+    pub(crate) fn get(&self, key: &K) -> Option<&V> {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    /// Returns the entry of a key.
+    pub(crate) fn get_key_value(&self, key: &K) -> Option<(&K, &V)> {
+        let mut node = &self.root;
+        loop {
+            match node {
+                Node::Branch(children) => node = &children[child_with(children, key)].1,
+                Node::Leaf(entries) => {
+                    let (key, value) = &entries[search(entries, key).ok()?];
+                    return Some((key, value));
+                }
+            }
+        }
+    }
+
+    /// Returns the value of a key, for modification.
+    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let mut node = &mut self.root;
+        loop {
+            match node {
+                Node::Branch(children) => {
+                    let at = child_with(children, key);
+                    node = &mut Arc::make_mut(children)[at].1;
+                }
+                Node::Leaf(entries) => {
+                    let at = search(entries, key).ok()?;
+                    return Some(&mut Arc::make_mut(entries)[at].1);
+                }
+            }
+        }
+    }
+
+    /// Sets a key, and returns its previous value.
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
+        let previous = self.root.insert(key, value);
+        self.len += usize::from(previous.is_none());
+        if let Some(second) = self.root.split_if_large() {
+            let first = (self.root.first_key().clone(), mem::take(&mut self.root));
+            self.root = Node::Branch(Arc::new(vec![first, second]));
+        }
+        previous
+    }
+
+    /// Removes a key, and returns its value.
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+        let value = self.root.remove(key)?;
+        self.len -= 1;
+        while let Node::Branch(children) = &self.root
+            && let [(_, only)] = &children[..]
+        {
+            self.root = only.clone();
+        }
+        Some(value)
+    }
+
+    /// Returns the entries in order, from a key on.
+    pub(crate) fn iter_from<'a>(&'a self, first: &K) -> Entries<'a, K, V> {
+        let (mut node, mut branches) = (&self.root, Vec::new());
+        loop {
+            match node {
+                Node::Branch(children) => {
+                    let at = child_with(children, first);
+                    branches.push(children[at + 1..].iter());
+                    node = &children[at].1;
+                }
+                Node::Leaf(entries) => {
+                    let (Ok(at) | Err(at)) = search(entries, first);
+                    return Entries { branches, leaf: entries[at..].iter() };
+                }
+            }
+        }
+    }
+}
+
+impl<K, V> SortedMap<K, V> {
+    /// Returns all entries in order.
+    pub(crate) fn iter(&self) -> Entries<'_, K, V> {
+        let mut entries = Entries { branches: Vec::new(), leaf: [].iter() };
+        entries.enter(&self.root);
+        entries
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Node<K, V> {
+    /// Returns the number of entries or children.
+    fn len(&self) -> usize {
+        match self {
+            Self::Leaf(entries) => entries.len(),
+            Self::Branch(children) => children.len(),
+        }
+    }
+
+    /// Returns the first key of a node that is not empty.
+    fn first_key(&self) -> &K {
+        match self {
+            Self::Leaf(entries) => &entries[0].0,
+            Self::Branch(children) => &children[0].0,
+        }
+    }
+
+    fn into_child(self) -> Child<K, V> {
+        (self.first_key().clone(), self)
+    }
+
+    /// Sets a key. The node may become too large.
+    fn insert(&mut self, key: K, value: V) -> Option<V> {
+        match self {
+            Self::Leaf(entries) => {
+                let entries = Arc::make_mut(entries);
+                match search(entries, &key) {
+                    Ok(at) => return Some(mem::replace(&mut entries[at].1, value)),
+                    Err(at) => insert_at(entries, at, (key, value)),
+                }
+                None
+            }
+            Self::Branch(children) => {
+                let children = Arc::make_mut(children);
+                let at = child_with(children, &key);
+                let previous = children[at].1.insert(key, value);
+                split_child(children, at);
+                previous
+            }
+        }
+    }
+
+    /// Removes a key. The node may become too small.
+    fn remove(&mut self, key: &K) -> Option<V> {
+        match self {
+            Self::Leaf(entries) => {
+                let at = search(entries, key).ok()?;
+                Some(remove_at(Arc::make_mut(entries), at).1)
+            }
+            Self::Branch(children) => {
+                let children = Arc::make_mut(children);
+                let at = child_with(children, key);
+                let value = children[at].1.remove(key)?;
+                if children[at].1.len() < FEWEST && children.len() > 1 {
+                    let first = at.saturating_sub(1);
+                    let (_, second) = remove_at(children, first + 1);
+                    children[first].1.append(second);
+                    split_child(children, first);
+                }
+                Some(value)
+            }
+        }
+    }
+
+    /// Takes the second half of a node that is too large.
+    fn split_if_large(&mut self) -> Option<Child<K, V>> {
+        let second = match self {
+            Self::Leaf(entries) if entries.len() > LEAF => Self::Leaf(second_half(entries)),
+            Self::Branch(children) if children.len() > BRANCH => {
+                Self::Branch(second_half(children))
+            }
+            Self::Leaf(_) | Self::Branch(_) => return None,
+        };
+        Some(second.into_child())
+    }
+
+    /// Appends the next node of the same level.
+    fn append(&mut self, next: Self) {
+        match (self, next) {
+            (Self::Leaf(entries), Self::Leaf(next)) => append(entries, next),
+            (Self::Branch(children), Self::Branch(next)) => append(children, next),
+            _ => unreachable!("all leaves have the same depth"),
+        }
+    }
+}
+
+/// Returns the position of a key, or else where it belongs. `slice::binary_search` does not stop at
+/// an equal key, and so compares more of them.
+fn search<K: Ord, T>(entries: &[(K, T)], key: &K) -> Result<usize, usize> {
+    let (mut low, mut high) = (0, entries.len());
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match entries[middle].0.cmp(key) {
+            Ordering::Less => low = middle + 1,
+            Ordering::Greater => high = middle,
+            Ordering::Equal => return Ok(middle),
+        }
+    }
+    Err(low)
+}
+
+/// Returns the position of the child to which a key belongs.
+fn child_with<K: Ord, V>(children: &[Child<K, V>], key: &K) -> usize {
+    search(&children[1..], key).map_or_else(|before| before, |at| at + 1)
+}
+
+/// Splits a child if it is too large.
+fn split_child<K: Ord + Clone, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
+    if let Some(second) = children[at].1.split_if_large() {
+        insert_at(children, at + 1, second);
+    }
+}
+
+fn insert_at<T>(items: &mut Vec<T>, at: usize, item: T) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(GROWTH);
+    }
+    items.insert(at, item);
+}
+
+fn remove_at<T>(items: &mut Vec<T>, at: usize) -> T {
+    let item = items.remove(at);
+    if items.capacity() > items.len() + 2 * GROWTH {
+        items.shrink_to_fit();
+    }
+    item
+}
+
+fn second_half<T: Clone>(items: &mut Arc<Vec<T>>) -> Arc<Vec<T>> {
+    let items = Arc::make_mut(items);
+    let second = items.split_off(items.len() / 2);
+    items.shrink_to_fit();
+    Arc::new(second)
+}
+
+fn append<T: Clone>(items: &mut Arc<Vec<T>>, more: Arc<Vec<T>>) {
+    let items = Arc::make_mut(items);
+    items.reserve_exact(more.len());
+    items.extend(Arc::unwrap_or_clone(more));
+}
+
+/// Builds a map from entries in any order. This is fastest if they are sorted. Of equal keys, the last
+/// one counts.
+impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SortedMap<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
+        let (mut level, mut unsorted) = (Vec::new(), Vec::new());
+        let mut leaf: Vec<(K, V)> = Vec::with_capacity(LEAF);
+        for entry in entries {
+            if leaf.last().is_some_and(|(last, _)| *last >= entry.0) {
+                unsorted.push(entry);
+                continue;
+            }
+            if leaf.len() == LEAF {
+                let full = mem::replace(&mut leaf, Vec::with_capacity(LEAF));
+                level.push(Node::Leaf(Arc::new(full)));
+            }
+            leaf.push(entry);
+        }
+        let len = level.len() * LEAF + leaf.len();
+        level.push(Node::Leaf(Arc::new(leaf)));
+        while level.len() > 1 {
+            let count = level.len().div_ceil(BRANCH);
+            let mut children = level.into_iter().map(Node::into_child);
+            let branch = |_| Node::Branch(Arc::new(children.by_ref().take(BRANCH).collect()));
+            level = (0..count).map(branch).collect();
+        }
+        let mut map = Self { root: level.pop().unwrap_or_default(), len };
+        for (key, value) in unsorted {
+            map.insert(key, value);
+        }
+        map
+    }
+}
+
+impl<K, V> Default for SortedMap<K, V> {
+    fn default() -> Self {
+        Self { root: Node::default(), len: 0 }
+    }
+}
+
+impl<K, V> Default for Node<K, V> {
+    fn default() -> Self {
+        Self::Leaf(Arc::default())
+    }
+}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SortedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+/// The entries of a map, in order.
+pub(crate) struct Entries<'a, K, V> {
+    /// The remaining children of each branch above the leaf.
+    branches: Vec<slice::Iter<'a, Child<K, V>>>,
+    leaf: slice::Iter<'a, (K, V)>,
+}
+
+impl<'a, K, V> Entries<'a, K, V> {
+    fn enter(&mut self, node: &'a Node<K, V>) {
+        match node {
+            Node::Leaf(entries) => self.leaf = entries.iter(),
+            Node::Branch(children) => self.branches.push(children.iter()),
+        }
+    }
+}
+
+impl<'a, K, V> Iterator for Entries<'a, K, V> {
+    type Item = (&'a K, &'a V);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some((key, value)) = self.leaf.next() {
+                return Some((key, value));
+            }
+            match self.branches.last_mut()?.next() {
+                Some((_, child)) => self.enter(child),
+                None => drop(self.branches.pop()),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
