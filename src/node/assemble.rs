@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use etcd_log::{LogId, LogStorage};
+use etcd_projections::State;
 use tokio::sync::mpsc;
 
 use super::{Node, PeerAutoTls};
@@ -72,19 +73,22 @@ pub struct StartPoint {
 pub async fn start<L: LogStorage>(
     mut parts: NodeParts<L>,
 ) -> Result<(Node, Consensus), ConsensusError> {
+    // A copy of the state must not remain: replaying the log would then copy all that it changes.
+    let nothing = Checkpoint::empty(State::new(1));
+    let checkpoint = std::mem::replace(&mut parts.start.checkpoint, nothing);
     let NodeParts { identity, environment, stored, start, .. } = &parts;
+    let StartPoint { file, behind, .. } = start;
+    let current = Checkpoints::new(stored.checkpoints.clone(), &checkpoint, file.as_ref());
     let network = Arc::clone(&environment.network);
     let metrics = environment.metrics.clone();
     let peers = Peers::with_metrics(identity.machine.node, identity.cluster, network, metrics);
-    let StartPoint { checkpoint, file, behind } = start;
-    let (publisher, reader) = published::channel(checkpoint.state.clone(), checkpoint.applied);
+    let (publisher, reader) = published::channel(checkpoint.state, checkpoint.applied);
     let recording = parts.events.as_ref().and_then(|events| record(events, &stored.disk));
     let stores_events = recording.is_some();
     let publisher = publisher.storing(recording.clone());
     let stored_clock = parts.clock_file.as_ref().and_then(ClockFile::read);
     let log_clock = LogClock::resumed(environment.clock.clone(), stored_clock);
     let unsynced = Unsynced::default();
-    let current = Checkpoints::new(stored.checkpoints.clone(), checkpoint, file.as_ref());
     let (sender, written) = mpsc::unbounded_channel();
     let (noted, kept) = (current.clone(), LogSource::new(stored.log.clone()));
     let writer = CheckpointWriter::start(stored.clone(), move |checkpoint, file| {
@@ -98,7 +102,7 @@ pub async fn start<L: LogStorage>(
         let _heard = sender.send(file.clone());
     });
     let state_machine = StateMachine::new(
-        checkpoint.membership.clone(),
+        checkpoint.membership,
         publisher,
         unsynced.clone(),
         current,

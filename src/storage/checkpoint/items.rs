@@ -14,7 +14,8 @@ use std::io::{self, BufRead, Read as _};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, Scope};
 
-use etcd_projections::StateItem;
+use etcd_log::KeyPath;
+use etcd_projections::{KeyRevisions, StateItem};
 
 /// The number of threads that parse.
 const PARSERS: usize = 2;
@@ -128,19 +129,78 @@ fn start_parser<'scope>(
 }
 
 fn parse(part: &[u8]) -> ParsedPart {
-    let lines = part.strip_suffix(b"\n").unwrap_or(part).split(|byte| *byte == b'\n');
-    let items = lines.enumerate().map(|(before, line)| {
-        let failed = |source| ItemError::Line { line: before + 1, source };
-        serde_json::from_slice(line).map_err(failed)
-    });
-    items.collect()
+    let part = part.strip_suffix(b"\n").unwrap_or(part);
+    let (mut items, mut start) = (Vec::new(), 0);
+    for end in memchr::memchr_iter(b'\n', part).chain([part.len()]) {
+        let failed = |source| ItemError::Line { line: items.len() + 1, source };
+        items.push(parse_line(&part[start..end]).map_err(failed)?);
+        start = end + 1;
+    }
+    Ok(items)
+}
+
+fn parse_line(line: &[u8]) -> serde_json::Result<StateItem> {
+    let plain = str::from_utf8(line).ok().and_then(plain_file);
+    plain.map_or_else(|| serde_json::from_slice(line), Ok)
+}
+
+/// Parses the line of a key without escapes and without a deadline, as most are. serde takes longer
+/// for it. It defines the format, and reads all other lines.
+fn plain_file(line: &str) -> Option<StateItem> {
+    if line.bytes().fold(u8::MAX, u8::min) < b' ' {
+        return None;
+    }
+    let (key, rest) = plain_text(line.strip_prefix(r#"{"file":{"key":""#)?)?;
+    let (value, rest) = plain_text(rest.strip_prefix(r#","value":""#)?)?;
+    let revisions = match rest.strip_suffix("}}")? {
+        "" => KeyRevisions::default(),
+        rest => serde_json::from_str(rest.strip_prefix(r#","revisions":"#)?).ok()?,
+    };
+    let key = KeyPath::exact(key).ok()?;
+    Some(StateItem::File { key, value: value.into(), deadline: None, revisions })
+}
+
+/// Splits a text at the quote that ends a string without escapes.
+fn plain_text(text: &str) -> Option<(&str, &str)> {
+    let (plain, rest) = text.split_at(memchr::memchr2(b'"', b'\\', text.as_bytes())?);
+    Some((plain, rest.strip_prefix('"')?))
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::KeyPath;
+    use etcd_log::LogTime;
+    use proptest::prelude::*;
 
     use super::*;
+
+    proptest! {
+        #[test]
+        fn files_are_read_as_they_were_written(
+            key in r#"[a/."\\\n ä]{1,6}"#,
+            value in r#"[a}"\\\n ä]{0,6}"#,
+            deadline in any::<Option<u32>>(),
+            revisions in any::<Option<(u64, u64, u64)>>(),
+        ) {
+            let is_plain = deadline.is_none() && !format!("{key}{value}").contains(['"', '\\', '\n']);
+            let file = StateItem::File {
+                key: KeyPath::exact(&key)?,
+                value: value.into(),
+                deadline: deadline.map(|deadline| LogTime(deadline.into())),
+                revisions: revisions.map(KeyRevisions::from).unwrap_or_default(),
+            };
+            let line = serde_json::to_string(&file)?;
+            prop_assert_eq!(plain_file(&line).is_some(), is_plain);
+            prop_assert_eq!(parse_line(line.as_bytes())?, file);
+        }
+    }
+
+    #[test]
+    fn control_character_without_an_escape_is_refused() {
+        let line = |value| format!(r#"{{"file":{{"key":"/a","value":"{value}"}}}}"#);
+        assert!(
+            parse_line(line("b").as_bytes()).is_ok() && parse_line(line("\t").as_bytes()).is_err()
+        );
+    }
 
     fn text(lines: usize) -> String {
         let line = |line| format!("{{\"directory\":{{\"key\":\"/{line}\"}}}}\n");

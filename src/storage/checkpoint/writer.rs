@@ -55,6 +55,9 @@ impl CheckpointWriter {
                         tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
                     }
                 }
+                // It alone has the old values of all keys that have changed meanwhile. Freeing them
+                // would delay all requests.
+                blocking(move || drop(checkpoint)).await;
             }
         });
         Self { queue, disk, last_bytes }
