@@ -438,7 +438,7 @@ impl Command {
             Self::Join(machine) => [&*machine.name, &machine.peer_url, &machine.client_url],
             Self::Leave { name } => [&**name, "", ""],
         };
-        texts.into_iter().map(size).sum()
+        texts.into_iter().filter(|text| !text.is_empty()).map(size).sum()
     }
 }
 

@@ -9,6 +9,8 @@
 //! field by field, and everything else by serde. The derived implementations define the format, and
 //! tests compare both.
 
+use std::net::IpAddr;
+
 use serde::Serialize;
 
 use super::access::AuthenticatedCommand;
@@ -57,7 +59,7 @@ fn write_command(out: &mut Vec<u8>, command: &Command) {
         }
         Command::From(AddressedCommand { address, command }) => {
             out.extend_from_slice(br#"{"from":{"address":"#);
-            write_json(out, address);
+            write_address(out, *address);
             command
         }
         Command::By(AuthenticatedCommand { user, command }) => {
@@ -81,6 +83,21 @@ fn write_command(out: &mut Vec<u8>, command: &Command) {
     out.extend_from_slice(b"}}");
 }
 
+fn write_address(out: &mut Vec<u8>, address: IpAddr) {
+    let IpAddr::V4(address) = address else { return write_json(out, &address) };
+    for (before, octet) in [b'"', b'.', b'.', b'.'].into_iter().zip(address.octets()) {
+        out.push(before);
+        if octet >= 100 {
+            out.push(b'0' + octet / 100);
+        }
+        if octet >= 10 {
+            out.push(b'0' + octet / 10 % 10);
+        }
+        out.push(b'0' + octet % 10);
+    }
+    out.push(b'"');
+}
+
 /// Appends a string. Most have no character to escape, and are copied at once.
 fn write_text(out: &mut Vec<u8>, text: &str) {
     if !needs_no_escape(text) {
@@ -100,7 +117,26 @@ fn write_json(out: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
 mod tests {
     use proptest::prelude::*;
 
-    use super::write_text;
+    use super::*;
+
+    #[test]
+    fn each_ascii_character_is_escaped_as_by_serde() {
+        for text in ('\0'..='\u{ff}').map(String::from) {
+            let mut out = Vec::new();
+            write_text(&mut out, &text);
+            assert_eq!(out, serde_json::to_vec(&text).unwrap());
+        }
+    }
+
+    #[test]
+    fn addresses_are_written_as_by_serde() {
+        let addresses = (0..=255).map(|octet| IpAddr::from([octet, 0, 255 - octet, octet]));
+        for address in addresses.chain([IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, 1])]) {
+            let mut out = Vec::new();
+            write_address(&mut out, address);
+            assert_eq!(out, serde_json::to_vec(&address).unwrap());
+        }
+    }
 
     proptest! {
         #[test]

@@ -14,9 +14,9 @@ pub(super) fn written(text: &str) -> usize {
 /// Returns whether JSON needs no escapes for a text. Reads all of it, so that the compiler can
 /// vectorize the loop.
 pub(super) fn needs_no_escape(text: &str) -> bool {
-    let is_escaped =
-        |byte: u8| u8::from(byte < b' ') | u8::from(byte == b'"') | u8::from(byte == b'\\');
-    text.bytes().fold(0, |any, byte| any | is_escaped(byte)) == 0
+    // Zero for the bytes to escape. Flipping one bit puts `"` directly after the control characters.
+    let distance = |byte: u8| (byte ^ 2).saturating_sub(b' ').min(byte ^ b'\\');
+    text.bytes().fold(u8::MAX, |least, byte| least.min(distance(byte))) != 0
 }
 
 /// The largest portion for which [`more`] cannot overflow.

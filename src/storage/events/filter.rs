@@ -22,7 +22,7 @@ const PROBES: u32 = 7;
 pub(super) struct KeySet {
     hashes: HashSet<u64, BuildHasherDefault<IdentityHasher>>,
     /// The directory of the last key. `hashes` contains it and all its ancestors.
-    directory: String,
+    directory: Option<KeyPath>,
 }
 
 /// The hasher of numbers that are hashes already.
@@ -46,10 +46,9 @@ impl Hasher for IdentityHasher {
 impl KeySet {
     pub(super) fn add(&mut self, key: &KeyPath) {
         self.hashes.insert(hash(key.as_str()));
-        let directory = key.ancestors().nth(1).unwrap_or_default();
         // Compares paths, not hashes: two paths may have the same hash.
-        if directory != self.directory {
-            directory.clone_into(&mut self.directory);
+        if !self.directory.as_ref().is_some_and(|directory| directory.is_parent_of(key)) {
+            self.directory = key.parent();
             self.hashes.extend(key.ancestors().skip(1).map(hash));
         }
     }
@@ -68,7 +67,7 @@ impl KeySet {
     /// Removes all keys.
     pub(super) fn clear(&mut self) {
         self.hashes.clear();
-        self.directory.clear();
+        self.directory = None;
     }
 }
 
