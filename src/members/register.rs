@@ -73,7 +73,7 @@ impl Members {
         if self.published.index() == Index(0) {
             let (cluster, format) = (self.identity.cluster, self.identity.reads);
             let sync = Command::Sync { cluster, format };
-            self.proposer.propose(sync, LIMIT, &Proposed::default()).await?;
+            self.proposer.propose(sync, (Instant::now(), LIMIT), &Proposed::default()).await?;
         }
         let (machine, machines) = (&self.identity.machine, self.published.machines());
         match machines.iter().find(|known| known.node == machine.node) {

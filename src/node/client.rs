@@ -321,10 +321,11 @@ impl Client {
         };
         let key = key_with_previous(&command).filter(|_| by.is_some()).cloned();
         let command = self.addressed(authored(by, command));
-        let outcome = self.node.propose_and_note(command, limit, &self.proposed).await?;
-        let is_blind = key.is_some_and(|key| !self.may_read(&key));
-        let what = if is_blind { redacted(outcome.what) } else { outcome.what };
-        Ok(Outcome { what, ..outcome })
+        let result = self.node.propose_and_note(command, limit, &self.proposed).await;
+        if key.is_some_and(|key| !self.may_read(&key)) {
+            return result.map(|outcome| Outcome { what: redacted(outcome.what), ..outcome });
+        }
+        result
     }
 
     /// Admits a write of this size and time limit. The owner of the machine's directory is always

@@ -155,10 +155,9 @@ impl Node {
         if self.is_founding() {
             return Err(Unavailable::NoMajority.into());
         }
-        let deadline = Instant::now() + limit;
-        self.inner.members.wait_for_format(command.format(), deadline).await?;
-        let left = deadline.saturating_duration_since(Instant::now());
-        self.inner.proposer.propose(command, left, at).await
+        let begun = Instant::now();
+        self.inner.members.wait_for_format(command.format(), begun + limit).await?;
+        self.inner.proposer.propose(command, (begun, limit), at).await
     }
 
     /// Gives a command a request id, which makes it idempotent from here on.

@@ -16,7 +16,7 @@
 //! however slow the machine is.
 //!
 //! A request that was cancelled is not proposed. Whether the time limit or the proposer comes first
-//! is decided atomically by its queued command (`queue`). A command is only retried if it was
+//! is decided atomically by its queued command (`ticket`). A command is only retried if it was
 //! certainly not proposed, or if it has a request id, which makes it idempotent.
 
 mod check;
@@ -28,7 +28,9 @@ mod load;
 mod queue;
 mod rebase;
 mod recipient;
+mod ticket;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,14 +47,16 @@ use crate::peers::{LogPosition, Peers, ProposalError};
 use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
 use crate::util::task;
+use crate::util::timers::Timers;
 use check::Checks;
 use expiry::{batch_time, extend_ttls, wait_until_due};
 use gather::AppliedBatch;
 use leases::{Extension, LeaseGuard, Reading};
 use load::{BatchSelection, Load, LoadGauge};
-use queue::{Queue, QueueTicket, Queued, SMALL_BYTES, queue};
+use queue::{Queue, Queued, SMALL_BYTES, queue};
 use rebase::rebase;
 use recipient::{Recipient, answer_all, refuse_all};
+use ticket::QueueTicket;
 
 pub(super) use check::LIMIT as CHECK_LIMIT;
 pub(crate) use check::is_confirmed;
@@ -115,6 +119,7 @@ pub(in crate::node) struct ProposerContext {
 pub(crate) struct Proposer {
     queue: Queue,
     load: Load,
+    timers: Timers,
     consensus: Consensus,
 }
 
@@ -139,19 +144,19 @@ impl Proposer {
             leases,
         };
         task::spawn(task.run());
-        Self { queue, load, consensus }
+        Self { queue, load, timers: Timers::default(), consensus }
     }
 
-    /// Proposes a command, and waits for its outcome. Retries while there is no leader, as nothing
+    /// Proposes a command, and waits for its outcome up to `limit` after `begun`. Retries while there is no leader, as nothing
     /// has been proposed then. A command with a request id is idempotent, and is also retried if it
     /// may have been proposed. Notes when the command entered a batch.
     pub(crate) async fn propose(
         &self,
         command: Command,
-        limit: Duration,
+        (begun, limit): (Instant, Duration),
         proposed: &Proposed,
     ) -> Result<Outcome, WriteError> {
-        let (begun, _in_progress) = (Instant::now(), self.load.begin());
+        let _in_progress = self.load.begin();
         let is_idempotent = matches!(command.authored().1, Command::As(_));
         let (mut ticket, mut may_be_executed) = (None, false);
         let trying = async {
@@ -169,14 +174,14 @@ impl Proposer {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        let tried = tokio::time::timeout(limit, trying).await;
+        let tried = self.timers.until(begun + limit, pin!(trying)).await;
         if let Some(at) = ticket.as_ref().and_then(QueueTicket::taken_at) {
             proposed.note(begun, at);
         }
         match tried {
-            Ok(told) => told,
-            Err(_) if may_be_executed => Err(WriteError::Unknown),
-            Err(_) => self.timed_out(ticket),
+            Some(result) => result,
+            None if may_be_executed => Err(WriteError::Unknown),
+            None => self.timed_out(ticket),
         }
     }
 
@@ -221,9 +226,7 @@ impl Proposer {
         only_in: Option<Term>,
         ticket: &mut Option<QueueTicket>,
     ) -> Result<Outcome, WriteError> {
-        let (pushed, outcome) = self.queue.push(command, only_in).await?;
-        *ticket = Some(pushed);
-        outcome.await.unwrap_or(Err(WriteError::Unknown))
+        ticket.insert(self.queue.push(command, only_in).await?).answer().await
     }
 
     /// Proposes commands that another machine forwarded. Returns their position in the log once
@@ -347,13 +350,13 @@ impl Task {
         for request in selected {
             let counts = request.counts_in(term);
             match request {
-                Queued::Command { answer, .. } if !counts => {
-                    let _gone = answer.send(Err(Unavailable::NoLeader.into()));
+                Queued::Command { queued, .. } if !counts => {
+                    queued.answer(Err(Unavailable::NoLeader.into()));
                 }
-                Queued::Command { queued, answer, .. } => {
+                Queued::Command { queued, .. } => {
                     if let Some(command) = queued.take(now) {
                         packed.push(command);
-                        waiting.push(Recipient::Command(answer));
+                        waiting.push(Recipient::Command(queued));
                     }
                 }
                 Queued::Group { commands, answer, .. } => {
@@ -444,9 +447,7 @@ impl Task {
         self.gauge.failed();
         for request in self.waiting.drain(..) {
             match request {
-                Queued::Command { answer, .. } => {
-                    let _gone = answer.send(Err(why.into()));
-                }
+                Queued::Command { queued, .. } => queued.answer(Err(why.into())),
                 Queued::Group { answer, .. } => {
                     let _gone = answer.send(Err(why));
                 }

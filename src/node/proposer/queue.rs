@@ -6,22 +6,19 @@
 //! ```
 //!
 //! Small requests have space of their own, and do not wait until large ones are proposed.
-//!
-//! A [`QueuedCommand`] goes either to the proposer or back to its sender, never to both.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, Term};
-use etcd_projections::Outcome;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::ticket::{QueueTicket, QueuedCommand, pending};
 use crate::node::error::{Unavailable, WriteError};
 use crate::node::keep_alive::keeps_alive;
 use crate::peers::{LogPosition, ProposalError};
 use crate::util::blocking::{LONG_BYTES, busy_limited};
-use crate::util::lock::lock;
 
 /// The limit of queued requests. Further ones wait for a slot.
 const MAX_QUEUED: usize = 16 << 10;
@@ -39,79 +36,13 @@ const MAX_SMALL_QUEUED_BYTES: usize = 8 << 20;
 /// How long commands of another machine wait for space. That machine retries.
 const SPACE_LIMIT: Duration = Duration::from_secs(1);
 
-/// A queued command, until one side takes it.
-#[derive(Debug)]
-pub(super) struct QueuedCommand {
-    state: Mutex<CommandState>,
-}
-
-#[derive(Debug)]
-enum CommandState {
-    Pending {
-        command: Command,
-        /// Its space in the queue.
-        _space: OwnedSemaphorePermit,
-    },
-    /// The proposer took it, at this time.
-    Taken(Instant),
-    Cancelled,
-}
-
-impl QueuedCommand {
-    /// Takes the command to propose it. Returns `None` if it was cancelled.
-    pub(super) fn take(&self, now: Instant) -> Option<Command> {
-        let mut state = lock(&self.state);
-        if !matches!(*state, CommandState::Pending { .. }) {
-            return None;
-        }
-        match std::mem::replace(&mut *state, CommandState::Taken(now)) {
-            CommandState::Pending { command, .. } => Some(command),
-            CommandState::Taken(_) | CommandState::Cancelled => None,
-        }
-    }
-}
-
-/// The sender's side of a queued command. Dropping it cancels the command, for example when a
-/// client disconnects.
-#[derive(Debug)]
-pub(super) struct QueueTicket {
-    queued: Arc<QueuedCommand>,
-}
-
-impl QueueTicket {
-    /// Cancels the command. Returns whether that succeeded: then it was not proposed, and will not
-    /// be.
-    pub(super) fn cancel(&self) -> bool {
-        let mut state = lock(&self.queued.state);
-        let was_pending = matches!(*state, CommandState::Pending { .. });
-        if was_pending {
-            *state = CommandState::Cancelled;
-        }
-        was_pending
-    }
-
-    /// Returns when the proposer took the command, if it has.
-    pub(super) fn taken_at(&self) -> Option<Instant> {
-        match *lock(&self.queued.state) {
-            CommandState::Taken(at) => Some(at),
-            CommandState::Pending { .. } | CommandState::Cancelled => None,
-        }
-    }
-}
-
-impl Drop for QueueTicket {
-    fn drop(&mut self) {
-        self.cancel();
-    }
-}
-
 /// A request in the queue.
 #[derive(Debug)]
 pub(super) enum Queued {
     /// A command of this machine.
     Command {
         /// The command, unless it was cancelled.
-        queued: Arc<QueuedCommand>,
+        queued: QueuedCommand,
         /// Its encoded size.
         bytes: usize,
         /// When it arrived.
@@ -120,8 +51,6 @@ pub(super) enum Queued {
         only_in: Option<Term>,
         /// Whether it extends a lease.
         keeps_alive: bool,
-        /// The receiver of the outcome.
-        answer: oneshot::Sender<Result<Outcome, WriteError>>,
     },
     /// Commands that another machine forwarded.
     Group {
@@ -195,25 +124,27 @@ pub(super) fn queue() -> (Queue, mpsc::Receiver<Queued>) {
 }
 
 impl Queue {
-    /// Queues a command. Returns its ticket, and the receiver of its outcome.
+    /// Queues a command. Returns its ticket.
     pub(super) async fn push(
         &self,
         command: Command,
         only_in: Option<Term>,
-    ) -> Result<(QueueTicket, oneshot::Receiver<Result<Outcome, WriteError>>), WriteError> {
+    ) -> Result<QueueTicket, WriteError> {
         let (arrived, keeps_alive) = (Instant::now(), keeps_alive(&command));
         let is_long = command.size() > LONG_BYTES;
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
-        let queued = Arc::new(QueuedCommand {
-            state: Mutex::new(CommandState::Pending { command, _space: space }),
-        });
-        let ticket = QueueTicket { queued: Arc::clone(&queued) };
-        let (answer, outcome) = oneshot::channel();
-        let request = Queued::Command { queued, bytes, arrived, only_in, keeps_alive, answer };
+        let (queued, ticket) = pending(command, space);
+        let request = Queued::Command { queued, bytes, arrived, only_in, keeps_alive };
         // Both only close with the proposer's task.
-        self.requests.send(request).await.map_err(|_| Unavailable::NoLeader)?;
-        Ok((ticket, outcome))
+        match self.requests.try_send(request) {
+            Ok(()) => {}
+            Err(unsent) => {
+                let sending = Box::pin(self.requests.send(unsent.into_inner()));
+                sending.await.map_err(|_| Unavailable::NoLeader)?;
+            }
+        }
+        Ok(ticket)
     }
 
     /// Queues commands of another machine.
@@ -245,7 +176,11 @@ impl Queue {
             (&self.space, MAX_QUEUED_BYTES)
         };
         let permits = u32::try_from(bytes.min(most)).expect("the queue is no larger");
-        let space = Arc::clone(space).acquire_many_owned(permits).await;
+        // This does not overtake requests that wait.
+        if let Ok(space) = Arc::clone(space).try_acquire_many_owned(permits) {
+            return space;
+        }
+        let space = Box::pin(Arc::clone(space).acquire_many_owned(permits)).await;
         space.expect("the queue is never closed")
     }
 }
@@ -263,7 +198,7 @@ mod tests {
         Command::Set { key, value: "v".repeat(bytes).into(), ttl: None }
     }
 
-    fn queued(request: Queued) -> Arc<QueuedCommand> {
+    fn queued(request: Queued) -> QueuedCommand {
         match request {
             Queued::Command { queued, .. } => queued,
             Queued::Group { .. } => panic!("a command of this machine's was expected"),
@@ -274,10 +209,10 @@ mod tests {
     async fn command_is_either_proposed_or_cancelled() {
         limit::begin();
         let (queue, mut exit) = queue();
-        let (ticket, _outcome) = queue.push(set(1), None).await.unwrap();
+        let ticket = queue.push(set(1), None).await.unwrap();
         assert_eq!(queued(exit.recv().await.unwrap()).take(Instant::now()), Some(set(1)));
         assert!(!ticket.cancel(), "it is being proposed");
-        let (ticket, _outcome) = queue.push(set(1), None).await.unwrap();
+        let ticket = queue.push(set(1), None).await.unwrap();
         assert!(ticket.cancel());
         assert_eq!(
             queued(exit.recv().await.unwrap()).take(Instant::now()),
@@ -291,8 +226,8 @@ mod tests {
     async fn command_bound_to_a_term_is_only_proposed_in_it() {
         limit::begin();
         let (queue, mut exit) = queue();
-        let (_ticket, _outcome) = queue.push(set(1), Some(Term(3))).await.unwrap();
-        let (_other, _its_outcome) = queue.push(set(1), None).await.unwrap();
+        let _ticket = queue.push(set(1), Some(Term(3))).await.unwrap();
+        let _other = queue.push(set(1), None).await.unwrap();
         let (bound, free) = (exit.recv().await.unwrap(), exit.recv().await.unwrap());
         for (term, counts) in [(Some(3), true), (Some(2), false), (Some(4), false), (None, false)] {
             assert_eq!(bound.counts_in(term.map(Term)), counts, "in {term:?}");

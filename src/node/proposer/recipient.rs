@@ -1,15 +1,14 @@
 //! Those who wait for a batch, and how they get its outcomes.
 
-use etcd_projections::Outcome;
 use tokio::sync::oneshot;
 
+use super::ticket::QueuedCommand;
 use crate::consensus::Applied;
-use crate::node::error::WriteError;
 use crate::peers::{LogPosition, ProposalError};
 
 /// The receiver of the outcomes of a part of a batch.
 pub(super) enum Recipient {
-    Command(oneshot::Sender<Result<Outcome, WriteError>>),
+    Command(QueuedCommand),
     Group { count: usize, answer: oneshot::Sender<Result<LogPosition, ProposalError>> },
 }
 
@@ -21,9 +20,8 @@ pub(super) fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
     for one in waiting {
         // A closed receiver has already reported the timeout.
         match one {
-            Recipient::Command(answer) => {
-                let outcome = outcomes.next().expect("each command has one outcome");
-                let _gone = answer.send(Ok(outcome));
+            Recipient::Command(queued) => {
+                queued.answer(Ok(outcomes.next().expect("each command has one outcome")));
                 skip += 1;
             }
             Recipient::Group { count, answer } => {
@@ -39,9 +37,7 @@ pub(super) fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
 pub(super) fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
     for one in waiting {
         match one {
-            Recipient::Command(answer) => {
-                let _gone = answer.send(Err(why.into()));
-            }
+            Recipient::Command(queued) => queued.answer(Err(why.into())),
             Recipient::Group { answer, .. } => {
                 let _gone = answer.send(Err(why));
             }
