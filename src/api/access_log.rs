@@ -132,6 +132,12 @@ impl AccessLogEntry {
         }
     }
 
+    /// Notes that the request is a watch, which is never logged as slow. Its path and ids would keep
+    /// hyper's whole buffer in memory.
+    pub(super) fn note_watch(&mut self) {
+        (self.may_wait, self.path, self.ids) = (true, None, None);
+    }
+
     /// Notes when the write of a client was proposed, if there was one.
     pub(super) fn note_proposal(&mut self, client: &Client) {
         self.proposed_at = client.proposed_at().map(|at| (at.0.into_std(), at.1.into_std()));

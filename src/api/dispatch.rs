@@ -1,5 +1,6 @@
 //! Answers a request of a client: its checks, the API that it is for, and the common headers.
 
+use std::future::{pending, ready};
 use std::sync::Arc;
 
 use hyper::body::{Body as _, Incoming};
@@ -13,6 +14,7 @@ use super::http::api_request::ApiRequest;
 use super::http::body::skip_rest;
 use super::http::connection_state::ConnectionState;
 use super::http::handler_allocation::HandlerResult;
+use super::http::parked::can_park;
 use super::http::problem::Problem;
 use super::http::same_origin::{AllowedOrigin, is_preflight};
 use super::page;
@@ -23,19 +25,33 @@ use super::v3;
 const METRICS: &str = "/metrics";
 
 /// Answers a request.
-pub(super) async fn respond(
+#[inline(always)]
+#[expect(
+    clippy::inline_always,
+    reason = "otherwise the whole future is copied, with its unused part"
+)]
+pub(super) fn respond(
     clients: Clients,
     service: Service,
     state: Arc<ConnectionState>,
     request: Request<Incoming>,
+) -> impl Future<Output = HandlerResult> {
+    // Outside the future, which would otherwise have space for the request twice, and copy it.
+    let mut request = ApiRequest::new(request, state, clients.port.config.request_id_use);
+    async move { respond_to(&clients, service, &mut request).await }
+}
+
+async fn respond_to(
+    clients: &Clients,
+    service: Service,
+    request: &mut ApiRequest,
 ) -> HandlerResult {
     let is_limited = service == Service::HealthOnly;
     let config = &clients.port.config;
-    let mut request = ApiRequest::new(request, state, config.request_id_use);
     let headers = request.rare_headers();
     // The request guard cannot find the end of a chunked body, so no request may follow one.
     let is_last = is_limited || headers.get(&header::TRANSFER_ENCODING).is_some();
-    let entry = AccessLogEntry::of(&request, headers);
+    let entry = AccessLogEntry::of(request, headers);
     // With `Expect`, hyper may write `100 Continue` first, so no header lines can be inserted.
     let connection =
         headers.get(&header::EXPECT).is_none().then(|| Arc::clone(&request.connection));
@@ -45,24 +61,26 @@ pub(super) async fn respond(
         |()| config.same_origin.check(request.method(), headers, &request.connection.allowed_host);
     let answer = match request.connection.begin_request() {
         Some(refusal) => Err(refusal.into()),
-        None => match service.permit(&request).and_then(check_origin) {
+        None => match service.permit(request).and_then(check_origin) {
             Ok(allowed_origin) => {
                 framing.allowed_origin = allowed_origin;
-                route(&clients, &mut request, &mut framing).await
+                route(clients, request, &mut framing).await
             }
             Err(problem) => Err(problem),
         },
     };
     if !framing.is_last && !request.body().is_end_stream() {
         // Boxed, since few requests are answered before their body is read.
-        framing.is_last = !Box::pin(skip_rest(&mut request)).await;
+        framing.is_last = !Box::pin(skip_rest(request)).await;
     }
     let answer = match answer {
+        Ok(Reply::Answer(answer)) if answer.lasts() => {
+            return framing.defer(Box::pin(ready(Ok(answer))), request);
+        }
         Ok(Reply::Answer(answer)) => Ok(answer),
         Ok(Reply::Deferred(answer)) => {
-            framing.entry.may_wait = true;
-            let response = async move { framing.respond(answer.await, HeaderMap::new()) };
-            return HandlerResult::Deferred(Box::pin(response));
+            framing.entry.note_watch();
+            return framing.defer(answer, request);
         }
         Err(problem) => Err(problem),
     };
@@ -123,7 +141,7 @@ async fn call_gateway(
 /// The parts of a response that do not depend on the route.
 struct Framing {
     port: Arc<Port>,
-    /// The connection, if the response is the next thing that hyper writes to it.
+    /// The connection, if the response is the next thing that is written to it.
     connection: Option<Arc<ConnectionState>>,
     /// Whether the connection is closed after the response.
     is_last: bool,
@@ -133,6 +151,17 @@ struct Framing {
 }
 
 impl Framing {
+    /// Builds a response that may take long, and parks the connection for it if possible.
+    fn defer(mut self, answer: v1::Deferred, request: &ApiRequest) -> HandlerResult {
+        let is_plain = !self.is_last && self.connection.is_some() && can_park(request);
+        let response = Box::pin(async move { self.respond(answer.await, HeaderMap::new()) });
+        if is_plain && request.connection.may_park() {
+            request.connection.park(response);
+            return HandlerResult::Deferred(Box::pin(pending()));
+        }
+        HandlerResult::Deferred(response)
+    }
+
     /// Builds the response. `headers` is an empty map, which is reused.
     fn respond(&mut self, answer: Result<Answer, Problem>, headers: HeaderMap) -> Response<Body> {
         let Port { node, cluster, access_log, .. } = &*self.port;

@@ -185,6 +185,7 @@ impl EarlyPort {
         let visitor = Arc::new(Visitor { address: address.to_canonical(), principal });
         let guard = RequestGuard::new(socket, FullFlag::default());
         let (state, observed) = (guard.state(), guard.state());
+        state.forbid_parking();
         let shutdown = self.startup.shutdown();
         let answer = service_fn(move |request| {
             let (early, state, visitor) =

@@ -24,3 +24,4 @@ pub(crate) mod scripts_are_tests;
 pub(crate) mod task;
 pub(crate) mod text_file;
 pub(crate) mod timers;
+pub(crate) mod when_woken;

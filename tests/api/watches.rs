@@ -10,7 +10,7 @@ use serde_json::Value;
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server};
+use crate::support::{PATIENCE, Server, eventually};
 
 fn small_ring() -> (TempDir, Server) {
     let dir = TempDir::new().unwrap();
@@ -332,4 +332,76 @@ fn watch_ends_cleanly_when_the_machine_stops() {
     let (status, _) = server.stop("-TERM");
     assert!(status.success());
     assert_eq!(stream.next(), None);
+}
+
+/// Sends a request on a new connection.
+fn send(server: &Server, request: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    stream
+}
+
+/// Reads up to the end of a text.
+fn read_until(stream: &mut TcpStream, end: &str) -> String {
+    let (mut text, mut byte) = (Vec::new(), [0]);
+    while !text.ends_with(end.as_bytes()) {
+        stream.read_exact(&mut byte).unwrap();
+        text.extend(byte);
+    }
+    String::from_utf8(text).unwrap()
+}
+
+#[test]
+fn connection_serves_other_requests_between_watches() {
+    let (_dir, server) = small_ring();
+    let index = server.post("/v1/keys/w", &[("value", "old")]).number("x-etcd-index");
+    let head = |line: &str| format!("{line} HTTP/1.1\r\nHost: localhost\r\n");
+    let put = |value| head("PUT /v1/keys/a") + &format!("Content-Length: 7\r\n\r\nvalue={value}");
+    let stream = format!("GET /v1/watch/w?stream=true&index={index}&timeout=0.05");
+    let steps = [
+        (put(1), "200 OK", r#""value":"1""#, "}\n"),
+        (head(&format!("GET /v1/watch/w?index={index}")) + "\r\n", "200 OK", "old", "}\n"),
+        (put(2), "200 OK", r#""value":"2""#, "}\n"),
+        (head("GET /v1/watch/w?timeout=0.05") + "\r\n", "204", "x-etcd-event", "\r\n\r\n"),
+        (head(&stream) + "\r\n", "200 OK", "old", "\r\n0\r\n\r\n"),
+        (head("GET /v1/keys/a") + "\r\n", "200 OK", r#""value":"2""#, "}\n"),
+    ];
+    let all: String = steps.iter().map(|(request, ..)| request.as_str()).collect();
+    for is_pipelined in [false, true] {
+        let mut stream = send(&server, if is_pipelined { &all } else { "" });
+        for (request, status, part, end) in &steps {
+            if !is_pipelined {
+                stream.write_all(request.as_bytes()).unwrap();
+            }
+            let reply = read_until(&mut stream, end);
+            assert!(reply.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {reply}");
+            assert!(reply.contains(part), "{request}: {reply}");
+            assert_eq!(reply.matches("x-etcd-cluster-id: ").count(), 1, "{reply}");
+        }
+    }
+}
+
+/// With the buffers of an ordinary connection, it would take more than 12 KiB.
+#[test]
+fn waiting_watch_takes_less_than_10_kib() {
+    const WATCHES: usize = 300;
+    for query in ["", "?stream=true"] {
+        let (_dir, server) = small_ring();
+        let request = format!("GET /v1/watch/w{query} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        let mut streams = Vec::new();
+        let mut grow_to = |count: usize| {
+            while streams.len() < count {
+                streams.push(send(&server, &request));
+                // Otherwise the buffers of many new connections may exist at the same time.
+                assert_eq!(server.get("/version").status, 200);
+            }
+            let counted = format!("\netcd_debugging_mvcc_watcher_total {count}\n");
+            eventually("all wait", || server.get("/metrics").body.contains(&counted));
+            server.allocated_kib()
+        };
+        let before = grow_to(20);
+        let grown = grow_to(20 + WATCHES).saturating_sub(before);
+        assert!(grown < 10 * WATCHES as u64, "{grown} KiB for {WATCHES} watches{query}");
+    }
 }

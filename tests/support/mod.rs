@@ -307,6 +307,11 @@ impl Server {
         self.memory_kib("VmRSS:")
     }
 
+    /// The resident memory of the process without that of its program, in KiB.
+    pub fn allocated_kib(&self) -> u64 {
+        self.memory_kib("RssAnon:")
+    }
+
     /// The most memory that the process has used so far, in KiB.
     pub fn peak_kib(&self) -> u64 {
         self.memory_kib("VmHWM:")

@@ -82,6 +82,8 @@ struct RareHeaders {
     /// The allowed origin that may read the answer.
     allowed_origin: Option<AllowedOrigin>,
     closes_connection: bool,
+    /// Whether the body is a stream that may wait long between its pieces.
+    lasts: bool,
 }
 
 impl Answer {
@@ -166,7 +168,13 @@ impl Answer {
         let content_type = if server_sent_events { EVENT_STREAM } else { JSON };
         let body = Either::Right(StreamBody::new(pieces));
         let answer = Self::new(StatusCode::OK, Some(content_type), body);
+        let answer = answer.with_rare(|rare| rare.lasts = true);
         answer.with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
+    }
+
+    /// Returns whether the answer is a stream that may wait long between its pieces.
+    pub(in crate::api) fn lasts(&self) -> bool {
+        self.rare.as_ref().is_some_and(|rare| rare.lasts)
     }
 
     /// Adds the number of the event in the answer, or up to which a watch has read.

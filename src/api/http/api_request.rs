@@ -15,6 +15,8 @@ use super::idempotency::RequestIdUse;
 pub(in crate::api) struct ApiRequest {
     http: Request<Incoming>,
     has_rare_headers: bool,
+    /// The body, if it went past hyper (`request_guard`).
+    pub(in crate::api) small_body: Option<Vec<u8>>,
     /// The connection, to abort a response that cannot be completed.
     pub(in crate::api) connection: Arc<ConnectionState>,
     /// The use of `X-Request-Id` in writes.
@@ -22,13 +24,15 @@ pub(in crate::api) struct ApiRequest {
 }
 
 impl ApiRequest {
+    #[inline]
     pub(in crate::api) fn new(
         http: Request<Incoming>,
         connection: Arc<ConnectionState>,
         request_id_use: RequestIdUse,
     ) -> Self {
         let has_rare_headers = Headers::of(http.headers()).has_rare;
-        Self { http, has_rare_headers, connection, request_id_use }
+        let small_body = connection.take_body();
+        Self { http, has_rare_headers, small_body, connection, request_id_use }
     }
 
     /// Returns the headers, for lookups of those that few requests have.

@@ -41,7 +41,7 @@ const SKIP_BYTES: u64 = 64 << 10;
 const SKIP_LIMIT: Duration = Duration::from_secs(1);
 
 /// Bodies up to this size are not counted, since a connection uses more memory than that anyway.
-const SMALL_BYTES: u64 = 4 << 10;
+pub(super) const SMALL_BYTES: u64 = 4 << 10;
 
 /// The available memory for bodies, in KiB. All ports share it.
 static MEMORY: LazyLock<Semaphore> = LazyLock::new(|| {
@@ -59,6 +59,16 @@ pub(super) type BodyMemory = SemaphorePermit<'static>;
 pub(super) async fn read(
     request: &mut ApiRequest,
 ) -> Result<(Vec<u8>, Option<BodyMemory>), Problem> {
+    match request.small_body.take() {
+        Some(body) => Ok((body, None)),
+        None if request.body().is_end_stream() => Ok((Vec::new(), None)),
+        // Boxed, since most bodies arrive with their head.
+        None => Box::pin(receive(request)).await,
+    }
+}
+
+/// Reads a body from hyper.
+async fn receive(request: &mut ApiRequest) -> Result<(Vec<u8>, Option<BodyMemory>), Problem> {
     let expects_continue = request.rare_headers().get(&header::EXPECT).is_some();
     let body = request.body_mut();
     if body.size_hint().lower() > BODY_BYTES as u64 {

@@ -1,4 +1,4 @@
-//! One HTTP connection, which hyper serves until it ends or is evicted.
+//! One HTTP connection, which is served until it ends or is evicted.
 //!
 //! `clients` and `peer_port` decide which connections are accepted; `request_guard` checks requests
 //! before hyper parses them.
@@ -10,21 +10,17 @@ use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::HttpService;
-use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWrite as _;
 use tokio::net::TcpStream;
 
 use super::head::HEAD_BYTES;
+use super::http1::{Handler, Http1};
 use super::http2_stream::Http2Stream;
 use super::linger::linger;
 use super::request_guard::RequestGuard;
 use crate::node::Shutdown;
+use crate::util::when_woken::WhenWoken;
 
 /// TCP keepalive: the idle time before the first probe, the interval, and the number of probes. It
 /// also detects a client that has closed its sending side and then disappeared: its system forgets
@@ -55,27 +51,21 @@ enum CloseReason {
 /// has arrived, the connection is closed. The socket is configured immediately.
 ///
 /// Returns the connection at once if the client speaks HTTP/2.
-pub(in crate::api) fn connection<S, B, G, V>(
+pub(in crate::api) fn connection<S, G, V>(
     guard: RequestGuard,
     service: S,
     mut shutdown: Shutdown,
     evicted: G,
     expired: V,
-) -> impl Future<Output = Option<Http2Stream>> + use<S, B, G, V>
+) -> impl Future<Output = Option<Http2Stream>> + use<S, G, V>
 where
     G: Future<Output = ()>,
     V: Future<Output = ()>,
-    S: HttpService<Incoming, ResBody = B> + 'static,
-    S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    B: hyper::body::Body + 'static,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    S: Handler + 'static,
 {
     // Outside the future, which would otherwise reserve memory for the arguments as well.
     let (prepared, state) = (prepare(guard.tcp()), guard.state());
-    let mut served = http1::Builder::new()
-        .half_close(true)
-        .max_buf_size(HEAD_BYTES)
-        .serve_connection(TokioIo::new(guard), service);
+    let mut served = Http1::new(guard, service);
     async move {
         if let Err(error) = prepared {
             tracing::debug!("connection lost: {error}");
@@ -89,29 +79,28 @@ where
                 () = evicted => CloseReason::Evicted,
             }
         };
-        // The set polls its only member when that was woken, and not for each request.
-        let mut close_reason = FuturesUnordered::from_iter([Box::pin(close_reason)]);
+        let mut close_reason = WhenWoken::new(close_reason);
         let ended = tokio::select! {
             biased;
             ended = &mut served => ended,
-            Some(end) = close_reason.next() => match end {
+            end = &mut close_reason => match end {
                 CloseReason::Aborted => {
-                    reset(served.into_parts().io.inner().tcp());
+                    reset(served.into_guard().tcp());
                     return None;
                 }
                 CloseReason::Shutdown => {
-                    Pin::new(&mut served).graceful_shutdown();
+                    served.close_after_response();
                     log_end((&mut served).await);
                     return None;
                 }
                 CloseReason::Expired => {
                     tracing::debug!("closing connection: the client's certificate is no longer accepted");
-                    reset(served.into_parts().io.inner().tcp());
+                    reset(served.into_guard().tcp());
                     return None;
                 }
                 CloseReason::Evicted if state.has_request() => (&mut served).await,
                 CloseReason::Evicted => {
-                    send_unavailable(&mut served.into_parts().io.into_inner());
+                    send_unavailable(&mut served.into_guard());
                     return None;
                 }
             }
@@ -119,7 +108,7 @@ where
         // It occupies a reserve slot.
         drop(close_reason);
         log_end(ended);
-        let mut guard = served.into_parts().io.into_inner();
+        let mut guard = served.into_guard();
         if guard.is_http2() {
             return Some(guard.into_http2());
         }
@@ -142,7 +131,7 @@ fn reset(stream: &TcpStream) {
 }
 
 /// Logs the end of a connection at debug level: clients disconnect at any time.
-fn log_end(ended: hyper::Result<()>) {
+fn log_end(ended: io::Result<()>) {
     if let Err(error) = ended {
         tracing::debug!("connection closed: {error}");
     }

@@ -1,16 +1,19 @@
 //! What the socket and the request handler of an HTTP/1 connection share. hyper is between them.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use tokio::sync::Notify;
 
+use super::handler_allocation::Deferred;
 use super::head::Refusal;
 use super::header_lines::HeaderLines;
 use super::same_origin::AllowedHost;
+use crate::util::lock::lock;
 
 /// The state that the request guard shares with the request handler.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(in crate::api) struct ConnectionState {
     refusal: OnceLock<Refusal>,
     has_request: AtomicBool,
@@ -25,6 +28,45 @@ pub(in crate::api) struct ConnectionState {
     pub(in crate::api) allowed_host: AllowedHost,
     /// The header lines that the guard inserts into the next response.
     pub(super) header_lines: Mutex<HeaderLines>,
+    /// The body of the last request, if it went past hyper.
+    body: Handover<Vec<u8>>,
+    /// The response for which the connection is to be parked (`http1`).
+    parked: Handover<Deferred>,
+    is_parking_forbidden: AtomicBool,
+}
+
+/// A value that one side leaves for the other. Looking for it takes no lock.
+struct Handover<T> {
+    value: Mutex<Option<T>>,
+    is_there: AtomicBool,
+}
+
+impl<T> Handover<T> {
+    fn put(&self, value: T) {
+        *lock(&self.value) = Some(value);
+        self.is_there.store(true, Ordering::Relaxed);
+    }
+
+    /// Both sides run in the task of the connection.
+    fn take(&self) -> Option<T> {
+        if !self.is_there.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.is_there.store(false, Ordering::Relaxed);
+        lock(&self.value).take()
+    }
+}
+
+impl<T> Default for Handover<T> {
+    fn default() -> Self {
+        Self { value: Mutex::default(), is_there: AtomicBool::default() }
+    }
+}
+
+impl fmt::Debug for ConnectionState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConnectionState").finish_non_exhaustive()
+    }
 }
 
 impl ConnectionState {
@@ -45,6 +87,37 @@ impl ConnectionState {
     /// there is only one reason.
     pub(super) fn refuse(&self, refusal: Refusal) {
         let _is_first = self.refusal.set(refusal);
+    }
+
+    /// Leaves the body of the next request for its handler.
+    pub(super) fn put_body(&self, body: Vec<u8>) {
+        self.body.put(body);
+    }
+
+    /// Takes the body of the request that hyper has just read, if it went past hyper.
+    pub(super) fn take_body(&self) -> Option<Vec<u8>> {
+        self.body.take()
+    }
+
+    /// Returns whether the connection can be parked now: it stays open, and hyper has nothing left to
+    /// write.
+    pub(in crate::api) fn may_park(&self) -> bool {
+        !self.is_parking_forbidden.load(Ordering::Relaxed) && lock(&self.header_lines).is_flushed()
+    }
+
+    /// Forbids parking, because the connection closes after its current response.
+    pub(in crate::api) fn forbid_parking(&self) {
+        self.is_parking_forbidden.store(true, Ordering::Relaxed);
+    }
+
+    /// Has the connection parked for a response. hyper and the handler are dropped as soon as they wait.
+    pub(in crate::api) fn park(&self, response: Deferred) {
+        self.parked.put(response);
+    }
+
+    /// Takes the response for which the connection is to be parked.
+    pub(super) fn take_parked(&self) -> Option<Deferred> {
+        self.parked.take()
     }
 
     /// Records that hyper gets the whole response at once.

@@ -6,6 +6,7 @@
 //! Any JSON parser reads the same text from both.
 
 use std::io::{self, Write};
+use std::sync::LazyLock;
 
 use serde::Serialize;
 use serde_json::ser::{CharEscape, Formatter, Serializer};
@@ -69,11 +70,28 @@ impl Formatter for AsGoDid {
     }
 }
 
-/// Returns whether a text certainly has no character to escape. The loop has no early exit, so that
-/// the compiler vectorizes it.
+/// Returns whether a text certainly has no character to escape. The loop has neither an early exit
+/// nor a comparison, so that the compiler vectorizes it well.
 pub(super) fn needs_no_escape(bytes: &[u8]) -> bool {
-    let may_need_escape = |byte| matches!(byte, 0..0x20 | b'"' | b'\\' | b'<' | b'>' | b'&' | 0xE2);
-    !bytes.iter().fold(false, |found, byte| found | may_need_escape(*byte))
+    // Most keys are too short for that.
+    if bytes.len() < 32 {
+        let is_plain = &*IS_PLAIN;
+        return bytes.iter().all(|byte| is_plain[usize::from(*byte)]);
+    }
+    bytes.iter().fold(u8::MAX, |least, byte| least.min(distance(*byte))) != 0
+}
+
+/// Whether each byte certainly needs no escape.
+static IS_PLAIN: LazyLock<[bool; 256]> = LazyLock::new(|| {
+    let mut is_plain = [false; 256];
+    (0..=u8::MAX).for_each(|byte| is_plain[usize::from(byte)] = distance(byte) != 0);
+    is_plain
+});
+
+/// Returns zero for control characters, `"` and `&`, `<` and `>`, `\`, and the first byte of U+2028.
+fn distance(byte: u8) -> u8 {
+    let pairs = ((byte | 4) ^ b'&').min((byte | 2) ^ b'>');
+    (byte & !0x1f).min(pairs).min(byte ^ b'\\').min(byte ^ 0xE2)
 }
 
 /// Returns whether there may be characters to escape, besides those that every JSON writer escapes.
@@ -113,7 +131,8 @@ mod tests {
 
     #[test]
     fn text_needs_no_escape_if_it_is_written_unchanged() {
-        for text in ('\0'..'\u{3000}').map(String::from) {
+        let texts = ('\0'..'\u{3000}').flat_map(|it| [it.to_string(), format!("{it:x<40}")]);
+        for text in texts {
             let is_unchanged = json(&text) == format!("\"{text}\"");
             assert!(is_unchanged || !needs_no_escape(text.as_bytes()), "{text:?}");
             // Of the others, only those that share a byte with the line separators are examined.

@@ -46,7 +46,7 @@ pub(super) fn check_raw(headers: &HeaderMap) -> Result<(), Problem> {
 fn is_form(body: &[u8], is_known: impl Fn(&[u8]) -> bool) -> bool {
     let Some(start) = body.iter().position(|byte| *byte != b'&') else { return true };
     let body = &body[start..];
-    let name = &body[..memchr::memchr2(b'=', b'&', body).unwrap_or(body.len())];
+    let name = body.split(|byte| matches!(byte, b'=' | b'&')).next().unwrap_or_default();
     if is_known(name) || is_known(&decode(name)) {
         return true;
     }
@@ -62,7 +62,7 @@ fn is_unreserved(byte: u8) -> bool {
 
 /// Decodes urlencoded text. Text without escapes is returned as it is.
 pub(super) fn decode(text: &[u8]) -> Cow<'_, [u8]> {
-    if memchr::memchr2(b'+', b'%', text).is_none() {
+    if !text.iter().any(|byte| matches!(byte, b'+' | b'%')) {
         return Cow::Borrowed(text);
     }
     let mut decoded = text.to_vec();

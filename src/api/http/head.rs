@@ -21,6 +21,17 @@ pub(in crate::api) struct Head {
     pub(in crate::api) length: usize,
     /// The body that follows it.
     pub(in crate::api) body: Body,
+    /// The start and the end of the line with `Content-Length`; zero if there is none.
+    length_line: (usize, usize),
+}
+
+impl Head {
+    /// Removes `Content-Length` from the text of this head. Returns the new size of the head.
+    pub(super) fn remove_length(self, text: &mut [u8]) -> usize {
+        let (start, end) = self.length_line;
+        text.copy_within(end..self.length, start);
+        self.length - (end - start)
+    }
 }
 
 /// The body of a request, according to its head.
@@ -81,9 +92,10 @@ pub(in crate::api) fn check(bytes: &[u8]) -> Result<Option<Head>, Refusal> {
         match &mut fields {
             None => fields = Some(HeadFields::below(line)?),
             Some(fields) if line.is_empty() => {
-                return Ok(Some(Head { length: at, body: fields.body()? }));
+                let length_line = fields.length_line;
+                return Ok(Some(Head { length: at, body: fields.body()?, length_line }));
             }
-            Some(fields) => fields.add(line)?,
+            Some(fields) => fields.add(line, at)?,
         }
     }
 }
@@ -96,6 +108,7 @@ struct HeadFields {
     count: usize,
     hosts: usize,
     length: Option<u64>,
+    length_line: (usize, usize),
     is_chunked: bool,
 }
 
@@ -115,18 +128,20 @@ impl HeadFields {
         }
     }
 
-    fn add(&mut self, line: &[u8]) -> Result<(), Refusal> {
+    /// Checks a line whose CR LF ends at this position.
+    fn add(&mut self, line: &[u8], end: usize) -> Result<(), Refusal> {
         self.count += 1;
         if self.count > MOST_FIELDS {
             return Err(Refusal::TooLarge);
         }
-        if value_of(line, b"host").is_some() {
+        if value_of(line, b"Host").is_some() {
             self.hosts += 1;
-        } else if let Some(value) = value_of(line, b"content-length") {
+        } else if let Some(value) = value_of(line, b"Content-Length") {
             let is_first = self.length.is_none();
             self.length = number(value.trim_ascii()).filter(|_| is_first);
             self.length.ok_or(Refusal::Length)?;
-        } else if let Some(value) = value_of(line, b"transfer-encoding").map(<[u8]>::trim_ascii) {
+            self.length_line = (end - line.len() - "\r\n".len(), end);
+        } else if let Some(value) = value_of(line, b"Transfer-Encoding").map(<[u8]>::trim_ascii) {
             if self.is_chunked || !self.is_1_1 || !value.eq_ignore_ascii_case(b"chunked") {
                 return Err(Refusal::Coding);
             }
@@ -148,12 +163,12 @@ impl HeadFields {
     }
 }
 
-/// Returns the value of a field, with the spaces around it, if the line has this name.
-fn value_of<'l>(line: &'l [u8], name: &[u8]) -> Option<&'l [u8]> {
-    let (found, rest) = line.split_at_checked(name.len())?;
+/// Returns the value of a field, with the spaces around it, if the line has this name in any letter case.
+fn value_of<'l, const N: usize>(line: &'l [u8], name: &[u8; N]) -> Option<&'l [u8]> {
+    let (found, rest) = line.split_first_chunk::<N>()?;
     // Hardly any other name has the same length, so this is checked first.
     let value = rest.strip_prefix(b":")?;
-    found.eq_ignore_ascii_case(name).then_some(value)
+    (found == name || found.eq_ignore_ascii_case(name)).then_some(value)
 }
 
 /// Parses a number of digits only; `parse` would also accept a plus sign.
@@ -223,12 +238,24 @@ mod tests {
 
     const START: &str = "GET / HTTP/1.1\r\nHost: x\r\n";
 
-    fn check_text(text: &str) -> Result<Option<Head>, Refusal> {
-        check(text.as_bytes())
+    fn check_text(text: &str) -> Result<Option<(usize, Body)>, Refusal> {
+        Ok(check(text.as_bytes())?.map(|head| complete(head.length, head.body)))
     }
 
-    fn complete(length: usize, body: Body) -> Head {
-        Head { length, body }
+    fn complete(length: usize, body: Body) -> (usize, Body) {
+        (length, body)
+    }
+
+    #[test]
+    fn length_is_removed_wherever_it_is() {
+        for (before, after) in
+            [("", "Host: x\r\n"), ("Host: x\r\nA: 1\r\n", ""), ("Host:\r\n", "B:\r\n")]
+        {
+            let head = |length| format!("\r\nPUT / HTTP/1.1\r\n{before}{length}{after}\r\n");
+            let mut text = (head("content-LENGTH: 2\t\r\n") + "ab").into_bytes();
+            let length = check(&text).unwrap().unwrap().remove_length(&mut text);
+            assert_eq!(&text[..length], head("").as_bytes());
+        }
     }
 
     #[test]

@@ -10,7 +10,8 @@
 //! text, and they are written after the next status line.
 //!
 //! That status line must be the next thing that hyper writes. If hyper may still hold a part of an
-//! earlier response, no lines are accepted, and the handler uses the map.
+//! earlier response, no lines are accepted, and the handler uses the map. A parked response
+//! (`parked`) takes the place of hyper.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -33,6 +34,11 @@ impl HeaderLines {
     /// Notes that hyper gets a response. Returns the buffer for its lines, if they can be inserted.
     pub(super) fn begin_response(&mut self) -> Option<&mut Vec<u8>> {
         std::mem::take(&mut self.is_flushed).then_some(&mut self.text)
+    }
+
+    /// Returns whether hyper has nothing left to write.
+    pub(super) fn is_flushed(&self) -> bool {
+        self.is_flushed
     }
 
     /// Notes that hyper has nothing left to write.

@@ -33,6 +33,7 @@ impl<'r> Headers<'r> {
     }
 
     /// Returns the first header with a name, which must not be an ordinary one.
+    #[inline]
     pub(in crate::api) fn get(self, name: &HeaderName) -> Option<&'r HeaderValue> {
         debug_assert!(!is_ordinary(name), "{name} would not be found");
         if self.has_rare { self.all.get(name) } else { None }

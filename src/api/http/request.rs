@@ -158,6 +158,12 @@ impl Fields {
         Ok(fields)
     }
 
+    /// Removes all fields, and frees their text. Its memory stays reserved for the command that was made
+    /// from them.
+    pub(in crate::api) fn clear(&mut self) {
+        (self.known, self.text) = Default::default();
+    }
+
     /// Parses the query, if there is one.
     fn add_query<B>(&mut self, request: &Request<B>) {
         if let Some(query) = request.uri().query() {
@@ -190,7 +196,7 @@ impl Fields {
     }
 
     fn add_field(&mut self, text: &mut [u8], field: Range<usize>, seen: &mut [bool; NAMES.len()]) {
-        let separator = memchr::memchr(b'=', &text[field.clone()]);
+        let separator = text[field.clone()].iter().position(|byte| *byte == b'=');
         let name_end = separator.map_or(field.end, |at| field.start + at);
         let name = decode(&text[field.start..name_end]);
         match NAMES.iter().position(|known| known.as_bytes() == &*name) {

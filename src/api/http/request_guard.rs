@@ -11,6 +11,10 @@
 //! next head is found; after a chunked body nothing is checked, and the connection closes after the
 //! response (see `clients`).
 //!
+//! If a request in one piece has a small body, that goes to the handler through [`ConnectionState`], and hyper
+//! reads the head without `Content-Length`. hyper's channel for a body would wake the connection once more, and take
+//! a tenth of the instructions of a write.
+//!
 //! An invalid request is replaced by a substitute, and [`ConnectionState`] holds the reason. So the
 //! response is written by hyper, in order after those of earlier requests, and with the common
 //! headers. If hyper itself refuses a request, its empty response is replaced by one with a text.
@@ -38,8 +42,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
+use super::body::SMALL_BYTES;
 use super::connection_state::ConnectionState;
-use super::head::{self, Body, HEAD_BYTES, Refusal};
+use super::head::{self, Body, HEAD_BYTES, Head, Refusal};
 use super::http2_stream::Http2Stream;
 use super::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE};
 use super::socket::Socket;
@@ -168,18 +173,29 @@ impl RequestGuard {
         self.socket.tcp()
     }
 
-    /// Checks the head of the next request, unless the current one is still being read.
-    fn check(&mut self, bytes: &[u8]) -> Result<(), Refusal> {
+    /// Waits until there is something to read, which may be the end of an idle connection.
+    pub(super) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        // With TLS, received data may have left the socket already.
+        let is_silent = self.buffered.is_empty()
+            && matches!(&self.socket, Socket::Plain(tcp) if tcp.poll_read_ready(cx).is_pending());
+        self.is_closed |= is_silent && self.is_overdue(cx);
+        if is_silent && !self.is_closed { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    /// Checks the head of the next request, unless the current one is still being read. Returns it if it
+    /// is complete.
+    fn check(&mut self, bytes: &[u8]) -> Result<Option<Head>, Refusal> {
         if self.remaining > 0 || self.is_closed {
-            return Ok(());
+            return Ok(None);
         }
         let is_first = self.accepts_http2 && !self.state.has_request();
         if is_first && bytes.starts_with(HTTP2) && matches!(self.socket, Socket::Plain(_)) {
             // For hyper, the connection ends here.
             (self.is_http2, self.is_closed, self.deadline) = (true, true, None);
-            return Ok(());
+            return Ok(None);
         }
-        if let Some(head) = head::check(bytes)? {
+        let head = head::check(bytes)?;
+        if let Some(head) = head {
             self.remaining = match head.body {
                 Body::Bytes(length) => length.saturating_add(head.length as u64),
                 Body::Chunks => u64::MAX,
@@ -187,7 +203,7 @@ impl RequestGuard {
             self.deadline = None;
             self.state.expect_request();
         }
-        Ok(())
+        Ok(head)
     }
 
     /// Replaces the received data by the substitute request, and accepts no more.
@@ -224,11 +240,14 @@ impl RequestGuard {
         let fresh = &buffer.filled()[from..];
         if self.buffered.is_empty() {
             match self.check(fresh) {
-                Ok(()) if fresh.len() as u64 <= self.remaining => {
+                Ok(head) if fresh.len() as u64 <= self.remaining => {
                     self.count(fresh.len());
+                    if let Some(head) = head.filter(|_| self.remaining == 0) {
+                        self.divert_body(head, buffer, from);
+                    }
                     return true;
                 }
-                Ok(()) => {
+                Ok(_) => {
                     // An incomplete head has a time limit of its own.
                     self.deadline = (self.remaining == 0).then(|| Instant::now() + HEAD_LIMIT);
                 }
@@ -242,6 +261,16 @@ impl RequestGuard {
         self.buffered.extend_from_slice(fresh);
         buffer.set_filled(from);
         false
+    }
+
+    /// Takes a small body out of the whole request that the buffer has after `from`.
+    fn divert_body(&self, head: Head, buffer: &mut ReadBuf<'_>, from: usize) {
+        if matches!(head.body, Body::Bytes(1..=SMALL_BYTES)) {
+            let (text, body) = buffer.filled_mut()[from..].split_at_mut(head.length);
+            self.state.put_body(body.to_vec());
+            let length = head.remove_length(text);
+            buffer.set_filled(from + length);
+        }
     }
 
     /// Passes on buffered data, up to the end of the request and the capacity of `buffer`.
@@ -443,7 +472,7 @@ impl AsyncWrite for RequestGuard {
         self.socket.is_write_vectored()
     }
 
-    /// hyper calls this after each wakeup, once it has written all that it has.
+    /// hyper and a parked response call this after each wakeup, once they have written all they have.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         lock(&self.state.header_lines).flushed();
         let flushed = Pin::new(&mut self.socket).poll_flush(cx);

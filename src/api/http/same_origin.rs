@@ -118,7 +118,8 @@ impl SameOrigin {
             return Ok(None);
         }
         match origin.filter(|origin| self.allows_origin(origin.as_bytes())) {
-            Some(origin) => Ok(Some(Box::new(origin.clone()))),
+            // A clone would keep hyper's whole buffer in memory while a watch waits.
+            Some(origin) => Ok(HeaderValue::from_bytes(origin.as_bytes()).ok().map(Box::new)),
             None if is_read(method) => Ok(None),
             None => Err(cross_site()),
         }

@@ -85,9 +85,9 @@ pub(super) async fn set(
     key: KeyPath,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let (fields, id) = fields_of_write(client, &key, request, &SET).await?;
+    let (mut fields, id) = fields_of_write(client, &key, request, &SET).await?;
     if fields.flag("refresh")? {
-        return propose(client, refresh(key, &fields)?, id, &fields).await;
+        return propose(client, refresh(key, &fields)?, id, &mut fields).await;
     }
     let value = fields.value()?.ok_or(Problem::invalid("Set: Value Required"))?;
     let ttl = fields.ttl()?;
@@ -101,7 +101,7 @@ pub(super) async fn set(
         (None, true) => Command::Create { key, value, ttl },
         (None, false) => Command::Set { key, value, ttl },
     };
-    propose(client, command, id, &fields).await
+    propose(client, command, id, &mut fields).await
 }
 
 /// Makes the command that moves the deadline of a key. Clients of etcd 2 also send
@@ -124,12 +124,12 @@ pub(super) async fn test_and_set(
     key: KeyPath,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let (fields, id) = fields_of_write(client, &key, request, &TEST_AND_SET).await?;
+    let (mut fields, id) = fields_of_write(client, &key, request, &TEST_AND_SET).await?;
     let prev_value = fields.prev_value(NO_PREV_VALUE)?.ok_or(Problem::invalid(NO_PREV_VALUE))?;
     let value = fields.value()?.ok_or(Problem::invalid("TestAndSet: Value Required"))?;
     let ttl = fields.ttl()?;
     let command = Command::TestAndSet(TestAndSet { key, prev_value, value, ttl });
-    propose(client, command, id, &fields).await
+    propose(client, command, id, &mut fields).await
 }
 
 /// Deletes a key, with `prevValue` only if it has that value; or an empty directory, or one with
@@ -139,7 +139,7 @@ pub(super) async fn delete(
     key: KeyPath,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let (fields, id) = fields_of_write(client, &key, request, &DELETE).await?;
+    let (mut fields, id) = fields_of_write(client, &key, request, &DELETE).await?;
     if fields.flag("recursive")? {
         if fields.prev_value("Delete: PrevValue Required")?.is_some() {
             return Err(Problem::invalid("Delete: PrevValue And Recursive Cannot Be Combined"));
@@ -154,7 +154,7 @@ pub(super) async fn delete(
         (None, true) => Command::DeleteDir { key },
         (None, false) => Command::Delete { key },
     };
-    propose(client, command, id, &fields).await
+    propose(client, command, id, &mut fields).await
 }
 
 /// Deletes a key, or a directory with everything below it, with one command.
@@ -229,9 +229,10 @@ async fn propose(
     client: &Client,
     command: Command,
     id: Option<RequestId>,
-    fields: &Fields,
+    fields: &mut Fields,
 ) -> Result<Answer, Problem> {
     let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    fields.clear();
     let command = match id {
         Some(id) => client.once(id, command),
         None => command,

@@ -102,7 +102,11 @@ pub(in crate::api) async fn gateway(
         return Err(Problem::method("POST"));
     }
     let connection = Arc::clone(&request.connection);
-    let Some((body, _memory)) = read_message(request.body_mut(), BODY_BYTES).await else {
+    let body = match request.small_body.take() {
+        Some(body) => Some((body, None)),
+        None => read_message(request.body_mut(), BODY_BYTES).await,
+    };
+    let Some((body, _memory)) = body else {
         return Err(Problem::invalid("Body Incomplete, Or Larger Than 2 MiB").closing());
     };
     let body = match check(body) {
