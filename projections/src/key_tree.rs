@@ -254,6 +254,11 @@ impl KeyTree {
         Self { attachments, ..tree }
     }
 
+    /// Drops the tree, and calls `step` after every few hundred keys that no copy shares.
+    pub(crate) fn drop_in_steps(self, mut step: impl FnMut()) {
+        self.files.drop_in_steps(&mut step);
+    }
+
     /// Sets the counter of revisions of a restored tree.
     pub(crate) fn counting_from(self, revisions: RevisionCounter) -> Self {
         Self { revisions, ..self }

@@ -229,6 +229,12 @@ impl State {
         counter.into_iter().chain(nodes).chain(events).chain(requests).chain(secrets)
     }
 
+    /// Drops the state, and calls `step` after every few hundred keys that no copy shares. The caller can
+    /// pause there, since freeing much memory at once delays the allocations of other threads.
+    pub fn drop_in_steps(self, step: impl FnMut()) {
+        self.tree.drop_in_steps(step);
+    }
+
     /// Restores a state from items without revisions: it counts them from 1 again. `ring_capacity` is
     /// the maximum number of events in the watch ring.
     ///

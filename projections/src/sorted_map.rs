@@ -137,6 +137,19 @@ impl<K, V> SortedMap<K, V> {
         entries.enter(&self.root);
         entries
     }
+
+    /// Drops the map, and calls `step` after each branch that no copy shares.
+    pub(crate) fn drop_in_steps(self, step: &mut impl FnMut()) {
+        let mut nodes = vec![self.root];
+        while let Some(node) = nodes.pop() {
+            if let Node::Branch(children) = node
+                && let Some(children) = Arc::into_inner(children)
+            {
+                nodes.extend(children.into_iter().map(|(_, child)| child));
+                step();
+            }
+        }
+    }
 }
 
 impl<K: Ord + Clone, V: Clone> Node<K, V> {

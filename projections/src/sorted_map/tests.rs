@@ -137,3 +137,19 @@ fn leaves_have_little_unused_memory_in_any_order() {
         assert!(capacity(&map.root) * 100 <= map.len() * 115, "{factor}");
     }
 }
+
+#[test]
+fn dropping_a_copy_takes_a_step_for_each_branch_of_its_own() {
+    let mut map: Map = (0..KEYS).zip(0..).collect();
+    let steps = |copy: Map| {
+        let mut steps = 0;
+        copy.drop_in_steps(&mut || steps += 1);
+        steps
+    };
+    assert_eq!(steps(map.clone()), 0);
+    let copy = map.clone();
+    map.insert(0, 0);
+    map.insert(KEYS - 1, KEYS - 1);
+    assert_eq!(steps(copy), 3, "the root, and its first and last child");
+    compare(&map, &(0..KEYS).zip(0..).collect());
+}

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use etcd_log::{IoError, LogStorage};
 use tokio::sync::mpsc;
@@ -18,6 +19,10 @@ use crate::util::task;
 
 /// The disk space that must stay free in addition, in bytes.
 const MARGIN: u64 = 16 << 20;
+
+/// A checkpoint is freed with a pause after every so many steps: about 0.3 ms of work.
+const STEPS: u32 = 8;
+const PAUSE: Duration = Duration::from_millis(1);
 
 /// A handle to the writer's task, which ends when the handle is dropped.
 #[derive(Debug)]
@@ -55,9 +60,7 @@ impl CheckpointWriter {
                         tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
                     }
                 }
-                // It alone has the old values of all keys that have changed meanwhile. Freeing them
-                // would delay all requests.
-                blocking(move || drop(checkpoint)).await;
+                blocking(move || free(checkpoint)).await;
             }
         });
         Self { queue, disk, last_bytes }
@@ -81,6 +84,18 @@ impl CheckpointWriter {
             Err(_) => false,
         }
     }
+}
+
+/// Frees a written checkpoint, which alone has the old values of all keys that have changed meanwhile.
+/// At full speed, that would hold the allocator's lock, and so delay all requests.
+fn free(checkpoint: Checkpoint) {
+    let mut steps = 0_u32;
+    checkpoint.state.drop_in_steps(|| {
+        steps += 1;
+        if steps.is_multiple_of(STEPS) {
+            std::thread::sleep(PAUSE);
+        }
+    });
 }
 
 /// Returns the size of the newest existing checkpoint.
