@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use etcd_log::UserName;
 use tokio::net::TcpStream;
 
-use super::http::request_guard::FullFlag;
+use super::http::full_flag::FullFlag;
 use crate::util::lock::lock;
 use crate::util::network::network;
 use crate::util::rate_limit::RateLimit;

@@ -22,10 +22,11 @@ use tokio::task::JoinSet;
 use super::http::connection::{connection, prepare};
 use super::http::connection_budget::ConnectionBudget;
 use super::http::error_code::{ErrorCode, X_ETCD_ERROR};
+use super::http::full_flag::FullFlag;
 use super::http::protocol_detection::{
     HANDSHAKE, HANDSHAKE_FAILURE, PEERS_ONLY, first_byte, refuse,
 };
-use super::http::request_guard::{FullFlag, RequestGuard};
+use super::http::request_guard::RequestGuard;
 use super::http::socket::Socket;
 use crate::node::{Node, Shutdown};
 use crate::peers::{

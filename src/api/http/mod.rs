@@ -11,6 +11,7 @@ pub(super) mod connection_state;
 pub mod error_code;
 pub(super) mod escapes;
 mod form;
+pub(super) mod full_flag;
 pub(super) mod grpc;
 pub(super) mod handler_allocation;
 pub(super) mod head;

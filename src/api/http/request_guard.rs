@@ -33,7 +33,7 @@ use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -44,6 +44,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::body::SMALL_BYTES;
 use super::connection_state::ConnectionState;
+use super::full_flag::FullFlag;
 use super::head::{self, Body, HEAD_BYTES, Head, Refusal};
 use super::http2_stream::Http2Stream;
 use super::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE};
@@ -79,21 +80,6 @@ const REFUSAL_WITH_TEXT: &[u8] =
 /// The beginning of an HTTP/2 connection without TLS (RFC 9113, section 3.4), up to the part that every
 /// complete head has.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n";
-
-/// A flag that is set while all slots of a port or an address are taken. Its connections share it.
-#[derive(Clone, Debug, Default)]
-pub(in crate::api) struct FullFlag(Arc<AtomicBool>);
-
-impl FullFlag {
-    /// Sets or clears the flag.
-    pub(in crate::api) fn set(&self, is_full: bool) {
-        self.0.store(is_full, Ordering::Relaxed);
-    }
-
-    pub(in crate::api) fn is_full(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// The guard of one connection.
 #[derive(Debug)]

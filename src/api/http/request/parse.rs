@@ -1,0 +1,66 @@
+//! Finds the fields in urlencoded text.
+
+use std::ops::Range;
+
+use hyper::Request;
+
+use super::{Fields, NAMES};
+use crate::api::http::form::{decode, decode_in_place};
+
+/// How much of an unknown name is stored: more than is ever shown.
+const NOTED_BYTES: usize = 512;
+
+impl Fields {
+    /// Parses the query, if there is one.
+    pub(super) fn add_query<B>(&mut self, request: &Request<B>) {
+        if let Some(query) = request.uri().query() {
+            self.add(query.as_bytes());
+        }
+    }
+
+    /// Parses urlencoded text.
+    pub(super) fn add(&mut self, text: &[u8]) {
+        let start = self.text.len();
+        // The body may be large.
+        self.text.reserve_exact(text.len());
+        self.text.extend_from_slice(text);
+        self.parse(start);
+    }
+
+    /// Parses the text from this byte on.
+    pub(super) fn parse(&mut self, mut start: usize) {
+        let mut text = std::mem::take(&mut self.text);
+        let mut seen = [false; NAMES.len()];
+        while start < text.len() {
+            let end = memchr::memchr(b'&', &text[start..]).map_or(text.len(), |at| start + at);
+            // Empty fields are ignored, as after a trailing `&`.
+            if start < end {
+                self.add_field(&mut text, start..end, &mut seen);
+            }
+            start = end + 1;
+        }
+        self.text = text;
+    }
+
+    fn add_field(&mut self, text: &mut [u8], field: Range<usize>, seen: &mut [bool; NAMES.len()]) {
+        let separator = text[field.clone()].iter().position(|byte| *byte == b'=');
+        let name_end = separator.map_or(field.end, |at| field.start + at);
+        let name = decode(&text[field.start..name_end]);
+        match NAMES.iter().position(|known| known.as_bytes() == &*name) {
+            Some(at) if seen[at] => self.repeated = self.repeated.or(Some(NAMES[at])),
+            Some(at) => {
+                seen[at] = true;
+                if self.known.iter().all(|(found, _)| *found != NAMES[at]) {
+                    let start = field.end.min(name_end + 1);
+                    let length = decode_in_place(&mut text[start..field.end]);
+                    self.known.push((NAMES[at], start..start + length));
+                }
+            }
+            None if self.unknown.is_none() => {
+                let beginning = &name[..name.len().min(NOTED_BYTES)];
+                self.unknown = Some(String::from_utf8_lossy(beginning).into_owned());
+            }
+            None => {}
+        }
+    }
+}
