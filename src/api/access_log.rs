@@ -104,7 +104,7 @@ pub(super) struct AccessLogEntry {
     ids: Option<Box<Ids>>,
     /// Whether the request waits for an event, and may take any time.
     pub(super) may_wait: bool,
-    /// When the proposer queued the command, and when it took it from the queue.
+    /// When the command began to wait for the proposer, and when that took it from the queue.
     proposed_at: Option<(Instant, Instant)>,
 }
 

@@ -15,12 +15,13 @@ use super::lock::lock;
 /// The most timers that are kept.
 const MOST: usize = 1024;
 
-/// Unused timers. Clones share them. Each wakes its last task once more, for nothing.
+/// Unused timers. Clones share them. Until its last deadline, each keeps the allocation of its last
+/// task, and then wakes that task for nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers(Arc<Mutex<Vec<Pin<Box<Sleep>>>>>);
 
 impl Timers {
-    /// Waits for a future, as [`tokio::time::timeout_at`]. Returns `None` after the deadline.
+    /// Waits for a future, which must not be always busy. Returns `None` after the deadline.
     pub(crate) async fn until<F: Future>(
         &self,
         deadline: Instant,

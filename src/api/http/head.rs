@@ -6,7 +6,8 @@
 //! requests hyper refuses itself, but without an explanation.
 //!
 //! This is not a parser. It checks line endings, the version and three fields, and finds the length
-//! of the request. hyper validates names, values and the target.
+//! of the request. hyper validates the target, and the names and values that it gets: it may not get
+//! `Content-Length`.
 
 /// The maximum size of a head.
 pub(in crate::api) const HEAD_BYTES: usize = 16 << 10;
@@ -138,7 +139,7 @@ impl HeadFields {
             self.hosts += 1;
         } else if let Some(value) = value_of(line, b"Content-Length") {
             let is_first = self.length.is_none();
-            self.length = number(value.trim_ascii()).filter(|_| is_first);
+            self.length = number(trim_blanks(value)).filter(|_| is_first);
             self.length.ok_or(Refusal::Length)?;
             self.length_line = (end - line.len() - "\r\n".len(), end);
         } else if let Some(value) = value_of(line, b"Transfer-Encoding").map(<[u8]>::trim_ascii) {
@@ -169,6 +170,14 @@ fn value_of<'l, const N: usize>(line: &'l [u8], name: &[u8; N]) -> Option<&'l [u
     // Hardly any other name has the same length, so this is checked first.
     let value = rest.strip_prefix(b":")?;
     (found == name || found.eq_ignore_ascii_case(name)).then_some(value)
+}
+
+/// Removes the spaces and tabs around a value. `trim_ascii` would also remove CR and form feed.
+fn trim_blanks(mut value: &[u8]) -> &[u8] {
+    while let [b' ' | b'\t', rest @ ..] | [rest @ .., b' ' | b'\t'] = value {
+        value = rest;
+    }
+    value
 }
 
 /// Parses a number of digits only; `parse` would also accept a plus sign.
@@ -290,6 +299,8 @@ mod tests {
             ("Content-Length: 1, 1\r\n", Refusal::Length),
             ("Content-Length: +1\r\n", Refusal::Length),
             ("Content-Length:\r\n", Refusal::Length),
+            ("Content-Length: 7\r\r\n", Refusal::Length),
+            ("Content-Length:\u{c}7\r\n", Refusal::Length),
             ("Content-Length: 18446744073709551616\r\n", Refusal::Length),
             ("Transfer-Encoding: gzip, chunked\r\n", Refusal::Coding),
             ("Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n", Refusal::Coding),

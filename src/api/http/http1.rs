@@ -70,6 +70,7 @@ impl<S: Handler> Http1<S> {
     /// Ends the connection after the current response, or at once if there is none.
     pub(super) fn close_after_response(&mut self) {
         if matches!(self.stage, Some(Stage::Idle(..))) {
+            // It closes the socket in the same way as that of any other idle connection.
             self.enter_hyper();
         }
         self.state.forbid_parking();
@@ -104,8 +105,9 @@ impl<S: Handler> Http1<S> {
         self.stage = Some(Stage::Hyper(Box::new(served)));
     }
 
+    /// Parks the connection for a response, or makes it idle if there is none.
     #[cold]
-    fn leave_hyper(&mut self, response: Option<ParkedResponse>) {
+    fn wait_outside_hyper(&mut self, response: Option<ParkedResponse>) {
         let (guard, handler) = self.take_parts();
         self.stage = Some(match response {
             Some(response) => Stage::Parked(guard, handler, response),
@@ -129,7 +131,9 @@ impl<S: Handler> Future for Http1<S> {
                     let polled = Pin::new(&mut **served).poll(cx).map_err(io::Error::other);
                     // Also taken if hyper has ended: it refers to the state, and would never be freed.
                     match this.state.take_parked().filter(|_| polled.is_pending()) {
-                        Some(response) => this.leave_hyper(Some(ParkedResponse::new(response))),
+                        Some(response) => {
+                            this.wait_outside_hyper(Some(ParkedResponse::new(response)))
+                        }
                         None => return polled,
                     }
                 }
@@ -138,7 +142,7 @@ impl<S: Handler> Future for Http1<S> {
                     if response.is_last {
                         return Pin::new(guard).poll_shutdown(cx);
                     }
-                    this.leave_hyper(None);
+                    this.wait_outside_hyper(None);
                 }
             }
         }

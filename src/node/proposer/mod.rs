@@ -147,9 +147,9 @@ impl Proposer {
         Self { queue, load, timers: Timers::default(), consensus }
     }
 
-    /// Proposes a command, and waits for its outcome up to `limit` after `begun`. Retries while there is no leader, as nothing
-    /// has been proposed then. A command with a request id is idempotent, and is also retried if it
-    /// may have been proposed. Notes when the command entered a batch.
+    /// Proposes a command, and waits for its outcome up to `limit` after `begun`. Retries while there
+    /// is no leader, as nothing has been proposed then. A command with a request id is idempotent, and
+    /// is also retried if it may have been proposed. Notes when the command entered a batch.
     pub(crate) async fn propose(
         &self,
         command: Command,
@@ -226,7 +226,7 @@ impl Proposer {
         only_in: Option<Term>,
         ticket: &mut Option<QueueTicket>,
     ) -> Result<Outcome, WriteError> {
-        ticket.insert(self.queue.push(command, only_in).await?).answer().await
+        ticket.insert(self.queue.push(command, only_in).await?).answered().await
     }
 
     /// Proposes commands that another machine forwarded. Returns their position in the log once

@@ -14,7 +14,7 @@ use etcd_log::{Command, Term};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::ticket::{QueueTicket, QueuedCommand, pending};
+use super::ticket::{QueueTicket, QueuedCommand, share};
 use crate::node::error::{Unavailable, WriteError};
 use crate::node::keep_alive::keeps_alive;
 use crate::peers::{LogPosition, ProposalError};
@@ -134,15 +134,13 @@ impl Queue {
         let is_long = command.size() > LONG_BYTES;
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
-        let (queued, ticket) = pending(command, space);
+        let (queued, ticket) = share(command, space);
         let request = Queued::Command { queued, bytes, arrived, only_in, keeps_alive };
-        // Both only close with the proposer's task.
-        match self.requests.try_send(request) {
-            Ok(()) => {}
-            Err(unsent) => {
-                let sending = Box::pin(self.requests.send(unsent.into_inner()));
-                sending.await.map_err(|_| Unavailable::NoLeader)?;
-            }
+        // There is nearly always a slot, and the future that waits for one is large.
+        if let Err(unsent) = self.requests.try_send(request) {
+            let sending = Box::pin(self.requests.send(unsent.into_inner()));
+            // The channel only closes with the proposer's task.
+            sending.await.map_err(|_| Unavailable::NoLeader)?;
         }
         Ok(ticket)
     }
@@ -176,7 +174,7 @@ impl Queue {
             (&self.space, MAX_QUEUED_BYTES)
         };
         let permits = u32::try_from(bytes.min(most)).expect("the queue is no larger");
-        // This does not overtake requests that wait.
+        // Faster than a wait that ends at once. It does not overtake requests that wait.
         if let Ok(space) = Arc::clone(space).try_acquire_many_owned(permits) {
             return space;
         }

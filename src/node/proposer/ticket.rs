@@ -45,10 +45,7 @@ struct Shared {
 }
 
 /// Returns both sides of a command that has its space in the queue.
-pub(super) fn pending(
-    command: Command,
-    space: OwnedSemaphorePermit,
-) -> (QueuedCommand, QueueTicket) {
+pub(super) fn share(command: Command, space: OwnedSemaphorePermit) -> (QueuedCommand, QueueTicket) {
     let pending = Some((command, space));
     let shared = Shared { pending, taken_at: None, answer: None, waiting: None };
     let shared = Arc::new(Mutex::new(shared));
@@ -89,7 +86,7 @@ impl Drop for QueuedCommand {
 
 impl QueueTicket {
     /// Waits for the answer, which is returned once.
-    pub(super) fn answer(&self) -> impl Future<Output = Result<Outcome, WriteError>> {
+    pub(super) fn answered(&self) -> impl Future<Output = Result<Outcome, WriteError>> {
         poll_fn(|cx| {
             let mut shared = lock(&self.shared);
             if let Some(answer) = shared.answer.take() {
@@ -133,13 +130,13 @@ mod tests {
         limit::begin();
         for is_answered in [true, false] {
             let space = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
-            let (queued, ticket) = pending(Command::Skip {}, space);
+            let (queued, ticket) = share(Command::Skip {}, space);
             task::spawn(async move {
                 if is_answered {
                     queued.answer(Err(Unavailable::NoLeader.into()));
                 }
             });
-            let is_unknown = matches!(ticket.answer().await.unwrap_err(), WriteError::Unknown);
+            let is_unknown = matches!(ticket.answered().await.unwrap_err(), WriteError::Unknown);
             assert_eq!(is_unknown, !is_answered);
         }
     }

@@ -60,7 +60,9 @@ impl CheckpointWriter {
                         tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
                     }
                 }
-                blocking(move || free(checkpoint)).await;
+                // The next checkpoint holds old values too, so it must not wait.
+                let pause = if waiting.is_empty() { PAUSE } else { Duration::ZERO };
+                blocking(move || free(checkpoint, pause)).await;
             }
         });
         Self { queue, disk, last_bytes }
@@ -86,14 +88,14 @@ impl CheckpointWriter {
     }
 }
 
-/// Frees a written checkpoint, which alone has the old values of all keys that have changed meanwhile.
+/// Frees a written checkpoint, which has the old values of all keys that have changed meanwhile.
 /// At full speed, that would hold the allocator's lock, and so delay all requests.
-fn free(checkpoint: Checkpoint) {
+fn free(checkpoint: Checkpoint, pause: Duration) {
     let mut steps = 0_u32;
     checkpoint.state.drop_in_steps(|| {
         steps += 1;
         if steps.is_multiple_of(STEPS) {
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(pause);
         }
     });
 }
