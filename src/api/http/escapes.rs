@@ -70,28 +70,28 @@ impl Formatter for AsGoDid {
     }
 }
 
-/// Returns whether a text certainly has no character to escape. The loop has neither an early exit
-/// nor a comparison, so that the compiler vectorizes it well.
+/// Returns whether a text certainly has no character to escape. The loop has no early exit, so that
+/// the compiler vectorizes it.
 pub(super) fn needs_no_escape(bytes: &[u8]) -> bool {
     // Most keys are too short for that.
     if bytes.len() < 32 {
         let is_plain = &*IS_PLAIN;
         return bytes.iter().all(|byte| is_plain[usize::from(*byte)]);
     }
-    bytes.iter().fold(u8::MAX, |least, byte| least.min(distance(*byte))) != 0
+    bytes.iter().fold(0, |found, byte| found | u8::from(may_need_escape(*byte))) == 0
 }
 
 /// Whether each byte certainly needs no escape.
 static IS_PLAIN: LazyLock<[bool; 256]> = LazyLock::new(|| {
     let mut is_plain = [false; 256];
-    (0..=u8::MAX).for_each(|byte| is_plain[usize::from(byte)] = distance(byte) != 0);
+    (0..=u8::MAX).for_each(|byte| is_plain[usize::from(byte)] = !may_need_escape(byte));
     is_plain
 });
 
-/// Returns zero for control characters, `"` and `&`, `<` and `>`, `\`, and the first byte of U+2028.
-fn distance(byte: u8) -> u8 {
-    let pairs = ((byte | 4) ^ b'&').min((byte | 2) ^ b'>');
-    (byte & !0x1f).min(pairs).min(byte ^ b'\\').min(byte ^ 0xE2)
+/// Returns whether a byte is a control character, `"` or `&`, `<` or `>`, `\`, or the first one of U+2028.
+#[expect(clippy::needless_bitwise_bool, reason = "without an early exit, loops are vectorized")]
+fn may_need_escape(byte: u8) -> bool {
+    (byte < b' ') | (byte | 4 == b'&') | (byte | 2 == b'>') | (byte == b'\\') | (byte == 0xE2)
 }
 
 /// Returns whether there may be characters to escape, besides those that every JSON writer escapes.

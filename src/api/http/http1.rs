@@ -132,7 +132,7 @@ impl<S: Handler> Future for Http1<S> {
                     // Also taken if hyper has ended: it refers to the state, and would never be freed.
                     match this.state.take_parked().filter(|_| polled.is_pending()) {
                         Some(response) => {
-                            this.wait_outside_hyper(Some(ParkedResponse::new(response)))
+                            this.wait_outside_hyper(Some(ParkedResponse::new(response)));
                         }
                         None => return polled,
                     }
