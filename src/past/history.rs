@@ -71,7 +71,7 @@ impl Past {
         index: Index,
         limit: Duration,
     ) -> Result<Option<Arc<Event>>, PastError> {
-        let (key, at) = (KeyPath::root(), Some(PointInTime::Index(index)));
+        let (key, at) = (KeyPath::top(), Some(PointInTime::Index(index)));
         let query = HistoryQuery { key, recursive: true, from: at, to: at, reverse: false };
         let events = self.past_events(query, LogTime(0), limit).await?;
         let mut events = PastEvents { has_refreshes: true, ..events };

@@ -51,7 +51,7 @@ const TRIES: usize = 20;
 /// What to restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreQuery {
-    /// The key, which is restored with everything below it.
+    /// The key, which is restored with everything below it; [`KeyPath::top`] for all keys.
     pub key: KeyPath,
     /// The point in time to restore.
     pub at: PointInTime,
@@ -284,7 +284,7 @@ impl Past {
             return Ok(ComputedRestore { command, changed: 0, is_current: true });
         }
         let events = self.events.clone().ok_or(PastError::NoStore)?;
-        let (newest, key) = (self.published.position(), command.key.clone());
+        let (newest, key) = (self.published.position(), query.key.clone());
         let looking =
             deadline.within(move || is_untouched(&events, (base, newest), &key, deadline));
         let is_current = looking.await?;
@@ -336,7 +336,9 @@ impl Past {
             self.check_unchanged(events, (index, base), &query.key, deadline)?;
         }
         let touched = touched(events, (then, base), &query.key, deadline)?;
-        let view = self.take_back(events, view, then, &query.key, deadline)?;
+        // The plan also needs the past of a file that is in the way.
+        let examined = now.file_above(&query.key).unwrap_or_else(|| query.key.clone());
+        let view = self.take_back(events, view, then, &examined, deadline)?;
         let plan = plan(query, &touched, (then, &view.tree), (base, &now))?;
         Ok((plan, view))
     }

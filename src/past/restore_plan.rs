@@ -29,14 +29,16 @@ pub(super) fn plan(
     let planner = Planner { now, then: tree, ttl: query.ttl, times: (then.time, base.time) };
     let targets: Vec<_> = keys.iter().filter_map(|key| planner.target(key)).collect();
     let comes_back = |target: &Target<'_>| target.set.is_some();
-    match now.file_above(&query.key) {
-        Some(file) if targets.iter().any(comes_back) => {
-            return Err(PastError::Refused(Rejection::NotADirectory(file)));
-        }
-        Some(_) | None => {}
+    // Clients of etcd v3 put keys below files. Such a key comes back below its file.
+    let blocks = |above: &KeyPath| query.key.is_clean() && file(tree, above).is_none();
+    if let Some(above) = now.file_above(&query.key).filter(blocks)
+        && targets.iter().any(comes_back)
+    {
+        return Err(PastError::Refused(Rejection::NotADirectory(above)));
     }
     let changes = planner.changes(&keys, &targets, &query.key);
-    let command = Restore { key: query.key.clone(), at: then.index, base: base.index, changes };
+    let key = if query.key.is_top() { KeyPath::root() } else { query.key.clone() };
+    let command = Restore { key, at: then.index, base: base.index, changes };
     check_size(&command)?;
     Ok(Plan { command, diff: targets.into_iter().map(Target::net).collect() })
 }
@@ -154,10 +156,8 @@ impl<'a> Planner<'a> {
             let mut above = key.parent();
             while let Some(directory) = above.filter(|directory| top.covers(directory)) {
                 above = directory.parent();
-                let is_new = self.now.get(&directory) == Some(&TreeNode::Directory)
-                    && self.then.get(&directory) != Some(&TreeNode::Directory);
-                if is_new {
-                    made.insert((std::cmp::Reverse(directory.parts().count()), directory));
+                if self.now.is_directory(&directory) && !self.then.is_directory(&directory) {
+                    made.insert((std::cmp::Reverse(directory.levels().count()), directory));
                 }
             }
         }

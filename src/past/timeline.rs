@@ -32,7 +32,7 @@ impl Past {
     ) -> Result<Vec<TimelinePart>, PastError> {
         let deadline = Deadline::after(limit);
         let ends = self.once_stored(deadline, || self.divide(parts, deadline)).await?;
-        if prefix.is_root() {
+        if prefix.is_root() || prefix.is_top() {
             let changes = ends.windows(2).map(|two| Some(two[1].event.0 - two[0].event.0));
             return Ok(ends.iter().skip(1).copied().zip(changes).collect());
         }

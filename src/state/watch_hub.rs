@@ -179,7 +179,8 @@ impl Prefixes {
     fn notify(&self, event: &Event) {
         notify_above(&self.below, event);
         if !self.children.is_empty()
-            && let Some(directory) = event.key.ancestors().nth(1)
+            // A key without a slash is a child of the top, whose path is empty.
+            && let directory = event.key.ancestors().nth(1).unwrap_or_default()
             && let Some(entry) = self.children.get(directory)
         {
             entry.signal.notify(event.number);

@@ -3,6 +3,7 @@
 
 mod concurrent_restores;
 mod errors;
+mod exact_keys;
 mod health;
 mod http;
 mod large;

@@ -20,7 +20,8 @@ use super::numbers::Index;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Restore {
-    /// The root of the restored subtree.
+    /// The root of the restored subtree. The log has no key for the directory of all keys, so a
+    /// restore of that names `/`: see [`Self::scope`].
     pub key: KeyPath,
     /// The index whose state is restored.
     pub at: Index,
@@ -63,6 +64,12 @@ impl Restore {
     /// The maximum encoded size of a restore, in bytes: that of any command, without the request id
     /// around it.
     pub const MOST_BYTES: usize = (8 << 20) - (4 << 10);
+
+    /// Returns the directory that contains all changes: the key, or the directory of all keys.
+    pub fn scope(&self) -> KeyPath {
+        let is_within = self.changes.iter().all(|change| self.key.covers(change.key()));
+        if is_within { self.key.clone() } else { KeyPath::top() }
+    }
 
     /// Sums up the sizes of all texts, and a constant for each change.
     pub(super) fn sum(&self, size: impl Fn(&str) -> usize) -> usize {

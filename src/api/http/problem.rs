@@ -230,6 +230,9 @@ pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
     let Denied { by, wanted } = denied;
     let Some(user) = by else { return "User Or Token Required".to_owned() };
     match wanted {
+        Permission::Read(key) | Permission::ReadBelow(key) if key.is_top() => {
+            format!("Not Permitted: {user} May Not Read All Keys")
+        }
         Permission::Read(key) | Permission::ReadBelow(key) => {
             format!("Not Permitted: {user} May Not Read {key}")
         }

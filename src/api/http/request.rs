@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use etcd_log::{EventNumber, Index, KeyPath, KeyRange, Right, Ttl, encode_value};
+use etcd_log::{EventNumber, Index, KeyRange, Right, Ttl, UserName, encode_value};
 use hyper::Request;
 
 use super::api_request::ApiRequest;
@@ -22,9 +22,8 @@ use crate::node::{Client, Freshness, PointInTime, TtlPolicy};
 use crate::security::PASSWORD_BYTES;
 use crate::state::filter::Actions;
 use crate::util::blocking::{LONG_BYTES, busy, busy_limited};
-use key::key_in;
 
-pub(in crate::api) use key::key;
+pub(in crate::api) use key::{key, start_field};
 
 /// The default time limit of a request.
 pub(in crate::api) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
@@ -36,7 +35,7 @@ const LONGEST_LIMIT: f64 = 365.0 * 24.0 * 3600.0;
 const LONGEST_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields. Of unknown ones, only the first is stored.
-const NAMES: [&str; 39] = [
+const NAMES: [&str; 41] = [
     "value",
     "raw",
     "prevValue",
@@ -76,6 +75,8 @@ const NAMES: [&str; 39] = [
     "match",
     "refresh",
     "exact",
+    "all",
+    "by",
 ];
 
 /// The fields of a request. A field in the body takes precedence over one in the query. If a name
@@ -186,6 +187,11 @@ impl Fields {
         Some(&self.text[value.clone()])
     }
 
+    /// Returns whether the request has a field.
+    pub(in crate::api) fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
     /// Returns a field as text; `None` if it is empty.
     pub(in crate::api) fn text(&self, name: &str) -> Result<Option<Arc<str>>, Problem> {
         let Some(bytes) = self.get(name).filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
@@ -210,29 +216,6 @@ impl Fields {
             None | Some(b"false" | b"0") => Ok(false),
             Some(b"true" | b"1") => Ok(true),
             Some(_) => Err(not_a_flag(name)),
-        }
-    }
-
-    /// Returns a field that names a key.
-    pub(in crate::api) fn key(&self, name: &str) -> Result<Option<KeyPath>, Problem> {
-        self.get(name).map(key_in).transpose()
-    }
-
-    /// Returns the key of a request: that of its path, or `exact`, which is not cleaned. Clients of etcd v3
-    /// write keys that no path names. The empty text stands for the directory that contains all keys.
-    pub(in crate::api) fn exact_or(&self, path: KeyPath) -> Result<KeyPath, Problem> {
-        match self.get("exact") {
-            None => Ok(path),
-            Some(_) if !path.is_root() => {
-                Err(Problem::invalid("Exact And A Key In The Path Cannot Be Combined"))
-            }
-            Some(b"") => Ok(KeyPath::top()),
-            Some(bytes) => {
-                let key = str::from_utf8(bytes).ok().and_then(|text| KeyPath::exact(text).ok());
-                key.ok_or(Problem::invalid(
-                    "Exact Must Be UTF-8, With At Most 4096 Bytes And 128 Parts",
-                ))
-            }
         }
     }
 
@@ -318,6 +301,13 @@ impl Fields {
             .map_err(|_| Problem::unknown(&format!("{shown}: Neither An Index Nor A Time"), &text))
     }
 
+    /// Returns the user whose changes are requested.
+    pub(in crate::api) fn by(&self) -> Result<Option<UserName>, Problem> {
+        let Some(bytes) = self.get("by") else { return Ok(None) };
+        let name = String::from_utf8_lossy(bytes);
+        name.parse().map(Some).map_err(|_| Problem::unknown("By: Not The Name Of A User", &name))
+    }
+
     /// Returns the size of a quota.
     pub(in crate::api) fn bytes(&self) -> Result<Option<NonZeroU64>, Problem> {
         let Some(text) = self.text("bytes")? else { return Ok(None) };
@@ -373,24 +363,6 @@ impl Fields {
     pub(in crate::api) fn range(&self) -> Result<Option<KeyRange>, Problem> {
         let Some(range) = self.text("range")? else { return Ok(None) };
         range.parse().map(Some).map_err(|_| Problem::invalid("Range Must Be START,END"))
-    }
-
-    /// Returns the key from which a listing starts, relative to the directory: a name, or for an
-    /// `is_deep` listing, a path.
-    pub(in crate::api) fn start(&self, is_deep: bool) -> Result<String, Problem> {
-        let Some(bytes) = self.get("start").filter(|bytes| !bytes.is_empty()) else {
-            return Ok(String::new());
-        };
-        let start = key_in(bytes)?;
-        if self.get("exact").is_some() && (is_deep || !bytes.contains(&b'/')) {
-            let exact =
-                KeyPath::exact(&String::from_utf8_lossy(bytes)).map(|start| start.to_string());
-            return exact.map_err(|_| Problem::invalid("Start Must Be A Key Below The Directory"));
-        }
-        if start.is_root() || (!is_deep && start.parts().count() > 1) {
-            return Err(Problem::invalid("Start Must Be A Key Below The Directory"));
-        }
-        Ok(start.as_str()[1..].to_owned())
     }
 
     /// Returns whether each check is listed.

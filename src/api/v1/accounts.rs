@@ -7,7 +7,7 @@
 //! | `PUT /v1/auth/users/U` | `password=` | changes the password |
 //! | `PUT /v1/auth/users/U/roles/R` | | grants a role to the user |
 //! | `POST /v1/auth/roles/R` | | adds a role |
-//! | `PUT /v1/auth/roles/R/grants` | `right=`, `key=` or `range=` | grants a right to the role |
+//! | `PUT /v1/auth/roles/R/grants` | `right=`; `key=`, `exact=`, `range=` or `all=true` | grants a right to the role |
 //! | `POST /v1/auth/tokens` | `user=`, or `newcomer=true`; `ttl=` | adds a token, and returns it once |
 //! | `POST /v1/auth/authority` | | rotates the certificate authority |
 //!
@@ -18,8 +18,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use etcd_log::{
-    Command, Grant, KeyRange, RoleChange, RoleName, SecretHash, TokenChange, TokenId, TokenOf,
-    UserChange, UserName,
+    Command, Grant, KeyPath, KeyRange, RoleChange, RoleName, SecretHash, TokenChange, TokenId,
+    TokenOf, UserChange, UserName,
 };
 use hyper::Method;
 use percent_encoding::percent_decode_str;
@@ -172,7 +172,7 @@ async fn grant(
     name: RoleName,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["right", "key", "range"]).await?;
+    let fields = fields(client, request, &["right", "key", "exact", "all", "range"]).await?;
     let right = fields.right()?.ok_or(Problem::invalid("Grant: Right Required"))?;
     let change = RoleChange::Grant(Grant { right, ranges: ranges(&fields)? });
     propose(client, Command::Role { name, change }, &fields).await
@@ -183,18 +183,24 @@ async fn revoke(
     name: RoleName,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["key", "range"]).await?;
+    let fields = fields(client, request, &["key", "exact", "all", "range"]).await?;
     let change = RoleChange::Revoke(ranges(&fields)?);
     propose(client, Command::Role { name, change }, &fields).await
 }
 
-/// Returns the ranges that a request names: the subtree of a key, or an explicit range.
+/// Returns the ranges that a request names: the subtree of a key, all keys, or an explicit range.
 fn ranges(fields: &Fields) -> Result<Vec<KeyRange>, Problem> {
-    match (fields.key("key")?, fields.range()?) {
-        (Some(key), None) => Ok(KeyRange::subtree(&key)),
-        (None, Some(range)) => Ok(vec![range]),
-        (Some(_), Some(_)) => Err(Problem::invalid("Key And Range Cannot Be Combined")),
-        (None, None) => Err(Problem::invalid("Grant: Key Required")),
+    let is_exact = fields.has("exact") || fields.flag("all")?;
+    let exact = is_exact.then(|| fields.subtree_or_all(KeyPath::root(), "Grant")).transpose()?;
+    match (fields.key("key")?, exact, fields.range()?) {
+        (None, Some(key), None) if key.is_top() => Ok(vec![KeyRange::all()]),
+        (Some(key), None, None) | (None, Some(key), None) => Ok(KeyRange::subtree(&key)),
+        (None, None, Some(range)) => Ok(vec![range]),
+        (None, None, None) => Err(Problem::invalid("Grant: Key Required")),
+        (Some(_), None, Some(_)) => Err(Problem::invalid("Key And Range Cannot Be Combined")),
+        (_, Some(_), _) => {
+            Err(Problem::invalid("Exact Or All Cannot Be Combined With Key Or Range"))
+        }
     }
 }
 

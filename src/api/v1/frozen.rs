@@ -75,6 +75,7 @@ async fn read(
     kind: ListingKind,
     fields: &Fields,
 ) -> Result<Answer, Problem> {
+    let key = fields.exact_or(key)?;
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
     match kind.unlisted(&view.tree, &key, view.position.index, || view.time) {
         Some(answer) => Ok(answer),

@@ -18,13 +18,14 @@ use crate::api::http::request::{Fields, REQUEST_LIMIT};
 use crate::node::Client;
 
 /// The fields of a set, with or without a condition.
-const SET: [&str; 7] = ["value", "prevValue", "prevExist", "ttl", "timeout", "raw", "refresh"];
+const SET: [&str; 8] =
+    ["value", "prevValue", "prevExist", "ttl", "timeout", "raw", "refresh", "exact"];
 
 /// The fields of a testAndSet.
-const TEST_AND_SET: [&str; 5] = ["value", "prevValue", "ttl", "timeout", "raw"];
+const TEST_AND_SET: [&str; 6] = ["value", "prevValue", "ttl", "timeout", "raw", "exact"];
 
 /// The fields of a delete.
-const DELETE: [&str; 5] = ["prevValue", "dir", "recursive", "timeout", "raw"];
+const DELETE: [&str; 6] = ["prevValue", "dir", "recursive", "timeout", "raw", "exact"];
 
 const NO_PREV_VALUE: &str = "TestAndSet: PrevValue Required";
 
@@ -85,7 +86,8 @@ pub(super) async fn set(
     key: KeyPath,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let (mut fields, id) = fields_of_write(client, &key, request, &SET).await?;
+    let (mut fields, id) = fields_of_write(client, request, &SET).await?;
+    let key = written_key(key, &fields)?;
     if fields.flag("refresh")? {
         return propose(client, refresh(key, &fields)?, id, &mut fields).await;
     }
@@ -124,7 +126,8 @@ pub(super) async fn test_and_set(
     key: KeyPath,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let (mut fields, id) = fields_of_write(client, &key, request, &TEST_AND_SET).await?;
+    let (mut fields, id) = fields_of_write(client, request, &TEST_AND_SET).await?;
+    let key = written_key(key, &fields)?;
     let prev_value = fields.prev_value(NO_PREV_VALUE)?.ok_or(Problem::invalid(NO_PREV_VALUE))?;
     let value = fields.value()?.ok_or(Problem::invalid("TestAndSet: Value Required"))?;
     let ttl = fields.ttl()?;
@@ -139,7 +142,8 @@ pub(super) async fn delete(
     key: KeyPath,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let (mut fields, id) = fields_of_write(client, &key, request, &DELETE).await?;
+    let (mut fields, id) = fields_of_write(client, request, &DELETE).await?;
+    let key = written_key(key, &fields)?;
     if fields.flag("recursive")? {
         if fields.prev_value("Delete: PrevValue Required")?.is_some() {
             return Err(Problem::invalid("Delete: PrevValue And Recursive Cannot Be Combined"));
@@ -190,18 +194,18 @@ async fn delete_tree(
 
 /// Returns the answer for a deleted key or directory, given its first event.
 fn tree_deleted(key: &KeyPath, event: &Event, count: Option<u32>) -> Answer {
-    if event.key == *key && matches!(event.change, Change::Delete { .. }) {
+    // A key can have a value and keys below it.
+    let is_alone = count.is_none_or(|count| count <= 1);
+    if is_alone && event.key == *key && matches!(event.change, Change::Delete { .. }) {
         return changed(event);
     }
     Answer::json(json::deleted_tree(key, count, event.index))
 }
 
-/// Parses the fields of a write and its idempotency key, and refuses reserved keys. Unknown fields
-/// are refused, too: they may be misspelled conditions, or the rest of a value with an unescaped
-/// `&`.
+/// Parses the fields of a write and its idempotency key. Unknown fields are refused: they may be
+/// misspelled conditions, or the rest of a value with an unescaped `&`.
 async fn fields_of_write(
     client: &Client,
-    key: &KeyPath,
     request: &mut ApiRequest,
     known: &[&str],
 ) -> Result<(Fields, Option<RequestId>), Problem> {
@@ -212,16 +216,30 @@ async fn fields_of_write(
         Fields::of_write(client, request).await?
     };
     fields.allow_only(known)?;
-    if is_reserved(key) {
-        return Err(Rejection::Reserved(key.clone()).into());
-    }
-    if key.is_root() {
-        if fields.flag("recursive")? {
-            return Err(Problem::new(ErrorCode::NotAFile, ROOT_STAYS));
-        }
-        return Err(Rejection::NotAFile(key.clone()).into());
-    }
     Ok((fields, id))
+}
+
+/// Returns the key of a write. Refuses reserved keys, and those that can never have a value.
+fn written_key(path: KeyPath, fields: &Fields) -> Result<KeyPath, Problem> {
+    let key = fields.exact_or(path)?;
+    if is_reserved(&key) {
+        return Err(Rejection::Reserved(key).into());
+    }
+    if key.as_str().bytes().any(|byte| byte != b'/') {
+        return Ok(key);
+    }
+    if key.is_top() {
+        return Err(Problem::invalid("Exact Must Not Be Empty In A Write"));
+    }
+    let is_recursive = fields.flag("recursive")?;
+    if key.is_root() && is_recursive {
+        return Err(Problem::new(ErrorCode::NotAFile, ROOT_STAYS));
+    }
+    // `//` is the directory of keys like `//a`, and can be deleted as one.
+    if !key.is_root() && (is_recursive || fields.flag("dir")?) {
+        return Ok(key);
+    }
+    Err(Rejection::NotAFile(key).into())
 }
 
 /// Proposes a command, which is applied only once if it has an idempotency key.

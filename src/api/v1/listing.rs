@@ -27,7 +27,7 @@ use crate::api::http::api_request::ApiRequest;
 use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::large::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::api::http::problem::Problem;
-use crate::api::http::request::Fields;
+use crate::api::http::request::{Fields, start_field};
 use crate::node::{Client, View};
 use crate::util::path_encoding::ENCODED;
 
@@ -125,6 +125,8 @@ pub(super) struct Selection {
     limit: Option<usize>,
     /// The first entry, relative to the directory; empty for the beginning.
     start: String,
+    /// Whether the request names its key with `exact`.
+    has_exact: bool,
     /// The text that a key or its value must contain; only for subtrees.
     search: Option<Arc<str>>,
 }
@@ -137,7 +139,7 @@ impl Selection {
         }
         let (limit, start) = (fields.lines()?, fields.start(is_deep)?);
         let search = if is_deep { fields.text("match")? } else { None };
-        Ok(Self { limit, start, search })
+        Ok(Self { limit, start, has_exact: fields.has("exact"), search })
     }
 
     /// Returns whether the listing is complete.
@@ -202,9 +204,9 @@ impl Listing {
 
     async fn write_pieces(self, view: View, output: PieceSender) -> Result<(), TruncatedBody> {
         let mut piece = Vec::with_capacity(PIECE_BYTES);
-        let (mut writer, mut left) = (self.writer(), self.limit(&view.tree).unwrap_or(usize::MAX));
+        let (mut writer, mut part) = (self.writer(), self.part());
         for (step, number) in self.steps(&view.tree).zip(1..) {
-            if left == 0 {
+            if step.as_ref().map_or(part.left == 0, |(key, _)| !part.takes(key)) {
                 break;
             }
             if number % self.steps_at_once() == 0 {
@@ -212,7 +214,6 @@ impl Listing {
             }
             let Some((key, node)) = step else { continue };
             writer.write(&mut piece, &key, node, &view);
-            left -= 1;
             if piece.len() >= PIECE_BYTES {
                 let next = Vec::with_capacity(PIECE_BYTES);
                 output.piece(std::mem::replace(&mut piece, next)).await?;
@@ -225,14 +226,15 @@ impl Listing {
 
     /// Returns the selected entries in order.
     fn entries<'a>(&self, tree: &'a KeyTree) -> impl Iterator<Item = Child<'a>> + use<'a> {
-        self.steps(tree).flatten().take(self.limit(tree).unwrap_or(usize::MAX))
+        let mut part = self.part();
+        self.steps(tree).flatten().take_while(move |(key, _)| part.takes(key))
     }
 
     /// Returns the steps of the traversal from the start of the selection.
     fn steps<'a>(&self, tree: &'a KeyTree) -> Box<dyn Iterator<Item = Step<'a>> + Send + 'a> {
         let (key, start) = (&self.key, &*self.selection.start);
         let ListingKind::Subtree { children, .. } = self.kind else {
-            return Box::new(tree.children_from(key, start).map(Some));
+            return Box::new(children_by_name(tree, key, start).map(Some));
         };
         match tree.get(key) {
             Some(file @ TreeNode::File { .. }) if !children && !tree.is_directory(key) => {
@@ -261,14 +263,11 @@ impl Listing {
         }
     }
 
-    /// Returns the most entries of this part. Two entries can have the same `start=`, such as the value and
-    /// the directory of one key. A part with only the first would be followed by itself.
-    fn limit(&self, tree: &KeyTree) -> Option<usize> {
-        let second = || self.start_at(&self.steps(tree).take(3).flatten().nth(1)?.0);
-        let own = || utf8_percent_encode(&self.selection.start, ENCODED).to_string();
-        self.selection
-            .limit
-            .map(|limit| if limit == 1 && second() == Some(own()) { 2 } else { limit })
+    /// Returns a counter for the entries of the selected part.
+    fn part(&self) -> Part {
+        let limit = self.selection.limit;
+        let unnamed = limit.map(|_| self.key.child(""));
+        Part { left: limit.unwrap_or(usize::MAX), last: None, unnamed }
     }
 
     fn steps_at_once(&self) -> usize {
@@ -277,15 +276,13 @@ impl Listing {
 
     /// Returns the start of the next part, if there is one.
     async fn next(&self, tree: &KeyTree) -> Option<String> {
-        let mut left = self.limit(tree)?;
+        let mut part = self.selection.limit.map(|_| self.part())?;
         for (step, number) in self.steps(tree).zip(1..) {
             if number % self.steps_at_once() == 0 {
                 tokio::task::yield_now().await;
             }
-            match step {
-                Some((next, _)) if left == 0 => return self.start_at(&next),
-                Some(_) => left -= 1,
-                None => {}
+            if let Some((next, _)) = step.filter(|(key, _)| !part.takes(key)) {
+                return self.start_at(&next);
             }
         }
         None
@@ -296,7 +293,8 @@ impl Listing {
         let above = self.key.as_str().len() + usize::from(self.key.parts().next().is_some());
         // A listing of a single file has no next part.
         let rest = next.as_str().get(above..)?;
-        Some(utf8_percent_encode(rest, ENCODED).to_string())
+        let start = start_field(rest, self.selection.has_exact);
+        Some(utf8_percent_encode(&start, ENCODED).to_string())
     }
 
     /// Returns the complete listing and the start of the next part, or `None` if it is not short.
@@ -305,17 +303,16 @@ impl Listing {
             return None;
         }
         let (mut out, mut writer) = (Vec::with_capacity(1024), self.writer());
-        let (mut left, mut next) = (self.limit(&view.tree).unwrap_or(usize::MAX), None);
+        let (mut part, mut next) = (self.part(), None);
         for (step, number) in self.steps(&view.tree).zip(1..) {
             if number > SHORT_STEPS || out.len() > SHORT_BYTES {
                 return None;
             }
             let Some((key, node)) = step else { continue };
-            if left == 0 {
+            if !part.takes(&key) {
                 next = self.start_at(&key);
                 break;
             }
-            left -= 1;
             writer.write(&mut out, &key, node, view);
         }
         writer.end(&mut out);
@@ -325,6 +322,45 @@ impl Listing {
     /// Returns a writer for the listing.
     fn writer(&self) -> ListingWriter {
         ListingWriter { kind: self.kind, has_begun: false }
+    }
+}
+
+/// Returns the children of a directory from a name on, sorted by name.
+fn children_by_name<'a>(
+    tree: &'a KeyTree,
+    directory: &KeyPath,
+    start: &str,
+) -> impl Iterator<Item = Child<'a>> + use<'a> {
+    // The tree sorts `/` in the top, and `//` in the root, by their paths. Their names are empty.
+    let is_special = start.is_empty() && directory.parts().next().is_none();
+    let unnamed = is_special.then(|| directory.child("")).filter(|child| tree.is_directory(child));
+    let named = tree.children_from(directory, if is_special { "\0" } else { start });
+    unnamed.map(|child| (child, &TreeNode::Directory)).into_iter().chain(named)
+}
+
+/// Counts the entries of one part of a listing.
+struct Part {
+    /// The number of entries up to the limit.
+    left: usize,
+    /// The entry that reached the limit.
+    last: Option<KeyPath>,
+    /// The key that has an empty name in the listed directory.
+    unnamed: Option<KeyPath>,
+}
+
+impl Part {
+    /// Returns whether the next entry belongs to the part. One more than the limit does if no
+    /// `start=` can tell it from the entry before: the value after the directory of the same key,
+    /// and `a/` after `a`.
+    fn takes(&mut self, key: &KeyPath) -> bool {
+        if self.left == 0 {
+            return [&self.last, &self.unnamed].iter().any(|twin| twin.as_ref() == Some(key));
+        }
+        self.left -= 1;
+        if self.left == 0 {
+            self.last = Some(key.clone());
+        }
+        true
     }
 }
 

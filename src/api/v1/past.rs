@@ -10,8 +10,8 @@
 
 use std::sync::Arc;
 
-use etcd_log::KeyPath;
-use etcd_projections::{Rejection, is_reserved};
+use etcd_log::{KeyPath, UserName};
+use etcd_projections::{Event, Rejection, is_reserved};
 use hyper::Request;
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ use crate::node::{
 };
 
 /// The fields of a restore.
-const RESTORE: [&str; 6] = ["exact", "at", "ttl", "if_index", "dry_run", "timeout"];
+const RESTORE: [&str; 7] = ["exact", "all", "at", "ttl", "if_index", "dry_run", "timeout"];
 
 /// The default and the maximum number of parts of a timeline.
 const PARTS: (usize, usize) = (100, 1000);
@@ -71,12 +71,13 @@ pub(super) async fn history(
         reverse: fields.flag("reverse")?,
     };
     let (from, limit) = (query.from, fields.limit()?.unwrap_or(REQUEST_LIMIT));
-    let left = fields.lines()?.unwrap_or(usize::MAX);
+    let (by, left) = (fields.by()?, fields.lines()?.unwrap_or(usize::MAX));
     let first_by = Instant::now() + limit;
     let events = client.history(query, fields.freshness()?, limit).await;
     let events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
     let (newest, applied) = events.newest();
-    let mut lines = HistoryLines { events, left, pending_error: None, first_by: Some(first_by) };
+    let mut lines =
+        HistoryLines { events, by, left, pending_error: None, first_by: Some(first_by) };
     // An error before the first event becomes the status, so it must be known before the body
     // begins.
     let answer = match lines.next().await.map_err(|error| Problem::past("History", error))? {
@@ -93,6 +94,8 @@ pub(super) async fn history(
 /// The lines of a history, read on demand.
 struct HistoryLines {
     events: PastEvents,
+    /// The user whose events are wanted; `None` for all events.
+    by: Option<UserName>,
     /// The remaining number of events.
     left: usize,
     /// An error that is reported after the events before it.
@@ -126,11 +129,12 @@ impl HistoryLines {
                     break;
                 }
             };
-            for (event, origin) in events.iter().take(self.left) {
+            let is_wanted = |event: &Event| self.by.is_none() || event.by == self.by;
+            for (event, origin) in events.iter().filter(|(it, _)| is_wanted(it)).take(self.left) {
                 piece.extend(json::past_event(event, origin));
                 piece.push(b'\n');
+                self.left -= 1;
             }
-            self.left -= events.len().min(self.left);
         }
         Ok((!piece.is_empty()).then_some(piece))
     }
@@ -183,7 +187,7 @@ pub(super) async fn diff(
 /// space; the times show the rate.
 pub(super) async fn timeline<B>(client: &Client, request: &Request<B>) -> Result<Answer, Problem> {
     let fields = Fields::of_query(request);
-    let prefix = fields.key("prefix")?.unwrap_or_else(KeyPath::root);
+    let prefix = fields.prefix()?;
     let parts = fields.lines()?.unwrap_or(PARTS.0).min(PARTS.1);
     let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
     let parts = client.timeline(prefix, parts, fields.freshness()?, limit).await;
@@ -202,10 +206,7 @@ pub(super) async fn restore(
     let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
     let fields = Fields::of_write(client, request).await?;
     fields.allow_only(&RESTORE)?;
-    let key = fields.exact_or(key)?;
-    if key.is_top() {
-        return Err(Problem::invalid("Restore: Exact Must Not Be Empty"));
-    }
+    let key = fields.subtree_or_all(key, "Restore")?;
     if is_reserved(&key) {
         return Err(Rejection::Reserved(key).into());
     }

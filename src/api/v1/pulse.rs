@@ -70,7 +70,7 @@ struct SummaryStream {
 /// Streams summaries of the changes in a subtree.
 pub(super) async fn pulse<B>(client: &Client, request: &Request<B>) -> Result<Answer, Problem> {
     let fields = Fields::of_query(request);
-    let prefix = fields.key("prefix")?.unwrap_or_else(KeyPath::root);
+    let prefix = fields.prefix()?;
     let filter = Filter { prefix, children: false, actions: Actions::ALL };
     let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
     let watch = client.watch(filter, Start::Now, limit).await?;

@@ -11,7 +11,7 @@
 //! the restored keys. If another leader inserts an entry in between, the restore is refused.
 
 use etcd_log::{Command, Index, KeyPath, KeyRange, LeaseChange, Restore, TestAndSet, Txn, TxnStep};
-use etcd_projections::{State, later};
+use etcd_projections::{State, is_reserved, later};
 
 /// Sets the base of each restore to the command before it, unless its keys have changed since it
 /// was computed.
@@ -20,7 +20,8 @@ pub(super) fn rebase(state: &State, commands: &mut [Command]) {
     for at in 0..commands.len() {
         let (before, rest) = commands.split_at_mut(at);
         let Command::Restore(restore) = rest[0].wanted_mut() else { continue };
-        let is_untouched = before.iter().all(|command| !touches(command, &restore.key));
+        let scope = restore.scope();
+        let is_untouched = before.iter().all(|command| !touches(command, &scope));
         if is_untouched && is_as_it_was(state, restore) {
             restore.base = Index(last.0 + at as u64);
         }
@@ -33,14 +34,14 @@ fn is_as_it_was(state: &State, restore: &Restore) -> bool {
     if restore.base > state.position().index || !ring.reaches_back_to(next) {
         return false;
     }
-    let mut since = ring.since(ring.first_at(next));
-    since.all(|event| !concerns(&event.key, &restore.key))
+    let (mut since, scope) = (ring.since(ring.first_at(next)), restore.scope());
+    since.all(|event| !concerns(&event.key, &scope))
 }
 
 /// Returns whether a change of one key affects a restore of another: the same key, a key below it,
-/// or one above it, which may have become a file.
+/// or one above it, which may have become a file. No restore contains keys of the system.
 pub(crate) fn concerns(changed: &KeyPath, restored: &KeyPath) -> bool {
-    restored.covers(changed) || changed.covers(restored)
+    !is_reserved(changed) && (restored.covers(changed) || changed.covers(restored))
 }
 
 /// Returns whether a command may affect a restore of this key.
@@ -53,7 +54,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::TestAndDelete { key: changed, .. }
         | Command::DeleteDir { key: changed }
         | Command::DeleteTree { key: changed } => concerns(changed, key),
-        Command::Restore(other) => concerns(&other.key, key),
+        Command::Restore(other) => concerns(&other.scope(), key),
         Command::Txn(txn) => touches_by_txn(txn, key),
         // The keys of a lease that ends are not known here.
         Command::Lease { change, .. } => *change == LeaseChange::Revoke,
@@ -122,6 +123,20 @@ mod tests {
             _ => None,
         };
         commands.iter().filter_map(base).collect()
+    }
+
+    #[test]
+    fn restore_of_all_keys_conflicts_with_changes_outside_the_root() {
+        let outside = KeyPath::exact("a").unwrap();
+        let changes = vec![etcd_log::RestoreChange::Delete(outside.clone())];
+        let all =
+            Command::Restore(Restore { key: key("/"), at: Index(0), base: Index(0), changes });
+        let write = Command::Set { key: outside, value: Arc::from("x"), ttl: None };
+        let mut state = State::new(3);
+        assert_eq!(bases(&state, vec![write.clone(), all.clone()]), [0]);
+        state.apply(&Batch::new(LogTime(1), vec![write]));
+        assert_eq!(bases(&state, vec![all]), [0]);
+        assert_eq!(bases(&state, vec![restore("/", 0)]), [1]);
     }
 
     #[test]

@@ -3,10 +3,99 @@
 use etcd_log::KeyPath;
 use percent_encoding::percent_decode_str;
 
+use super::Fields;
 use crate::api::http::problem::Problem;
 
+/// The beginning of a `start=` whose rest is not normalized.
+const AS_WRITTEN: &str = "./";
+
+impl Fields {
+    /// Returns a field that names a key.
+    pub(in crate::api) fn key(&self, name: &str) -> Result<Option<KeyPath>, Problem> {
+        self.get(name).map(key_in).transpose()
+    }
+
+    /// Returns the key of a request: that of its path, or `exact`, which is not cleaned. Clients of etcd v3
+    /// write keys that no path names. The empty text stands for the directory that contains all keys.
+    #[inline]
+    pub(in crate::api) fn exact_or(&self, path: KeyPath) -> Result<KeyPath, Problem> {
+        match self.get("exact") {
+            None => Ok(path),
+            Some(_) if !path.is_root() => {
+                Err(Problem::invalid("Exact And A Key In The Path Cannot Be Combined"))
+            }
+            Some(bytes) => exact_key(bytes),
+        }
+    }
+
+    /// Returns the key of a request that affects a whole subtree. An empty `exact` may be an unset
+    /// variable, so all keys need `all=true`. `action` names the request in errors.
+    pub(in crate::api) fn subtree_or_all(
+        &self,
+        path: KeyPath,
+        action: &str,
+    ) -> Result<KeyPath, Problem> {
+        let key = self.exact_or(path)?;
+        let names_no_key = key.is_top() || (key.is_root() && !self.has("exact"));
+        match self.flag("all")? {
+            true if names_no_key => Ok(KeyPath::top()),
+            true => Err(Problem::invalid(format!("{action}: All And A Key Cannot Be Combined"))),
+            false if key.is_top() => Err(Problem::invalid(format!(
+                "{action}: Exact Must Not Be Empty; For All Keys, Add all=true"
+            ))),
+            false => Ok(key),
+        }
+    }
+
+    /// Returns the directory in `prefix` or `exact`; by default the root.
+    pub(in crate::api) fn prefix(&self) -> Result<KeyPath, Problem> {
+        match self.key("prefix")? {
+            Some(_) if self.has("exact") => {
+                Err(Problem::invalid("Exact And Prefix Cannot Be Combined"))
+            }
+            Some(prefix) => Ok(prefix),
+            None => self.exact_or(KeyPath::root()),
+        }
+    }
+
+    /// Returns the key from which a listing starts, relative to the directory: a name, or for an
+    /// `is_deep` listing, a path.
+    pub(in crate::api) fn start(&self, is_deep: bool) -> Result<String, Problem> {
+        let Some(bytes) = self.get("start").filter(|bytes| !bytes.is_empty()) else {
+            return Ok(String::new());
+        };
+        let (start, outside) = (key_in(bytes)?, "Start Must Be A Key Below The Directory");
+        let written =
+            if self.has("exact") { Some(bytes) } else { bytes.strip_prefix(AS_WRITTEN.as_bytes()) };
+        if let Some(written) = written.filter(|written| is_deep || !written.contains(&b'/')) {
+            let exact = KeyPath::exact(&String::from_utf8_lossy(written));
+            return exact.map(|start| start.to_string()).map_err(|_| Problem::invalid(outside));
+        }
+        if start.is_root() || (!is_deep && start.parts().count() > 1) {
+            return Err(Problem::invalid(outside));
+        }
+        Ok(start.as_str()[1..].to_owned())
+    }
+}
+
+/// Returns the `start=` that [`Fields::start`] reads as this path, in a request with or without
+/// `exact`.
+pub(in crate::api) fn start_field(path: &str, has_exact: bool) -> String {
+    let is_normalized = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+    if has_exact || is_normalized { path.to_owned() } else { format!("{AS_WRITTEN}{path}") }
+}
+
+/// Parses a key that is taken as it is written.
+fn exact_key(field: &[u8]) -> Result<KeyPath, Problem> {
+    if field.is_empty() {
+        return Ok(KeyPath::top());
+    }
+    let key = str::from_utf8(field).ok().and_then(|text| KeyPath::exact(text).ok());
+    key.ok_or(Problem::invalid("Exact Must Be UTF-8, With At Most 4096 Bytes And 128 Parts"))
+}
+
 /// Parses a key in a field.
-pub(super) fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
+fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
     clean_key(std::str::from_utf8(field).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?)
 }
 

@@ -1,5 +1,7 @@
 //! Tests of the fields and keys of requests.
 
+use etcd_log::KeyPath;
+
 use super::*;
 use crate::util::fuzz::fuzz;
 
