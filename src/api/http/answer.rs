@@ -45,14 +45,15 @@ const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DEL
 
 /// The headers that they may send, besides those that are always allowed.
 const FOR_REQUESTS: HeaderValue = HeaderValue::from_static(
-    "authorization, content-type, idempotency-key, last-event-id, x-request-id",
+    "authorization, content-type, idempotency-key, if-match, if-none-match, last-event-id, x-request-id",
 );
 
 /// The headers that they may read.
 const FOR_PAGES: HeaderValue = HeaderValue::from_static(
-    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-replayed, x-etcd-error, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
+    "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-replayed, x-etcd-ignored, x-etcd-error, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
+const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");
 const X_ETCD_NEXT: HeaderName = HeaderName::from_static("x-etcd-next");
 const X_ETCD_REPLAYED: HeaderName = HeaderName::from_static("x-etcd-replayed");
 
@@ -78,6 +79,8 @@ struct RareHeaders {
     index: Option<Index>,
     /// The `start=` of the next part of a listing.
     next: Option<HeaderValue>,
+    /// The fields of a read that had no effect.
+    ignored: Option<HeaderValue>,
     extra: Option<(HeaderName, HeaderValue)>,
     /// The allowed origin that may read the answer.
     allowed_origin: Option<AllowedOrigin>,
@@ -172,6 +175,16 @@ impl Answer {
         answer.with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
     }
 
+    /// Returns whether the status is 200.
+    pub(super) fn is_ok(&self) -> bool {
+        self.status == StatusCode::OK
+    }
+
+    /// Replaces the answer by one with status 304 about the same state.
+    pub(super) fn not_modified(self) -> Self {
+        Self { status: StatusCode::NOT_MODIFIED, read_at: self.read_at, ..Self::empty() }
+    }
+
     /// Returns whether the answer is a stream that may wait long between its pieces.
     pub(in crate::api) fn lasts(&self) -> bool {
         self.rare.as_ref().is_some_and(|rare| rare.lasts)
@@ -205,6 +218,11 @@ impl Answer {
     pub fn with_next(self, next: Option<&str>) -> Self {
         let next = next.map(|next| HeaderValue::try_from(next).expect("the value is encoded"));
         self.with_rare(|rare| rare.next = next)
+    }
+
+    /// Adds the fields of a read that had no effect, if there are any.
+    pub(in crate::api) fn with_ignored(self, ignored: Option<HeaderValue>) -> Self {
+        if ignored.is_some() { self.with_rare(|rare| rare.ignored = ignored) } else { self }
     }
 
     /// Marks the answer as that of an earlier request with the same idempotency key.
@@ -322,6 +340,9 @@ impl RareHeaders {
     fn insert_into(self, headers: &mut HeaderMap) {
         if let Some(next) = self.next {
             headers.insert(X_ETCD_NEXT, next);
+        }
+        if let Some(ignored) = self.ignored {
+            headers.insert(X_ETCD_IGNORED, ignored);
         }
         if let Some((name, value)) = self.extra {
             headers.insert(name, value);

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::{HeaderMap, Request};
 
 use super::connection_state::ConnectionState;
@@ -38,6 +38,17 @@ impl ApiRequest {
     /// Returns the headers, for lookups of those that few requests have.
     pub(in crate::api) fn rare_headers(&self) -> Headers<'_> {
         Headers { all: self.http.headers(), has_rare: self.has_rare_headers }
+    }
+
+    /// Returns whether the request has any header that few requests have.
+    pub(in crate::api) fn has_rare_headers(&self) -> bool {
+        self.has_rare_headers
+    }
+
+    /// Returns whether the request has a body that was not read.
+    pub(in crate::api) fn has_unread_body(&self) -> bool {
+        self.small_body.as_ref().is_some_and(|body| !body.is_empty())
+            || !self.http.body().is_end_stream()
     }
 
     /// Takes the map of the headers, and empties it. hyper parses the next request into the map of

@@ -90,6 +90,8 @@ codes! {
     UpgradeNotFinished = "upgrade-not-finished", CONFLICT;
     /// The requested history is no longer kept.
     HistoryExpired = "history-expired", GONE;
+    /// The condition of `If-Match` or `If-None-Match` does not hold.
+    PreconditionFailed = "precondition-failed", PRECONDITION_FAILED;
     /// The body exceeds the limit.
     TooLarge = "too-large", PAYLOAD_TOO_LARGE;
     /// The body is not a form, or a raw value is sent as multipart.

@@ -25,6 +25,7 @@ pub(super) mod json_object;
 pub(super) mod large;
 mod linger;
 pub(super) mod parked;
+pub(super) mod precondition;
 pub mod problem;
 pub(super) mod protocol_detection;
 pub(super) mod request;

@@ -1,4 +1,4 @@
-//! Problems: every answer with a status other than 200 and 204, its code and its line of text.
+//! Problems: every answer with a status of 400 or more, its code and its line of text.
 //!
 //! The texts for invalid requests are beside the checks. Here are those for the errors of other
 //! folders.

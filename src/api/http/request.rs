@@ -2,6 +2,7 @@
 
 mod key;
 mod parse;
+mod unused;
 
 use std::num::NonZeroU64;
 use std::ops::Range;
@@ -34,7 +35,7 @@ const LONGEST_LIMIT: f64 = 365.0 * 24.0 * 3600.0;
 /// The maximum time to live, in seconds: a thousand years.
 const LONGEST_TTL: u64 = 1000 * 365 * 24 * 3600;
 
-/// The names of all fields. Of unknown ones, only the first is stored.
+/// The names of all fields.
 const NAMES: [&str; 41] = [
     "value",
     "raw",
@@ -88,12 +89,19 @@ pub(in crate::api) struct Fields {
     text: Vec<u8>,
     /// The values of the fields, as parts of the text.
     known: Vec<(&'static str, Range<usize>)>,
-    /// The first unknown name.
-    unknown: Option<String>,
-    /// The first field that occurs twice in the body or twice in the query.
-    repeated: Option<&'static str>,
+    /// Boxed, because few requests have any.
+    surplus: Option<Box<Surplus>>,
     /// The memory that is reserved for the body.
     _memory: Option<BodyMemory>,
+}
+
+/// The names of the fields whose values are not stored, each once.
+#[derive(Debug, Default)]
+struct Surplus {
+    /// The first unknown names.
+    unknown: Vec<String>,
+    /// The fields that occur twice in the body or twice in the query.
+    repeated: Vec<&'static str>,
 }
 
 impl Fields {
@@ -161,25 +169,6 @@ impl Fields {
     /// from them.
     pub(in crate::api) fn clear(&mut self) {
         (self.known, self.text) = Default::default();
-    }
-
-    /// Refuses a write with a repeated field or any field that is not in `names`.
-    pub(in crate::api) fn allow_only(&self, names: &[&str]) -> Result<(), Problem> {
-        match self.repeated {
-            Some(name) => Err(Problem::invalid(format!(
-                "Repeated Field: {name}; Write & In A Value As %26 (curl --data-urlencode)"
-            ))),
-            None => self.allow_names(names),
-        }
-    }
-
-    /// Refuses a request with any field that is not in `names`.
-    pub(in crate::api) fn allow_names(&self, names: &[&str]) -> Result<(), Problem> {
-        let other = self.known.iter().map(|(name, _)| *name).find(|name| !names.contains(name));
-        match self.unknown.as_deref().or(other) {
-            Some(name) => Err(Problem::unknown("Unknown Field", name)),
-            None => Ok(()),
-        }
     }
 
     fn get(&self, name: &str) -> Option<&[u8]> {

@@ -25,7 +25,7 @@ use hyper::Method;
 use percent_encoding::percent_decode_str;
 
 use super::json;
-use super::keys::changed;
+use super::write::changed;
 use crate::api::http::answer::Answer;
 use crate::api::http::api_request::ApiRequest;
 use crate::api::http::error_code::ErrorCode;

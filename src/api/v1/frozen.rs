@@ -12,9 +12,10 @@ use hyper::{Method, Request, Response};
 
 use super::listing::{Listing, ListingKind, Selection};
 use super::stream::StreamFormat;
-use super::{admin, below};
+use super::{admin, below, ignored};
 use crate::api::http::answer::{Answer, Body};
 use crate::api::http::headers::Headers;
+use crate::api::http::precondition::conditional_answer;
 use crate::api::http::problem::Problem;
 use crate::api::http::request::{self, Fields};
 use crate::api::http::same_origin::{AllowedHost, SameOrigin};
@@ -22,7 +23,9 @@ use crate::node::{PointInTime, View};
 
 /// Answers a request from a fixed state.
 pub async fn respond<B>(state: &State, request: &Request<B>) -> Response<Body> {
-    let answer = answer(state, request).await.unwrap_or_else(Problem::into_answer);
+    let answer = answer(state, request).await.map_or_else(Problem::into_answer, |answer| {
+        conditional_answer(answer, request.headers()).with_ignored(ignored::of_read(request, false))
+    });
     answer.into_response_of(state.position(), LogId::default(), &cluster(state))
 }
 

@@ -2,9 +2,11 @@
 
 mod accounts;
 mod admin;
+mod conditional;
 mod event_line;
 pub mod frozen;
 mod health;
+mod ignored;
 pub mod json;
 mod keys;
 mod listing;
@@ -14,6 +16,7 @@ mod quotas;
 mod stream;
 mod subtree;
 mod watch;
+mod write;
 
 use std::pin::Pin;
 
@@ -21,9 +24,11 @@ use hyper::Method;
 
 use super::http::answer::Answer;
 use super::http::api_request::ApiRequest;
+use super::http::precondition::{conditional_answer, refuse_precondition};
 use super::http::problem::Problem;
 use super::http::request;
 use crate::node::Client;
+use keys::WriteKind;
 
 pub(super) use admin::version;
 pub(super) use health::{NEW_CLUSTER, live};
@@ -42,7 +47,9 @@ pub(super) type Deferred = Pin<Box<dyn Future<Output = Result<Answer, Problem>> 
 /// Routes a request by its path.
 pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Reply, Problem> {
     let Some(path) = below(request.uri().path(), "/v1/watch") else {
-        return answer(client, request).await.map(Reply::Answer);
+        let answer = answer(client, request).await?;
+        let is_finished = !is_read(request) || !has_options(request);
+        return Ok(Reply::Answer(if is_finished { answer } else { finish_read(answer, request) }));
     };
     let prefix = request::key(path)?;
     match *request.method() {
@@ -53,6 +60,23 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
     }
 }
 
+fn is_read(request: &ApiRequest) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD)
+}
+
+/// Returns whether a read has more than a path and ordinary headers.
+fn has_options(request: &ApiRequest) -> bool {
+    request.uri().query().is_some() || request.has_rare_headers() || request.has_unread_body()
+}
+
+/// Applies the preconditions of a read, and names the fields that had no effect.
+fn finish_read(mut answer: Answer, request: &ApiRequest) -> Answer {
+    if request.has_rare_headers() {
+        answer = conditional_answer(answer, request.headers());
+    }
+    answer.with_ignored(ignored::of_read(request, request.has_unread_body()))
+}
+
 /// Answers requests that do not wait for events. Rare routes are boxed, because all others would
 /// reserve memory for them.
 async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
@@ -60,11 +84,15 @@ async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Answer, Pro
     let key = request::key(rest);
     match (route, request.method()) {
         ("/v1/keys", &Method::GET | &Method::HEAD) => keys::get(client, key?, request).await,
-        ("/v1/keys", &Method::POST | &Method::PUT) => keys::set(client, key?, request).await,
-        ("/v1/keys", &Method::DELETE) => keys::delete(client, key?, request).await,
+        ("/v1/keys", &Method::POST | &Method::PUT) => {
+            keys::write(client, key?, request, WriteKind::Set).await
+        }
+        ("/v1/keys", &Method::DELETE) => {
+            keys::write(client, key?, request, WriteKind::Delete).await
+        }
         ("/v1/keys", _) => key.and(Err(Problem::method("GET, HEAD, POST, PUT, DELETE"))),
         ("/v1/testAndSet", &Method::POST | &Method::PUT) => {
-            keys::test_and_set(client, key?, request).await
+            keys::write(client, key?, request, WriteKind::TestAndSet).await
         }
         ("/v1/testAndSet", _) => key.and(Err(Problem::method("POST, PUT"))),
         ("/v1/list", &Method::GET | &Method::HEAD) => {
@@ -77,6 +105,11 @@ async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Answer, Pro
             Box::pin(past::diff(client, key?, request)).await
         }
         ("/v1/list" | "/v1/history" | "/v1/diff", _) => key.and(Err(Problem::method("GET, HEAD"))),
+        (_, &Method::POST | &Method::PUT | &Method::DELETE)
+            if let Err(problem) = refuse_precondition(request) =>
+        {
+            Err(problem)
+        }
         ("/v1/restore", &Method::POST) => Box::pin(past::restore(client, key?, request)).await,
         ("/v1/restore", _) => key.and(Err(Problem::method("POST"))),
         ("/v1/quotas", _) => Box::pin(quotas::route(client, key?, request)).await,

@@ -14,7 +14,7 @@ use hyper::{Method, Request};
 use tokio::time::Instant;
 
 use super::stream::{EventStream, StreamFormat};
-use super::{Reply, json};
+use super::{Reply, ignored, json};
 use crate::api::http::answer::Answer;
 use crate::api::http::api_request::ApiRequest;
 use crate::api::http::error_code::ErrorCode;
@@ -45,12 +45,15 @@ pub(super) async fn watch(
     let streams = server_sent_events || fields.flag("stream")?;
     let format = format(&fields, server_sent_events)?;
     let filter = filter(&fields, fields.exact_or(prefix)?)?;
+    let ignored = ignored::of_watch(request, &fields);
     let mut watch = client.watch(filter, start, limit.unwrap_or(REQUEST_LIMIT)).await?;
     if streams {
         let stream = EventStream::begin(watch, deadline, format).await?;
-        return Ok(Reply::Answer(Answer::stream(stream.into_pieces(), server_sent_events)));
+        let answer = Answer::stream(stream.into_pieces(), server_sent_events);
+        return Ok(Reply::Answer(answer.with_ignored(ignored)));
     }
-    Ok(Reply::Deferred(Box::pin(async move { one(&mut watch, deadline).await })))
+    let answer = async move { Ok(one(&mut watch, deadline).await?.with_ignored(ignored)) };
+    Ok(Reply::Deferred(Box::pin(answer)))
 }
 
 /// Waits for one event. After the time limit, or if the machine closes, the answer states where to

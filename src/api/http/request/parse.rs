@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use hyper::Request;
 
-use super::{Fields, NAMES};
+use super::unused::MAX_REPORTED;
+use super::{Fields, NAMES, Surplus};
 use crate::api::http::form::{decode, decode_in_place};
 
 /// How much of an unknown name is stored: more than is ever shown.
@@ -47,7 +48,7 @@ impl Fields {
         let name_end = separator.map_or(field.end, |at| field.start + at);
         let name = decode(&text[field.start..name_end]);
         match NAMES.iter().position(|known| known.as_bytes() == &*name) {
-            Some(at) if seen[at] => self.repeated = self.repeated.or(Some(NAMES[at])),
+            Some(at) if seen[at] => self.surplus.get_or_insert_default().repeat(NAMES[at]),
             Some(at) => {
                 seen[at] = true;
                 if self.known.iter().all(|(found, _)| *found != NAMES[at]) {
@@ -56,11 +57,28 @@ impl Fields {
                     self.known.push((NAMES[at], start..start + length));
                 }
             }
-            None if self.unknown.is_none() => {
-                let beginning = &name[..name.len().min(NOTED_BYTES)];
-                self.unknown = Some(String::from_utf8_lossy(beginning).into_owned());
-            }
-            None => {}
+            None => self.surplus.get_or_insert_default().add_unknown(&name),
+        }
+    }
+}
+
+impl Surplus {
+    #[cold]
+    fn repeat(&mut self, name: &'static str) {
+        if !self.repeated.contains(&name) {
+            self.repeated.push(name);
+        }
+    }
+
+    /// Stores one name more than are reported, which shows that there are more.
+    #[cold]
+    fn add_unknown(&mut self, name: &[u8]) {
+        if self.unknown.len() > MAX_REPORTED {
+            return;
+        }
+        let name = String::from_utf8_lossy(&name[..name.len().min(NOTED_BYTES)]);
+        if !self.unknown.iter().any(|known| *known == name) {
+            self.unknown.push(name.into_owned());
         }
     }
 }

@@ -41,6 +41,8 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
             fields.actions(),
             fields.ttl_policy(),
         );
+        let ignored = fields.ignored(|_| false, true).expect("it names the body");
+        assert!(ignored.to_str().is_ok_and(|text| text.len() < 2000), "{ignored:?}");
         let _moments = ["at", "from", "to"].map(|field| fields.point_in_time(field, "At"));
         if let Ok(Some(limit)) = fields.limit() {
             assert!(limit <= Duration::from_secs_f64(LONGEST_LIMIT));

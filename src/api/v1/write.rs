@@ -1,0 +1,114 @@
+//! The write of a key: proposes its command, and answers with the outcome. A request with a known
+//! idempotency key gets the outcome of the first one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{Command, KeyPath, NodeId, RequestId};
+use etcd_projections::{Change, Event, FirstAnswer, RecordedOutcome, Rejection};
+
+use super::json;
+use crate::api::http::answer::Answer;
+use crate::api::http::problem::Problem;
+use crate::node::Client;
+
+/// A parsed write.
+pub(super) struct Write {
+    pub(super) command: Command,
+    /// The idempotency key.
+    pub(super) id: Option<RequestId>,
+    pub(super) limit: Duration,
+}
+
+/// The outcome of a write.
+pub(super) struct Written {
+    /// The first event or the refresh, or why there is none.
+    pub(super) result: Result<Arc<Event>, Rejection>,
+    /// The record of the earlier request that had this outcome, if this one is repeated.
+    first: Option<Arc<FirstAnswer>>,
+}
+
+impl Write {
+    /// Proposes the command, and answers with its outcome.
+    pub(super) async fn execute(self, client: &Client) -> Result<Answer, Problem> {
+        if let Command::DeleteTree { key } = &self.command {
+            let key = key.clone();
+            return Box::pin(self.delete_tree(client, key)).await;
+        }
+        Ok(self.propose(client).await?.answer(Problem::from))
+    }
+
+    /// Proposes the command, which is applied only once if it has an idempotency key.
+    pub(super) async fn propose(self, client: &Client) -> Result<Written, Problem> {
+        let command = match self.id {
+            Some(id) => client.once(id, self.command),
+            None => self.command,
+        };
+        match client.propose(command, self.limit).await?.into_event() {
+            Ok(event) | Err(Rejection::Refreshed(event)) => {
+                Ok(Written { result: Ok(event), first: None })
+            }
+            Err(Rejection::Repeated(first)) => Box::pin(repeated(client, first, self.limit)).await,
+            Err(rejection) => Ok(Written { result: Err(rejection), first: None }),
+        }
+    }
+
+    /// Deletes a key, or a directory with everything below it, and answers with the number of keys.
+    async fn delete_tree(self, client: &Client, key: KeyPath) -> Result<Answer, Problem> {
+        // The number of deleted keys is recorded with the request id.
+        let random = || NodeId::random().to_string().parse().expect("it is hexadecimal");
+        let id = self.id.clone().unwrap_or_else(random);
+        let written = Self { id: Some(id.clone()), ..self }.propose(client).await?;
+        let first = written.first.as_ref();
+        let count = first.map(|first| first.changed).or_else(|| client.changed_by(&id));
+        // A key can have a value and keys below it.
+        let is_one_key = |event: &Event| {
+            event.key == key
+                && matches!(event.change, Change::Delete { .. })
+                && count.is_none_or(|count| count <= 1)
+        };
+        Ok(match &written.result {
+            Ok(event) if !is_one_key(event) => {
+                let answer = Answer::json(json::deleted_tree(&key, count, event.index));
+                if first.is_some() { answer.replayed() } else { answer }
+            }
+            Ok(_) | Err(_) => written.answer(Problem::from),
+        })
+    }
+}
+
+impl Written {
+    /// Returns the answer. `problem` describes a rejection.
+    pub(super) fn answer(self, problem: impl FnOnce(Rejection) -> Problem) -> Answer {
+        let answer = match self.result {
+            Ok(event) => changed(&event),
+            Err(rejection) => problem(rejection).into_answer(),
+        };
+        if self.first.is_some() { answer.replayed() } else { answer }
+    }
+}
+
+/// Returns the outcome of the first request with the same idempotency key.
+async fn repeated(
+    client: &Client,
+    first: Arc<FirstAnswer>,
+    limit: Duration,
+) -> Result<Written, Problem> {
+    let result = match &first.came {
+        RecordedOutcome::Event(event) | RecordedOutcome::Refused(Rejection::Refreshed(event)) => {
+            Ok(Arc::clone(event))
+        }
+        RecordedOutcome::Refused(rejection) => Err(rejection.clone()),
+        RecordedOutcome::LetGo => {
+            let event = client.event_again(&first, limit).await;
+            let event = event.map_err(|error| Problem::past("Request", error))?;
+            event.ok_or_else(|| Rejection::Repeated(Arc::clone(&first)))
+        }
+    };
+    Ok(Written { result, first: Some(first) })
+}
+
+/// Returns the answer for an event.
+pub(super) fn changed(event: &Event) -> Answer {
+    Answer::json(json::event(event)).with_event(Some(event.number))
+}
