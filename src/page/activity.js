@@ -1,8 +1,9 @@
 // The latest changes of all keys, up to the point in time that is shown.
 
-import { ask, lines } from "./api.js";
+import { ask, inPath, lines } from "./api.js";
 import { el, peek, shown } from "./dom.js";
 import { isIn, isSystem, what, when } from "./events.js";
+import { ALL } from "./keys.js";
 
 /** The number of listed changes, and of those that are searched for them. */
 const [LISTED, READ] = [60, 200];
@@ -46,7 +47,7 @@ export class Activity {
     const isWanted = (event) => isSystem(event.key) === isSystemShown && (isSystemShown || !action || event.action === action);
     try {
       const fields = { recursive: true, reverse: true, limit: READ, from: from === null ? null : from + 1, to };
-      const path = isSystemShown ? "/v1/history/_etcd" : "/v1/history/";
+      const path = isSystemShown ? "/v1/history/_etcd" : `/v1/history${inPath(ALL)}`;
       const isEmpty = from !== null && from === to;
       const events = isEmpty ? [] : (await lines(await ask("GET", path, fields, signal))).filter((event) => !event.error);
       const wanted = events.filter((event) => isIn(event, to) && isWanted(event));

@@ -13,7 +13,7 @@ export class Refused extends Error {
 
 /** Encodes a key for a path, or for a query if no path names it. */
 export function inPath(key) {
-  if (/^[^/]|\/\/|.\/$|\/\.\.?(\/|$)/.test(key)) return `/?exact=${encodeURIComponent(key)}`;
+  if (/^(?!\/)|\/\/|.\/$|\/\.\.?(\/|$)/s.test(key)) return `/?exact=${encodeURIComponent(key)}`;
   return key.split("/").map(encodeURIComponent).join("/");
 }
 
@@ -76,6 +76,8 @@ export async function ask(method, path, fields = {}, signal = undefined) {
   // Otherwise the browser would open its own login dialog.
   const answer = await fetch(joined(path, search), { method, headers, body, signal, credentials: "omit" });
   if (answer.status === 401 && (await logIn())) return ask(method, path, fields, signal);
+  // A user who may not read all keys may still read those below `/`.
+  if (answer.status === 403 && reads && path.endsWith("?exact=")) return ask(method, path.replace("?exact=", ""), fields, signal);
   if (!answer.ok) throw new Refused(answer.status, (await answer.text()).trim());
   return answer;
 }
@@ -131,7 +133,7 @@ export function curl(method, path, fields = {}) {
   const given = Object.entries(fields).filter(([, value]) => value !== null && value !== undefined && value !== "");
   if (method === "GET") {
     const form = query(Object.fromEntries(given));
-    const file = fields.raw ? ` -o ${quoted(path.slice(path.lastIndexOf("/") + 1))}` : "";
+    const file = fields.raw ? ` -o ${quoted(path.split(/[/=]|%2F/).pop() || "value")}` : "";
     return `curl ${quoted(location.origin + joined(path, form))}${file}`;
   }
   const data = given.map(([name, value]) => ` --data-urlencode ${quoted(`${name}=${value}`)}`).join("");

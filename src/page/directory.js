@@ -2,6 +2,7 @@
 
 import { el, peek, shown } from "./dom.js";
 import { isSystem } from "./events.js";
+import { ALL, name } from "./keys.js";
 import { Latest } from "./latest.js";
 
 /** The number of children that are listed at first, and added at a time. */
@@ -15,7 +16,7 @@ export class Directory {
     this.go = go;
     this.renew = renew;
     this.latest = new Latest();
-    this.key = "/";
+    this.key = ALL;
     this.count = PART;
   }
 
@@ -27,7 +28,7 @@ export class Directory {
 
   /** Renders the listed children at a point in time. `next` is set if there are more. */
   list(found, at, next, signal) {
-    const children = found.filter((child) => this.key !== "/" || !isSystem(child.key));
+    const children = found.filter((child) => isSystem(this.key) || !isSystem(child.key));
     const cells = new Map();
     const rows = children.map((child) => this.row(child, cells));
     this.latest.fill(this.key, at, cells, signal);
@@ -35,7 +36,7 @@ export class Directory {
     return [
       children.length === 0 ? el("p", { className: "faint", id: "empty" }, at === null ? "This directory is empty." : "There were no keys.")
         : el("table", { className: "list", id: "children" },
-          el("thead", {}, el("tr", {}, ["Key", "Value", "Last change"].map((name) => el("th", {}, name)))), el("tbody", {}, rows)),
+          el("thead", {}, el("tr", {}, ["Key", "Value", "Last change"].map((title) => el("th", {}, title)))), el("tbody", {}, rows)),
       next === null ? null : el("p", {}, el("button", { type: "button", id: "more", onclick: more }, "Show more"),
         el("span", { className: "faint" }, ` ${children.length.toLocaleString()} are listed. Search finds the others.`)),
     ];
@@ -44,9 +45,9 @@ export class Directory {
   row({ key, dir, value }, cells) {
     const cell = el("td", {});
     cells.set(key, cell);
-    const name = key.slice(key.lastIndexOf("/") + 1);
+    const label = this.key === ALL ? key : name(key) || key;
     return el("tr", {},
-      el("td", { className: "key" }, el("button", { type: "button", className: "plain key", onclick: () => this.go({ key }) }, shown(name, 200), dir ? "/" : "")),
-      el("td", { className: "value key" }, dir ? el("span", { className: "faint" }, "directory") : peek(value, PEEK)), cell);
+      el("td", { className: "key" }, el("button", { type: "button", className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
+      el("td", { className: "value key" }, value === undefined ? el("span", { className: "faint" }, "directory") : peek(value, PEEK)), cell);
   }
 }

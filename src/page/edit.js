@@ -4,7 +4,7 @@ import { binary, content, link } from "./api.js";
 import { size } from "./cluster.js";
 import { pretty } from "./compare.js";
 import { el, notify } from "./dom.js";
-
+import { name } from "./keys.js";
 
 /** Returns the remaining time to live, in seconds, of a key that expires at a time; null if it does not. */
 export const remaining = (expires) => (expires === null ? null : Math.max(1, Math.ceil((expires - Date.now()) / 1000)));
@@ -12,7 +12,7 @@ export const remaining = (expires) => (expires === null ? null : Math.max(1, Mat
 /** Renders the size of a binary value, and a link to download it. */
 export function download(key, at, value) {
   return el("p", { id: "binary" }, `Binary value, ${size(binary(value).length)} `,
-    el("a", { href: link(key, at, value), download: key.slice(key.lastIndexOf("/") + 1) }, "Download"));
+    el("a", { href: link(key, at, value), download: name(key) || "value" }, "Download"));
 }
 
 export class Edit {

@@ -7,9 +7,6 @@ const WORDS = { SET: "set", DELETE: "deleted", EXPIRE: "expired" };
 /** Whether a key belongs to the system: machines, users, roles, tokens and quotas. */
 export const isSystem = (key) => key === "/_etcd" || key.startsWith("/_etcd/");
 
-/** Returns the beginning of all keys below a directory. */
-export const below = (directory) => (directory === "/" ? "/" : `${directory}/`);
-
 /** Renders the word for what an event did. */
 export function what({ action, restored }) {
   const word = WORDS[action] ?? action.toLowerCase();

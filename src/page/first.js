@@ -9,16 +9,17 @@ export class First {
     const key = el("input", { id: "first-key", value: "/message", required: true, spellcheck: false, autocomplete: "off" });
     const value = el("input", { id: "first-value", value: "Hello world", required: true, autocomplete: "off" });
     const code = el("pre", { tabIndex: 0 });
+    const name = () => (key.value.startsWith("/") ? key.value : `/${key.value}`);
     const draw = () => {
-      const path = `/v1/keys${inPath(key.value.startsWith("/") ? key.value : `/${key.value}`)}`;
+      const path = `/v1/keys${inPath(name())}`;
       code.textContent = [
         "# set it", curl("POST", path, { value: value.value }), "# read it", curl("GET", path),
-        "# watch all changes", curl("GET", "/v1/watch/", { stream: true }),
+        "# watch all changes", curl("GET", "/v1/watch/?exact=", { stream: true }),
       ].join("\n");
     };
     const send = (event) => {
       event.preventDefault();
-      set(key.value, value.value);
+      set(name(), value.value);
     };
     this.element = el("div", { id: "first" },
       el("h2", {}, "Set the first key"),

@@ -1,12 +1,13 @@
 // The selected key: its value at a point in time, its children or its history, and the actions on it.
 
-import { ask, binary, inPath, streamed } from "./api.js";
+import { ask, binary, inPath, lines, streamed } from "./api.js";
 import { Directory } from "./directory.js";
 import { el, fill, shown, time } from "./dom.js";
 import { download, Edit } from "./edit.js";
 import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
 import { history, table } from "./history.js";
+import { ALL, ancestors, below, children, name, nextPart, parent } from "./keys.js";
 import { pretty } from "./compare.js";
 import { changeTable, command, Writes } from "./writes.js";
 
@@ -14,7 +15,7 @@ import { changeTable, command, Writes } from "./writes.js";
 const CHANGED = 500;
 
 export class Key {
-  /** Calls `go` to change the view: `{ key, at, from }`. The root shows the cluster above its keys. */
+  /** Calls `go` to change the view: `{ key, at, from }`. The cluster is shown above all keys. */
   constructor(element, cluster, go) {
     this.element = element;
     this.cluster = cluster;
@@ -45,33 +46,47 @@ export class Key {
     const { signal } = this.stop;
     const path = `/v1/keys${inPath(key)}`;
     this.directory.select(key);
-    let [found, problem, logged, next] = [null, null, null, null];
+    let [found, listed, logged, problem] = [null, null, null, null];
     try {
-      const answer = await ask("GET", path, { at, limit: this.directory.count }, signal);
-      found = await answer.json();
-      logged = answer.headers.get("x-etcd-time");
-      next = answer.headers.get("x-etcd-next");
+      ({ found, listed, logged } = await this.read(key, at, signal));
     } catch (error) {
       if (error.name === "AbortError") return null;
       problem = error;
     }
-    const isDirectory = Array.isArray(found) || key === "/";
-    const changes = isDirectory ? [] : await history(key, [at, from], signal);
-    const changed = from === null || !isDirectory ? null : await this.changed(key, from, at, signal);
+    const changes = listed && !found ? [] : await history(key, [at, from], signal);
+    // A key that never had a value may be a directory at the other point in time.
+    const isTree = listed !== null || (found === null && changes.every((change) => change.dir));
+    const changed = from === null || !isTree ? null : await this.changed(key, from, at, signal);
     if (signal.aborted) return null;
     const isUnreadable = problem !== null && problem.status !== 404;
-    const content = isUnreadable ? [key === "/" && at === null ? this.cluster.element : null]
-      : isDirectory ? this.children(key, at, found ?? [], next, signal)
-        : [found === null ? this.missing(key, at, changes) : this.file(key, at, found)];
+    const content = isUnreadable ? [key === ALL && at === null ? this.cluster.element : null]
+      : problem ? [this.missing(key, at, changes)]
+        : [found && this.file(key, at, found), ...(listed ? this.directoryOf(key, at, listed, found !== null, signal) : [])];
     this.replace(
       el("h1", {}, this.way(key, at)),
-      at === null ? null : this.past(key, at, logged, found !== null),
+      at === null ? null : this.past(key, at, logged, problem === null),
       isUnreadable ? el("p", { className: "bad" }, problem.message) : null,
       changed, ...content,
       table(changes, { at, from }, this.go),
-      command("GET", path, { at, raw: binary(found?.value ?? "") && true }),
+      command("GET", path, { at, recursive: key === ALL || null, raw: binary(found?.value ?? "") && true }),
     );
     return logged;
+  }
+
+  /** Reads the value of a key, and its children. A key of etcd v3 can have both; what it lacks is null. */
+  async read(key, at, signal) {
+    const path = `/v1/keys${inPath(key)}`;
+    const list = () => children(key, { at, limit: this.directory.count }, signal);
+    const answer = key === ALL ? null : await ask("GET", path, { at, limit: 1 }, signal);
+    const found = await answer?.json();
+    if (!found || Array.isArray(found)) {
+      const listed = await list();
+      return { found: null, listed, logged: listed.logged };
+    }
+    // The user may have no right to the keys below it.
+    const subtree = await ask("GET", path, { at, recursive: true, limit: 1 }, signal).catch(() => null);
+    const hasChildren = subtree !== null && (nextPart(subtree) !== null || (await lines(subtree)).length > 1);
+    return { found, listed: hasChildren ? await list() : null, logged: answer.headers.get("x-etcd-time") };
   }
 
   /** Replaces the content, and keeps the focus, also if the element was replaced by one with the same id. */
@@ -84,14 +99,13 @@ export class Key {
 
   /** Renders the path of a key, with a link for each parent. */
   way(key, at) {
-    if (key === "/") return [at === null ? "Cluster" : "All keys"];
-    if (key[0] !== "/") return [shown(key, 300)];
-    const parts = key.split("/").slice(1);
+    if (key === ALL) return [at === null ? "Cluster" : "All keys"];
     const link = (text, to, label = null) => el("button", { type: "button", className: "plain", ariaLabel: label, onclick: () => this.go({ key: to }) }, text);
-    return [link("/", "/", "All keys"), ...parts.map((part, number) => {
-      const isLast = number === parts.length - 1;
-      return [number > 0 ? "/" : "", isLast ? el("span", {}, shown(part, 300)) : link(shown(part, 300), `/${parts.slice(0, number + 1).join("/")}`)];
-    })].flat();
+    return [...ancestors(key).slice(1), key].flatMap((one) => {
+      if (one === "/") return [link("/", ALL, "All keys")];
+      const [slash, text] = [below(parent(one)).slice(parent(one).length), shown(name(one), 300)];
+      return [slash, one === key || name(one) === "" ? el("span", {}, text) : link(text, one)];
+    });
   }
 
   /** Names the point in time that is shown. */
@@ -113,20 +127,21 @@ export class Key {
   }
 
   /** Renders a directory. That of all keys is below the overview of the cluster. */
-  children(key, at, found, next, signal) {
+  directoryOf(key, at, { found, next }, hasValue, signal) {
     const isNow = at === null && !isSystem(key);
-    const isEmpty = !found.some((child) => key !== "/" || !isSystem(child.key));
+    const isAll = key === ALL;
+    const isEmpty = !found.some((child) => !isAll || !isSystem(child.key));
     const system = el("p", { className: "faint" }, "Machines, users and quotas are in the ",
       el("button", { type: "button", className: "plain", onclick: () => this.go({ key: "/_etcd" }) }, "system keys"), ".");
-    if (key === "/" && at === null && isEmpty && next === null) return [this.first.element, this.cluster.element, system];
-    const create = () => this.writes.create(key === "/" ? "/" : `${key}/`);
+    if (isAll && at === null && isEmpty && next === null) return [this.first.element, this.cluster.element, system];
     const remove = () => this.writes.removeDirectory(key, isEmpty);
+    const [id, label] = hasValue ? ["delete-all", "Delete all"] : ["delete", "Delete"];
     const actions = isNow ? el("div", { className: "actions" },
-      el("button", { type: "button", onclick: create }, key === "/" ? "New key" : "New key here"),
-      key === "/" ? null : el("button", { type: "button", className: "danger", id: "delete", onclick: remove }, "Delete")) : null;
-    return [key === "/" && at === null ? this.cluster.element : null,
+      el("button", { type: "button", onclick: () => this.writes.createIn(key) }, isAll ? "New key" : "New key here"),
+      isAll || key === "/" ? null : el("button", { type: "button", className: "danger", id, onclick: remove }, label)) : null;
+    return [isAll && at === null ? this.cluster.element : null,
       el("div", { className: "title" }, el("h2", {}, "Keys"), actions),
-      ...this.directory.list(found, at, next, signal), key === "/" ? system : null];
+      ...this.directory.list(found, at, next, signal), isAll ? system : null];
   }
 
   missing(key, at, changes) {
@@ -148,7 +163,7 @@ export class Key {
         if (isSystem(key) || !isSystem(change.key)) changes.push(change);
         if (changes.length > CHANGED) break;
       }
-      const link = (name) => el("button", { type: "button", className: "plain key", onclick: () => this.go({ key: name }) }, shown(name, 200));
+      const link = (changed) => el("button", { type: "button", className: "plain key", onclick: () => this.go({ key: changed }) }, shown(changed, 200));
       const count = changes.length === 1 ? "1 key" : changes.length > CHANGED ? `more than ${CHANGED} keys` : `${changes.length} keys`;
       return el("div", { id: "changed" }, el("h2", {}, `Compare #${from} with ${to === null ? "now" : `#${to}`}: ${count}`),
         changes.length === 0 ? el("p", { className: "faint" }, "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link), command("GET", path, fields));

@@ -5,7 +5,8 @@
 
 import { ask, inPath, lines } from "./api.js";
 import { throttled } from "./dom.js";
-import { below, isIn, when } from "./events.js";
+import { isIn, when } from "./events.js";
+import { ancestors } from "./keys.js";
 
 /** The number of the newest changes that are read at once. */
 const READ = 300;
@@ -31,9 +32,8 @@ export class Latest {
     const isGap = events.length >= READ && events.at(-1).event > this.newest + 1;
     const recent = new Map();
     for (const event of events) {
-      const end = event.key.indexOf("/", below(directory).length);
-      const child = end < 0 ? event.key : event.key.slice(0, end);
-      if (!recent.has(child)) recent.set(child, event);
+      const child = [...ancestors(event.key), event.key].find((key) => cells.has(key));
+      if (child && !recent.has(child)) recent.set(child, event);
     }
     for (const [child, event] of recent) this.known.set(child, event);
     this.newest = events[0]?.event ?? 0;

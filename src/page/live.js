@@ -28,7 +28,7 @@ export class Live {
     while (!signal.aborted) {
       let isFirst = true;
       try {
-        for await (const line of streamed(await ask("GET", "/v1/pulse", {}, signal))) {
+        for await (const line of streamed(await ask("GET", "/v1/pulse?exact=", {}, signal))) {
           if (line.error) throw new Error(line.error);
           this.counts[SECONDS - 1] += line.events;
           this.summary(line, isFirst);

@@ -4,8 +4,8 @@ import { Activity } from "./activity.js";
 import { ask, inPath, lines } from "./api.js";
 import { Cluster } from "./cluster.js";
 import { ask as dialog, throttled, el, notify } from "./dom.js";
-import { below } from "./events.js";
 import { Key } from "./key.js";
+import { ALL, below } from "./keys.js";
 import { Live } from "./live.js";
 import { Time } from "./time.js";
 import { Tree } from "./tree.js";
@@ -16,11 +16,11 @@ let shown = read();
 function read() {
   const given = new URLSearchParams(location.search);
   const number = (name) => (given.has(name) ? Number(given.get(name)) : null);
-  return { key: given.get("key") ?? "/", at: number("at"), from: number("from"), match: given.get("match") ?? "" };
+  return { key: given.get("key") ?? ALL, at: number("at"), from: number("from"), match: given.get("match") ?? "" };
 }
 
 function address({ key, at, from, match }) {
-  const fields = Object.entries({ key: key === "/" ? null : key, at, from, match: match || null });
+  const fields = Object.entries({ key: key === ALL ? null : key, at, from, match: match || null });
   const query = new URLSearchParams(fields.filter(([, value]) => value !== null));
   return query.size > 0 ? `/?${query}` : "/";
 }
@@ -41,7 +41,7 @@ async function go(change) {
 }
 
 async function draw(before) {
-  document.title = `${shown.key === "/" ? "" : `${shown.key} · `}etcd`;
+  document.title = `${shown.key === ALL ? "" : `${shown.key} · `}etcd`;
   document.body.classList.toggle("past", shown.at !== null);
   document.body.classList.toggle("searching", shown.match !== "");
   document.querySelector(".keys .moment").textContent = shown.at === null ? "" : `after #${shown.at}`;
@@ -115,7 +115,7 @@ search.addEventListener("input", () => {
   clearTimeout(typing);
   typing = setTimeout(() => go({ match: search.value }), 200);
 });
-document.getElementById("new").addEventListener("click", () => key.writes.create(shown.key === "/" ? "/" : `${shown.key}/`));
+document.getElementById("new").addEventListener("click", () => key.writes.createIn(shown.key));
 document.getElementById("help").addEventListener("click", () => help());
 window.addEventListener("popstate", () => {
   const before = shown;

@@ -44,7 +44,7 @@ export class Time {
 
   async load(prefix) {
     this.prefix = prefix;
-    const answer = await ask("GET", "/v1/timeline", { limit: PARTS, prefix }).catch(() => null);
+    const answer = await ask("GET", `/v1/timeline?exact=${encodeURIComponent(prefix)}`, { limit: PARTS }).catch(() => null);
     if (!answer || this.prefix !== prefix) return;
     this.parts = await lines(answer);
     const [first, newest] = [this.parts[0]?.index ?? 0, this.parts.at(-1)?.index ?? 0];

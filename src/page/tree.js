@@ -3,6 +3,7 @@
 import { ask, inPath, lines } from "./api.js";
 import { throttled, el, shown } from "./dom.js";
 import { isSystem } from "./events.js";
+import { ALL, ancestors, children, listedIn, name, nextPart } from "./keys.js";
 
 const ROW = 28;
 /** The number of children that are loaded at a time. */
@@ -12,16 +13,13 @@ const FRESH = 2000;
 /** The number of characters of a value that are shown beside its key. */
 const PEEK = 120;
 
-const root = () => ({ key: "/", dir: true, open: true, level: 0, children: [], next: "" });
-const name = (node) => node.key.slice(node.key.lastIndexOf("/") + 1);
+const nodeOf = ({ key, dir = false, value = undefined }, level) => ({ key, dir, value, level, open: false, children: [], next: "" });
+const root = () => ({ ...nodeOf({ key: ALL, dir: true }, 0), open: true });
 
-/** Returns a part of the children of a node. Keys such as `foo` follow the last of the root. */
-async function children(node, answer, at) {
-  const found = await answer.json();
-  if (!Array.isArray(found)) return [];
-  if (node.level > 0 || answer.headers.has("x-etcd-next")) return found;
-  const others = await ask("GET", "/v1/keys/", { exact: "", limit: PART, at }).then((top) => top.json(), () => []);
-  return found.concat(others.filter(({ key }) => key !== "/"));
+/** Loads a part of the keys that contain a text, or whose values do. */
+async function matches(match, fields, signal) {
+  const answer = await ask("GET", `/v1/keys${inPath(ALL)}`, { ...fields, recursive: true, match }, signal);
+  return { found: await lines(answer), next: nextPart(answer) };
 }
 
 export class Tree {
@@ -49,7 +47,7 @@ export class Tree {
     [this.at, this.search, this.root] = [at, search, root()];
     this.stop?.abort();
     this.stop = new AbortController();
-    const open = [...walk(before)].filter((node) => node.open && node.key !== "/");
+    const open = [...walk(before)].filter((node) => node.open && node.key !== ALL);
     await this.load(this.root);
     // Keep directories open that still exist.
     for (const { key } of open) {
@@ -65,17 +63,10 @@ export class Tree {
     node.loading = true;
     const fields = { limit: PART, start: node.next, at: this.at };
     try {
-      const searched = this.search && node === this.root;
-      const answer = searched
-        ? await ask("GET", "/v1/keys/", { ...fields, recursive: true, match: this.search }, this.stop.signal)
-        : await ask("GET", `/v1/keys${inPath(node.key)}`, fields, this.stop.signal);
-      const next = answer.headers.get("x-etcd-next");
-      const found = searched ? await lines(answer) : await children(node, answer, this.at);
-      const level = node.level + 1;
-      for (const { key, dir, value } of found) {
-        node.children.push({ key, dir: !!dir, value, level, open: false, children: [], next: "" });
-      }
-      node.next = next === null ? null : decodeURIComponent(next);
+      const { signal } = this.stop;
+      const { found, next } = await (this.search ? matches(this.search, fields, signal) : children(node.key, fields, signal));
+      node.children.push(...found.map((child) => nodeOf(child, node.level + 1)));
+      node.next = next;
       this.problem = null;
     } catch (error) {
       if (error.name === "AbortError") return;
@@ -106,9 +97,7 @@ export class Tree {
   async reveal(key) {
     this.chosen = key;
     let node = this.root;
-    const parts = key.split("/").slice(1, -1);
-    for (let depth = 1; depth <= parts.length && !this.search; depth += 1) {
-      const path = `/${parts.slice(0, depth).join("/")}`;
+    for (const path of this.search ? [] : ancestors(key).filter((above) => above !== ALL && above !== "/")) {
       node = node.children.find((child) => child.key === path);
       if (!node) break;
       if (!node.open) await this.open(node);
@@ -147,17 +136,14 @@ export class Tree {
       const seen = Math.max(node.children.length, PART);
       // Very large directories are not reloaded.
       if (seen > 5 * PART || node.loading) continue;
-      const answer = await ask("GET", `/v1/keys${inPath(node.key)}`, { limit: seen }).catch(() => null);
-      if (!answer) continue;
-      const next = answer.headers.get("x-etcd-next");
+      const listed = await children(node.key, { at: null, limit: seen }).catch(() => null);
+      if (!listed) continue;
       const known = new Map(node.children.map((child) => [child.key, child]));
-      const level = node.level + 1;
-      node.children = (await children(node, answer, null)).map(({ key, dir, value }) => {
-        const before = known.get(key);
-        if (before && before.dir === !!dir) return Object.assign(before, { value });
-        return { key, dir: !!dir, value, level, open: false, children: [], next: "" };
+      node.children = listed.found.map((child) => {
+        const before = known.get(child.key);
+        return before?.dir === child.dir ? Object.assign(before, { value: child.value }) : nodeOf(child, node.level + 1);
       });
-      node.next = next === null ? null : decodeURIComponent(next);
+      node.next = listed.next;
     }
     this.rows = null;
     this.draw();
@@ -173,7 +159,7 @@ export class Tree {
         rows.push(child);
         if (child.open) add(child);
       }
-      if (node.next !== null) rows.push({ more: node, key: "", level: node.level + 1 });
+      if (node.next !== null) rows.push({ more: node, key: null, level: node.level + 1 });
     };
     const isFolded = (child) => isSystem(child.key) && !this.search.includes("_etcd");
     add(this.root, this.root.children.filter((child) => !isFolded(child)));
@@ -204,7 +190,9 @@ export class Tree {
       return place(el("div", { className: "row faint", role: "presentation" }, "…"), at, node.level);
     }
     const isFresh = Date.now() - (this.fresh.get(node.key) ?? 0) < FRESH;
-    const label = this.search ? node.key : node.key === "/_etcd" ? "System keys" : name(node);
+    const label = this.search ? node.key : node.key === "/_etcd" ? "System keys" : name(node.key) || node.key;
+    // Otherwise `/a` and `a` would look the same.
+    const hasSlash = node.level === 1 && node.key === `/${label}`;
     const row = el("div", {
       id: `row-${at}`, className: `row${isFresh ? " fresh" : ""}${node.key === "/_etcd" ? " system" : ""}`, role: "treeitem",
       "aria-level": node.level, "aria-selected": String(node.key === this.chosen),
@@ -212,8 +200,8 @@ export class Tree {
       onclick: () => this.pick(node, true),
     },
     el("span", { className: "mark", ariaHidden: "true" }, node.dir ? (node.open ? "▾" : "▸") : "·"),
-    el("span", { className: "name key" }, shown(label, 200)),
-    node.dir ? null : el("span", { className: "value key" }, shown(node.value.slice(0, PEEK))));
+    el("span", { className: `name key${hasSlash ? " slash" : ""}` }, shown(label, 200)),
+    node.value === undefined ? null : el("span", { className: "value key" }, shown(node.value.slice(0, PEEK))));
     if (node.dir) row.setAttribute("aria-expanded", String(node.open));
     return place(row, at, node.level);
   }
@@ -241,7 +229,7 @@ export class Tree {
     else if (event.key === "ArrowRight" && node?.dir) node.open ? go(at + 1) : this.open(node);
     else if (event.key === "ArrowLeft" && node) {
       if (node.open) this.close(node);
-      else go(rows.findIndex((row) => row.key === node.key.slice(0, node.key.lastIndexOf("/"))));
+      else go(rows.findIndex((row) => row.key === listedIn(node.key)));
     } else return;
     event.preventDefault();
   }
@@ -256,10 +244,4 @@ function place(row, at, level) {
 function* walk(node) {
   yield node;
   for (const child of node.children) if (child.dir) yield* walk(child);
-}
-
-/** Returns the parents of a key, the root first. */
-function ancestors(key) {
-  const parts = key.split("/").slice(1, -1);
-  return ["/", ...parts.map((_, at) => `/${parts.slice(0, at + 1).join("/")}`)];
 }

@@ -4,6 +4,7 @@ import { ask, curl, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
 import { ask as dialog, copy, el, notify, peek, shown } from "./dom.js";
 import { remaining } from "./edit.js";
+import { ALL, below, listedIn } from "./keys.js";
 
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
@@ -19,6 +20,8 @@ export function changeTable(changes, most, name = (key) => shown(key, 200)) {
   return el("table", { className: "list" }, el("thead", {}, el("tr", {}, ["Key", "Before", "After"].map((title) => el("th", {}, title)))),
     el("tbody", {}, changes.slice(0, most).map(row), rest));
 }
+
+const restorePath = (key) => (key === ALL ? "/v1/restore/?all=true" : `/v1/restore${inPath(key)}`);
 
 export class Writes {
   /** Calls `go` to change the view, after a change with `{}`, and `done` when the editor can be closed. */
@@ -92,10 +95,15 @@ export class Writes {
     const answer = await this.write("DELETE", `/v1/keys${inPath(key)}`, fields, `Deleted ${key}.`);
     if (!answer) return;
     if (!isEmpty) this.undo(key, (await answer.json()).index, `Deleted ${key}.`);
-    this.go({ key: key.slice(0, key.lastIndexOf("/")) || "/" });
+    this.go({ key: listedIn(key) });
   }
 
-  async create(beginning = "/", value = "") {
+  createIn(directory) {
+    return this.create(below(directory) || "/");
+  }
+
+  /** Asks for a new key. It gets a leading slash, unless the proposed beginning has none. */
+  async create(beginning, value = "") {
     const name = el("input", { id: "new-key", value: beginning, required: true, spellcheck: false });
     const text = el("textarea", { id: "new-value", value, spellcheck: false });
     const ttl = el("input", { type: "number", min: 1, placeholder: "no expiry" });
@@ -103,19 +111,19 @@ export class Writes {
       send.textContent = "Create";
       form.append(el("label", {}, "Key", name), el("label", {}, "Value", text), el("label", {}, "TTL in seconds", ttl));
     });
-    if (isSent) this.add(name.value, text.value, ttl.value);
+    const lacksSlash = beginning.startsWith("/") && !name.value.startsWith("/");
+    if (isSent) this.add(lacksSlash ? `/${name.value}` : name.value, text.value, ttl.value);
   }
 
   /** Sets a key that does not exist, and shows it. */
-  async add(name, value, ttl = null) {
-    const key = name.startsWith("/") ? name : `/${name}`;
+  async add(key, value, ttl = null) {
     const made = await this.write("PUT", `/v1/keys${inPath(key)}`, { value, ttl, prevExist: false }, `Created ${key}.`);
     if (made) this.go({ key: (await made.json()).key, at: null });
   }
 
   /** Restores a subtree to a point in time, after a preview of the changes. */
   async restore(key, at) {
-    const path = `/v1/restore${inPath(key)}`;
+    const [path, named] = [restorePath(key), key || "all keys"];
     let [changes, seen] = [[], null];
     try {
       const answer = await ask("POST", path, { at, dry_run: true });
@@ -126,13 +134,13 @@ export class Writes {
     }
     if (changes.length === 0) return notify("Nothing to restore: the state is the same.");
     const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
-    const isSent = await dialog(`Restore ${key} to the state after #${at}`, (form, send) => {
+    const isSent = await dialog(`Restore ${named} to the state after #${at}`, (form, send) => {
       send.textContent = `Change ${changes.length === 1 ? "1 key" : `${changes.length.toLocaleString()} keys`}`;
       form.append(el("div", { className: "wide" }, changeTable(changes, 200)));
       if (changes.length > 1) {
         send.disabled = true;
-        typed.addEventListener("input", () => { send.disabled = typed.value !== key; });
-        form.append(el("label", {}, `Type ${key} to confirm`, typed));
+        typed.addEventListener("input", () => { send.disabled = typed.value !== named; });
+        form.append(el("label", {}, `Type “${named}” to confirm`, typed));
       }
       form.append(command("POST", path, { at, if_index: seen }));
     });
@@ -149,7 +157,7 @@ export class Writes {
   undo(key, index, message, instead = null) {
     const back = async () => {
       try {
-        const answer = await ask("POST", `/v1/restore${inPath(key)}`, { at: index - 1, if_index: index });
+        const answer = await ask("POST", restorePath(key), { at: index - 1, if_index: index });
         notify((await answer.json()).changed === 0 ? "Nothing to undo." : "Undone.");
       } catch (error) {
         if (instead && [403, 410, 503].includes(error.status)) await this.write("PUT", `/v1/keys${inPath(key)}`, instead, "Undone.");

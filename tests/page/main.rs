@@ -4,6 +4,7 @@
 //! skipped.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod any_keys;
 mod browser;
 #[path = "../support/mod.rs"]
 mod support;

@@ -179,25 +179,3 @@ fn empty_and_binary_values_can_be_changed_and_deleted() {
     save(binary);
     assert_eq!(browser.errors(), Vec::<String>::new());
 }
-
-#[test]
-fn key_of_etcd_v3_without_a_slash_is_shown_with_its_past() {
-    if !browser::is_installed() {
-        return;
-    }
-    let dir = TempDir::new().unwrap();
-    let server = Server::start(dir.path());
-    // foo=bar, then foo=baz.
-    for value in ["YmFy", "YmF6"] {
-        let put = server.agent(crate::support::PATIENCE).post(format!("{}/v3/kv/put", server.url));
-        assert_eq!(
-            put.send(json!({"key": "Zm9v", "value": value}).to_string()).unwrap().status(),
-            200
-        );
-    }
-    let browser = Browser::open(&format!("{}/?key=foo", server.url), WIDE);
-    browser.until("document.querySelector('#tree [role=treeitem] .name')?.textContent === 'foo'");
-    browser.until("document.querySelector('#value')?.value === 'baz'");
-    browser.until(&format!("{DETAIL}.includes('bar')"));
-    assert_eq!(browser.errors(), Vec::<String>::new());
-}

@@ -1,0 +1,60 @@
+// Keys as a tree, and the children of a directory. A key of etcd v3 is any text: `a/b`, `/a//b`, `/a/`.
+
+import { ask } from "./api.js";
+
+/** The directory of all keys. It contains `/`, and the keys that do not begin with a slash. */
+export const ALL = "";
+
+const isSlashes = (key) => /^\/*$/.test(key);
+
+/** Returns the beginning of all keys below a directory. */
+export const below = (directory) => (isSlashes(directory) ? directory : `${directory}/`);
+
+export function parent(key) {
+  if (isSlashes(key)) return key.slice(1);
+  const beginning = key.slice(0, key.lastIndexOf("/") + 1);
+  return isSlashes(beginning) ? beginning : beginning.slice(0, -1);
+}
+
+/** Returns the directory that lists a key. The page lists the children of `/` among all keys. */
+export const listedIn = (key) => (parent(key) === "/" ? ALL : parent(key));
+
+/** Returns the directories above a key, the outermost first. */
+export const ancestors = (key) => (key === ALL ? [] : [...ancestors(parent(key)), parent(key)]);
+
+/** Returns the last part of a key, which may be empty. */
+export const name = (key) => key.slice(below(parent(key)).length);
+
+/** Returns the start of the next part of a listing; null after the last one. */
+export function nextPart(answer) {
+  const next = answer.headers.get("x-etcd-next");
+  return next === null ? null : decodeURIComponent(next);
+}
+
+/** Loads a part of the children of a directory. A child may have a value and be a directory, too. */
+async function part(directory, fields, signal) {
+  // Unlike /v1/keys, this also lists a directory that has a value.
+  const answer = await ask("GET", "/v1/list/", { ...fields, exact: directory }, signal);
+  const found = new Map();
+  // Only a space separates the objects. No string contains this text, since its quotes would be escaped.
+  for (const { Key, Value, Type } of JSON.parse(`[${(await answer.text()).replaceAll('} {"Key":', '},{"Key":')}]`)) {
+    const key = below(directory) + Key;
+    if (key !== ALL) found.set(key, { key, dir: false, ...found.get(key), ...(Type === "d" ? { dir: true } : { value: Value }) });
+  }
+  return { found: [...found.values()], next: nextPart(answer), logged: answer.headers.get("x-etcd-time") };
+}
+
+/** Loads a part of what the page lists in a directory. Among all keys, those of `/` come first. */
+export async function children(directory, { at, limit, start = "" }, signal = undefined) {
+  if (directory !== ALL || /^[^/]/.test(start)) return part(directory, { at, limit, start }, signal);
+  const root = await part("/", { at, limit, start: start.slice(1) }, signal);
+  if (root.next !== null) return { ...root, next: `/${root.next}` };
+  try {
+    // The first entry is `/` itself.
+    const others = await part(ALL, { at, limit: Math.max(limit - root.found.length, 0) + 1 }, signal);
+    return { ...root, found: root.found.concat(others.found), next: others.next };
+  } catch (error) {
+    if (error.status === 403) return root;
+    throw error;
+  }
+}
