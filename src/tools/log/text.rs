@@ -65,6 +65,9 @@ impl fmt::Display for CommandText<'_> {
             Command::TestAndDelete { key, prev_value } => {
                 write!(f, "delete {} if it is {prev_value:?}", Printable(key))
             }
+            Command::Restore(all) if all.scope().is_top() => {
+                write!(f, "restore all keys to {}, {} changes", all.at, all.changes.len())
+            }
             Command::Restore(Restore { key, at, changes, .. }) => {
                 write!(f, "restore {} to {at}, {} changes", Printable(key), changes.len())
             }
