@@ -1,5 +1,4 @@
 //! `If-Match`, `If-None-Match` and `Content-Range` (RFC 9110, sections 13.1 and 14.5).
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -127,7 +126,9 @@ fn precondition_holds_at_the_position_of_the_write() {
         let _stop = StopOnDrop(&is_over);
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
-                ["a", "b", "c"].into_iter().for_each(|value| set(&server, "/k", value));
+                for value in ["a", "b", "c"] {
+                    set(&server, "/k", value);
+                }
                 server.delete("/v1/keys/k");
             }
         });
