@@ -4,15 +4,17 @@ use std::error::Error;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use etcd_log::{KeyPath, Right, RoleName, TokenId, UserName};
+use etcd_log::{Right, RoleName, TokenId, UserName};
 use hyper::Method;
 
 use super::cluster_arg::ClusterArg;
+use super::key_arg::ExactArg;
 use super::output::wait;
 use super::trust_args::{ask, first_line};
-use super::values::{parse_key, parse_life};
-use crate::tools::TrustError;
+use super::values::parse_life;
 use crate::tools::accounts::{self, Change};
+use crate::tools::{KeyName, TrustError};
+use crate::util::printable::Printable;
 
 /// The default target of these commands.
 const DEFAULT_TARGET: &str = "\
@@ -132,9 +134,11 @@ pub(super) enum RoleCommand {
         cluster: ClusterArg,
     },
     /// Grant a role access to a key and all keys below it
-    #[command(
-        after_help = "Examples:\n  etcd role grant dev read /app\n  etcd role grant all readwrite /"
-    )]
+    #[command(after_help = "\
+Grant access below /app, below service (without a slash), and to all keys:
+  etcd role grant dev read /app
+  etcd role grant dev read --exact service
+  etcd role grant admin readwrite --all")]
     Grant {
         /// Name of the role
         #[arg(value_name = "ROLE")]
@@ -144,9 +148,8 @@ pub(super) enum RoleCommand {
         #[arg(verbatim_doc_comment)]
         #[arg(value_name = "RIGHT")]
         right: Right,
-        /// Key to grant access to
-        #[arg(value_name = "KEY", value_parser = parse_key)]
-        key: KeyPath,
+        #[command(flatten)]
+        keys: GrantedKeys,
         #[command(flatten)]
         cluster: ClusterArg,
     },
@@ -155,9 +158,8 @@ pub(super) enum RoleCommand {
         /// Name of the role
         #[arg(value_name = "ROLE")]
         name: RoleName,
-        /// Key, as it was granted
-        #[arg(value_name = "KEY", value_parser = parse_key)]
-        key: KeyPath,
+        #[command(flatten)]
+        keys: GrantedKeys,
         #[command(flatten)]
         cluster: ClusterArg,
     },
@@ -169,6 +171,19 @@ pub(super) enum RoleCommand {
         #[command(flatten)]
         cluster: ClusterArg,
     },
+}
+
+/// The keys of a grant.
+#[derive(Debug, Args)]
+pub(super) struct GrantedKeys {
+    /// Key of the grant
+    #[arg(value_name = "KEY", required_unless_present = "all")]
+    key: Option<String>,
+    /// Select all keys, also those outside /
+    #[arg(long, conflicts_with = "key")]
+    all: bool,
+    #[command(flatten)]
+    exact: ExactArg,
 }
 
 #[derive(Debug, Subcommand)]
@@ -225,6 +240,8 @@ pub(super) enum AuthCommand {
 /// The action of a command.
 enum AccountAction {
     Change(Change),
+    /// A change of the grants for a key.
+    Grant(Change, KeyName),
     AddToken(Change),
     ListUsers,
     ListRoles,
@@ -242,6 +259,19 @@ impl PasswordArgs {
             return Ok(first_line("password", &path)?);
         }
         Ok(ask(&format!("New password for {user}: ")).map_err(TrustError::Password)?)
+    }
+}
+
+impl GrantedKeys {
+    /// Returns the name of the key, and the field of the request.
+    fn name(&self) -> Result<(KeyName, (&'static str, String)), clap::Error> {
+        let name = self.exact.name_to_change(self.key.as_deref())?;
+        let field = match name.key() {
+            _ if self.all => ("all", "true".to_owned()),
+            key if key.is_clean() => ("key", key.to_string()),
+            key => ("exact", key.to_string()),
+        };
+        Ok((name, field))
     }
 }
 
@@ -293,25 +323,28 @@ impl RoleCommand {
                 let done = format!("added role {name}");
                 (change(Method::POST, format!("/roles/{name}"), done), cluster)
             }
-            Self::Grant { name, right, key, cluster } => {
+            Self::Grant { name, right, keys, cluster } => {
                 let what = match right {
                     Right::Read => "read",
                     Right::Write => "write",
                     Right::ReadWrite => "read and write",
                 };
-                let done = format!("allowed role {name} to {what} {key} and all keys below it");
-                let fields = vec![("right", right.to_string()), ("key", key.to_string())];
+                let (key, field) = keys.name()?;
+                let subtree = format!("{} and all keys below it", Printable(key.key()));
+                let keys = if keys.all { "all keys" } else { &subtree };
+                let done = format!("allowed role {name} to {what} {keys}");
+                let fields = vec![("right", right.to_string()), field];
                 let path = format!("/roles/{name}/grants");
-                (AccountAction::Change(Change { method: Method::PUT, path, fields, done }), cluster)
+                let change = Change { method: Method::PUT, path, fields, done };
+                (AccountAction::Grant(change, key), cluster)
             }
-            Self::Revoke { name, key, cluster } => {
-                let done = format!("revoked access to {key} from role {name}");
-                let fields = vec![("key", key.to_string())];
+            Self::Revoke { name, keys, cluster } => {
+                let (key, field) = keys.name()?;
+                let what = Printable(if keys.all { "all keys" } else { key.key().as_str() });
+                let done = format!("revoked access to {what} from role {name}");
                 let path = format!("/roles/{name}/grants");
-                (
-                    AccountAction::Change(Change { method: Method::DELETE, path, fields, done }),
-                    cluster,
-                )
+                let change = Change { method: Method::DELETE, path, fields: vec![field], done };
+                (AccountAction::Grant(change, key), cluster)
             }
             Self::Remove { name, cluster } => {
                 let done = format!("removed role {name}");
@@ -361,6 +394,7 @@ impl AccountAction {
         let at = cluster.endpoint_or_socket()?;
         wait(async |out| match self {
             Self::Change(change) => accounts::change(&at, change, out).await,
+            Self::Grant(change, key) => accounts::change_grant(&at, change, &key, out).await,
             Self::AddToken(change) => accounts::add_token(&at, change, out).await,
             Self::ListUsers => accounts::list_users(&at, out).await,
             Self::ListRoles => accounts::list_roles(&at, out).await,

@@ -11,15 +11,18 @@ use std::path::{Path, PathBuf};
 use anstream::{AutoStream, ColorChoice};
 use clap::error::ErrorKind;
 use clap::{Args, Subcommand};
-use etcd_log::KeyPath;
+use etcd_log::UserName;
+use rustix::fs::{FileType, fstat};
 
 use super::cluster_arg::ClusterArg;
+use super::key_arg::ExactArg;
 use super::lock::LockArgs;
 use super::output::is_closed_pipe;
-use super::values::{parse_key, parse_limit, parse_ttl};
+use super::values::{parse_limit, parse_ttl};
 use super::watch::WatchArgs;
-use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Report, Session};
+use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report, Session};
 use crate::tools::log::{DiffQuery, HistoryQuery, OutputStyle};
+use crate::tools::warn_of_unknown_key;
 use crate::util::point_in_time::PointInTime;
 use crate::util::task;
 
@@ -85,7 +88,9 @@ See what would change, and restore /app as it was an hour ago:
   etcd revert /app --at -1h
 
 This is a single change, which another revert can undo. To create a new cluster
-from a backup, use etcd restore.")]
+from a backup, use etcd restore.
+
+Exit status: 4 if the key never existed, 6 if no machine can answer.")]
     Revert(RevertArgs),
     /// Run a command while holding a lock
     #[command(after_help = super::lock::HELP)]
@@ -95,8 +100,10 @@ from a backup, use etcd restore.")]
 #[derive(Debug, Args)]
 pub(super) struct GetArgs {
     /// Key to read
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    #[arg(value_name = "KEY")]
+    key: String,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Read the key at this point in time: an index,
     /// a time (RFC 3339), or a duration before now
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
@@ -115,8 +122,10 @@ pub(super) struct GetArgs {
 #[derive(Debug, Args)]
 pub(super) struct SetArgs {
     /// Key to set
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    #[arg(value_name = "KEY")]
+    key: String,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Value [default: the standard input]
     #[arg(value_name = "VALUE", allow_negative_numbers = true, conflicts_with = "file")]
     value: Option<OsString>,
@@ -143,8 +152,10 @@ pub(super) struct SetArgs {
 #[derive(Debug, Args)]
 pub(super) struct DeleteArgs {
     /// Key to delete
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    #[arg(value_name = "KEY")]
+    key: String,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Delete a directory and all keys below it
     #[arg(short = 'r', long)]
     recursive: bool,
@@ -160,9 +171,11 @@ pub(super) struct DeleteArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
-    /// Directory to list
-    #[arg(value_name = "KEY", value_parser = parse_key, default_value = "/")]
-    key: KeyPath,
+    /// Directory to list [default: all keys]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    exact: ExactArg,
     /// List all keys below the directory
     #[arg(short = 'r', long)]
     recursive: bool,
@@ -182,9 +195,11 @@ pub(super) struct ListArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
-    /// Key to show
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    /// Key to show [default: all keys]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Include changes below the key, which is the default
     #[arg(short = 'r', long, hide = true)]
     recursive: bool,
@@ -196,6 +211,9 @@ pub(super) struct HistoryArgs {
     /// End at this point in time
     #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
     to: Option<PointInTime>,
+    /// Print only the changes of this user
+    #[arg(long, value_name = "USER")]
+    by: Option<UserName>,
     /// Print the newest change first
     #[arg(long)]
     reverse: bool,
@@ -211,9 +229,11 @@ pub(super) struct HistoryArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct DiffArgs {
-    /// Key or directory to compare
-    #[arg(value_name = "KEY", value_parser = parse_key, default_value = "/")]
-    key: KeyPath,
+    /// Key or directory to compare [default: all keys]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    exact: ExactArg,
     /// First point in time: an index, a time
     /// (RFC 3339), or a duration before now
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
@@ -232,8 +252,13 @@ pub(super) struct DiffArgs {
 #[derive(Debug, Args)]
 pub(super) struct RevertArgs {
     /// Key or directory to restore
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    #[arg(value_name = "KEY", required_unless_present = "all")]
+    key: Option<String>,
+    /// Restore all keys, also those outside /
+    #[arg(long, conflicts_with = "key")]
+    all: bool,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Restore the state at this point in time: an
     /// index, a time (RFC 3339), or a duration before
     /// now
@@ -271,21 +296,25 @@ impl KeyCommand {
 
 impl GetArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, at, raw, json, cluster } = self;
+        let Self { key, exact, at, raw, json, cluster } = self;
         let format = match (raw, json) {
             (true, _) => Format::Raw,
             (_, true) => Format::Json,
             _ if io::stdout().is_terminal() => Format::Terminal,
             _ => Format::Line,
         };
-        let session = Session::new(cluster.machines()?);
-        run(async |out| keys::get(&session, &key, at, format, out).await)
+        let (name, mut session) = (exact.name(Some(&key))?, Session::new(cluster.machines()?));
+        run(async |out| {
+            let key = keys::key_to_read(&mut session, &name, Reading::State(at)).await?;
+            keys::get(&session, &key, at, format, out).await
+        })
     }
 }
 
 impl SetArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, value, file, ttl, if_value, if_absent, json, cluster } = self;
+        let Self { key, exact, value, file, ttl, if_value, if_absent, json, cluster } = self;
+        let name = exact.name(Some(&key))?;
         let value = match value {
             Some(value) => value.into_vec(),
             None => read_value(file.as_deref())?,
@@ -297,17 +326,20 @@ impl SetArgs {
         };
         let mut session = Session::new(cluster.machines()?);
         run(async |out| {
+            keys::check_write(&mut session, &name, None).await?;
             let how = (ttl, &condition);
-            keys::set(&mut session, &key, value, how, (report(json), out)).await
+            keys::set(&mut session, name.key(), value, how, (report(json), out)).await
         })
     }
 }
 
 /// Reads a value from a file or from the standard input.
 fn read_value(file: Option<&Path>) -> Result<Vec<u8>, Box<dyn Error>> {
+    // Without a pipe or a file, as in a service or a cron job, the value is probably an unset variable.
+    let is_missing = file.is_none() && is_stdin_a_device();
     let file = file.filter(|path| *path != Path::new("-"));
-    if file.is_none() && io::stdin().is_terminal() {
-        let why = "no value: write it after the key, name a --file, or pipe it to this command\n";
+    if is_missing || (file.is_none() && io::stdin().is_terminal()) {
+        let why = "no value: write it after the key (\"\" for an empty one), name a --file, or pipe it to this command\n";
         return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, why).into());
     }
     let mut value = Vec::new();
@@ -322,51 +354,74 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>, Box<dyn Error>> {
     Ok(value)
 }
 
+/// Returns whether the standard input is a device, such as `/dev/null`. So is a closed one.
+fn is_stdin_a_device() -> bool {
+    let kind = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    kind == Ok(FileType::CharacterDevice)
+}
+
 impl DeleteArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, recursive, if_value, json, cluster } = self;
-        let mut session = Session::new(cluster.machines()?);
+        let Self { key, exact, recursive, if_value, json, cluster } = self;
+        let (name, mut session) = (exact.name(Some(&key))?, Session::new(cluster.machines()?));
         run(async |out| {
+            keys::check_write(&mut session, &name, None).await?;
             let (previous, report) = (if_value.as_deref(), (report(json), out));
-            keys::delete(&mut session, &key, recursive, previous, report).await
+            keys::delete(&mut session, name.key(), recursive, previous, report).await
         })
     }
 }
 
 impl ListArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, recursive, values, at, json, cluster } = self;
-        let session = Session::new(cluster.machines()?);
-        let query = ListQuery { key, recursive, values, json, at };
-        run(async |out| keys::list(&session, &query, out).await)
+        let Self { key, exact, recursive, values, at, json, cluster } = self;
+        let (name, mut session) = (exact.name(key.as_deref())?, Session::new(cluster.machines()?));
+        run(async |out| {
+            let key = keys::key_to_read(&mut session, &name, Reading::State(at)).await?;
+            keys::list(&session, &ListQuery { key, recursive, values, json, at }, out).await
+        })
     }
 }
 
 impl HistoryArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, recursive: _, from, to, reverse, limit, json, cluster } = self;
-        let machines = cluster.machines()?;
-        let recursive = true;
-        let query = HistoryQuery { key, recursive, from, to, reverse, limit, json, style: style() };
-        run(async |out| keys::history(&machines, &query, out).await)
+        let Self { key, exact, recursive: _, from, to, by, reverse, limit, json, cluster } = self;
+        let (name, machines) = (exact.name(key.as_deref())?, cluster.machines()?);
+        let (mut session, recursive, style) = (Session::new(machines.clone()), true, style());
+        run(async |out| {
+            let key = keys::key_to_read(&mut session, &name, Reading::Changes(from)).await?;
+            let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
+            keys::history(&machines, &query, out).await
+        })
     }
 }
 
 impl DiffArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, from, to, json, cluster } = self;
-        let machines = cluster.machines()?;
-        let query = DiffQuery { from, to, key, json, style: style() };
-        run(async |out| Ok(machines.diff(&query, out).await?))
+        let Self { key, exact, from, to, json, cluster } = self;
+        let (name, machines) = (exact.name(key.as_deref())?, cluster.machines()?);
+        let mut session = Session::new(machines.clone());
+        run(async |out| {
+            let key = keys::key_to_read(&mut session, &name, Reading::Changes(Some(from))).await?;
+            let query = DiffQuery { from, to, key, json, style: style() };
+            if !machines.diff(&query, out).await?
+                && keys::never_existed(&mut session, &query.key).await?
+            {
+                warn_of_unknown_key(&query.key);
+            }
+            Ok(())
+        })
     }
 }
 
 impl RevertArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, at, dry_run, if_index, json, cluster } = self;
+        let Self { key, all: _, exact, at, dry_run, if_index, json, cluster } = self;
+        let name = exact.name_to_change(key.as_deref())?;
         let mut session = Session::new(cluster.machines()?);
-        let query = DiffQuery { from: at, to: None, key, json, style: style() };
+        let query = DiffQuery { from: at, to: None, key: name.key().clone(), json, style: style() };
         run(async |out| {
+            keys::check_write(&mut session, &name, Some(at)).await?;
             keys::revert(&mut session, &query, dry_run, if_index, (report(json), out)).await
         })
     }

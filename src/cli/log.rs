@@ -9,10 +9,10 @@ use clap::error::ErrorKind;
 
 use super::log_args::{
     BisectArgs, DiffArgs, ForkArgs, HistoryArgs, ImportArgs, LogArg, ReplayArgs, ShowArgs,
-    SpanArgs, TailArgs, wait,
+    SpanArgs, TailArgs,
 };
 use super::output::is_closed_pipe;
-use crate::tools::log::{self, Following, OutputStyle, ToolError};
+use crate::tools::log::{self, OutputStyle, ToolError};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LogCommand {
@@ -104,9 +104,11 @@ impl LogCommand {
         let mut out = io::BufWriter::new(stdout.lock());
         let done = self.write(style, &mut out);
         let flushed = out.flush();
-        match done.and_then(|()| Ok(flushed?)) {
-            Err(ToolError::Output(error)) if is_closed_pipe(&error) => Ok(()),
-            done => Ok(done?),
+        let is_closed =
+            |error: &ToolError| matches!(error, ToolError::Output(it) if is_closed_pipe(it));
+        match done.and_then(|()| Ok(flushed.map_err(ToolError::Output)?)) {
+            Err(error) if error.downcast_ref().is_some_and(is_closed) => Ok(()),
+            done => done,
         }
     }
 
@@ -130,24 +132,22 @@ impl LogCommand {
         })
     }
 
-    fn write(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
+    fn write(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), Box<dyn Error>> {
         match self {
-            Self::Show(show) => show.run(style, out),
-            Self::Tail(tail) => {
-                let (remote, selection) = tail.selection(style)?;
-                wait(remote.show(&selection, Following::FromNow, out))
-            }
-            Self::History(history) => history.run(style, out),
-            Self::Diff(diff) => diff.run(style, out),
-            Self::Bisect(bisect) => bisect.run(style, out),
-            Self::Stats { log, json } => log::stats(&log.path(), (json, style), out),
-            Self::Replay(replay) => replay.run(out),
-            Self::Verify { log, live, json } => log::verify(&log.path(), (live, json), out),
+            Self::Show(show) => show.run(style, out)?,
+            Self::Tail(tail) => tail.run(style, out)?,
+            Self::History(history) => history.run(style, out)?,
+            Self::Diff(diff) => diff.run(style, out)?,
+            Self::Bisect(bisect) => bisect.run(style, out)?,
+            Self::Stats { log, json } => log::stats(&log.path(), (json, style), out)?,
+            Self::Replay(replay) => replay.run(out)?,
+            Self::Verify { log, live, json } => log::verify(&log.path(), (live, json), out)?,
             Self::Export { log, span, without_secrets } => {
-                log::export(&log.path(), (span.from, span.to), !without_secrets, out)
+                log::export(&log.path(), (span.from, span.to), !without_secrets, out)?;
             }
-            Self::Import(import) => import.run(out),
-            Self::Fork(fork) => log::fork(&fork.fork(), out),
+            Self::Import(import) => import.run(out)?,
+            Self::Fork(fork) => log::fork(&fork.fork(), out)?,
         }
+        Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! The arguments of the subcommands of `etcd log`.
 
+use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
@@ -7,12 +8,15 @@ use clap::builder::{StringValueParser, TypedValueParser as _};
 use clap::{ArgGroup, Args};
 use etcd_log::{KeyPath, NodeId, UserName};
 
+use super::key_arg::ExactArg;
 use super::trust_args::TrustArgs;
-use super::values::{parse_key, parse_limit, parse_name, with_client_port};
+use super::values::{parse_limit, parse_name, with_client_port};
+use crate::tools::keys::{self, Reading, Session};
 use crate::tools::log::{
     self, Action, Condition, DiffQuery, Following, Fork, HistoryQuery, Import, LogPath,
     OutputStyle, Remote, Selection, ToolError,
 };
+use crate::tools::{KeyName, warn_of_unknown_key};
 use crate::util::point_in_time::PointInTime;
 use crate::util::task;
 
@@ -78,8 +82,10 @@ impl WhereArgs {
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {
     /// Show only this key, and keys below it
-    #[arg(long, value_name = "KEY", value_parser = parse_key)]
-    key: Option<KeyPath>,
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Show only these: set, create, testAndSet, delete,
     /// deleteDir, deleteTree, testAndDelete, refresh,
     /// restore, expire, sync, join, leave, upgrade, user,
@@ -116,25 +122,41 @@ pub(super) struct ShowArgs {
     json: bool,
 }
 
+impl FilterArgs {
+    /// Returns the name of the key, and the selection without it.
+    fn selection(self) -> Result<(KeyName, Selection), clap::Error> {
+        let Self { key, exact, action: actions, by } = self;
+        Ok((exact.name(key.as_deref())?, Selection { actions, by, ..Selection::default() }))
+    }
+}
+
 impl ShowArgs {
-    pub(super) fn run(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let Self { place, span, filter, machine, leader, follow, json } = self;
-        let (SpanArgs { from, to }, FilterArgs { key, action: actions, by }) = (span, filter);
-        let selection = Selection { from, to, key, actions, by, machine, leader, json, style };
-        if place.url.is_empty() {
-            let done = log::show(&place.log.path(), &selection, out);
-            // A machine reports events, not commands.
-            let is_of_events = selection.machine.is_none()
-                && selection.leader.is_none()
-                && selection.actions.iter().all(|action| action.is_of_events());
-            return if is_of_events {
-                or_ask(done, async |machine| machine.show(&selection, Following::No, out).await)
-            } else {
-                done
-            };
-        }
+    pub(super) fn run(
+        self,
+        style: OutputStyle,
+        out: &mut dyn io::Write,
+    ) -> Result<(), Box<dyn Error>> {
+        let Self { place, span: SpanArgs { from, to }, filter, machine, leader, follow, json } =
+            self;
+        let (name, selection) = filter.selection()?;
+        let selection = Selection { from, to, machine, leader, json, style, ..selection };
+        let with =
+            |key: KeyPath| Selection { key: (!key.is_top()).then_some(key), ..selection.clone() };
         let following = if follow { Following::BehindPast } else { Following::No };
-        wait(place.remote()?.show(&selection, following, out))
+        let ask = async |machines: Remote, out: &mut dyn io::Write| {
+            let key = key_to_read(&machines, &name, from).await?;
+            machines.show(&with(key), following, out).await
+        };
+        if !place.url.is_empty() {
+            return Ok(wait(ask(place.remote()?, out))?);
+        }
+        let log = place.log.path();
+        let done = log::key_to_read(&log, &name).and_then(|key| log::show(&log, &with(key), out));
+        // A machine reports events, not commands.
+        let is_of_events = selection.machine.is_none()
+            && selection.leader.is_none()
+            && selection.actions.iter().all(|action| action.is_of_events());
+        Ok(if is_of_events { or_ask(done, async |machine| ask(machine, out).await) } else { done }?)
     }
 }
 
@@ -157,21 +179,32 @@ pub(super) struct TailArgs {
 }
 
 impl TailArgs {
-    /// Returns the running machines, and the selection of events.
-    pub(super) fn selection(self, style: OutputStyle) -> Result<(Remote, Selection), ToolError> {
-        let FilterArgs { key, action: actions, by } = self.filter;
-        let selection =
-            Selection { key, actions, by, json: self.json, style, ..Selection::default() };
-        Ok((Remote { urls: self.url, trust: self.trust.open()? }, selection))
+    pub(super) fn run(
+        self,
+        style: OutputStyle,
+        out: &mut dyn io::Write,
+    ) -> Result<(), Box<dyn Error>> {
+        let (name, selection) = self.filter.selection()?;
+        let machines =
+            Remote { urls: self.url, trust: self.trust.open().map_err(ToolError::from)? };
+        Ok(wait(async {
+            // If no machine answers yet, this command waits for one.
+            let key = key_to_read(&machines, &name, None).await;
+            let key = Some(key.unwrap_or_else(|_| name.key().clone()));
+            let selection = Selection { key, json: self.json, style, ..selection };
+            machines.show(&selection, Following::FromNow, out).await
+        })?)
     }
 }
 
 /// Which history to tell.
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
-    /// Key to show
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    /// Key to show [default: all keys]
+    #[arg(value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    exact: ExactArg,
     #[command(flatten)]
     place: WhereArgs,
     /// Include changes below the key
@@ -179,6 +212,9 @@ pub(super) struct HistoryArgs {
     recursive: bool,
     #[command(flatten)]
     span: SpanArgs,
+    /// Show only changes of this user
+    #[arg(long, value_name = "USER")]
+    by: Option<UserName>,
     /// Show the newest change first
     #[arg(long)]
     reverse: bool,
@@ -191,15 +227,37 @@ pub(super) struct HistoryArgs {
 }
 
 impl HistoryArgs {
-    pub(super) fn run(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let Self { key, place, recursive, span, reverse, limit, json } = self;
-        let SpanArgs { from, to } = span;
-        let query = HistoryQuery { key, recursive, from, to, reverse, limit, json, style };
-        if place.url.is_empty() {
-            let done = log::history(&place.log.path(), &query, out);
-            return or_ask(done, async |machine| machine.history(&query, out).await);
+    pub(super) fn run(
+        self,
+        style: OutputStyle,
+        out: &mut dyn io::Write,
+    ) -> Result<(), Box<dyn Error>> {
+        let Self { key, exact, place, recursive, span, by, reverse, limit, json } = self;
+        let (name, SpanArgs { from, to }) = (exact.name(key.as_deref())?, span);
+        let (key, recursive) = (name.key().clone(), recursive || key.is_none());
+        let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
+        let ask = async |machines: Remote, out: &mut dyn io::Write| {
+            let key = key_to_read(&machines, &name, from).await?;
+            let query = HistoryQuery { key, ..query.clone() };
+            if !machines.history(&query, out).await?
+                && keys::never_existed(&mut Session::new(machines), &query.key).await?
+            {
+                warn_of_unknown_key(&query.key);
+            }
+            Ok(())
+        };
+        if !place.url.is_empty() {
+            return Ok(wait(ask(place.remote()?, out))?);
         }
-        wait(place.remote()?.history(&query, out))
+        let log = place.log.path();
+        let done = log::key_to_read(&log, &name).and_then(|key| {
+            let query = HistoryQuery { key, ..query.clone() };
+            if !log::history(&log, &query, out)? && log::never_existed(&log, &query.key)? {
+                warn_of_unknown_key(&query.key);
+            }
+            Ok(())
+        });
+        Ok(or_ask(done, async |machine| ask(machine, out).await)?)
     }
 }
 
@@ -220,23 +278,34 @@ pub(super) struct DiffArgs {
     /// Compare only this key, and keys
     /// below it
     #[arg(verbatim_doc_comment)]
-    #[arg(long, value_name = "KEY", value_parser = parse_key)]
-    key: Option<KeyPath>,
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Print lines of JSON, as the API does
     #[arg(long)]
     json: bool,
 }
 
 impl DiffArgs {
-    pub(super) fn run(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let Self { from, to, place, key, json } = self;
-        let key = key.unwrap_or_else(KeyPath::top);
-        let query = DiffQuery { from, to, key, json, style };
-        if place.url.is_empty() {
-            let done = log::diff(&place.log.path(), &query, out);
-            return or_ask(done, async |machine| machine.diff(&query, out).await);
+    pub(super) fn run(
+        self,
+        style: OutputStyle,
+        out: &mut dyn io::Write,
+    ) -> Result<(), Box<dyn Error>> {
+        let Self { from, to, place, key, exact, json } = self;
+        let name = exact.name(key.as_deref())?;
+        let query = |key| DiffQuery { from, to, key, json, style };
+        let ask = async |machines: Remote, out: &mut dyn io::Write| {
+            let key = key_to_read(&machines, &name, Some(from)).await?;
+            machines.diff(&query(key), out).await.map(drop)
+        };
+        if !place.url.is_empty() {
+            return Ok(wait(ask(place.remote()?, out))?);
         }
-        wait(place.remote()?.diff(&query, out))
+        let log = place.log.path();
+        let done = log::key_to_read(&log, &name).and_then(|key| log::diff(&log, &query(key), out));
+        Ok(or_ask(done, async |machine| ask(machine, out).await)?)
     }
 }
 
@@ -252,41 +321,51 @@ pub(super) struct BisectArgs {
     /// Find the first command after which this key holds
     /// --value
     #[arg(verbatim_doc_comment)]
-    #[arg(long, value_name = "KEY", value_parser = parse_key, requires = "value")]
-    key: Option<KeyPath>,
+    #[arg(long, value_name = "KEY", requires = "value")]
+    key: Option<String>,
     /// Value to find
     #[arg(long, value_name = "VALUE", requires = "key")]
     value: Option<String>,
     /// Find the first command after which this key exists
-    #[arg(long, value_name = "KEY", value_parser = parse_key)]
-    exists: Option<KeyPath>,
+    #[arg(long, value_name = "KEY")]
+    exists: Option<String>,
     /// Find the first command after which this directory
     /// holds more keys than --over
     #[arg(verbatim_doc_comment)]
-    #[arg(long, value_name = "DIR", value_parser = parse_key, requires = "over")]
-    count: Option<KeyPath>,
+    #[arg(long, value_name = "DIR", requires = "over")]
+    count: Option<String>,
     /// Number of keys to exceed
     #[arg(long, value_name = "N", requires = "count")]
     over: Option<usize>,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
 
 impl BisectArgs {
-    pub(super) fn run(self, style: OutputStyle, out: &mut dyn io::Write) -> Result<(), ToolError> {
-        let Self { logs, log, key, value, exists, count, over, json } = self;
+    pub(super) fn run(
+        self,
+        style: OutputStyle,
+        out: &mut dyn io::Write,
+    ) -> Result<(), Box<dyn Error>> {
+        let Self { logs, log, key, value, exists, count, over, exact, json } = self;
         if let [left, right] = &logs[..] {
             let at = |path: &PathBuf| LogPath { path: path.clone(), without_end: log.without_end };
-            return log::first_difference([&at(left), &at(right)], (json, style), out);
+            return Ok(log::first_difference([&at(left), &at(right)], (json, style), out)?);
         }
+        let log = log.path();
+        let found = |key: String| -> Result<_, Box<dyn Error>> {
+            Ok(log::key_to_read(&log, &exact.name(Some(&key))?)?)
+        };
         let condition = match (key.zip(value), exists, count.zip(over)) {
-            (Some((key, value)), ..) => Condition::Holds { key, value },
-            (_, Some(key), _) => Condition::Exists(key),
-            (_, _, Some((directory, count))) => Condition::Over { directory, count },
+            (Some((key, value)), ..) => Condition::Holds { key: found(key)?, value },
+            (_, Some(key), _) => Condition::Exists(found(key)?),
+            (_, _, Some((key, count))) => Condition::Over { directory: found(key)?, count },
             _ => unreachable!("clap requires one of them"),
         };
-        log::bisect(&log.path(), &condition, (json, style), out)
+        Ok(log::bisect(&log, &condition, (json, style), out)?)
     }
 }
 
@@ -387,6 +466,16 @@ impl ForkArgs {
     }
 }
 
+/// Returns the key that a name means in the history of a running cluster.
+async fn key_to_read(
+    machines: &Remote,
+    name: &KeyName,
+    from: Option<PointInTime>,
+) -> Result<KeyPath, ToolError> {
+    let mut session = Session::new(machines.clone());
+    Ok(keys::key_to_read(&mut session, name, Reading::Changes(from)).await?)
+}
+
 /// If a running machine uses the directory of a log, asks that machine, through its admin socket.
 fn or_ask(
     done: Result<(), ToolError>,
@@ -399,7 +488,7 @@ fn or_ask(
 }
 
 /// Runs a request to completion.
-pub(super) fn wait(asked: impl Future<Output = Result<(), ToolError>>) -> Result<(), ToolError> {
+fn wait(asked: impl Future<Output = Result<(), ToolError>>) -> Result<(), ToolError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     task::block_on(&runtime.map_err(ToolError::Start)?, asked)
 }

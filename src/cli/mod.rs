@@ -10,6 +10,7 @@ mod cluster_arg;
 mod environment;
 mod import;
 mod joining;
+mod key_arg;
 mod keys;
 mod lock;
 mod log;

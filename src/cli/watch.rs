@@ -7,20 +7,24 @@ use clap::Args;
 use etcd_log::KeyPath;
 
 use super::cluster_arg::ClusterArg;
+use super::key_arg::ExactArg;
 use super::keys::{run, style};
-use super::values::parse_key;
-use crate::tools::keys::{self, CommandStatus};
-use crate::tools::log::{Following, Selection};
+use crate::tools::keys::{self, CommandStatus, KeyError, Reading, Session};
+use crate::tools::log::{Following, Remote, Selection};
+use crate::tools::{ClientError, KeyName};
 use crate::util::point_in_time::PointInTime;
 
 /// Examples, and the environment of the command.
 pub(super) const HELP: &str = "\
 Print every change below /app, and reload a server whenever its configuration
-changes:
+changes, unless that is deleted, empty or invalid:
   etcd watch /app
-  etcd watch /app/nginx.conf --exec 'cat > /etc/nginx.conf && nginx -s reload'
+  etcd watch /app/nginx.conf --exec '
+    cd /etc/nginx && cat > new.conf && test -s new.conf &&
+    nginx -t -c \"$PWD/new.conf\" && mv new.conf nginx.conf && nginx -s reload'
 
 The command gets the value at its standard input, at once and after each change.
+It also runs when the key is deleted or expires, with an empty input.
 ETCD_WATCH_KEY, ETCD_WATCH_VALUE, ETCD_WATCH_INDEX and ETCD_WATCH_ACTION (GET,
 SET, DELETE or EXPIRE) describe the change. It never runs twice at a time: after
 several changes, it runs with the last value of each key. If a machine fails,
@@ -29,8 +33,11 @@ the watch continues with another one, or waits.";
 #[derive(Debug, Args)]
 pub(super) struct WatchArgs {
     /// Key to watch, with all keys below it
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    /// [default: all keys]
+    #[arg(value_name = "KEY", verbatim_doc_comment)]
+    key: Option<String>,
+    #[command(flatten)]
+    exact: ExactArg,
     /// Begin with the changes since this point in time:
     /// an index, a time, or a duration before now
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
@@ -50,15 +57,20 @@ pub(super) struct WatchArgs {
 
 impl WatchArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, from, json, cluster, mut exec } = self;
-        let machines = cluster.machines()?;
+        let Self { key, exact, from, json, cluster, mut exec } = self;
+        let (name, machines) = (exact.name(key.as_deref())?, cluster.machines()?);
         if exec.is_empty() {
             let following = from.map_or(Following::FromNow, |_| Following::BehindPast);
-            let shown = Some(key.clone());
-            let selection =
-                Selection { from, key: shown, json, style: style(), ..Selection::default() };
             return run(async |out| {
+                let key = key_to_watch(&machines, &name, from).await?;
                 machines.check(&key).await?;
+                let selection = Selection {
+                    from,
+                    key: Some(key),
+                    json,
+                    style: style(),
+                    ..Selection::default()
+                };
                 Ok(machines.show(&selection, following, out).await?)
             });
         }
@@ -67,9 +79,25 @@ impl WatchArgs {
         }
         let mut status = 0;
         run(async |_| {
+            let key = key_to_watch(&machines, &name, None).await?;
             status = keys::exec(&machines, &key, &exec).await?;
             Ok(())
         })?;
         CommandStatus::check(status)
+    }
+}
+
+/// Returns the key that a name means. A watch can begin without a leader, so then it is the path.
+async fn key_to_watch(
+    machines: &Remote,
+    name: &KeyName,
+    from: Option<PointInTime>,
+) -> Result<KeyPath, KeyError> {
+    let mut session = Session::new(machines.clone());
+    match keys::key_to_read(&mut session, name, Reading::Changes(from)).await {
+        Err(ClientError::Refused { status, .. }) if status.is_server_error() => {
+            Ok(name.key().clone())
+        }
+        key => Ok(key?),
     }
 }

@@ -8,8 +8,12 @@ use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
+use super::key_name::KeyName;
+use super::keys::{Session, check_write};
+use super::log::Remote;
 use super::port::{Endpoint, PortError, ask, from_machine};
 use super::table;
+use crate::util::printable::Printable;
 
 /// The reason why a command about accounts fails.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +73,26 @@ pub async fn change(
 ) -> Result<(), AccountError> {
     request(at, &change).await?;
     Ok(writeln!(out, "{}", change.done)?)
+}
+
+/// Sends a change of the grants for a key, as [`change`]. Warns if it was probably meant for another
+/// key.
+///
+/// # Errors
+///
+/// As [`change`].
+pub async fn change_grant(
+    at: &Endpoint,
+    grant: Change,
+    name: &KeyName,
+    out: &mut impl Write,
+) -> Result<(), AccountError> {
+    change(at, grant, out).await?;
+    let urls = at.urls().map(str::to_owned).collect();
+    let mut session = Session::new(Remote { urls, trust: at.trust.clone() });
+    // The change is made, whether this check succeeds or not.
+    let _checked = check_write(&mut session, name, None).await;
+    Ok(())
 }
 
 /// Creates a token and prints it. This is the only time it can be shown: the cluster stores a hash.
@@ -153,17 +177,22 @@ fn shown(grants: &[(KeyRange, Right)]) -> Vec<(&'static str, String)> {
         Right::ReadWrite => "read, write",
     };
     let subtree = |range: &KeyRange, right: Right| {
-        let key = KeyPath::clean(std::str::from_utf8(range.start()).ok()?).ok()?;
-        let ranges = KeyRange::subtree(&key);
+        let start = std::str::from_utf8(range.start()).ok()?;
+        // The range is that of the key itself, or that of the keys below it.
+        let keys = [KeyPath::exact(start).ok(), start.strip_suffix('/').map(KeyPath::of_children)];
         let is_granted = |wanted: &KeyRange| grants.contains(&(wanted.clone(), right));
-        (ranges.contains(range) && ranges.iter().all(is_granted)).then_some((key, ranges))
+        keys.into_iter().flatten().find_map(|key| {
+            let ranges = KeyRange::subtree(&key);
+            (ranges.contains(range) && ranges.iter().all(is_granted)).then_some((key, ranges))
+        })
     };
     grants
         .iter()
         .filter_map(|(range, right)| match subtree(range, *right) {
             // Shown with the first of the two ranges.
             Some((_, ranges)) if ranges[0] != *range => None,
-            Some((key, _)) => Some((word(*right), format!("{key} and below"))),
+            Some((key, _)) => Some((word(*right), format!("{} and below", Printable(key)))),
+            None if *range == KeyRange::all() => Some((word(*right), "all keys".to_owned())),
             None => Some((word(*right), range.to_string())),
         })
         .collect()

@@ -8,6 +8,7 @@ mod client;
 pub mod force_new_cluster;
 pub mod import;
 pub mod joining;
+mod key_name;
 pub mod keys;
 pub mod log;
 pub mod machines;
@@ -20,6 +21,7 @@ mod table;
 mod trust;
 
 pub use client::ClientError;
+pub use key_name::{KeyName, warn_of_unknown_key};
 pub use port::{Endpoint, PortError};
 pub use starting::NotRunning;
 pub use trust::{Authorization, Trust, TrustError};

@@ -56,7 +56,7 @@ impl Endpoint {
     }
 
     /// Returns the URL of each machine.
-    fn urls(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn urls(&self) -> impl Iterator<Item = &str> {
         // A path may contain a comma.
         let is_socket = self.url.starts_with(UNIX);
         self.url.split(move |it| it == ',' && !is_socket)

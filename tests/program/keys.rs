@@ -67,6 +67,24 @@ fn value_comes_from_the_line_a_file_or_the_standard_input() {
     assert!(output(&["get", "/long", "--raw", "-u", url]) == long);
 }
 
+/// `etcd set /db $UNSET` in a service or a cron job.
+#[test]
+fn missing_value_is_not_an_empty_one() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let (set, empty) = (["set", "/db", "-u", &server.url], dir.path().join("empty"));
+    fs::write(&empty, "").unwrap();
+    output(&[&set[..], &["kept"]].concat());
+    let (status, error) = failure(&set);
+    assert!(status == 2 && error.contains("no value"), "{status} {error}");
+    assert_eq!(output(&["get", "/db", "-u", &server.url]), "kept\n");
+    output(&[&set[..], &[""]].concat());
+    output(&[&set[..], &["--file", empty.to_str().unwrap()]].concat());
+    assert!(etcd(&set).stdin(fs::File::open(&empty).unwrap()).status().unwrap().success());
+    assert!(run(&set, b"").status.success());
+    assert_eq!(server.get("/v1/history/db").body.matches(r#""value":"","#).count(), 4);
+}
+
 /// A condition names a value as the API shows it, whatever is written.
 #[test]
 fn conditions_can_name_empty_and_binary_values() {

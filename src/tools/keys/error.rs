@@ -21,13 +21,13 @@ const START_ONE: &str = "start one with etcd, or choose others with -u HOST:PORT
 #[non_exhaustive]
 pub enum KeyError {
     /// The key does not exist.
-    #[error("{} does not exist; list the keys beside it with etcd list {}", Printable(.0), Printable(parent(.0)))]
+    #[error("{} does not exist; list the keys beside it with {}", Printable(.0), listing_beside(.0))]
     NotFound(KeyPath),
     /// The key does not exist at an earlier point in time.
     #[error(
-        "{} does not exist at {at}; list the keys beside it with etcd list {} --at {at}",
+        "{} does not exist at {at}; list the keys beside it with {} --at {at}",
         Printable(key),
-        Printable(parent(key))
+        listing_beside(key)
     )]
     NotFoundAt {
         /// The key.
@@ -36,8 +36,11 @@ pub enum KeyError {
         at: PointInTime,
     },
     /// The history contains no change of the key, or of a key below it.
-    #[error("{} has no history", Printable(.0))]
+    #[error("{} has no history: it never existed, or has not changed in the history that is kept", Printable(.0))]
     NoHistory(KeyPath),
+    /// Neither the present state nor the history contains the key, or a key below it.
+    #[error("{} never existed in the history that is kept; nothing was reverted", Printable(.0))]
+    NeverExisted(KeyPath),
     /// The condition of a write does not hold.
     #[error("condition failed: {0}")]
     Condition(String),
@@ -113,7 +116,10 @@ impl KeyError {
     /// Returns the exit status. The help texts and `docs/cli.md` list them.
     pub fn status(&self) -> u8 {
         match self {
-            Self::NotFound(_) | Self::NotFoundAt { .. } | Self::NoHistory(_) => 4,
+            Self::NotFound(_)
+            | Self::NotFoundAt { .. }
+            | Self::NoHistory(_)
+            | Self::NeverExisted(_) => 4,
             Self::Condition(_) | Self::Locked { .. } => 5,
             Self::Unreachable(_) => 6,
             Self::LockLost { .. } => 7,
@@ -189,6 +195,11 @@ impl From<ToolError> for KeyError {
     }
 }
 
-fn parent(key: &KeyPath) -> KeyPath {
-    key.parent().unwrap_or_else(KeyPath::root)
+/// Returns the command that lists the directory of a key.
+fn listing_beside(key: &KeyPath) -> String {
+    match key.parent() {
+        Some(parent) if parent.is_clean() => format!("etcd list {}", Printable(parent)),
+        Some(parent) => format!("etcd list --exact {}", Printable(parent)),
+        None => "etcd list".to_owned(),
+    }
 }

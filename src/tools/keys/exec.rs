@@ -19,14 +19,16 @@ use std::time::Duration;
 
 use etcd_follow::{Events, Start};
 use etcd_log::{EventNumber, Index, KeyPath, decode_value};
-use etcd_projections::{Event, is_reserved};
+use etcd_projections::Event;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
+use serde::de::Error as _;
 use tokio_stream::StreamExt as _;
 
 use super::changes::{Changes, KeyChange};
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after};
+use super::read::is_hidden;
 use super::session::path_of;
 use crate::tools::client::{self, Lines};
 use crate::tools::log::Remote;
@@ -134,16 +136,14 @@ fn start(words: &[OsString], change: &KeyChange) -> Result<Running, KeyError> {
         Some(value) => command.env("ETCD_WATCH_VALUE", OsStr::from_bytes(value)),
         None => command.env_remove("ETCD_WATCH_VALUE"),
     };
-    command.stdin(input(value.as_deref().unwrap_or_default())?);
+    // An empty value is an empty file, so that the command can tell it from none.
+    command.stdin(value.as_deref().map_or(Ok(Stdio::null()), input)?);
     Running::start(command)
 }
 
 /// Returns a standard input with these bytes. It is a file in memory, so that a command that does
 /// not read it stops nothing.
 fn input(value: &[u8]) -> io::Result<Stdio> {
-    if value.is_empty() {
-        return Ok(Stdio::null());
-    }
     let mut file = File::from(memfd_create("value", MemfdFlags::CLOEXEC)?);
     file.write_all(value)?;
     file.rewind()?;
@@ -190,11 +190,6 @@ impl Updates<'_> {
     }
 }
 
-/// Returns whether a watch of `/` omits a key, as a listing does: it belongs to the system.
-fn is_hidden(watched: &KeyPath, key: &KeyPath) -> bool {
-    watched.is_root() && is_reserved(key)
-}
-
 /// Reads a listing up to the line that names its event number.
 async fn read_all(
     watched: &KeyPath,
@@ -203,7 +198,8 @@ async fn read_all(
     #[derive(Deserialize)]
     struct Line {
         action: String,
-        key: KeyPath,
+        /// Empty in the last line of a listing of all keys.
+        key: String,
         value: Option<Arc<str>>,
         #[serde(default)]
         event: u64,
@@ -216,6 +212,7 @@ async fn read_all(
         if action == "STATE" {
             return Ok((state, EventNumber(event), Index(index)));
         }
+        let key = KeyPath::exact(&key).map_err(serde_json::Error::custom)?;
         if is_hidden(watched, &key) {
             continue;
         }

@@ -5,12 +5,17 @@
 //! etcd-follow ─▶ changes ─▶ exec: watch --exec ─────────────────────────┴─▶ process
 //! ```
 //!
+//! `lookup` finds the key that a user means.
+//!
 //! `diff`, and `watch` without a command are those of the log tools (`tools::log`).
 
 mod changes;
 mod error;
 mod exec;
+pub(super) mod gateway;
+mod leases;
 mod lock;
+mod lookup;
 mod machines;
 mod process;
 mod read;
@@ -20,6 +25,7 @@ mod write;
 pub use error::{CommandStatus, KeyError};
 pub use exec::exec;
 pub use lock::{Lock, lock};
+pub use lookup::{Reading, check_write, key_to_read, never_existed};
 pub use read::{Format, ListQuery, get, history, list};
 pub use session::{Reply, Session, path_of};
 pub use write::{Condition, Report, delete, revert, set};

@@ -4,13 +4,16 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use etcd_log::{KeyPath, decode_value};
-use etcd_projections::is_reserved;
+use etcd_log::{Index, KeyPath, LogTime, decode_value};
+use etcd_projections::{TreeNode, is_reserved};
+use hyper::StatusCode;
 use serde::Deserialize;
 
 use super::error::KeyError;
+use super::leases::Expirations;
 use super::session::{Session, path_of};
-use crate::tools::client::Lines;
+use crate::api::v1::json;
+use crate::tools::client::{ClientError, Lines};
 use crate::tools::log::{HistoryQuery, Remote, write_json_lines};
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::{Printable, is_printable};
@@ -32,7 +35,7 @@ pub enum Format {
 /// What to list.
 #[derive(Clone, Debug)]
 pub struct ListQuery {
-    /// The directory.
+    /// The directory; the one above the root for all keys.
     pub key: KeyPath,
     /// Whether to list all keys below it, not only its children.
     pub recursive: bool,
@@ -49,6 +52,8 @@ pub struct ListQuery {
 struct ListedKey {
     key: KeyPath,
     value: Option<String>,
+    #[serde(default)]
+    index: u64,
 }
 
 /// Prints the value of a key, or the children of a directory.
@@ -99,15 +104,77 @@ pub async fn list(
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let mut nodes = nodes(session, &query.key, query.at, query.recursive).await?;
     if query.recursive {
-        while let Some(line) = nodes.next().await? {
-            write_node(&line, query, out)?;
-        }
-        return Ok(());
+        return list_subtree(session, query, out).await;
     }
-    let Some(first) = nodes.next_object().await? else { return Ok(()) };
-    write_nodes(first, &mut nodes, query, out).await
+    let root = query.key.is_top().then(KeyPath::root);
+    for directory in root.iter().chain([&query.key]) {
+        let mut nodes = nodes(session, directory, query.at, false).await?;
+        match nodes.next_object().await? {
+            Some(value) if value.starts_with(b"{") => {
+                write_node(value.trim_ascii_end(), query, out)?;
+                list_below_value(session, query, out).await?;
+            }
+            Some(first) => write_nodes(first, &mut nodes, query, out).await?,
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// Prints a key and all keys below it. As JSON, this is the input of an import.
+async fn list_subtree(
+    session: &Session,
+    query: &ListQuery,
+    out: &mut dyn Write,
+) -> Result<(), KeyError> {
+    let at = query.at.map(|at| at.to_string());
+    let expirations = if query.json {
+        Expirations::read(session, at.as_deref()).await?
+    } else {
+        Expirations::default()
+    };
+    let mut nodes = nodes(session, &query.key, query.at, true).await?;
+    while let Some(line) = nodes.next().await? {
+        write_node(expirations.add_to(&line).as_deref().unwrap_or(&line), query, out)?;
+    }
+    Ok(())
+}
+
+/// Prints the children of a key that has a value, too. The API returns them only with the subtree.
+async fn list_below_value(
+    session: &Session,
+    query: &ListQuery,
+    out: &mut dyn Write,
+) -> Result<(), KeyError> {
+    let at = query.at.map(|at| at.to_string());
+    let fields = [("recursive", Some("true")), ("at", at.as_deref())];
+    let mut nodes = match session.lines(&path_of("/v1/keys", &query.key, &fields)).await {
+        // The key was deleted meanwhile, or the user may read only its value.
+        Err(ClientError::Refused {
+            status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED,
+            ..
+        }) => return Ok(()),
+        nodes => nodes?,
+    };
+    let (prefix, mut last) = (format!("{}/", query.key), None);
+    while let Some(line) = nodes.next().await? {
+        let ListedKey { key, index, .. } =
+            serde_json::from_slice(&line).map_err(|error| ending(&line, error))?;
+        let Some(below) = key.as_str().strip_prefix(&prefix) else { continue };
+        let Some((name, _)) = below.split_once('/') else {
+            write_node(&line, query, out)?;
+            continue;
+        };
+        let directory = query.key.child(name);
+        if last.as_ref() != Some(&directory) {
+            let line =
+                json::listed_node(&directory, &TreeNode::Directory, Index(index), LogTime(0));
+            write_node(&line, query, out)?;
+            last = Some(directory);
+        }
+    }
+    Ok(())
 }
 
 /// Prints the past changes of a key.
@@ -120,12 +187,12 @@ pub async fn history(
     query: &HistoryQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    if machines.write_history(query, out).await? {
+    if machines.history(query, out).await? {
         return Ok(());
     }
     // The key may have changed at other times.
-    let any = HistoryQuery { from: None, to: None, limit: Some(1), ..query.clone() };
-    if machines.write_history(&any, &mut io::sink()).await? {
+    let any = HistoryQuery { from: None, to: None, by: None, limit: Some(1), ..query.clone() };
+    if machines.history(&any, &mut io::sink()).await? {
         return Ok(());
     }
     Err(KeyError::NoHistory(query.key.clone()))
@@ -167,11 +234,12 @@ async fn write_nodes(
     Ok(())
 }
 
-/// Writes a key of a listing. A listing of `/` omits the keys of the system.
+/// Writes a key of a listing.
 fn write_node(json: &[u8], query: &ListQuery, out: &mut dyn Write) -> Result<(), KeyError> {
-    let ListedKey { key, value } =
+    let ListedKey { key, value, .. } =
         serde_json::from_slice(json).map_err(|error| ending(json, error))?;
-    if query.key.is_root() && is_reserved(&key) {
+    // The children of the root are listed in its place.
+    if is_hidden(&query.key, &key) || key.is_root() {
         return Ok(());
     }
     if query.json {
@@ -187,6 +255,11 @@ fn write_node(json: &[u8], query: &ListQuery, out: &mut dyn Write) -> Result<(),
         Some(_) => writeln!(out, "{key}")?,
     }
     Ok(())
+}
+
+/// Returns whether the listing of a directory omits a key: one of the system, unless asked for.
+pub(super) fn is_hidden(directory: &KeyPath, key: &KeyPath) -> bool {
+    is_reserved(key) && !is_reserved(directory)
 }
 
 /// Returns the error for a line that is not a key. A machine that must end a listing early sends the

@@ -187,6 +187,24 @@ impl Session {
         }
     }
 
+    /// Sends a request that changes nothing to the machine in use, without a retry. Returns `None`
+    /// if there is no response.
+    pub(super) async fn send_once(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: impl Into<Bytes>,
+    ) -> Option<Reply> {
+        let body = &body.into();
+        let request = Repeated { method: &method, path, body, id: None, limit: ANSWER_LIMIT };
+        self.ask_current(&request, &mut false).await.ok()
+    }
+
+    /// Returns whether requests have a password or a token.
+    pub(super) fn has_credentials(&self) -> bool {
+        self.machines.given.trust.authorization.is_some()
+    }
+
     /// Sends a GET request, and returns the answer line by line, for listings and histories of any
     /// length. It uses a connection of its own.
     ///
@@ -418,10 +436,13 @@ fn cluster_of(headers: &HeaderMap) -> Option<ClusterId> {
 }
 
 /// Returns the path of a request for a key, with its query: `/v1/keys/a%20b?ttl=5`. Fields without
-/// a value are omitted.
+/// a value are omitted. A key that no path names is sent as `exact=`.
 pub fn path_of(route: &str, key: &KeyPath, fields: &[(&str, Option<&str>)]) -> String {
-    let mut path = format!("{route}{}", utf8_percent_encode(key.as_str(), ENCODED));
-    let given = fields.iter().filter_map(|(name, value)| Some((name, (*value)?)));
+    let (in_path, exact) =
+        if key.is_clean() { (key.as_str(), None) } else { ("/", Some(key.as_str())) };
+    let mut path = format!("{route}{}", utf8_percent_encode(in_path, ENCODED));
+    let fields = [("exact", exact)].into_iter().chain(fields.iter().copied());
+    let given = fields.filter_map(|(name, value)| Some((name, value?)));
     for (at, (name, value)) in given.enumerate() {
         path.push(if at == 0 { '?' } else { '&' });
         path.push_str(name);

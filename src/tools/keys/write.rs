@@ -10,6 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde::Deserialize;
 
 use super::error::KeyError;
+use super::lookup::never_existed;
 use super::session::{Reply, Session, path_of};
 use crate::tools::client::{LIMIT, SERVER_TIMEOUT_SECONDS};
 use crate::tools::log::{DiffQuery, write_json_lines, write_net_change};
@@ -151,7 +152,7 @@ pub async fn delete(
 ///
 /// # Errors
 ///
-/// As [`set`].
+/// As [`set`], or if the key never existed.
 pub async fn revert(
     session: &mut Session,
     query: &DiffQuery,
@@ -161,7 +162,11 @@ pub async fn revert(
 ) -> Result<(), KeyError> {
     let (at, key) = (query.from.to_string(), &query.key);
     let (if_index, limit) = (if_index.map(|it| it.to_string()), SERVER_TIMEOUT_SECONDS.to_string());
+    if never_existed(session, key).await? {
+        return Err(KeyError::NeverExisted(key.clone()));
+    }
     let fields = [
+        ("all", key.is_top().then_some("true")),
         ("at", Some(&*at)),
         ("dry_run", preview.then_some("true")),
         ("if_index", if_index.as_deref()),
@@ -197,6 +202,7 @@ fn write_report(
         Report::Json => write_json_lines(out, &reply.body)?,
         Report::Text => {
             let changed = serde_json::from_slice(&reply.body)?;
+            let key = if key.is_top() { "all keys" } else { key.as_str() };
             writeln!(out, "{}: {}", Printable(key), text(changed))?;
         }
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, Payload};
+use etcd_log::{KeyPath, Payload, UserName};
 use etcd_projections::{Event, Outcome, OutcomeKind, State};
 
 use super::ToolError;
@@ -29,6 +29,8 @@ pub struct HistoryQuery {
     pub from: Option<PointInTime>,
     /// The end of the range. An index includes the expiries that follow its command.
     pub to: Option<PointInTime>,
+    /// The user whose changes to print; `None` for all.
+    pub by: Option<UserName>,
     /// Whether to print the newest events first.
     pub reverse: bool,
     /// The maximum number of events.
@@ -40,8 +42,10 @@ pub struct HistoryQuery {
 }
 
 impl HistoryQuery {
-    fn matches(&self, key: &KeyPath) -> bool {
-        if self.recursive { self.key.covers(key) } else { self.key == *key }
+    /// Returns whether an event has the key and the user of the query.
+    pub(super) fn matches(&self, Event { key, by, .. }: &Event) -> bool {
+        let has_key = if self.recursive { self.key.covers(key) } else { self.key == *key };
+        has_key && (self.by.is_none() || self.by == *by)
     }
 
     /// Writes an event in the requested format.
@@ -58,26 +62,31 @@ impl HistoryQuery {
     }
 }
 
-/// Prints the events at a key.
+/// Prints the events at a key. Returns whether there are any.
 ///
 /// # Errors
 ///
 /// If the log cannot be read, if it does not contain the points in time in this order, or if the
 /// output cannot be written.
-pub fn history(from: &LogPath, query: &HistoryQuery, out: &mut dyn Write) -> Result<(), ToolError> {
+pub fn history(
+    from: &LogPath,
+    query: &HistoryQuery,
+    out: &mut dyn Write,
+) -> Result<bool, ToolError> {
     let source = Source::open(from)?;
     let span = Span::of(&source, query.from, query.to)?;
     let walk = source.walk(1)?.shown(Progress::of("history", &source));
     let mut walk = span.walk(walk)?;
     let mut left = query.limit.unwrap_or(usize::MAX);
     let mut newest = Newest { most: left, events: VecDeque::new() };
-    let mut last = walk.reached().index;
+    let (mut last, mut has_events) = (walk.reached().index, false);
     while let Some(step) = walk.next()? {
         let origins = origins_of(&step, walk.state());
         let wanted = step.outcomes.iter().filter(|outcome| span.has_begun(outcome.position));
         for outcome in wanted {
-            let event = event_of(outcome).filter(|event| query.matches(&event.key));
+            let event = event_of(outcome).filter(|event| query.matches(event));
             let Some(event) = event else { continue };
+            has_events = true;
             let origin = origins.origin(last, outcome);
             if query.reverse {
                 newest.keep(event, origin);
@@ -88,12 +97,13 @@ pub fn history(from: &LogPath, query: &HistoryQuery, out: &mut dyn Write) -> Res
         }
         last = walk.reached().index;
         if left == 0 {
-            return Ok(());
+            return Ok(has_events);
         }
     }
     walk.check_end()?;
     let mut events = newest.events.iter().rev();
-    events.try_for_each(|(event, origin)| query.write(event, origin, out))
+    events.try_for_each(|(event, origin)| query.write(event, origin, out))?;
+    Ok(has_events)
 }
 
 /// Returns what tells the origins of an entry's events. `state` must include the entry.

@@ -16,7 +16,6 @@ use std::path::Path;
 use etcd_follow::{FollowError, Follower, Start, read_event};
 use etcd_log::{ClusterId, EventNumber, KeyPath};
 use etcd_projections::Event;
-use hyper::StatusCode;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
@@ -155,7 +154,7 @@ impl Remote {
         self.newest(key).await.map(drop)
     }
 
-    /// Prints the events at a key.
+    /// Prints the events at a key. Returns whether there are any.
     ///
     /// # Errors
     ///
@@ -164,50 +163,42 @@ impl Remote {
         &self,
         query: &HistoryQuery,
         out: &mut dyn Write,
-    ) -> Result<(), ToolError> {
-        self.write_history(query, out).await.map(drop)
-    }
-
-    /// The same. Returns whether there are any events.
-    pub(in crate::tools) async fn write_history(
-        &self,
-        query: &HistoryQuery,
-        out: &mut dyn Write,
     ) -> Result<bool, ToolError> {
         let mut lines = self.get("history", &query.key, &fields_of(query)).await?;
-        let mut has_events = false;
-        while let Some(line) = lines.next().await? {
-            query.write(&read(&line)?, &origin(&line)?, out)?;
-            has_events = true;
+        let mut count = 0;
+        while query.limit != Some(count)
+            && let Some(line) = lines.next().await?
+        {
+            let event = read(&line)?;
+            if query.matches(&event) {
+                query.write(&event, &origin(&line)?, out)?;
+                count += 1;
+            }
         }
-        Ok(has_events)
+        Ok(count > 0)
     }
 
-    /// Prints the keys that differ between two points in time.
+    /// Prints the keys that differ between two points in time. Returns whether there are any.
     ///
     /// # Errors
     ///
     /// If a request fails, if the history is not retained, or if the output cannot be written.
-    pub async fn diff(&self, query: &DiffQuery, out: &mut dyn Write) -> Result<(), ToolError> {
+    pub async fn diff(&self, query: &DiffQuery, out: &mut dyn Write) -> Result<bool, ToolError> {
         let to = query.to.map(|to| format!("&to={}", point(to))).unwrap_or_default();
         let from = point(query.from);
         let fields = format!("from={from}{to}&timeout={SERVER_TIMEOUT_SECONDS}");
         let mut lines = self.get("diff", &query.key, &fields).await?;
+        let mut has_changes = false;
         while let Some(line) = lines.next().await? {
             write_net_change(&line, query, out)?;
+            has_changes = true;
         }
-        Ok(())
+        Ok(has_changes)
     }
 
-    /// Sends a request about a key. If access to all keys is denied, retries with `/`.
+    /// Sends a request about a key.
     async fn get(&self, route: &str, key: &KeyPath, fields: &str) -> Result<Lines, ClientError> {
-        let get = async |key| client::get(&self.urls, &self.trust, &path(route, key, fields)).await;
-        match get(key).await {
-            Err(ClientError::Refused { status: StatusCode::FORBIDDEN, .. }) if key.is_top() => {
-                get(&KeyPath::root()).await
-            }
-            answered => answered,
-        }
+        client::get(&self.urls, &self.trust, &path(route, key, fields)).await
     }
 }
 
@@ -228,6 +219,7 @@ fn query_of(selection: &Selection) -> HistoryQuery {
         recursive: true,
         from: selection.from,
         to: selection.to,
+        by: None,
         reverse: false,
         limit: None,
         json: selection.json,
@@ -266,13 +258,17 @@ struct DiffLine {
 }
 
 fn fields_of(query: &HistoryQuery) -> String {
-    let HistoryQuery { recursive, from, to, reverse, limit, .. } = query;
+    let HistoryQuery { recursive, from, to, by, reverse, limit, .. } = query;
     let points = [("from", from), ("to", to)].into_iter();
     let points = points.filter_map(|(name, at)| Some(format!("{name}={}", point((*at)?))));
-    let limit = limit.map(|limit| format!("limit={limit}"));
+    // A machine of an earlier version ignores `by=`, and would count the events of all users.
+    let filter = match by {
+        Some(by) => Some(format!("by={}", utf8_percent_encode(by.as_str(), ENCODED))),
+        None => limit.map(|limit| format!("limit={limit}")),
+    };
     let ways = [format!("recursive={recursive}"), format!("reverse={reverse}")];
     let timeout = format!("timeout={SERVER_TIMEOUT_SECONDS}");
-    let fields: Vec<_> = ways.into_iter().chain(points).chain(limit).chain([timeout]).collect();
+    let fields: Vec<_> = ways.into_iter().chain(points).chain(filter).chain([timeout]).collect();
     fields.join("&")
 }
 

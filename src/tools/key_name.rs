@@ -1,0 +1,109 @@
+//! A key as a user writes it, and the keys that it can mean.
+//!
+//! ```text
+//! written            path            literal
+//! /app/port          /app/port
+//! service/web        /service/web    service/web
+//! service/           /service        service/, service
+//! /a//b              /a/b            /a//b
+//! service, --exact   service
+//! nothing            all keys
+//! ```
+//!
+//! A name means its path. Clients of etcd v3 write keys literally, so a read uses a literal key if only
+//! that one exists or existed, and a write warns of it.
+
+use etcd_log::{InvalidKey, KeyPath};
+
+use crate::util::printable::Printable;
+
+/// A key as a user writes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyName {
+    key: KeyPath,
+    literals: Vec<KeyPath>,
+}
+
+impl KeyName {
+    /// Returns the name of all keys.
+    pub fn all() -> Self {
+        Self { key: KeyPath::top(), literals: Vec::new() }
+    }
+
+    /// Takes a text as it is if `is_exact`, and otherwise as a path.
+    ///
+    /// # Errors
+    ///
+    /// If it is too long or too deep, or exact and empty.
+    pub fn new(text: &str, is_exact: bool) -> Result<Self, InvalidKey> {
+        if is_exact {
+            return Ok(Self { key: KeyPath::exact(text)?, literals: Vec::new() });
+        }
+        // Listings show a directory with a slash at its end.
+        let texts = [Some(text), text.strip_suffix('/')].into_iter().flatten();
+        let literals = texts.filter_map(|text| KeyPath::exact(text).ok());
+        let literals = literals.filter(|key| !key.is_clean()).collect();
+        Ok(Self { key: KeyPath::clean(text)?, literals })
+    }
+
+    /// Returns the key that the name means by default.
+    pub fn key(&self) -> &KeyPath {
+        &self.key
+    }
+
+    /// Returns the other keys that it can mean, the most likely one first.
+    pub(super) fn literals(&self) -> &[KeyPath] {
+        &self.literals
+    }
+
+    /// Logs that a read uses a literal key.
+    pub(super) fn warn_of_fallback(&self, literal: &KeyPath) {
+        let (key, literal) = (Printable(&self.key), Printable(literal));
+        tracing::warn!("{key} does not exist; reading the key {literal}, as with --exact");
+    }
+
+    /// Logs that a write does not use a literal key.
+    pub(super) fn warn_of_other_key(&self, literal: &KeyPath) {
+        let (key, literal) = (Printable(&self.key), Printable(literal));
+        tracing::warn!(
+            "this applies to {key}, not to the key {literal}; use --exact {literal} for that one"
+        );
+    }
+}
+
+/// Logs why a result is empty.
+pub fn warn_of_unknown_key(key: &KeyPath) {
+    tracing::warn!("{} never existed in the history that is kept", Printable(key));
+}
+
+/// Logs that a result for `/` omits keys. `amount` qualifies their number, and `when` the state.
+pub(super) fn warn_of_keys_outside_root(amount: &str, count: u64, when: &str) {
+    if count > 0 {
+        let keys = if count == 1 { "key lies" } else { "keys lie" };
+        tracing::warn!(
+            "{amount}{count} {keys} outside /{when}; for all keys, name no key (revert and role: use --all)"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_means_its_path_or_a_literal_key() {
+        for (text, is_exact, expected) in [
+            ("/app", false, &["/app"][..]),
+            ("/", false, &["/"]),
+            ("a/b", false, &["/a/b", "a/b"]),
+            ("a/", false, &["/a", "a/", "a"]),
+            ("/a//b", false, &["/a/b", "/a//b"]),
+            ("a/", true, &["a/"]),
+        ] {
+            let name = KeyName::new(text, is_exact).unwrap();
+            let keys = [name.key()].into_iter().chain(name.literals()).map(KeyPath::as_str);
+            assert_eq!(keys.collect::<Vec<_>>(), expected);
+        }
+        assert!(KeyName::new("", true).is_err(), "an unset variable must not mean all keys");
+    }
+}
