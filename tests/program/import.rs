@@ -51,6 +51,7 @@ fn keys_of_other_stores_are_imported() {
         "{skipped}"
     );
     assert!(lines[1].starts_with(".kvs[3]: /lock: not imported: it has a lease"), "{skipped}");
+    assert!(lines[2].contains("1 key gets a leading slash; --exact"), "{skipped}");
     let found = ["/app/bin", "/app/empty", "/lock", "/foo"].map(|key| value(&server, key));
     assert_eq!(found, [json!("data:;base64,AP8BYmlu"), json!(""), json!(404), json!("bar")]);
 
@@ -67,6 +68,7 @@ fn keys_of_other_stores_are_imported() {
 
     // The last of several values counts, and existing keys are kept if asked.
     let lines = "foo\tnew\r\nlast\t1\r\nlast\ttwo\twords\r\n";
+    let into = ["-u", &server.url, "--format", "lines"];
     let (status, summary, _) = import(&[&into[..], &["--prefix", "/from/file"]].concat(), lines);
     assert_eq!((status, &*summary), (0, "imported 3 keys\n"));
     assert_eq!(value(&server, "/from/file/last"), "two\twords");
@@ -75,12 +77,65 @@ fn keys_of_other_stores_are_imported() {
     assert_eq!([value(&server, "/foo"), value(&server, "/last")], ["bar", "1"]);
 
     // What a cluster lists can be imported, with all bytes and lifetimes.
+    let into = ["-u", &server.url];
     let listing = server.get("/v1/keys/?recursive=true").body;
     let (status, _, skipped) = import(&[&into[..], &["--prefix", "/copy"]].concat(), &listing);
     assert_eq!(status, 0, "{skipped}");
     assert_eq!(value(&server, "/copy/app/bin"), "data:;base64,AP8BYmlu");
     let job: Value = serde_json::from_str(&server.get("/v1/keys/copy/job").body).unwrap();
     assert!((900..=1000).contains(&job["ttl"].as_u64().unwrap()), "{job}");
+}
+
+#[test]
+fn exact_import_keeps_the_keys_of_etcd_3() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let imported = import(&["-u", &server.url, "--exact", "--lease-ttl", "60"], ETCD3);
+    assert_eq!(imported, (0, "imported 5 keys\n".to_owned(), String::new()));
+    let found = ["/app", "/app/empty", "/?exact=foo", "/foo"].map(|key| value(&server, key));
+    assert_eq!(found, [json!("x"), json!(""), json!("bar"), json!(404)]);
+}
+
+/// A file as people save it has the result of the clean one, or is refused as a whole.
+#[test]
+fn input_is_never_misread() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let array = "[\n {\"action\": \"GET\", \"key\": \"/a\", \"value\": \"8080\"},
+        {\"action\": \"GET\", \"key\": \"/b\", \"value\": \"true\"}]";
+    let keys_only = r#"{"header":{},"kvs":[{"key":"L2E=","version":1}],"count":1}"#;
+    for (text, why) in [
+        ("/a\t8080\n/b\t\"true\"\n", "line 2: the value is in quotes; use --format tsv"),
+        ("/a\t8080\tthe port\n", "line 1: there is a third column"),
+        ("Parameter\tWert\n/a\t8080\n", "line 1: this looks like a header row"),
+        (keys_only, "export without --keys-only"),
+        ("", "it is empty"),
+        ("\u{feff}\r\n", "it is empty"),
+    ] {
+        let (status, _, error) = import(&["-u", &server.url], text);
+        assert!(status == 1 && error.contains(why), "{text:?}: {status} {error}");
+        assert_eq!(value(&server, "/a"), 404);
+    }
+    for (at, (flags, text)) in [
+        (&[][..], "/a\t8080\r/b\ttrue\r"),
+        (&[], "Key\tValue\r\n/a\t8080\r\n/b\ttrue\r\n"),
+        (&[], "\"/a\"\t\"8080\"\n\"/b\"\t\"true\"\n"),
+        (&["--format", "tsv"], "/a\t8080\t\n/b\t\"true\"\t\n"),
+        (&[], array),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let prefix = format!("/{at}");
+        let (status, summary, error) =
+            import(&[&["-u", &server.url, "--prefix", &prefix], flags].concat(), text);
+        assert!(status == 0 && summary.starts_with("imported 2 keys"), "{text:?}: {error}");
+        assert_eq!(["a", "b"].map(|key| value(&server, &format!("/{at}/{key}"))), ["8080", "true"]);
+    }
+    for (text, summary) in [("", "imported 0 keys\n"), (keys_only, "imported 1 key\n")] {
+        let (status, found, _) = import(&["-u", &server.url, "--allow-empty"], text);
+        assert_eq!((status, &*found), (0, summary));
+    }
 }
 
 /// A broken export, or a check, writes nothing.

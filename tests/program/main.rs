@@ -3,6 +3,7 @@
 
 mod bench;
 mod docs;
+mod exact_keys;
 mod examples;
 mod formats;
 mod import;

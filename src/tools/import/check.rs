@@ -6,6 +6,8 @@
 //! app, app/x    ─▶ /app/x only   a path is a key or a directory, and a directory has more to lose
 //! ```
 //!
+//! These rules do not apply to *exact* keys: those of a listing, and all with `--exact`.
+//!
 //! The first pass over the input finds all directories. Only hashes of paths are kept: about 20
 //! bytes for each key and directory.
 
@@ -18,8 +20,8 @@ use etcd_log::KeyPath;
 use etcd_projections::is_reserved;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::MAX_VALUE_BYTES;
 use super::entry::{Content, SkipReason};
+use super::{MAX_EXACT_VALUE_BYTES, MAX_VALUE_BYTES};
 
 /// A write of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub(super) struct Write {
     pub(super) value: Bytes,
     /// The lifetime in seconds; `None` if the key does not expire.
     pub(super) ttl: Option<NonZeroU64>,
+    /// Whether the key may have both a value and keys below it.
+    pub(super) is_exact: bool,
 }
 
 /// The paths seen so far, as hashes.
@@ -55,11 +59,16 @@ pub(super) struct Checker {
     /// The paths above the keys of the input.
     directories: Paths,
     keys: Paths,
+    /// The paths of the keys that have got a slash.
+    with_new_slash: Paths,
+    /// Whether keys are taken as they are written.
+    pub(super) is_exact: bool,
 }
 
 impl Checker {
     pub(super) fn new(prefix: KeyPath, lease_ttl: Option<NonZeroU64>) -> Self {
-        Self { prefix, lease_ttl, directories: Paths::default(), keys: Paths::default() }
+        let [directories, keys, with_new_slash] = Default::default();
+        Self { prefix, lease_ttl, directories, keys, with_new_slash, is_exact: false }
     }
 
     /// Records the directories above an entry. All entries must be surveyed before the first is
@@ -78,10 +87,21 @@ impl Checker {
         now: DateTime<Utc>,
     ) -> Result<(Write, bool), SkipReason> {
         let write = self.to_write(key, content, now)?;
-        if self.directories.contains(write.key.as_str()) {
+        let path = write.key.as_str();
+        if !self.is_exact && self.directories.contains(path) {
             return Err(SkipReason::IsDirectory);
         }
-        let is_new = self.keys.insert(write.key.as_str());
+        let is_new = self.keys.insert(path);
+        // Below a prefix, `a` and `/a` have the same path.
+        if self.is_exact && !self.prefix.is_root() {
+            let has_new_slash = !key.starts_with(b"/");
+            if !is_new && has_new_slash != self.with_new_slash.contains(path) {
+                return Err(SkipReason::SamePath);
+            }
+            if has_new_slash {
+                self.with_new_slash.insert(path);
+            }
+        }
         Ok((write, !is_new))
     }
 
@@ -92,22 +112,24 @@ impl Checker {
         now: DateTime<Utc>,
     ) -> Result<Write, SkipReason> {
         let Content { value, expires, has_lease } = content;
-        if value.is_empty() && key.ends_with(b"/") {
+        let is_exact = self.is_exact;
+        if !is_exact && value.is_empty() && key.ends_with(b"/") {
             return Err(SkipReason::DirectoryMark);
         }
         let key = self.path(key)?;
         if is_reserved(&key) {
             return Err(SkipReason::Reserved);
         }
-        if value.len() > MAX_VALUE_BYTES {
-            return Err(SkipReason::TooLarge);
+        let max_bytes = if is_exact { MAX_EXACT_VALUE_BYTES } else { MAX_VALUE_BYTES };
+        if value.len() > max_bytes {
+            return Err(SkipReason::TooLarge(max_bytes));
         }
         let ttl = match expires {
             Some(time) => Some(seconds_until(time, now).ok_or(SkipReason::Expired(time))?),
             None if has_lease => Some(self.lease_ttl.ok_or(SkipReason::Lease)?),
             None => None,
         };
-        Ok(Write { key, value: value.into(), ttl })
+        Ok(Write { key, value: value.into(), ttl, is_exact })
     }
 
     /// Returns the path of a key. Only a slash at its beginning may be missing: any other change
@@ -116,6 +138,10 @@ impl Checker {
         let key = str::from_utf8(key).map_err(|_| SkipReason::KeyNotUtf8)?;
         let prefix = if self.prefix.is_root() { "" } else { self.prefix.as_str() };
         let text = format!("{prefix}/{}", key.strip_prefix('/').unwrap_or(key));
+        if self.is_exact {
+            let path = KeyPath::exact(if prefix.is_empty() { key } else { &text }).ok();
+            return path.filter(|path| path.parts().next().is_some()).ok_or(SkipReason::NotAKey);
+        }
         let path = KeyPath::clean(&text).map_err(|_| SkipReason::NotAPath)?;
         if path.as_str() == text && !path.is_root() {
             return Ok(path);
@@ -181,6 +207,18 @@ mod tests {
         assert_eq!(checked, Err(SkipReason::KeyNotUtf8));
     }
 
+    #[test]
+    fn exact_keys_stay_as_they_are() {
+        let mut exact = Checker { is_exact: true, ..checker("/") };
+        for key in ["foo", "/foo", "/a//b", "a/", "a/..", "_etcd/x"] {
+            assert_eq!(path(&mut exact, key).as_deref(), Ok(key));
+        }
+        assert_eq!(path(&mut exact, "//"), Err(SkipReason::NotAKey));
+        let mut below = Checker { is_exact: true, ..checker("/old") };
+        assert_eq!(path(&mut below, "/a//b").as_deref(), Ok("/old/a//b"));
+        assert_eq!(path(&mut below, "a//b"), Err(SkipReason::SamePath));
+    }
+
     /// A directory of Consul is a key without a value, whose name ends with a slash.
     #[test]
     fn directories_win_over_keys_of_the_same_path() {
@@ -218,7 +256,7 @@ mod tests {
             checker("/").check(b"a", content, now()).map(|_| ())
         };
         assert_eq!([0, MAX_VALUE_BYTES].map(check), [Ok(()), Ok(())]);
-        assert_eq!(check(MAX_VALUE_BYTES + 1), Err(SkipReason::TooLarge));
+        assert_eq!(check(MAX_VALUE_BYTES + 1), Err(SkipReason::TooLarge(MAX_VALUE_BYTES)));
     }
 
     #[test]

@@ -5,15 +5,16 @@ use std::fmt;
 use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_log::KeyPath;
 
-use super::MAX_VALUE_BYTES;
 use crate::util::printable::Printable;
 
 /// The format of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Format {
-    /// Lines of `key<TAB>value`.
+    /// Lines of `key<TAB>value`, in which the value is everything after the first tab.
     Lines,
+    /// Two columns, separated by tabs, with the quotes of a spreadsheet.
+    Tsv,
     /// The lines of JSON of `etcd list -r --json`, or of `/v1/keys/?recursive=true`.
     Etcd,
     /// The JSON of `consul kv export`, or of `/v1/kv/?recurse`.
@@ -27,7 +28,7 @@ pub enum Format {
 impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Lines => "lines of key<TAB>value",
+            Self::Lines | Self::Tsv => "lines of key<TAB>value",
             Self::Etcd => "a listing of etcd list --json",
             Self::Consul => "an export of Consul",
             Self::Etcd2 => "an export of etcd 2",
@@ -70,6 +71,8 @@ impl fmt::Display for InputPosition {
 /// A key of an export, as its program stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
+    /// The format in which it was found.
+    pub(super) format: Format,
     pub(super) place: InputPosition,
     pub(super) key: Vec<u8>,
     pub(super) content: Result<Content, SkipReason>,
@@ -97,6 +100,8 @@ impl Content {
 pub(super) enum SkipReason {
     #[error("no tab between key and value")]
     NoTab,
+    #[error("a header row")]
+    Header,
     #[error("not valid Base64")]
     NotBase64,
     #[error("the key is not UTF-8")]
@@ -104,17 +109,22 @@ pub(super) enum SkipReason {
     #[error("not a valid path: it is too long, or has an empty part, . or ..")]
     NotAPath,
     /// The path that the key probably means.
-    #[error("not a valid path: write {} if that is meant", Printable(.0))]
+    #[error("not a valid path: write {} if that is meant, or use --exact", Printable(.0))]
     UncleanPath(KeyPath),
+    #[error("not a valid key: it is too long, or has only slashes")]
+    NotAKey,
+    /// `a` and `/a` are two keys of an export, and one below a prefix.
+    #[error("another key of the export has the same path")]
+    SamePath,
     #[error("reserved for the system")]
     Reserved,
     /// A key such as `/_etcd/machines/a`, which describes the cluster that was listed.
     #[error("belongs to the system of the other cluster")]
     System,
-    #[error("other keys are below it, and a directory has no value")]
+    #[error("other keys are below it, and a directory has no value; --exact imports both")]
     IsDirectory,
-    #[error("the value has more than {} KiB", MAX_VALUE_BYTES >> 10)]
-    TooLarge,
+    #[error("the value has more than {} KiB", .0 >> 10)]
+    TooLarge(usize),
     #[error("expired at {}", .0.to_rfc3339_opts(SecondsFormat::Secs, true))]
     Expired(DateTime<Utc>),
     #[error("it has a lease, whose TTL is not in the export; set one with --lease-ttl")]
@@ -139,6 +149,7 @@ impl SkipReason {
         matches!(
             self,
             Self::System
+                | Self::Header
                 | Self::Expired(_)
                 | Self::EmptyDirectory
                 | Self::DirectoryMark

@@ -13,9 +13,10 @@
 use std::io::{self, BufRead, Seek};
 
 use chrono::{DateTime, Utc};
+use memchr::memmem;
 
 use super::entry::{Entry, Format};
-use super::{json, lines, listing, snapshot};
+use super::{json, lines, listing, snapshot, table};
 use crate::storage::etcd_snapshot::is_snapshot;
 use crate::util::text_file::without_mark;
 
@@ -37,6 +38,14 @@ pub(super) enum ReadError {
     /// A line shows that the file is damaged, or has another format.
     #[error("line {line}: {why}")]
     Line { line: u64, why: String },
+    #[error("it is empty, as after an export that failed; --allow-empty accepts it")]
+    Empty,
+    #[error(
+        "no key has a value; export without --keys-only, or use --allow-empty if all values are empty"
+    )]
+    KeysOnly,
+    #[error("expected lines of key<TAB>value, or JSON that Consul or etcd exported")]
+    UnknownFormat,
     #[error(transparent)]
     Closed(#[from] Closed),
 }
@@ -67,27 +76,27 @@ pub(super) fn read(
     let first = &start[..start.len().min(4)];
     let mark = first.len() - without_mark(first.to_vec())?.len();
     let text = &start[mark..];
-    if format.is_none() && text.starts_with(br#"[{"action":"#) {
-        let why = listing::NOT_RECURSIVE.to_owned();
-        return Err(ReadError::Line { line: 1, why });
-    }
-    let format = match format {
-        None if is_listing(text) => Some(Format::Etcd),
-        None if !is_json(text) => Some(Format::Lines),
-        format => format,
-    };
+    let (is_json, is_listing) = (is_json(text), is_listing(text));
+    let is_array = text.trim_ascii_start().starts_with(b"[");
     input.consume(mark);
     match format {
         Some(Format::Lines) => lines::read(input, each),
-        Some(Format::Etcd) => listing::read(input, each),
+        Some(Format::Tsv) => table::read(input, true, each),
+        Some(Format::Etcd) if !is_array => listing::read(input, each),
+        None if !is_json => table::read(input, false, each),
+        None if is_listing && !is_array => listing::read(input, each),
         format => json::read(input, format, now, each),
     }
 }
 
-/// Returns whether a text begins like a listing of this API. Etcd 2 writes `get` in lower case.
+/// Returns whether the first object of a text has the action of a listing of this API. Etcd 2 writes
+/// `get` in lower case. Inside a string, the quotes would be escaped.
 fn is_listing(start: &[u8]) -> bool {
-    let start = start.trim_ascii_start();
-    start.starts_with(br#"{"action":"GET","#) || start.starts_with(br#"{"action":"STATE","#)
+    let name = br#""action""#;
+    let Some(at) = memmem::find(start, name) else { return false };
+    let value = start[at + name.len()..].trim_ascii_start().strip_prefix(b":");
+    let value = value.unwrap_or_default().trim_ascii_start();
+    value.starts_with(br#""GET""#) || value.starts_with(br#""STATE""#)
 }
 
 /// Returns whether a text begins like an array of objects, or like an object.
@@ -105,7 +114,7 @@ pub(super) mod tests {
     /// The lines `PLACE KEY=VALUE`, with the lifetime, or `PLACE KEY: REASON`.
     pub(in super::super) fn shown(text: &[u8], format: Option<Format>) -> Result<String, String> {
         let mut all = String::new();
-        let mut each = |Entry { place, key, content }: Entry| {
+        let mut each = |Entry { place, key, content, .. }: Entry| {
             let key = key.escape_ascii();
             let line = match content {
                 Ok(content) => {
@@ -155,9 +164,14 @@ pub(super) mod tests {
             ),
             (r#"{"kvs":["#, None, "EOF while parsing a list at line 1 column 8"),
             (
-                r#"[{"action":"GET","key":"/a","value":"1234","index":4}]"#,
+                r#"[{"action":"GET","key":"/a","dir":true,"index":4}]"#,
                 None,
-                "line 1: this lists only one directory; export with etcd list -r, or with recursive=true",
+                "this lists only one directory; export with etcd list -r, or with recursive=true at line 1 column 50",
+            ),
+            (
+                r#"{"header":{},"count":2}"#,
+                None,
+                "this only counts keys; export without --count-only at line 1 column 23",
             ),
             ("[] []", None, "trailing characters at line 1 column 4"),
             ("/a\t1", Some(Format::Etcd3), "expected value at line 1 column 1"),
@@ -175,6 +189,7 @@ pub(super) mod tests {
     fn fuzzed_exports_are_read_or_refused() {
         let valid = [
             "/a\t1\n",
+            "\"/a\"\t\"1\"\"\"\r",
             r#"{"action":"GET","key":"/a","value":"1","index":4}"#,
             r#"[{"key":"a/b","flags":0,"value":"MQ=="}]"#,
             r#"{"header":{},"kvs":[{"key":"YQ==","lease":7}],"more":true,"count":1}"#,

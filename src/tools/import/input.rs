@@ -49,6 +49,15 @@ impl Input {
         self.bytes
     }
 
+    /// Returns whether the input has only white space, after a byte-order mark.
+    pub(super) fn is_blank(&mut self) -> io::Result<bool> {
+        self.file.rewind()?;
+        let mut start = Vec::new();
+        self.file.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
+        let text = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
+        Ok(start.len() < BUFFER_BYTES && text.trim_ascii().is_empty())
+    }
+
     /// Returns a reader of the whole input, which moves a progress bar.
     pub(super) fn reader(
         &mut self,

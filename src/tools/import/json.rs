@@ -3,6 +3,7 @@
 //! ```text
 //! [{"key":"app/port","flags":0,"value":"ODA="}]                        consul kv export
 //! [{"Key":"app/port","Flags":0,"Value":"ODA=","LockIndex":0, …}]       Consul's /v1/kv/?recurse
+//! [{"action":"GET","key":"/app/port","value":"80", …}]                 a listing, as an array
 //! {"header":{…},"kvs":[{"key":"YXBw","value":"ODA=","lease":7, …}]}    etcdctl get -w json
 //! {"action":"get","node":{…}}                                          etcd 2, see `tree.rs`
 //! ```
@@ -11,20 +12,18 @@
 
 use std::fmt;
 use std::io::{self, BufRead, Read};
-use std::marker::PhantomData;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, Utc};
 use serde::Deserialize;
 use serde::de::Deserializer as _;
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor,
-};
+use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
 use super::entry::{Content, Entry, Format, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
+use super::listing::Listed;
 use super::tree::Root;
 
 /// The maximum length of a string. The longest that a cluster stores, in Base64, has 2 MiB.
@@ -68,6 +67,7 @@ enum Field {
     Header,
     Kvs,
     More,
+    Count,
     Node,
     #[serde(other)]
     Other,
@@ -80,27 +80,48 @@ impl<'de> Visitor<'de> for Export<'_> {
         f.write_str("an export of Consul or etcd")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<(), A::Error> {
-        self.check(Format::Consul)?;
-        Pairs::<ConsulPair>(self.each, PhantomData).visit_seq(list)
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        if self.format != Some(Format::Etcd) {
+            self.check(Format::Consul)?;
+        }
+        let mut at = 0;
+        while let Some(element) = list.next_element::<Element>()? {
+            let place = InputPosition::Json { root: ".", field: "", at: Box::new([at]) };
+            let format = element.format(self.format).map_err(A::Error::custom)?;
+            self.check(format)?;
+            if let Some(entry) = element.into_entry(format, place).map_err(A::Error::custom)? {
+                (self.each)(entry).map_err(A::Error::custom)?;
+            }
+            at += 1;
+        }
+        Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let mut is_export = false;
+        let (mut is_export, mut has_pairs, mut has_count) = (false, false, false);
         while let Some(field) = map.next_key()? {
             match field {
                 Field::Header => drop(map.next_value::<IgnoredAny>()?),
                 Field::Kvs => {
                     self.check(Format::Etcd3)?;
-                    map.next_value_seed(Pairs::<Etcd3Pair>(&mut *self.each, PhantomData))?;
+                    has_pairs = map.next_value_seed(Pairs(&mut *self.each))? > 0;
+                }
+                Field::Count => {
+                    has_count = !is_zero(&map.next_value()?);
+                    continue;
                 }
                 Field::More => {
                     if map.next_value()? {
                         let place =
                             InputPosition::Json { root: ".more", field: "", at: Box::default() };
                         let content = Err(SkipReason::Incomplete);
-                        (self.each)(Entry { place, key: Vec::new(), content })
-                            .map_err(A::Error::custom)?;
+                        (self.each)(Entry {
+                            format: Format::Etcd3,
+                            place,
+                            key: Vec::new(),
+                            content,
+                        })
+                        .map_err(A::Error::custom)?;
                     }
                 }
                 Field::Node => {
@@ -114,68 +135,95 @@ impl<'de> Visitor<'de> for Export<'_> {
             }
             is_export = true;
         }
-        let unknown = || A::Error::custom("neither Consul nor etcd exported this");
-        is_export.then_some(()).ok_or_else(unknown)
-    }
-}
-
-/// A key and its value, as an element of an array.
-trait Pair: DeserializeOwned {
-    /// The path of the array.
-    const ROOT: &str;
-
-    fn decode(self) -> (Vec<u8>, Result<Content, SkipReason>);
-}
-
-/// An array of pairs.
-struct Pairs<'e, P>(Each<'e>, PhantomData<P>);
-
-impl<'de, P: Pair> DeserializeSeed<'de> for Pairs<'_, P> {
-    type Value = ();
-
-    fn deserialize<D: serde::Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        json.deserialize_any(self)
-    }
-}
-
-impl<'de, P: Pair> Visitor<'de> for Pairs<'_, P> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array of keys")
-    }
-
-    fn visit_unit<E>(self) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        let mut at = 0;
-        while let Some(pair) = list.next_element::<P>()? {
-            let (key, content) = pair.decode();
-            let place = InputPosition::Json { root: P::ROOT, field: "", at: Box::new([at]) };
-            (self.0)(Entry { place, key, content }).map_err(A::Error::custom)?;
-            at += 1;
+        if !is_export {
+            return Err(A::Error::custom("neither Consul nor etcd exported this"));
+        }
+        if has_count && !has_pairs {
+            return Err(A::Error::custom("this only counts keys; export without --count-only"));
         }
         Ok(())
     }
 }
 
-/// A pair of Consul. Its HTTP API has names in upper case.
+/// An element of the outermost array: a pair of Consul, or an object of a listing.
 #[derive(Deserialize)]
-struct ConsulPair {
-    #[serde(alias = "Key")]
-    key: String,
-    #[serde(default, alias = "Value")]
-    value: Option<String>,
+struct Element {
+    /// Only Consul writes this.
+    #[serde(alias = "Flags")]
+    flags: Option<IgnoredAny>,
+    /// Consul has the same fields for the key and the value.
+    #[serde(flatten)]
+    listed: Listed,
 }
 
-impl Pair for ConsulPair {
-    const ROOT: &str = ".";
+impl Element {
+    /// Returns the format. Without a field that only one of the two has, the value may be Base64 or
+    /// not: `true` and `8080` are valid Base64, too.
+    fn format(&self, given: Option<Format>) -> Result<Format, &'static str> {
+        let Listed { action, key, value, error, .. } = &self.listed;
+        let is_text = |bytes: Vec<u8>| {
+            let is_binary = |it: char| it.is_control() && !it.is_whitespace();
+            String::from_utf8(bytes).is_ok_and(|text| !text.contains(is_binary))
+        };
+        let is_of_consul = || {
+            key.as_ref().is_none_or(|key| !key.starts_with('/'))
+                && value.as_ref().is_none_or(|value| STANDARD.decode(value).is_ok_and(is_text))
+        };
+        match given {
+            _ if action.is_some() || error.is_some() => Ok(Format::Etcd),
+            _ if self.flags.is_some() => Ok(Format::Consul),
+            Some(format) => Ok(format),
+            None if is_of_consul() => Ok(Format::Consul),
+            None => Err(
+                "values may be text or Base64; use --format etcd for text, or --format consul for Base64",
+            ),
+        }
+    }
 
-    fn decode(self) -> (Vec<u8>, Result<Content, SkipReason>) {
-        let value = STANDARD.decode(self.value.unwrap_or_default());
-        (self.key.into_bytes(), value.map(Content::lasting).map_err(|_| SkipReason::NotBase64))
+    /// Returns the entry, as [`Listed::into_entry`].
+    fn into_entry(self, format: Format, place: InputPosition) -> Result<Option<Entry>, String> {
+        if format == Format::Etcd {
+            return self.listed.into_entry(place);
+        }
+        let key = self.listed.key.ok_or("missing field `key`")?.into_bytes();
+        let value = STANDARD.decode(self.listed.value.unwrap_or_default());
+        let content = value.map(Content::lasting).map_err(|_| SkipReason::NotBase64);
+        Ok(Some(Entry { format, place, key, content }))
+    }
+}
+
+/// The array of pairs of etcd 3. Returns their number.
+struct Pairs<'e>(Each<'e>);
+
+impl<'de> DeserializeSeed<'de> for Pairs<'_> {
+    type Value = usize;
+
+    fn deserialize<D: serde::Deserializer<'de>>(self, json: D) -> Result<usize, D::Error> {
+        json.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Pairs<'_> {
+    type Value = usize;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array of keys")
+    }
+
+    fn visit_unit<E>(self) -> Result<usize, E> {
+        Ok(0)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<usize, A::Error> {
+        let mut at = 0;
+        while let Some(pair) = list.next_element::<Etcd3Pair>()? {
+            let (key, content) = pair.decode();
+            let place = InputPosition::Json { root: ".kvs", field: "", at: Box::new([at]) };
+            let entry = Entry { format: Format::Etcd3, place, key, content };
+            (self.0)(entry).map_err(A::Error::custom)?;
+            at += 1;
+        }
+        Ok(at)
     }
 }
 
@@ -191,17 +239,20 @@ struct Etcd3Pair {
     lease: Value,
 }
 
-impl Pair for Etcd3Pair {
-    const ROOT: &str = ".kvs";
-
+impl Etcd3Pair {
     fn decode(self) -> (Vec<u8>, Result<Content, SkipReason>) {
-        let has_lease = !(self.lease.is_null() || self.lease == 0 || self.lease == "0");
+        let has_lease = !is_zero(&self.lease);
         let Ok(key) = STANDARD.decode(&self.key) else {
             return (self.key.into_bytes(), Err(SkipReason::NotBase64));
         };
         let value = STANDARD.decode(self.value).map_err(|_| SkipReason::NotBase64);
         (key, value.map(|value| Content { value, expires: None, has_lease }))
     }
+}
+
+/// Returns whether a number of etcd 3 is zero or missing.
+fn is_zero(number: &Value) -> bool {
+    number.is_null() || *number == 0 || *number == "0"
 }
 
 /// JSON whose strings have a limited length, since each is read into memory.
@@ -300,6 +351,14 @@ mod tests {
 .more : the export is incomplete: export without --limit
 "#;
         assert_eq!(shown(ETCD3.as_bytes(), None).unwrap(), expected);
+    }
+
+    #[test]
+    fn array_without_a_known_field_needs_a_format() {
+        let text = br#"[{"key":"a","value":"true"}]"#;
+        assert!(shown(text, None).unwrap_err().starts_with("values may be text or Base64"));
+        assert_eq!(shown(text, Some(Format::Etcd)).unwrap(), ".[0] a=true\n");
+        assert_eq!(shown(text, Some(Format::Consul)).unwrap(), ".[0] a=\\xb6\\xbb\\x9e\n");
     }
 
     /// The gateway writes 64-bit numbers as strings.

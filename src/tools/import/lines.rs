@@ -1,4 +1,4 @@
-//! Lines of `key<TAB>value`.
+//! Lines of `key<TAB>value`, taken literally: `--format lines`.
 //!
 //! ```text
 //! /app/port<TAB>80<LF>
@@ -18,7 +18,7 @@ use etcd_log::KeyPath;
 use memchr::memchr;
 
 use super::MAX_VALUE_BYTES;
-use super::entry::{Content, Entry, InputPosition, SkipReason};
+use super::entry::{Content, Entry, Format, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
 
 /// How much of a line is read: the longest valid key and value, a tab, CR LF, and one byte that
@@ -27,6 +27,12 @@ const LINE_BYTES: usize = KeyPath::MAX_BYTES + MAX_VALUE_BYTES + 4;
 
 /// Passes each line to `each`.
 pub(super) fn read(mut input: impl BufRead, each: Each<'_>) -> Result<(), ReadError> {
+    let start = input.fill_buf()?;
+    let after_cr = memchr(b'\r', start).map_or(&[][..], |at| &start[at..]);
+    if after_cr.contains(&b'\t') && !start.trim_ascii_end().contains(&b'\n') {
+        let why = "lines end with CR alone; save the file with LF, or use --format tsv".to_owned();
+        return Err(ReadError::Line { line: 1, why });
+    }
     let (mut line, mut number) = (Vec::new(), 0);
     while next_line(&mut input, &mut line, LINE_BYTES)? {
         number += 1;
@@ -46,11 +52,11 @@ fn entry(line: &[u8], number: u64) -> Entry {
         Some(tab) => (&line[..tab], Ok(Content::lasting(&line[tab + 1..]))),
         None => (line, Err(SkipReason::NoTab)),
     };
-    Entry { place: InputPosition::Line(number), key: key.to_vec(), content }
+    Entry { format: Format::Lines, place: InputPosition::Line(number), key: key.to_vec(), content }
 }
 
 /// Returns why a key cannot come from a file of lines.
-fn why_not_text(key: &[u8]) -> Option<&'static str> {
+pub(super) fn why_not_text(key: &[u8]) -> Option<&'static str> {
     match str::from_utf8(key) {
         Err(_) => Some("the key is not UTF-8; expected lines of key<TAB>value"),
         Ok(key) if key.contains(char::is_control) => {
@@ -129,6 +135,7 @@ mod tests {
         for (text, expected) in [
             (&b"a\t1\n\x1f\x8b\t2"[..], "line 2: the key is not UTF-8"),
             (b"a\t1\n\nb\0c\t2", "line 3: the key has control characters"),
+            (b"a\t1\rb\t2\r", "line 1: lines end with CR alone"),
         ] {
             let error = read(text, &mut |_| Ok(())).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");

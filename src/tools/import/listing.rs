@@ -1,5 +1,5 @@
-//! The keys of another cluster, as `etcd list / -r --json` and `/v1/keys/?recursive=true` print
-//! them.
+//! The keys of another cluster, as `etcd list -r --json` and `/v1/keys/?recursive=true` print
+//! them, or as `jq` prints them again.
 //!
 //! ```text
 //! {"action":"GET","key":"/app/port","value":"80","index":41}
@@ -15,62 +15,88 @@ use etcd_log::{KeyPath, decode_value};
 use etcd_projections::is_reserved;
 use serde::Deserialize;
 
-use super::entry::{Content, Entry, InputPosition, SkipReason};
+use super::entry::{Content, Entry, Format, InputPosition, SkipReason};
 use super::export::{Each, ReadError};
 use super::lines::next_line;
 use crate::util::printable::Printable;
 
 /// Why a listing with directories is refused: the keys below them are missing.
-pub(super) const NOT_RECURSIVE: &str =
+const NOT_RECURSIVE: &str =
     "this lists only one directory; export with etcd list -r, or with recursive=true";
 
 /// The maximum length of a line. A value of 1 MiB has up to 6 MiB in JSON.
 const LINE_BYTES: usize = 32 << 20;
 
+/// The maximum number of lines of an indented object, which has one for each field.
+const OBJECT_LINES: u64 = 16;
+
+/// An object of a listing.
 #[derive(Deserialize)]
-struct ListingLine {
-    #[serde(default)]
-    action: String,
-    #[serde(default)]
-    key: String,
+pub(super) struct Listed {
+    pub(super) action: Option<String>,
+    #[serde(alias = "Key")]
+    pub(super) key: Option<String>,
     /// The text that stores the value; absent for a directory.
-    value: Option<String>,
+    #[serde(alias = "Value")]
+    pub(super) value: Option<String>,
+    #[serde(default)]
+    dir: bool,
     expiration: Option<DateTime<Utc>>,
     /// Why the machine ended the listing early.
-    error: Option<String>,
+    pub(super) error: Option<String>,
 }
 
 /// Passes each key to `each`.
 pub(super) fn read(mut input: impl BufRead, each: Each<'_>) -> Result<(), ReadError> {
-    let (mut text, mut number) = (Vec::new(), 0);
+    let (mut text, mut more, mut number) = (Vec::new(), Vec::new(), 0);
     while next_line(&mut input, &mut text, LINE_BYTES)? {
         number += 1;
         if text.trim_ascii().is_empty() {
             continue;
         }
-        let refused = |why| ReadError::Line { line: number, why };
-        let line: ListingLine =
-            serde_json::from_slice(&text).map_err(|error| refused(without_place(&error)))?;
-        if let Some(error) = &line.error {
-            return Err(refused(format!("the listing is incomplete: {}", Printable(error))));
+        let line = number;
+        let mut listed = serde_json::from_slice::<Listed>(&text);
+        while listed.as_ref().is_err_and(serde_json::Error::is_eof)
+            && number - line < OBJECT_LINES
+            && next_line(&mut input, &mut more, LINE_BYTES)?
+        {
+            number += 1;
+            text.push(b'\n');
+            text.append(&mut more);
+            listed = serde_json::from_slice(&text);
         }
-        match (line.action.as_str(), line.value) {
-            ("GET", Some(value)) => each(entry(line.key, &value, line.expiration, number))?,
-            ("GET", None) => return Err(refused(NOT_RECURSIVE.to_owned())),
-            ("STATE", _) => {}
-            _ => return Err(refused("not a key of a listing".to_owned())),
+        let listed = listed.map_err(|error| without_place(&error));
+        let entry = listed.and_then(|listed| listed.into_entry(InputPosition::Line(line)));
+        if let Some(entry) = entry.map_err(|why| ReadError::Line { line, why })? {
+            each(entry)?;
         }
     }
     Ok(())
 }
 
-fn entry(key: String, value: &str, expires: Option<DateTime<Utc>>, number: u64) -> Entry {
-    let content = if KeyPath::clean(&key).is_ok_and(|key| is_reserved(&key)) {
-        Err(SkipReason::System)
-    } else {
-        Ok(Content { value: decode_value(value).into_owned(), expires, has_lease: false })
-    };
-    Entry { place: InputPosition::Line(number), key: key.into_bytes(), content }
+impl Listed {
+    /// Returns the entry; `None` for the end of the listing. The error is why the listing is refused.
+    pub(super) fn into_entry(self, place: InputPosition) -> Result<Option<Entry>, String> {
+        let Self { action, key, value, dir, expiration: expires, error } = self;
+        if let Some(error) = error {
+            return Err(format!("the listing is incomplete: {}", Printable(error)));
+        }
+        let (key, value) = match (action.as_deref().unwrap_or("GET"), key, value) {
+            ("STATE", ..) => return Ok(None),
+            ("GET", Some(key), Some(value)) => (key, value),
+            ("GET", Some(_), None) if dir => return Err(NOT_RECURSIVE.to_owned()),
+            ("GET", Some(key), None) => {
+                return Err(format!("{} has no value; export with the values", Printable(key)));
+            }
+            _ => return Err("not a key of a listing".to_owned()),
+        };
+        let content = if KeyPath::exact(&key).is_ok_and(|key| is_reserved(&key)) {
+            Err(SkipReason::System)
+        } else {
+            Ok(Content { value: decode_value(&value).into_owned(), expires, has_lease: false })
+        };
+        Ok(Some(Entry { format: Format::Etcd, place, key: key.into_bytes(), content }))
+    }
 }
 
 /// Returns the text of an error without its place, which counts from the beginning of the line.
@@ -99,6 +125,19 @@ line 3 /job=a\nb until 2026-12-20T13:00:00.500+00:00
     }
 
     #[test]
+    fn listing_is_read_as_other_programs_write_it_again() {
+        let indented = "{\n  \"action\": \"GET\",\n  \"key\": \"a\",\n  \"value\": \"8080\"\n}\n";
+        for (text, expected) in [
+            (indented.repeat(2), "line 1 a=8080\nline 6 a=8080\n"),
+            (format!("[\n{indented}]"), ".[0] a=8080\n"),
+            (r#"[{"action":"GET","key":"a","value":"8080"}]"#.to_owned(), ".[0] a=8080\n"),
+            (r#"{"value": "8080", "key": "a", "action": "GET"}"#.to_owned(), "line 1 a=8080\n"),
+        ] {
+            assert_eq!(shown(text.as_bytes(), None).as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
     fn incomplete_listing_is_refused() {
         let first = r#"{"action":"GET","key":"/a","value":"1","index":4}"#;
         for (second, why) in [
@@ -108,6 +147,7 @@ line 3 /job=a\nb until 2026-12-20T13:00:00.500+00:00
                 r#"{"action":"GET","key":"/dir","dir":true,"index":4}"#,
                 "line 2: this lists only one directory; export with etcd list -r, or with recursive=true",
             ),
+            (r#"{"action":"GET","key":"/b"}"#, "line 2: /b has no value; export with the values"),
             (r#"{"action":"DELETE","key":"/a","index":5}"#, "line 2: not a key of a listing"),
         ] {
             let text = format!("{first}\n{second}");

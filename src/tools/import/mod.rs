@@ -16,7 +16,9 @@ mod json;
 mod lines;
 mod listing;
 mod report;
+mod rows;
 mod snapshot;
+mod table;
 mod tree;
 mod writer;
 
@@ -41,6 +43,9 @@ use writer::{ImportWrite, Writer};
 /// The maximum size of a value: that of a request body.
 const MAX_VALUE_BYTES: usize = 1 << 20;
 
+/// The same for exact keys, which may be written with a call of etcd v3.
+const MAX_EXACT_VALUE_BYTES: usize = 3 << 19;
+
 /// The number of entries that are read ahead of the writes.
 const STEPS_AHEAD: usize = 32;
 
@@ -55,6 +60,10 @@ pub struct Import {
     pub prefix: KeyPath,
     /// Whether to keep the values of keys that exist.
     pub if_absent: bool,
+    /// Whether to take keys as they are written. Those of a listing always are.
+    pub exact: bool,
+    /// Whether to accept an empty input, and an export whose values are all empty.
+    pub allow_empty: bool,
     /// The lifetime of keys with a lease, in seconds. Without it, they are not imported.
     pub lease_ttl: Option<NonZeroU64>,
 }
@@ -71,9 +80,6 @@ pub enum ImportError {
         /// The error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The input consists of lines without a tab.
-    #[error("{}: expected lines of key<TAB>value, or JSON that Consul or etcd exported", name_of(.0))]
-    UnknownFormat(PathBuf),
     /// No machine can answer.
     #[error(transparent)]
     Unreachable(#[from] KeyError),
@@ -126,17 +132,19 @@ pub async fn import(
         Ok(input) => input,
         Err(error) => return Err(cannot_read(error.into())),
     };
-    let mut checker = Checker::new(import.prefix, import.lease_ttl);
-    match survey(&mut input, import.format, &mut checker) {
-        Ok(true) => {}
-        Ok(false) => return Err(ImportError::UnknownFormat(import.file)),
+    let mut checker = Checker::new(import.prefix.clone(), import.lease_ttl);
+    let without_slash = match survey(&mut input, &import, &mut checker) {
+        Ok(count) => count,
         Err(error) => return Err(cannot_read(error)),
-    }
+    };
     let bar = progress("importing", input.bytes());
     let mut report = Report::new(bar.clone());
     let (sender, steps) = mpsc::channel(STEPS_AHEAD);
     let reading = tokio::task::spawn_blocking(move || {
         let mut each = |entry| sender.blocking_send(step(entry, &mut checker)).map_err(|_| Closed);
+        if input.is_blank()? {
+            return Ok(());
+        }
         export::read_file(input.reader(&bar)?, import.format, Utc::now(), &mut each)
     });
     let written = match cluster {
@@ -146,33 +154,49 @@ pub async fn import(
     let read = reading.await.unwrap_or_else(|error| Err(io::Error::from(error).into()));
     report.finish(cluster.is_none(), out)?;
     written?;
+    if without_slash > 0 && !import.exact && import.prefix.is_root() {
+        let keys = count(without_slash, "key gets", "keys get");
+        tracing::warn!("{keys} a leading slash; --exact imports keys as they are written");
+    }
     read.map_err(cannot_read)?;
     report.missing().map_or(Ok(()), |missing| Err(ImportError::Partial(missing)))
 }
 
-/// Reads an export for the first time, and records its directories. Returns false if it consists of
-/// lines without a tab.
-fn survey(
-    input: &mut Input,
-    format: Option<Format>,
-    checker: &mut Checker,
-) -> Result<bool, ReadError> {
+/// Reads an export for the first time, and records its directories. Refuses one that has lost its
+/// keys or its values. Returns the number of keys of etcd 3 that do not begin with a slash.
+fn survey(input: &mut Input, import: &Import, checker: &mut Checker) -> Result<u64, ReadError> {
+    if input.is_blank()? {
+        return if import.allow_empty { Ok(0) } else { Err(ReadError::Empty) };
+    }
     let (now, bar) = (Utc::now(), progress("checking", input.bytes()));
-    let (mut has_keys, mut has_text) = (false, false);
-    let mut each = |Entry { key, content, .. }: Entry| {
+    let (mut has_keys, mut has_text, mut has_values) = (false, false, false);
+    let mut without_slash = 0;
+    let mut each = |Entry { format, key, content, .. }: Entry| {
+        checker.is_exact = import.exact || format == Format::Etcd;
         has_text |= content == Err(SkipReason::NoTab);
         if let Ok(content) = content {
             has_keys = true;
+            // These formats cannot tell an empty value from a missing one.
+            let may_omit = matches!(format, Format::Etcd3 | Format::Consul);
+            has_values |= !may_omit || !content.value.is_empty();
+            without_slash += u64::from(format == Format::Etcd3 && !key.starts_with(b"/"));
             checker.survey(&key, content, now);
         }
         Ok(())
     };
-    let read = export::read_file(input.reader(&bar)?, format, now, &mut each);
+    let read = export::read_file(input.reader(&bar)?, import.format, now, &mut each);
     bar.finish_and_clear();
-    read.map(|()| has_keys || !has_text)
+    read?;
+    if has_text && !has_keys {
+        return Err(ReadError::UnknownFormat);
+    }
+    if has_keys && !has_values && !import.allow_empty {
+        return Err(ReadError::KeysOnly);
+    }
+    Ok(without_slash)
 }
 
-fn step(Entry { place, key, content }: Entry, checker: &mut Checker) -> ImportWrite {
+fn step(Entry { place, key, content, .. }: Entry, checker: &mut Checker) -> ImportWrite {
     let write = content.and_then(|content| checker.check(&key, content, Utc::now()));
     ImportWrite { place, key, checked: write }
 }

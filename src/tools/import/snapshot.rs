@@ -4,7 +4,7 @@ use std::io::{self, Read, Seek};
 
 use chrono::{DateTime, TimeDelta, Utc};
 
-use super::entry::{Content, Entry, InputPosition};
+use super::entry::{Content, Entry, Format, InputPosition};
 use super::export::Each;
 use crate::storage::etcd_snapshot::{SnapshotKey, read_snapshot};
 
@@ -13,7 +13,12 @@ pub(super) fn read(input: impl Read + Seek, now: DateTime<Utc>, each: Each<'_>) 
     let end = |ttl: u64| now.checked_add_signed(TimeDelta::try_seconds(ttl.cast_signed())?);
     read_snapshot(input, &mut |SnapshotKey { key, value, revision, ttl }| {
         let content = Ok(Content { expires: ttl.and_then(end), ..Content::lasting(value) });
-        each(Entry { place: InputPosition::Revision(revision), key, content })
-            .map_err(io::Error::other)
+        each(Entry {
+            format: Format::Etcd3,
+            place: InputPosition::Revision(revision),
+            key,
+            content,
+        })
+        .map_err(io::Error::other)
     })
 }

@@ -15,7 +15,7 @@ use serde::de::{
     DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor,
 };
 
-use super::entry::{Content, Entry, InputPosition, SkipReason};
+use super::entry::{Content, Entry, Format, InputPosition, SkipReason};
 use super::export::Each;
 
 /// The outermost node: a directory, or a single key.
@@ -133,7 +133,8 @@ impl<'de> Visitor<'de> for Etcd2Node<'_, '_> {
         };
         let place =
             InputPosition::Json { root: ".node", field: ".nodes", at: walk.at.clone().into() };
-        (walk.each)(Entry { place, key: key.into_bytes(), content }).map_err(A::Error::custom)
+        let entry = Entry { format: Format::Etcd2, place, key: key.into_bytes(), content };
+        (walk.each)(entry).map_err(A::Error::custom)
     }
 }
 

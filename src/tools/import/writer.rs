@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The cluster writes what arrives together with one sync. An interrupted write is repeated with
-//! the same `Idempotency-Key`, by the session.
+//! the same `Idempotency-Key`, by the session. An exact key that the v1 API refuses is written with a
+//! call of etcd v3.
 
 use std::time::Duration;
 
@@ -16,10 +17,11 @@ use futures_util::future::join_all;
 use hyper::{Method, StatusCode};
 use tokio::sync::mpsc::Receiver;
 
-use super::ImportError;
 use super::check::Write;
 use super::entry::{InputPosition, SkipReason};
 use super::report::Report;
+use super::{ImportError, MAX_VALUE_BYTES};
+use crate::tools::keys::gateway::{self, Put};
 use crate::tools::keys::{KeyError, Reply, Session, path_of};
 use crate::tools::log::Remote;
 
@@ -98,14 +100,35 @@ async fn write(
         ("prevExist", if_absent.then_some("false")),
     ];
     let path = path_of("/v1/keys", &write.key, &fields);
+    let mut is_for_gateway = write.value.len() > MAX_VALUE_BYTES;
     loop {
-        let reply = session.send(Method::PUT, &path, write.value.clone()).await;
-        let reply = reply.map_err(KeyError::from)?;
+        let reply = if is_for_gateway {
+            let put = gateway::put(session, (&write.key, &write.value), write.ttl, if_absent);
+            match put.await.map_err(KeyError::from)? {
+                Put::Written => return Ok(Ok(())),
+                Put::Exists => return Ok(Err(SkipReason::Exists)),
+                Put::Refused(reply) if reply.status.is_server_error() => reply,
+                // A full disk or quota has the same status.
+                Put::Refused(reply) if reply.text().ends_with("too many requests") => {
+                    tokio::time::sleep(pause(&reply)).await;
+                    continue;
+                }
+                Put::Refused(reply) => return Ok(Err(SkipReason::Refused(reply.text()))),
+            }
+        } else {
+            session.send(Method::PUT, &path, write.value.clone()).await.map_err(KeyError::from)?
+        };
         if reply.is_ok() {
             return Ok(Ok(()));
         }
         match reply.code() {
             "key-exists" => return Ok(Err(SkipReason::Exists)),
+            // A machine of an earlier version does not know `exact=` in a write.
+            "not-a-file" | "not-a-directory" | "invalid-request"
+                if write.is_exact && !is_for_gateway =>
+            {
+                is_for_gateway = true;
+            }
             "too-many-requests" => tokio::time::sleep(pause(&reply)).await,
             "invalid-request" | "not-a-file" | "not-a-directory" | "not-permitted" | "reserved"
             | "too-large" | "quota-exceeded" => return Ok(Err(SkipReason::Refused(reply.text()))),
