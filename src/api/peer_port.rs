@@ -212,13 +212,17 @@ struct CertifiedMachine {
 impl CertifiedMachine {
     /// Returns whether the certificate is issued for a machine. If the machine is unknown here, it
     /// may have joined through another one; its certificate must then not name only known machines.
+    ///
+    /// An accepted member is exempt from that. It may have replaced a machine of the same name, which
+    /// is known here only because this machine has not applied the whole log yet.
     fn is_valid_for(&self, node: NodeId) -> bool {
         if let Some(name) = self.node.known_name(node) {
             return self.session.is_valid_for(&name);
         }
         let names = self.session.machines();
         let is_new = names.iter().any(|name| !name.is_empty() && !self.node.knows_name(name));
-        self.session.may_be_machine() && (names.is_empty() || is_new)
+        self.session.may_be_machine()
+            && (names.is_empty() || is_new || self.node.accepts_from(node))
     }
 
     /// Returns whether the certificate is issued for a joining machine: it must cover its name, and
