@@ -16,6 +16,8 @@ use std::path::Path;
 
 use clap::Command;
 
+use super::home_dir::PathResolver;
+
 /// The prefix of variables for flags.
 const PREFIX: &str = "ETCD_";
 
@@ -129,7 +131,9 @@ pub(super) fn client_port() -> Option<u16> {
 
 /// Returns whether a data directory is the one that a variable sets.
 pub(super) fn is_of_environment(dir: &Path) -> bool {
-    data_dir(&read(std::env::vars_os())) == Some(dir.as_os_str())
+    let variables = read(std::env::vars_os());
+    let set = data_dir(&variables).and_then(|set| PathResolver::default().resolve(set.into()).ok());
+    set.is_some_and(|set| set.as_os_str() == dir.as_os_str())
 }
 
 /// Makes a directory the default of `--data-dir` for a command and its subcommands.
@@ -213,13 +217,13 @@ mod tests {
         let one = "ignoring environment variable ETCD_NAME=/web/etcd: set by a container link";
         assert_eq!(warned, [one]);
         let host = variable("ETCD_SERVICE_HOST", "10.0.0.1");
-        let password = variable("ETCD_ROOT_PASSWORD", "secret");
+        let password = variable("ETCD_PASSWORD", "secret");
         assert_eq!(
             warnings(&[name, password, host]),
             [
                 "ignoring environment variables ETCD_NAME=/web/etcd, ETCD_SERVICE_HOST: set by a \
                  container link",
-                "ignoring unknown environment variable ETCD_ROOT_PASSWORD",
+                "ignoring unknown environment variable ETCD_PASSWORD",
             ]
         );
         assert_eq!(warnings(&[]), Vec::<String>::new());

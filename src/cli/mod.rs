@@ -8,6 +8,8 @@ mod bench;
 mod cert;
 mod cluster_arg;
 mod environment;
+mod etcd_settings;
+mod home_dir;
 mod import;
 mod joining;
 mod key_arg;
@@ -20,6 +22,7 @@ mod output;
 mod pages;
 mod quota;
 mod recover;
+mod retain_arg;
 mod serve;
 mod settings;
 mod tls_args;
@@ -48,7 +51,7 @@ use accounts::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
 use backup::{BackupCommand, RestoreArgs};
 use bench::BenchCommand;
 use cert::CertCommand;
-use environment::Variable;
+use home_dir::PathResolver;
 use import::ImportArgs;
 use joining::{CaCommand, JoinTokenArgs};
 use keys::KeyCommand;
@@ -92,7 +95,7 @@ pub struct Cli {
     serve: ServeArgs,
     #[command(subcommand)]
     command: Option<Command>,
-    /// Warnings about ignored environment variables.
+    /// Warnings about the arguments and the environment.
     #[arg(skip)]
     warnings: Vec<String>,
 }
@@ -156,22 +159,26 @@ impl Cli {
     /// If the environment or the configuration file is invalid.
     pub fn read() -> Result<Self, Box<dyn Error>> {
         let line: Vec<_> = std::env::args_os().map(current_flag).collect();
-        let (command, variables) = (Self::command(), environment::read(std::env::vars_os()));
-        if is_tool(&command, &line) {
-            let warnings = environment::warnings_of_tool(&variables);
-            return Ok(Self { warnings, ..Self::parse_tool(command, line, &variables) });
-        }
-        let MergedSettings { line, ignored } = merge(&command, line, variables)?;
-        Ok(Self { warnings: environment::warnings(&ignored), ..Self::parse_from(line) })
+        let (paths, variables) = (PathResolver::default(), environment::read(std::env::vars_os()));
+        let mut command = paths.install(Self::command());
+        let (cli, warnings) = if is_tool(&command, &line) {
+            if let Some(dir) = environment::data_dir(&variables) {
+                // clap requires a `'static` default.
+                command = environment::with_data_dir(command, Box::leak(dir.into()));
+            }
+            (Self::parse_with(command, line), environment::warnings_of_tool(&variables))
+        } else {
+            let MergedSettings { line, ignored } = merge(&command, line, variables)?;
+            // First, so that --help and --version work in any environment.
+            let cli = Self::parse_with(command, line);
+            etcd_settings::check_variables(&ignored).map_err(SettingError::from)?;
+            (cli, environment::warnings(&ignored))
+        };
+        Ok(Self { warnings: [warnings, paths.warnings()].concat(), ..cli })
     }
 
-    /// Parses the arguments of a subcommand. From the environment it uses only the data directory.
-    fn parse_tool(command: clap::Command, line: Vec<OsString>, variables: &[Variable]) -> Self {
-        let mut command = match environment::data_dir(variables) {
-            // clap requires a `'static` default.
-            Some(dir) => environment::with_data_dir(command, Box::leak(dir.into())),
-            None => command,
-        };
+    /// Parses arguments. Ends the process if they are invalid, and after printing help.
+    fn parse_with(mut command: clap::Command, line: Vec<OsString>) -> Self {
         let matches = command.try_get_matches_from_mut(line).unwrap_or_else(|error| error.exit());
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }

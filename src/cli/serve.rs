@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use etcd_log::{LogFormat, Retain};
+use etcd_log::LogFormat;
 use etcd_projections::{WatchRing, machine_key};
 
 use super::output::LineFormat;
+use super::retain_arg::RetainArg;
 use super::tls_args::TlsArgs;
 use super::values::{
     parse_address, parse_election, parse_host, parse_host_and_port, parse_interval, parse_name,
@@ -135,7 +136,7 @@ pub(super) struct ServeArgs {
     /// files (10GiB), an age (30d, 12h, 2w), or
     /// forever
     #[arg(long, value_name = "SIZE|AGE", default_value = "10GiB", verbatim_doc_comment)]
-    retain: Retain,
+    retain: RetainArg,
 
     /// Keep a backup of the log up to date in
     /// this directory on another disk, or at
@@ -255,6 +256,9 @@ impl ServeArgs {
         if self.address.is_unspecified() && !is_advertised {
             return Err(ServeError::Unadvertised(self.address));
         }
+        if let Some(warning) = self.retain.warning() {
+            tracing::warn!("{warning}");
+        }
         let request_id_use = if self.idempotent_request_id {
             tracing::warn!(
                 "--idempotent-request-id is deprecated: send Idempotency-Key instead of X-Request-Id"
@@ -287,7 +291,7 @@ impl ServeArgs {
             ring_capacity: self.ring_size as usize,
             checkpoint_bytes: usize::try_from(self.checkpoint_bytes).unwrap_or(usize::MAX),
             segment_bytes: self.segment_bytes,
-            retain: self.retain,
+            retain: self.retain.policy,
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
             timing: Timing { heartbeat, election: self.election, seed: None },
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! The leftmost source wins. An unknown name in the file is an error. In the environment it may
-//! belong to another program (see `environment.rs`).
+//! belong to another program (see `environment.rs`), unless it is an important setting of etcd 3 (see
+//! `etcd_settings.rs`).
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -17,6 +18,8 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 
 use super::environment::Variable;
+use super::etcd_settings::{self, EtcdSettings};
+use super::home_dir::PathResolver;
 use crate::util::text_file;
 
 /// The reason why a setting is invalid.
@@ -45,6 +48,20 @@ pub(super) enum SettingError {
         place: String,
         /// The name of the setting.
         name: String,
+    },
+    /// A long flag has one dash, and would be read as a short flag with a value.
+    #[error("{0} has one dash, but long flags need two; see etcd --help")]
+    OneDash(String),
+    /// Flags or variables are settings of etcd 3.
+    #[error(transparent)]
+    OfEtcd(#[from] EtcdSettings),
+    /// The file has settings of etcd 3.
+    #[error("{}", path.display())]
+    OfEtcdInFile {
+        /// The file.
+        path: PathBuf,
+        /// The settings.
+        source: EtcdSettings,
     },
     /// The flag does not accept the value.
     #[error("{place}: {what}")]
@@ -81,6 +98,7 @@ pub(super) fn merge(
     line: Vec<OsString>,
     variables: Vec<Variable>,
 ) -> Result<MergedSettings, SettingError> {
+    check_flags(command, &line)?;
     let mut given = given(command, &line);
     let (mut added, mut ignored) = (Vec::new(), Vec::new());
     let mut file = value_of("--config", &line);
@@ -97,7 +115,8 @@ pub(super) fn merge(
             }
         }
     }
-    if let Some(path) = file.map(PathBuf::from) {
+    // A path that cannot be resolved is reported when the line is parsed.
+    if let Some(path) = file.and_then(|file| PathResolver::default().resolve(file.into()).ok()) {
         for (name, value) in read(&path)? {
             let place = path.display().to_string();
             let Some(flag) = flag(command, &name).filter(|_| name != "config") else {
@@ -115,6 +134,25 @@ pub(super) fn merge(
         }
     }
     Ok(MergedSettings { line: line.into_iter().chain(added).collect(), ignored })
+}
+
+/// Refuses flags of etcd 3. It accepts them with one dash too, and here `-initial-cluster=…` would
+/// mean `-i -n itial-cluster=…`, and `-data-dir=/data` a directory `ata-dir=/data`.
+fn check_flags(command: &Command, line: &[OsString]) -> Result<(), SettingError> {
+    let words = line.iter().skip(1).filter_map(|word| word.to_str());
+    let flags = words
+        .filter(|word| word.starts_with('-'))
+        .map(|word| word.split_once('=').map_or((word, false), |(name, _)| (name, true)));
+    etcd_settings::check_names(flags.clone().map(|(name, _)| name))?;
+    for (written, has_value) in flags.filter(|(name, _)| !name.starts_with("--")) {
+        let name = &written[1..];
+        // `-dmy-data` is a short flag with its value.
+        let is_long = (has_value && name.contains('-')) || name.starts_with("initial-");
+        if is_long || flag(command, name).is_some() {
+            return Err(SettingError::OneDash(written.to_owned()));
+        }
+    }
+    Ok(())
 }
 
 fn flag<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
@@ -190,7 +228,10 @@ fn read(path: &PathBuf) -> Result<toml::Table, SettingError> {
     let text = fs::read(path).and_then(text_file::text);
     let text = text.map_err(|source| SettingError::File { path: path.clone(), source })?;
     let failed = |source| SettingError::Syntax { path: path.clone(), source: Box::new(source) };
-    text.parse().map_err(failed)
+    let settings: toml::Table = text.parse().map_err(failed)?;
+    let of_etcd = |source| SettingError::OfEtcdInFile { path: path.clone(), source };
+    etcd_settings::check_names(settings.keys().map(String::as_str)).map_err(of_etcd)?;
+    Ok(settings)
 }
 
 /// Converts a value to the text that a flag would have; `None` for types that no flag accepts.

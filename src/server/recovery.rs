@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use etcd_log::{Index, Notice, Recovered, Wal, WalOptions};
+use bytesize::ByteSize;
+use etcd_log::{Index, Notice, Recovered, Retain, Wal, WalOptions};
 
 use super::error::{ServeError, end_process};
 use super::options::Options;
@@ -20,6 +21,7 @@ pub(crate) fn open_log(
     must_exist: bool,
     metrics: &Metrics,
 ) -> Result<(Wal, Recovered), ServeError> {
+    tracing::info!("retention: {}", retention(options.retain));
     let on_fatal = Arc::new(|error| end_process(&error));
     let metrics = metrics.clone();
     let (wal, recovered) = Wal::open(&WalOptions {
@@ -43,6 +45,26 @@ pub(crate) fn open_log(
         );
     }
     Ok((wal, recovered))
+}
+
+/// Describes how much history a machine keeps.
+fn retention(retain: Retain) -> String {
+    match retain {
+        Retain::Forever => "all history is kept".to_owned(),
+        Retain::Bytes(bytes) => {
+            let size = ByteSize(bytes).display();
+            // In the unit that the operator is likely to have used.
+            let size =
+                if bytes % 1000 == 0 && bytes % (1 << 20) != 0 { size.si() } else { size.iec() };
+            format!("history beyond a size of {size} is deleted")
+        }
+        Retain::Age(age) => {
+            let hours = age.as_secs() / 3600;
+            let age =
+                if hours % 24 == 0 { format!("{}d", hours / 24) } else { format!("{hours}h") };
+            format!("history older than {age} is deleted")
+        }
+    }
 }
 
 /// What was recovered at the start, to be logged when the machine is ready.

@@ -3,6 +3,7 @@
 
 mod bench;
 mod docs;
+mod etcd_settings;
 mod exact_keys;
 mod examples;
 mod formats;
@@ -19,6 +20,7 @@ mod log_trimmed;
 mod output;
 mod process;
 mod service;
+mod setting_values;
 mod settings;
 mod startup;
 #[path = "../support/mod.rs"]

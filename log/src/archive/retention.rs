@@ -92,6 +92,16 @@ pub enum InvalidRetain {
     /// A small number without a unit, which could mean a size or an age.
     #[error("missing unit: use {0}GiB for a size, {0}d, {0}h or {0}w for an age, or forever")]
     NoUnit(u64),
+    /// A number with the unit `m`, which could mean megabytes, minutes or months.
+    #[error(
+        "ambiguous unit m: use {number}MB for a size, or {days}d for {number} months; the shortest unit of an age is h"
+    )]
+    Ambiguous {
+        /// The number as it was written.
+        number: String,
+        /// The days in that many months.
+        days: String,
+    },
     /// Any other invalid text.
     #[error("expected a size like 10GiB, an age like 30d, 12h or 2w, or forever")]
     Unknown,
@@ -116,6 +126,11 @@ impl FromStr for Retain {
             };
         }
         let size: ByteSize = text.parse().map_err(|_| InvalidRetain::Unknown)?;
+        if let Some(number) = text.strip_suffix('m').map(str::trim_end) {
+            let months: f64 = number.parse().map_err(|_| InvalidRetain::Unknown)?;
+            let days = (months * 30.0).ceil().to_string();
+            return Err(InvalidRetain::Ambiguous { number: number.to_owned(), days });
+        }
         Ok(Self::Bytes(size.as_u64()))
     }
 }
@@ -195,6 +210,16 @@ mod tests {
         assert_eq!(hours(9).excess(&files(), at(5, year)), 0);
         assert_eq!(hours(3).excess(&files(), at(year, 5)), 1);
         assert_eq!(hours(9).excess(&files(), at(year, year)), 5);
+    }
+
+    #[test]
+    fn unit_m_is_ambiguous() {
+        for (text, size, age) in
+            [("6m", "6MB", "180d"), ("6 m", "6MB", "180d"), ("1.5m", "1.5MB", "45d")]
+        {
+            let error = text.parse::<Retain>().unwrap_err().to_string();
+            assert!(error.contains(&format!("use {size} for a size, or {age} for")), "{error}");
+        }
     }
 
     #[test]
