@@ -5,17 +5,16 @@ use std::error::Error;
 use clap::{Args, Subcommand};
 
 use super::output::wait;
-use super::recover::RunningDirArg;
+use super::recover::{DirArg, RunningDirArg};
 use super::values::parse_life;
 use crate::tools::joining;
 
 /// For how long a new machine is let in.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Start a cluster whose machines use TLS between them:
-  etcd -a 10.0.0.1 --peer-auto-tls -d node1
+Add a machine to a cluster with automatic TLS:
   etcd join-token -d node1
-  etcd -a 10.0.0.2 -C 10.0.0.1:7001 --join-token TOKEN -d node2
+  etcd -a 10.0.0.4 -C 10.0.0.1:7001 --join-token TOKEN -d node4
 
 Anyone who has the token can add a machine to the cluster until it expires.
 etcd token list shows join tokens, etcd token remove removes them.")]
@@ -29,6 +28,19 @@ pub(super) struct JoinTokenArgs {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CaCommand {
+    /// Create the CAs of a new cluster, and print them as a cluster secret
+    #[command(after_help = "\
+Run this command once, and start all machines with its output:
+  export ETCD_CLUSTER_SECRET=$(etcd ca create)
+  etcd --auto-tls -a 10.0.0.1 -C 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
+
+Anyone who has the secret can add a machine to the cluster.")]
+    Create,
+    /// Print the CAs of a machine as a cluster secret
+    Export {
+        #[command(flatten)]
+        dir: DirArg,
+    },
     /// Replace the CA of all machines that run with --peer-auto-tls
     #[command(after_help = "\
 Run this command on the leader (see etcd machine list). It takes a few seconds,
@@ -48,7 +60,10 @@ impl JoinTokenArgs {
 
 impl CaCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self::Rotate { dir } = self;
-        wait(async |out| joining::rotate(&dir.path, out).await)
+        wait(async |out| match &self {
+            Self::Create => joining::create_secret(out),
+            Self::Export { dir } => joining::export_secret(&dir.path, out),
+            Self::Rotate { dir } => joining::rotate(&dir.path, out).await,
+        })
     }
 }

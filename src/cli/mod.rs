@@ -132,7 +132,7 @@ enum Command {
     Cert(CertCommand),
     /// Create a join token for a new machine, with --peer-auto-tls
     JoinToken(JoinTokenArgs),
-    /// Replace the certificate authority (CA) of --peer-auto-tls
+    /// Create, export or replace the CAs of automatic TLS
     #[command(subcommand)]
     Ca(CaCommand),
     /// Create, list or check backups
@@ -229,8 +229,8 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 /// Commands for keys have further ones: see [`KeyError::status`].
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
-        Consensus, Election, Elsewhere, InvalidJoinToken, Join, Joining, Name, OtherName, Removed,
-        Tls, Unadvertised, WasRemoved,
+        Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, OtherName, Removed, Tls,
+        Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
@@ -245,7 +245,7 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
         return error.status();
     }
     match error.downcast_ref() {
-        Some(Name(_) | Election { .. } | Unadvertised(_) | Tls(_) | InvalidJoinToken) => 2,
+        Some(Name(_) | Election { .. } | Unadvertised(_) | Tls(_) | NoAuthority) => 2,
         Some(Removed | WasRemoved(_) | Elsewhere(_) | OtherName { .. } | Joining(_) | Join(_)) => 3,
         Some(error) if is_of_later_version(error) => 3,
         Some(Consensus(error)) if error.is_permanent() => 3,

@@ -21,7 +21,7 @@ pub(super) struct RecoverArgs {
     force_new_cluster: bool,
 }
 
-/// The directory of a stopped machine.
+/// The directory of a machine that need not run.
 #[derive(Debug, Args)]
 pub(super) struct DirArg {
     /// Data directory

@@ -1,14 +1,16 @@
 //! The TLS flags. Those of 2013 are also accepted in their original form, such as `-serverCert`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args, ValueEnum};
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use clap::{Arg, ArgGroup, Args, Command, ValueEnum};
 
 use crate::security::JoinToken;
 use crate::server::TlsOptions;
-use crate::tls::{TlsFiles, TlsVersion};
+use crate::tls::{ClusterSecret, TlsFiles, TlsVersion};
 
 /// The flags of the original etcd, and their current names.
 const FLAGS_OF_2013: [(&str, &str); 6] = [
@@ -25,7 +27,7 @@ const FLAGS_OF_2013: [(&str, &str); 6] = [
 #[command(
     next_help_heading = "TLS",
     group = ArgGroup::new("tls_for_clients").args(["client_cert", "auto_tls"]),
-    group = ArgGroup::new("tls_for_peers").args(["server_cert", "peer_auto_tls", "join_token"]).multiple(true)
+    group = ArgGroup::new("tls_for_peers").args(["server_cert", "peer_auto_tls", "cluster_secret", "join_token"]).multiple(true)
 )]
 pub(super) struct TlsArgs {
     /// Certificate for other machines, with
@@ -103,10 +105,17 @@ pub(super) struct TlsArgs {
 
     /// Use TLS between machines, with certificates
     /// that they create and renew in their data
-    /// directories; new machines join with
-    /// --join-token
+    /// directories; with -C, a new machine needs
+    /// --cluster-secret or --join-token
     #[arg(long, verbatim_doc_comment, conflicts_with = "server_cert")]
     peer_auto_tls: bool,
+
+    /// Take the CAs of --peer-auto-tls and
+    /// --auto-tls from this output of etcd ca
+    /// create, which is the same on all machines
+    #[arg(long, value_name = "SECRET", verbatim_doc_comment, value_parser = SecretParser,
+          conflicts_with_all = ["server_cert", "join_token"])]
+    cluster_secret: Option<ClusterSecret>,
 
     /// Join the cluster with this token, from
     /// etcd join-token
@@ -141,6 +150,27 @@ enum PeerIdentity {
     Strict,
 }
 
+/// Parses a cluster secret. Unlike the parsers of clap, it does not print an invalid value, which may
+/// contain most of the keys.
+#[derive(Clone)]
+struct SecretParser;
+
+impl TypedValueParser for SecretParser {
+    type Value = ClusterSecret;
+
+    fn parse_ref(
+        &self,
+        _: &Command,
+        _: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<ClusterSecret, clap::Error> {
+        value.to_string_lossy().parse().map_err(|error| {
+            let text = format!("invalid value for '--cluster-secret <SECRET>': {error}\n");
+            clap::Error::raw(ErrorKind::ValueValidation, text)
+        })
+    }
+}
+
 impl TlsArgs {
     pub(super) fn into_options(self) -> TlsOptions {
         let clients = self.client_cert.zip(self.client_key).map(|(cert, key)| TlsFiles {
@@ -170,6 +200,7 @@ impl TlsArgs {
             strict,
             plain_too: self.peer_plain_too,
             own: self.peer_auto_tls,
+            cluster_secret: self.cluster_secret,
             join_token: self.join_token,
             certificate_life: Duration::from_secs(self.certificate_life),
         }

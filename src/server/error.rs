@@ -62,11 +62,11 @@ pub enum ServeError {
     /// A TLS file is missing or invalid.
     #[error("cannot set up TLS")]
     Tls(#[from] TlsFileError),
-    /// The machines issue their own certificates, and there is no join token.
+    /// The machines issue their own certificates, and this one cannot get their certificate authority.
     #[error(
-        "-C with --peer-auto-tls requires --join-token: start the first machine without -C, run etcd join-token there, and start the others with --join-token TOKEN"
+        "-C with --peer-auto-tls requires --cluster-secret or --join-token; for a new cluster, set ETCD_CLUSTER_SECRET on all machines to the output of one etcd ca create; to join a cluster, run etcd ca export or etcd join-token on a member"
     )]
-    InvalidJoinToken,
+    NoAuthority,
     /// The machine cannot issue its own certificate.
     #[error("cannot create the certificate of this machine")]
     Certificate(#[from] CertError),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{ClusterId, LogFormat, Machine, NodeId};
+use etcd_projections::State;
 
 use crate::peers::{
     CallError, Connect, FrameError, Peers, Refusal, Request, Response, SAME_PROTOCOL,
@@ -221,6 +222,20 @@ pub(crate) async fn warn_of_other_cluster(
         through = silent;
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(most);
+    }
+}
+
+/// Warns a member that was started without `-C`: with the same settings and an empty directory, it
+/// would create a second cluster.
+pub(super) fn warn_of_missing_list(state: &State) {
+    let machines = state.machines();
+    let addresses = machines.iter().map(Machine::peer_address);
+    let list: Vec<_> = addresses.map(|address| address.trim_start_matches("https://")).collect();
+    if list.len() > 1 {
+        tracing::warn!(
+            "started without -C: if this machine loses its directory, it creates a new, empty cluster; add -C {}",
+            list.join(",")
+        );
     }
 }
 

@@ -274,6 +274,7 @@ impl Server {
         let (from, applied) = (checkpoint.state.position().index, checkpoint.applied);
         let position = checkpoint.state.position();
         let events = block_in_place(|| open_events(data_dir, &identity, position));
+        let has_list = !options.join.is_empty();
         let (filled, reader) = (wal.clone(), wal.reader());
         let behind = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
@@ -315,7 +316,7 @@ impl Server {
             .note_checkpoints(|file| Some(file.raft_index) <= applied)
             .map_err(RecoveryError::from)?;
         startup.reach(Stage::CatchingUp(node.clone()));
-        let recovery = Recovery { recovered, from, started, joined: identity.joined };
+        let recovery = Recovery { recovered, from, started, joined: identity.joined, has_list };
         Ok(Self { node, consensus, wal, listeners, identity, recovery })
     }
 

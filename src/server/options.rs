@@ -14,7 +14,7 @@ use crate::consensus::Timing;
 use crate::security::JoinToken;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
-use crate::tls::{TlsFiles, TlsVersion};
+use crate::tls::{ClusterSecret, TlsFiles, TlsVersion};
 
 /// The TLS options of the ports.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +34,8 @@ pub struct TlsOptions {
     pub plain_too: bool,
     /// Whether the machines issue the certificates of their peer ports themselves.
     pub own: bool,
+    /// The certificate authorities of a cluster that does.
+    pub cluster_secret: Option<ClusterSecret>,
     /// The join token for a cluster that does.
     pub join_token: Option<JoinToken>,
     /// The validity of self-issued certificates.

@@ -1,14 +1,16 @@
 //! Automatic TLS between machines: where the certificate authority comes from.
 //!
 //! ```text
-//! stored in the directory ─▶ used as it is
-//! -C and a join token     ─▶ requested from a machine, which is verified with the token
-//! a new cluster           ─▶ created
+//! stored in the directory            ─▶ used as it is
+//! a cluster secret                   ─▶ taken from it
+//! -C and a join token                ─▶ requested from a machine, which is verified with the token
+//! a new cluster, or a restored one   ─▶ created
 //! ```
 //!
 //! A machine that has a certificate authority uses it even without the option, so that a restart
-//! needs only the original command.
+//! needs only the original command. So does a machine that was restored from a cluster with TLS.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,15 +20,15 @@ use rustls::pki_types::CertificateDer;
 use super::auto_tls::host_of;
 use super::error::ServeError;
 use super::join::{JoinRefused, ask_until_answered};
-use super::options::Options;
+use super::options::{Options, TlsOptions};
 use crate::node::PeerAutoTls;
 use crate::peers::{CallError, Peers, Refusal, Request, Response, Secret, Sockets};
 use crate::security::JoinToken;
 use crate::storage::data_dir::DataDir;
 use crate::tls::issuing::IssuedCertificate;
 use crate::tls::{
-    Authorities, ClientTls, Purpose, ReloadableTls, SelfIssuedCertificates, authorities_of,
-    fingerprint, only_certificate,
+    Authorities, ClientTls, ClusterSecret, Purpose, ReloadableTls, SelfIssuedCertificates,
+    authorities_of, fingerprint, only_certificate,
 };
 
 /// How long an answer may take, including a request to another machine.
@@ -38,8 +40,9 @@ pub(super) async fn prepare(
     options: &Options,
 ) -> Result<Option<PeerAutoTls>, ServeError> {
     let (tls, known) = (&options.tls, authorities_of(data_dir.path())?);
-    let is_wanted = tls.own || tls.join_token.is_some() || known.is_some();
-    if tls.peers.is_some() || !is_wanted {
+    let is_restored = !options.start_anew && data_dir.tls_required().exists();
+    let is_set = tls.own || tls.cluster_secret.is_some() || tls.join_token.is_some();
+    if tls.peers.is_some() || !(is_set || known.is_some() || is_restored) {
         return Ok(None);
     }
     let identity = data_dir.identity()?;
@@ -49,8 +52,16 @@ pub(super) async fn prepare(
     };
     let certificates =
         SelfIssuedCertificates::new(data_dir.path(), name, hosts(options), tls.certificate_life);
-    let admitted = admitted(options, known, is_new).await?;
-    if let Some(clients) = admitted.clients.filter(|_| tls.auto) {
+    // An attempt to join another cluster may have left its certificate authorities.
+    let is_left_over =
+        is_new && known.as_ref().is_some_and(|known| is_of_other_cluster(known, tls));
+    let admitted = match known.filter(|_| !is_left_over) {
+        Some(known) => stored(known, tls),
+        None => obtain(options, is_restored).await?,
+    };
+    if let Some(clients) = admitted.clients.filter(|_| tls.auto)
+        && (is_left_over || certificates.client_authority()?.is_none())
+    {
         certificates.adopt_client_authority(&clients)?;
     }
     certificates.adopt(&admitted.authorities)?;
@@ -59,7 +70,7 @@ pub(super) async fn prepare(
     Ok(Some(PeerAutoTls { certificates, live }))
 }
 
-/// The certificate authorities that a joining machine receives.
+/// The certificate authorities with which a machine is admitted to its cluster.
 struct Admitted {
     /// For the peer ports.
     authorities: Authorities,
@@ -67,33 +78,52 @@ struct Admitted {
     clients: Option<IssuedCertificate>,
 }
 
-/// Returns the certificate authorities: the stored ones, those of the cluster of the join token, or
-/// new ones for a new cluster. A new machine ignores those that an attempt to join another cluster
-/// has left.
-async fn admitted(
-    options: &Options,
-    known: Option<Authorities>,
-    is_new: bool,
-) -> Result<Admitted, ServeError> {
-    let is_of = |token: &JoinToken, known: &Authorities| {
-        matching_token(token, &known.certificates()).is_some()
-    };
-    let authorities = match (&options.tls.join_token, known) {
-        (Some(token), Some(known)) if is_new && !is_of(token, &known) => {
-            return Ok(ask_for(token, &options.join).await?);
-        }
-        (_, Some(known)) => known,
-        (Some(token), None) => return Ok(ask_for(token, &options.join).await?),
-        (None, None) if options.join.is_empty() => Authorities::generate()?,
-        (None, None) => return Err(ServeError::InvalidJoinToken),
-    };
-    Ok(Admitted { authorities, clients: None })
+/// Returns whether the cluster secret or the join token has another certificate authority.
+fn is_of_other_cluster(known: &Authorities, tls: &TlsOptions) -> bool {
+    let is_unknown = |token| matching_token(token, &known.certificates()).is_none();
+    tls.cluster_secret.as_ref().is_some_and(|secret| !known.trusts(&secret.peers))
+        || tls.join_token.as_ref().is_some_and(is_unknown)
+}
+
+/// Returns the stored certificate authorities, which are newer than the secret after a rotation.
+fn stored(authorities: Authorities, tls: &TlsOptions) -> Admitted {
+    let secret = tls.cluster_secret.as_ref();
+    if secret.is_some_and(|secret| !authorities.trusts(&secret.peers)) {
+        tracing::warn!(
+            "--cluster-secret does not have the CA that this machine uses, so a new machine cannot join with it; replace it with the output of etcd ca export"
+        );
+    }
+    Admitted { authorities, clients: secret.map(|secret| secret.clients.clone()) }
+}
+
+/// Returns the certificate authorities for a machine that has none.
+async fn obtain(options: &Options, is_restored: bool) -> Result<Admitted, ServeError> {
+    if let Some(ClusterSecret { peers, clients }) = options.tls.cluster_secret.clone() {
+        return Ok(Admitted { authorities: peers, clients: Some(clients) });
+    }
+    if is_restored {
+        // The join token and the addresses of `-C` are those of the lost cluster.
+        tracing::warn!(
+            "created a new CA, because the restored cluster used TLS between machines; other machines join with a new token from etcd join-token"
+        );
+    } else if let Some(token) = &options.tls.join_token {
+        return Ok(ask_for(token, &options.join).await?);
+    } else if !options.join.is_empty() {
+        return Err(ServeError::NoAuthority);
+    }
+    Ok(Admitted { authorities: Authorities::generate()?, clients: None })
 }
 
 /// Returns the host names and addresses at which other machines reach this one.
+///
+/// Machines with a cluster secret look for each other at the addresses of `-C`, and cannot know yet
+/// which one is their own. The name in a certificate still tells them apart.
 fn hosts(options: &Options) -> Vec<String> {
     let own = (!options.address.is_unspecified()).then(|| options.address.to_string());
-    own.into_iter().chain(options.advertise_peer.as_deref().and_then(host_of)).collect()
+    let listed = options.join.iter().filter(|_| options.tls.cluster_secret.is_some());
+    let others = options.advertise_peer.iter().chain(listed).filter_map(|it| host_of(it));
+    let hosts: BTreeSet<_> = own.into_iter().chain(others).collect();
+    hosts.into_iter().collect()
 }
 
 /// Requests the certificate authorities of a cluster with a join token.

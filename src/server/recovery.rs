@@ -7,6 +7,7 @@ use bytesize::ByteSize;
 use etcd_log::{Index, Notice, Recovered, Retain, Wal, WalOptions};
 
 use super::error::{ServeError, end_process};
+use super::join::warn_of_missing_list;
 use super::options::Options;
 use crate::metrics::Metrics;
 use crate::node::Node;
@@ -75,12 +76,14 @@ pub(crate) struct Recovery {
     pub(crate) started: Instant,
     /// Whether the machine has joined a cluster that another one founded.
     pub(crate) joined: bool,
+    /// Whether the machine was started with `-C`.
+    pub(crate) has_list: bool,
 }
 
 impl Recovery {
     /// Logs what was recovered.
     pub(crate) fn report(&self, archived: (usize, u64), node: &Node) {
-        let Self { recovered, from, started, joined } = self;
+        let Self { recovered, from, started, joined, has_list } = self;
         let now = node.current();
         let (index, keys) = (now.state.position().index, now.state.tree().len());
         let took = started.elapsed().as_millis();
@@ -96,6 +99,9 @@ impl Recovery {
             };
             tracing::info!("{what}; ready in {took} ms");
             return;
+        }
+        if !has_list {
+            warn_of_missing_list(&now.state);
         }
         let (bytes, segments) = (recovered.bytes, recovered.segments);
         let (files, _) = archived;

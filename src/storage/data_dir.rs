@@ -11,17 +11,18 @@
 //!   archive/       sealed files with the older part of the log
 //!   clock.json     the difference between log clock and wall clock, if any
 //!   events/        the event store: a cache, which may be deleted while the machine is stopped
+//!   tls-required   written by a restore, if the lost cluster used TLS between its machines
 //!   admin.sock     the admin socket: root access for the directory's owner while the machine runs
 //!   ballast        disk space that is released when the disk is nearly full
 //! ```
 
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use chrono::Utc;
-use etcd_log::{IoError, LogFormat, sync_dir};
+use etcd_log::{IoError, LogFormat, sync_dir, write_durably};
 
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
@@ -35,8 +36,11 @@ pub fn admin_socket_path(dir: &Path) -> PathBuf {
     dir.join("admin.sock")
 }
 
+/// The file that makes a machine use TLS between machines, whatever its flags are.
+const TLS_REQUIRED: &str = "tls-required";
+
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-const CONTENTS: [&str; 8] = [
+const CONTENTS: [&str; 9] = [
     "node.json",
     "joining.json",
     "founding.json",
@@ -45,6 +49,7 @@ const CONTENTS: [&str; 8] = [
     "checkpoints",
     "events",
     "clock.json",
+    TLS_REQUIRED,
 ];
 
 /// The reason why a data directory cannot be used.
@@ -232,6 +237,21 @@ impl DataDir {
     /// Returns the path of the event store.
     pub fn events(&self) -> PathBuf {
         self.path.join("events")
+    }
+
+    /// Returns the path of the file that [`Self::require_peer_tls`] writes.
+    pub fn tls_required(&self) -> PathBuf {
+        self.path.join(TLS_REQUIRED)
+    }
+
+    /// Records durably that the machine must use TLS between machines.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written.
+    pub fn require_peer_tls(&self) -> Result<(), DataDirError> {
+        let text = "This machine replaces a cluster with TLS between machines, and keeps it on.";
+        Ok(write_durably(&self.tls_required(), |mut file: &File| writeln!(file, "{text}"))?)
     }
 
     /// Reads the identity of the directory's machine; `None` if the directory is new.

@@ -86,7 +86,11 @@ impl CertFolder {
     }
 
     /// Returns the certificate and key of the certificate authority, in PEM.
-    pub(super) fn issued_authority(&self) -> Result<Option<IssuedCertificate>, CertError> {
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be read.
+    pub fn issued_authority(&self) -> Result<Option<IssuedCertificate>, CertError> {
         let (certificate, key) = self.authority_paths();
         let certificate = read(&certificate)?;
         Ok(certificate

@@ -16,6 +16,7 @@
 //! URI `etcd:NAME` (see `identity`).
 
 mod client;
+mod cluster_secret;
 mod files;
 mod folder;
 mod identity;
@@ -28,6 +29,7 @@ mod session;
 pub(crate) mod testing;
 
 pub use client::ClientTls;
+pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
 pub use files::{TlsFault, TlsFileError, TlsFiles};
 pub use folder::{CertError, CertFolder};
 pub use identity::written;

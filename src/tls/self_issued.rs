@@ -200,15 +200,12 @@ impl SelfIssuedCertificates {
         self.clients.issued_authority()
     }
 
-    /// Stores the client port authority of another machine, unless there is one already.
+    /// Stores the client port authority of the cluster.
     ///
     /// # Errors
     ///
     /// If it cannot be written.
     pub fn adopt_client_authority(&self, authority: &IssuedCertificate) -> Result<(), CertError> {
-        if self.client_authority()?.is_some() {
-            return Ok(());
-        }
         self.clients.adopt_authority(authority)
     }
 

@@ -23,6 +23,7 @@ use etcd_log::{
 use etcd_projections::State;
 
 use super::new_cluster::Founding;
+use super::previous_tls::PreviousTls;
 use crate::state::replay::{Replay, ReplayError};
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
@@ -91,6 +92,8 @@ pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), RecoverError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(system("start threads"))?;
     let survived = runtime.block_on(replay(&data_dir, &wal))?;
+    let tls = PreviousTls::of(survived.state.machines().iter());
+    tls.keep_in(&data_dir)?;
     let cluster = ClusterId::random();
     let founding = Founding::Replacement { reached: survived.state.position().index };
     // Write the identity before the log. After a crash in between, the machine has a new cluster ID
@@ -102,7 +105,9 @@ pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), RecoverError> {
     append(&wal, &survived, &identity, founding)?;
     wal.close()?;
     data_dir.restore_ownership();
-    report(out, &survived, &identity, dir).map_err(RecoverError::Output)
+    report(out, &survived, &identity, dir)
+        .and_then(|()| tls.report(dir, out))
+        .map_err(RecoverError::Output)
 }
 
 fn open(data_dir: &DataDir, identity: &Identity) -> Result<Wal, RecoverError> {

@@ -11,7 +11,7 @@ use super::port::Endpoint;
 use super::starting::{self, NotRunning};
 use crate::security::JoinToken;
 use crate::storage::data_dir::{DataDirError, admin_socket_path, identity_of};
-use crate::tls::{CertError, authorities_of};
+use crate::tls::{Authorities, CertError, ClusterSecret, authorities_of, client_folder};
 
 /// The reason why a join token or a new CA cannot be created.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +23,9 @@ pub enum JoiningError {
     /// The machine does not use automatic certificates.
     #[error("the machine in {} does not run with --peer-auto-tls", .0.display())]
     NotOwn(PathBuf),
+    /// The files of a certificate authority are malformed.
+    #[error("cannot export the CAs: a certificate or key is not in PEM")]
+    NotPem,
     /// The machine's response is not a token.
     #[error("unexpected answer: it has no token")]
     NoToken,
@@ -59,6 +62,30 @@ pub async fn add_token(dir: &Path, ttl: u64, out: &mut impl Write) -> Result<(),
     Ok(writeln!(out, "{token}")?)
 }
 
+/// Creates the CAs of a new cluster, and prints them as a cluster secret.
+///
+/// # Errors
+///
+/// If the system provides no randomness.
+pub fn create_secret(out: &mut impl Write) -> Result<(), JoiningError> {
+    print_secret(&ClusterSecret::of(Authorities::generate()?, None)?, out)
+}
+
+/// Prints the CAs of the machine in a directory as a cluster secret.
+///
+/// # Errors
+///
+/// If there is no machine, or it does not use automatic certificates.
+pub fn export_secret(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError> {
+    identity_of(dir)?.ok_or_else(|| DataDirError::Empty(dir.to_owned()))?;
+    let peers = authorities_of(dir)?.ok_or_else(|| JoiningError::NotOwn(dir.to_owned()))?;
+    print_secret(&ClusterSecret::of(peers, client_folder(dir).issued_authority()?)?, out)
+}
+
+fn print_secret(secret: &ClusterSecret, out: &mut impl Write) -> Result<(), JoiningError> {
+    Ok(writeln!(out, "{}", secret.reveal().ok_or(JoiningError::NotPem)?)?)
+}
+
 /// Replaces the CA of all machines.
 ///
 /// # Errors
@@ -74,7 +101,7 @@ pub async fn rotate(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError
     )?;
     Ok(writeln!(
         out,
-        "earlier join tokens are no longer valid; create new ones with etcd join-token"
+        "earlier join tokens and cluster secrets are no longer valid; get new ones with etcd join-token and etcd ca export"
     )?)
 }
 

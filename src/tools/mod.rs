@@ -14,6 +14,7 @@ pub mod log;
 pub mod machines;
 mod new_cluster;
 mod port;
+mod previous_tls;
 pub mod quotas;
 pub mod restore;
 mod starting;

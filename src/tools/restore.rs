@@ -23,6 +23,7 @@ use super::backup::{BackupCommandError, BackupSeries, Purpose, fetch, found};
 use super::force_new_cluster::{RecoverError, SurvivingLog, append, replay};
 use super::log::{Fork, LogPath, ToolError, fork_into};
 use super::new_cluster::Founding;
+use super::previous_tls::PreviousTls;
 use crate::backup::{BackupError, BackupStore, BackupUrl, Series};
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::util::error_chain::ErrorChain;
@@ -93,6 +94,14 @@ pub enum RestoreError {
     Output(#[from] io::Error),
 }
 
+/// A machine that was restored.
+struct Restored {
+    identity: Identity,
+    /// The end of the history that it has.
+    position: Position,
+    tls: PreviousTls,
+}
+
 /// Creates a machine from a backup, as the only member of a new cluster.
 ///
 /// # Errors
@@ -111,12 +120,12 @@ pub async fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), Rest
     let mut skipped = Vec::new();
     for found in &all {
         match restore_from(&*destination, (found, newest), &data_dir, restore).await {
-            Ok((identity, position)) => {
+            Ok(restored) => {
                 for (folder, error) in skipped {
                     let location = restore.from.below(folder);
                     writeln!(out, "skipped backup {location}: {}", ErrorChain(&error))?;
                 }
-                return Ok(report(&identity, position, &restore.into, out)?);
+                return Ok(report(&restored, &restore.into, out)?);
             }
             Err(error) if is_of_backup(&error) => skipped.push((&found.folder, error)),
             Err(error) => {
@@ -151,7 +160,7 @@ async fn restore_from(
     (found, newest): (&BackupSeries, Index),
     data_dir: &DataDir,
     restore: &Restore,
-) -> Result<(Identity, Position), RestoreError> {
+) -> Result<Restored, RestoreError> {
     let (fetched, founding) = (data_dir.drafts(), Founding::Replacement { reached: newest });
     let restored = async {
         fetch(destination, &found.folder, &fetched, Purpose::Keep)?;
@@ -168,6 +177,7 @@ async fn restore_from(
         for half in [data_dir.wal(), data_dir.archive(), data_dir.checkpoints()] {
             let _removed = fs::remove_dir_all(half);
         }
+        let _removed = fs::remove_file(data_dir.tls_required());
     }
     restored
 }
@@ -219,7 +229,7 @@ async fn restore_all(
     found: &BackupSeries,
     restore: &Restore,
     founding: Founding,
-) -> Result<(Identity, Position), RestoreError> {
+) -> Result<Restored, RestoreError> {
     for (from, to) in [("archive", data_dir.archive()), ("checkpoints", data_dir.checkpoints())] {
         fs::rename(fetched.join(from), &to).map_err(IoError::at("create", &to))?;
     }
@@ -235,9 +245,11 @@ async fn restore_all(
     let position = survived.state.position();
     append(&wal, &survived, &identity, founding)?;
     wal.close()?;
+    let tls = PreviousTls::of(survived.state.machines().iter());
+    tls.keep_in(data_dir)?;
     // Write the identity last: it marks the directory as complete.
     data_dir.claim(&identity, founding.format(&survived.state))?;
-    Ok((identity, position))
+    Ok(Restored { identity, position, tls })
 }
 
 /// Restores the state at a point in time.
@@ -247,10 +259,14 @@ fn restore_to(
     fetched: &Path,
     restore: &Restore,
     founding: Founding,
-) -> Result<(Identity, Position), RestoreError> {
+) -> Result<Restored, RestoreError> {
     let from = LogPath { path: fetched.to_owned(), without_end: false };
     let (into, name) = (restore.into.clone(), restore.name.clone());
-    Ok(fork_into(data_dir, &Fork { from, at, into, name, is_outdated }, founding)?)
+    let tls = PreviousTls::at_end_of_log(fetched)?;
+    tls.keep_in(data_dir)?;
+    let fork = Fork { from, at, into, name, is_outdated };
+    let (identity, position) = fork_into(data_dir, &fork, founding)?;
+    Ok(Restored { identity, position, tls })
 }
 
 /// Returns the name of the machine that the backup was made of.
@@ -260,12 +276,8 @@ fn name_of(survived: &SurvivingLog, machine: &str) -> Option<Arc<str>> {
     machines.find(|machine| machine.node == node).map(|machine| Arc::clone(&machine.name))
 }
 
-fn report(
-    identity: &Identity,
-    position: Position,
-    into: &Path,
-    out: &mut impl Write,
-) -> io::Result<()> {
+fn report(restored: &Restored, into: &Path, out: &mut impl Write) -> io::Result<()> {
+    let Restored { identity, position, tls } = restored;
     let Position { index, time, .. } = position;
     let (name, cluster) = (Printable(&identity.name), identity.cluster);
     writeln!(out, "restored up to index {index}, at {time}; later writes are not included")?;
@@ -277,5 +289,6 @@ fn report(
         out,
         "start it with the flags of the previous machine: etcd -d {}",
         Printable(into.display())
-    )
+    )?;
+    tls.report(into, out)
 }

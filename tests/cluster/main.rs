@@ -18,6 +18,7 @@ mod lasting_faults;
 #[path = "../support/linearizability/mod.rs"]
 mod linearizability;
 mod past;
+mod production;
 mod protocol;
 mod quotas;
 #[path = "../support/mod.rs"]

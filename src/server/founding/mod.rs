@@ -230,6 +230,10 @@ impl<'a> Search<'a> {
         let errors = errors.join("; ");
         if failures.iter().any(|(_, error)| error.is_version_mismatch()) {
             tracing::warn!("cannot join the cluster yet, retrying: {errors}; {SAME_PROTOCOL}");
+        } else if failures.iter().any(|(_, error)| has_other_authority(error)) {
+            tracing::warn!(
+                "cannot join the cluster yet, retrying: {errors}; all machines need the same --server-ca-file, or the same --cluster-secret, which etcd ca export prints on a member"
+            );
         } else if is_first && !failures.is_empty() {
             tracing::info!(
                 "waiting for all machines in -C, to found a cluster with them: {errors}"
@@ -266,6 +270,13 @@ impl<'a> Search<'a> {
             );
         }
     }
+}
+
+/// Returns whether a machine has a certificate of a certificate authority that is unknown here.
+fn has_other_authority(error: &CallError) -> bool {
+    let CallError::NotSent { source, .. } = error else { return false };
+    let cause = source.get_ref().and_then(|cause| cause.downcast_ref());
+    cause == Some(&rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer))
 }
 
 /// Returns whether a received list has an acceptable size.

@@ -1,0 +1,70 @@
+//! The TLS of a lost cluster, which the machine that replaces it must not drop unnoticed.
+//!
+//! The flags of a lost machine need not show that it used TLS: automatic certificates are in the data
+//! directory, and not in a backup. The addresses in the log show it.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use etcd_log::{Command, LogError, LogReader, Machine, RaftIndex};
+
+use crate::storage::data_dir::{DataDir, DataDirError};
+use crate::tls::authorities_of;
+
+/// The ports on which a cluster used TLS.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PreviousTls {
+    peers: bool,
+    clients: bool,
+}
+
+impl PreviousTls {
+    /// Returns the ports on which any of these machines used TLS.
+    pub(super) fn of<'a>(machines: impl IntoIterator<Item = &'a Machine>) -> Self {
+        machines.into_iter().fold(Self::default(), |others, machine| Self {
+            peers: others.peers || machine.peer_url.starts_with("https://"),
+            clients: others.clients || machine.client_url.starts_with("https://"),
+        })
+    }
+
+    /// Returns the ports with TLS of the machine that registered last in the log of a directory. A
+    /// restore of an earlier time must keep the TLS that was enabled after it.
+    pub(super) fn at_end_of_log(dir: &Path) -> Result<Self, LogError> {
+        let (log, _) = LogReader::open(&dir.join("wal"), &dir.join("archive"), &mut |_| {})?;
+        let mut last = Self::default();
+        // Damage after the restored time does not prevent a restore.
+        for entry in log.iter(log.first()..RaftIndex(u64::MAX)).map_while(Result::ok) {
+            for command in entry.batch().iter().flat_map(|batch| &batch.commands) {
+                if let Command::Join(machine) = command {
+                    last = Self::of([machine]);
+                }
+            }
+        }
+        Ok(last)
+    }
+
+    /// Makes the machine in a directory use TLS between machines, if the cluster did.
+    pub(super) fn keep_in(self, data_dir: &DataDir) -> Result<(), DataDirError> {
+        if self.peers { data_dir.require_peer_tls() } else { Ok(()) }
+    }
+
+    /// Prints what an operator must know to keep TLS, for the machine in a directory.
+    pub(super) fn report(self, dir: &Path, out: &mut impl Write) -> io::Result<()> {
+        let has_authority = authorities_of(dir).is_ok_and(|known| known.is_some());
+        if self.peers && has_authority {
+            writeln!(
+                out,
+                "TLS between machines stays on, with the same CA; the others join with --cluster-secret, or with a new token from etcd join-token"
+            )?;
+        } else if self.peers {
+            writeln!(
+                out,
+                "TLS between machines stays on: without --cluster-secret or --server-cert, the machine creates a new CA, and the others join with a new token from etcd join-token"
+            )?;
+        }
+        if self.clients {
+            writeln!(out, "clients used TLS: keep --auto-tls or --client-cert among the flags")?;
+        }
+        Ok(())
+    }
+}
