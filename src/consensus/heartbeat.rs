@@ -43,7 +43,7 @@ const COOLDOWN: Duration = Duration::from_secs(10);
 #[derive(Default)]
 struct HeartbeatState {
     /// Heartbeats that have not been answered yet.
-    unanswered: BTreeMap<NodeId, JoinHandle<()>>,
+    unanswered: BTreeMap<NodeId, JoinHandle<bool>>,
     /// The number of consecutive heartbeats without a majority.
     missed: u32,
     /// The attempt in progress to make openraft step down.
@@ -100,8 +100,9 @@ impl HeartbeatState {
                 self.unanswered.get(&node).is_some_and(|request| !request.is_finished());
             let has_answered = liveness.has_answered(node, timing.heartbeat * 2);
             if node != consensus.me && !is_waiting && !has_answered {
-                self.unanswered
-                    .insert(node, task::spawn(send_heartbeat(consensus.clone(), node, vote)));
+                let (consensus, timeout) = (consensus.clone(), timing.election.0);
+                let heartbeat = async move { consensus.send_heartbeat(node, vote, timeout).await };
+                self.unanswered.insert(node, task::spawn(heartbeat));
             }
         }
     }
@@ -143,18 +144,20 @@ impl Consensus {
         let last = self.last_entry().map(from_log_id);
         let _voted = self.raft.vote(VoteRequest::new(from_vote(vote), last)).await;
     }
-}
 
-/// Sends a heartbeat to a machine, and notes its response.
-async fn send_heartbeat(consensus: Consensus, node: NodeId, vote: Vote) {
-    let sent = Instant::now();
-    let request = Request::Pulse { vote, time: consensus.clock.now() };
-    let limit = consensus.timing.election.0;
-    let answer = consensus.peers.ask(node, &request, &[], limit).await;
-    // A machine that follows another leader tells openraft so in its answer to the next entries.
-    if let Ok(Response::Pulse { vote: known }) = answer
-        && (known.term, known.node) <= (vote.term, vote.node)
-    {
-        consensus.liveness.answered(node, sent);
+    /// Sends a heartbeat to a machine, and notes its response. Returns whether it has accepted it.
+    pub(super) async fn send_heartbeat(&self, node: NodeId, vote: Vote, timeout: Duration) -> bool {
+        let sent = Instant::now();
+        let request = Request::Pulse { vote, time: self.clock.now() };
+        let response = self.peers.ask(node, &request, &[], timeout).await;
+        // A machine that follows another leader tells openraft so in its answer to the next entries.
+        let is_accepted = matches!(
+            response,
+            Ok(Response::Pulse { vote: known }) if (known.term, known.node) <= (vote.term, vote.node)
+        );
+        if is_accepted {
+            self.liveness.answered(node, sent);
+        }
+        is_accepted
     }
 }

@@ -53,6 +53,7 @@ mod membership;
 mod message_validation;
 mod network;
 mod permanent_failure;
+mod probe;
 mod quorum;
 mod rpc;
 mod send_checkpoint;

@@ -56,6 +56,12 @@ impl Members {
             return;
         }
         let Some(step) = self.next_step() else { return };
+        // The barrier has shown a majority of the voters. The new one may be needed for the next.
+        if let MembershipStep::Promote(node) = step
+            && !self.consensus.probe(node, ANSWER_LIMIT).await
+        {
+            return;
+        }
         tracing::debug!("changing the membership: {step:?}");
         // openraft may never answer a leader that was deposed meanwhile.
         match (tokio::time::timeout(STEP_LIMIT, self.carry_out(&step)).await, step) {

@@ -1,7 +1,7 @@
 //! Removal: a machine leaves the cluster, and learns of it.
 //!
 //! ```text
-//! "remove node3" ─▶ leader: would a majority be left? ─▶ log ─▶ `reconcile` ─▶ notice to node3
+//! "remove node3" ─▶ leader: does a majority of the others respond? ─▶ log ─▶ `reconcile` ─▶ notice to node3
 //!
 //! notice ─▶ node3 asks the members: would you vote for me? ─▶ the leader: removed
 //!   from any sender    the ones in the log, and the leader      this counts
@@ -19,6 +19,7 @@ use etcd_projections::{Denied, OutcomeKind, Permission, Rejection};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 
+use super::change::MembershipChange;
 use super::{ANSWER_LIMIT, CHANGE_LIMIT, GROUP_INTERVAL, LEADER_ANSWER_LIMIT, Members};
 use crate::node::{Unavailable, WriteError, authored};
 use crate::peers::{CallError, ProposalError, Refusal, Request, Response};
@@ -122,7 +123,7 @@ impl Members {
         // The machine that forwarded this may not know yet that authentication is enabled.
         let access = self.published.access();
         access.permit(by.as_ref(), &Permission::Everything).map_err(LeaveError::Denied)?;
-        let node = self.check_removable(name)?;
+        let node = self.check_removable(name, &change).await?;
         let command = authored(by, Command::Leave { name: Arc::clone(name) });
         match change.propose(command).await?.what {
             OutcomeKind::Rejection(Rejection::Denied(denied)) => {
@@ -145,8 +146,12 @@ impl Members {
     }
 
     /// Returns the id of the machine to remove, if it may be removed.
-    fn check_removable(&self, name: &Arc<str>) -> Result<NodeId, LeaveError> {
-        let machines = self.published.machines();
+    async fn check_removable(
+        &self,
+        name: &Arc<str>,
+        change: &MembershipChange<'_>,
+    ) -> Result<NodeId, LeaveError> {
+        let machines = &change.machines;
         let machine = machines.get(name).ok_or_else(|| LeaveError::NotFound(Arc::clone(name)))?;
         if machines.iter().count() == 1 {
             return Err(LeaveError::Last);
@@ -155,7 +160,11 @@ impl Members {
             // Only a leader knows whether the others are reachable.
             return Err(Unavailable::NoLeader.into());
         }
-        if self.consensus.is_voter(machine.node) && !self.consensus.has_quorum(Some(machine.node)) {
+        let stays = |node| machines.iter().any(|machine| machine.node == node);
+        let timeout = ANSWER_LIMIT.min(change.left());
+        if self.consensus.is_voter(machine.node)
+            && !self.consensus.probe_quorum_without(machine.node, stays, timeout).await
+        {
             return Err(LeaveError::NoMajority(Arc::clone(name)));
         }
         Ok(machine.node)

@@ -71,3 +71,20 @@ fn snapshot_has_acknowledged_writes_and_needs_no_majority() {
     }
     assert!(snapshot_has("value 19"));
 }
+
+/// The leader has heard the dead machine a moment ago.
+#[test]
+fn removal_just_after_a_failure_is_refused_and_writes_continue() {
+    let mut cluster = Cluster::start(3, &[]);
+    let leader = cluster.leader();
+    let (dead, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let [dead_id, other_id] = [dead, other].map(|at| json!({"ID": cluster.id(at).to_string()}));
+    let callers = [leader, other].map(|at| Caller::of(&cluster.server(at).url));
+    cluster.kill(dead);
+    for caller in &callers {
+        let refused = caller.fail("cluster/member/remove", &other_id);
+        assert_eq!(refused, "etcdserver: unhealthy cluster");
+        caller.put("a", "1");
+    }
+    callers[0].succeed("cluster/member/remove", &dead_id);
+}

@@ -12,6 +12,7 @@ use crate::node::{Client, Freshness, LeaveError};
 pub(super) const JOINS_BY_ITSELF: Failure =
     Failure(Code::Unimplemented, "machines join by themselves: start one with -C");
 const MEMBER_NOT_FOUND: Failure = Failure(Code::NotFound, "etcdserver: member not found");
+const UNHEALTHY: Failure = Failure(Code::Unavailable, "etcdserver: unhealthy cluster");
 const TOO_FEW_MEMBERS: Failure = Failure(
     Code::FailedPrecondition,
     "etcdserver: re-configuration failed due to not enough started members",
@@ -75,8 +76,7 @@ pub(super) async fn member_remove(
         Err(LeaveError::NotFound(_)) => Err(MEMBER_NOT_FOUND),
         Err(LeaveError::Denied(denied)) => Err(denied.into()),
         Err(LeaveError::Write(error)) => Err(error.into()),
-        Err(LeaveError::Last | LeaveError::NoMajority(_) | LeaveError::Refused(_)) => {
-            Err(TOO_FEW_MEMBERS)
-        }
+        Err(LeaveError::Last) => Err(TOO_FEW_MEMBERS),
+        Err(LeaveError::NoMajority(_) | LeaveError::Refused(_)) => Err(UNHEALTHY),
     }
 }
