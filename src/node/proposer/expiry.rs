@@ -53,7 +53,7 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     }
 }
 
-/// Waits until this machine leads and a key is due.
+/// Waits until this machine leads, and a key or the extension of all leases is due.
 pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuard) {
     let ProposerContext { consensus, published, clock, .. } = context;
     let heartbeat = consensus.timing.heartbeat;
@@ -62,12 +62,16 @@ pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuar
         if !consensus.leads() {
             leases.interrupt();
         }
-        let (position, next) = {
+        let (applied, next) = {
             let now = published.now();
-            (now.state.position(), now.state.expiry().next().map(|(deadline, _)| deadline))
+            if leases.is_extension_due(consensus, now.state.tree()) {
+                return;
+            }
+            let until = |(deadline, _)| clock.until(deadline, now.state.position().time);
+            (now.applied, now.state.expiry().next().map(until))
         };
-        let next = next.map(|deadline| clock.until(deadline, position.time));
-        let changed = published.wait_for(|state| state.state.position() != position);
+        // The first entry of a new leader has no commands, and ends this wait too.
+        let changed = published.wait_for(|now| now.applied != applied);
         match next {
             Some(Duration::ZERO) if consensus.leads() => return,
             // Another machine has to expire the key. Check again at the next heartbeat.

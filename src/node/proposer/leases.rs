@@ -1,8 +1,8 @@
 //! Leases across leaders: no lease may end because its client had no leader to extend it.
 //!
-//! The first batch of a new leader therefore gives each lease its whole lifetime again. The same holds
-//! for a leader that had lost the majority, or did not work for a while: its process was paused, or its
-//! disk hung.
+//! A new leader therefore gives each lease its whole lifetime again, at once and before any other batch.
+//! The same holds for a leader that had lost the majority, or did not work for a while: its process was
+//! paused, or its disk hung.
 //!
 //! ```text
 //! last leader ──┤ no leader: clients cannot extend ├── new leader
@@ -27,10 +27,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, LeaseChange, LogTime, Term};
-use etcd_projections::{KeyTree, lease, leases};
+use etcd_projections::{KeyTree, lease, lease_count};
 use tokio::time::Instant;
 
 use super::ProposerContext;
+use crate::consensus::Consensus;
 use crate::state::log_clock::Speed;
 use crate::util::lock::lock;
 
@@ -178,6 +179,18 @@ impl LeaseGuard {
         *worked = Instant::now();
     }
 
+    /// Returns whether this machine leads, and has to extend the leases even if nothing is written.
+    /// Otherwise a later write would start the lifetime of an abandoned lease again.
+    pub(super) fn is_extension_due(&self, consensus: &Consensus, tree: &KeyTree) -> bool {
+        let is_owed = |term| self.is_owed_in(term) && consensus.leads();
+        lease_count(tree) > 0 && consensus.leads_in().is_some_and(is_owed)
+    }
+
+    /// Returns whether clients were unable to extend their leases since the last extension.
+    fn is_owed_in(&self, term: Term) -> bool {
+        self.term != Some(term) || self.is_interrupted.load(Ordering::Relaxed)
+    }
+
     /// Returns what to do before a batch with this reading of the clock. If that is an extension, the
     /// caller reports its result with [`Self::extended`] or [`Self::interrupt`].
     pub(super) fn extension(&mut self, context: &ProposerContext, clock: Reading) -> Extension {
@@ -188,7 +201,7 @@ impl LeaseGuard {
             return Extension::Wait;
         }
         self.catch_up_extension = None;
-        if leases(now.state.tree()).next().is_none() {
+        if lease_count(now.state.tree()) == 0 {
             self.extended(term, Duration::ZERO);
             return Extension::None;
         }
@@ -206,7 +219,7 @@ impl LeaseGuard {
     /// Returns the time from which all leases need their whole lifetime; `None` if they have it.
     fn extends_from(&mut self, term: Term, clock: Reading) -> Option<LogTime> {
         let last = self.reading.replace(clock);
-        if self.term != Some(term) || self.is_interrupted.load(Ordering::Relaxed) {
+        if self.is_owed_in(term) {
             return Some(clock.time);
         }
         if let Some(last) = last.filter(|last| clock.has_jumped_since(*last)) {
