@@ -137,3 +137,24 @@ fn fragments_of_a_large_revision_follow_each_other() {
     assert_eq!(fragments[&2], [1, 0]);
     assert_eq!(fragments[&3], [1, 1, 1]);
 }
+
+/// Kubernetes takes a missing previous value for the sign that it has to list its objects again.
+#[test]
+fn watch_from_the_compacted_revision_has_no_value_from_before_it() {
+    let (_dir, _server, caller) = with_large_keys(0);
+    let [_, second, _] = ["1", "2", "3"].map(|value| revision(&caller.put("a", value)));
+    caller.succeed("kv/compaction", &json!({"revision": second}));
+    let watch = create("a", "", json!({"start_revision": second, "prev_kv": true}));
+    let events = stream(&caller, &[watch]).flat_map(|response| list(&response["events"]).to_vec());
+    let previous: Vec<_> = events.take(2).map(|event| event["prev_kv"]["value"].clone()).collect();
+    assert_eq!(previous, [Value::Null, json!(bytes("2"))]);
+}
+
+#[test]
+fn watch_from_a_negative_revision_is_cancelled_as_compacted() {
+    let (_dir, _server, caller) = with_large_keys(0);
+    let watch = create("a", "", json!({"start_revision": -1}));
+    let response = stream(&caller, &[watch]).next().unwrap();
+    let reason = "etcdserver: mvcc: required revision has been compacted";
+    assert_eq!((&response["canceled"], &response["cancel_reason"]), (&json!(true), &json!(reason)));
+}

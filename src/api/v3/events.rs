@@ -1,6 +1,6 @@
 //! The events in the answers to a watch: its filters, and the fragments of a large answer.
 
-use etcd_log::decode_value;
+use etcd_log::{Revision, decode_value};
 use etcd_projections::{Change, KeyRevisions, later};
 
 use super::range::signed;
@@ -18,17 +18,20 @@ pub(super) struct Options {
     has_puts: bool,
     has_deletes: bool,
     prev_kv: bool,
+    /// The first readable revision when the watch was created. The values before it are compacted.
+    compacted: Option<Revision>,
     fragment: bool,
     pub(super) progress_notify: bool,
 }
 
 impl Options {
-    pub(super) fn of(request: &WatchCreateRequest) -> Self {
+    pub(super) fn of(request: &WatchCreateRequest, compacted: Option<Revision>) -> Self {
         let has = |filter: FilterType| !request.filters.contains(&(filter as i32));
         Self {
             has_puts: has(FilterType::NoPut),
             has_deletes: has(FilterType::NoDelete),
             prev_kv: request.prev_kv,
+            compacted,
             fragment: request.fragment,
             progress_notify: request.progress_notify,
         }
@@ -50,6 +53,10 @@ impl Options {
         parts
     }
 
+    fn shows_previous(self, change: &RangeChange) -> bool {
+        self.prev_kv && Some(change.revisions.revision) > self.compacted
+    }
+
     fn wants(self, change: &RangeChange) -> bool {
         let is_put = matches!(change.event.change, Change::Set { .. });
         if is_put { self.has_puts } else { self.has_deletes }
@@ -66,7 +73,7 @@ pub(super) struct Fragment<'c> {
 
 impl Fragment<'_> {
     pub(super) fn events(&self, options: Options) -> Vec<Event> {
-        self.changes.iter().map(|change| event(change, options.prev_kv)).collect()
+        self.changes.iter().map(|change| event(change, options.shows_previous(change))).collect()
     }
 }
 

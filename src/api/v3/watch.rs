@@ -173,6 +173,9 @@ impl WatchStream<'_> {
             cancel_reason: reason,
             ..Default::default()
         };
+        let Ok(first) = u64::try_from(request.start_revision) else {
+            return Ok(self.send(refused(error::COMPACTED.1.to_owned())).await);
+        };
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
             return Ok(self.send(refused(error::DUPLICATE_WATCH.to_owned())).await);
         }
@@ -183,8 +186,7 @@ impl WatchStream<'_> {
         let Ok(place) = count_watch() else {
             return Ok(self.send(refused(error::TOO_MANY_REQUESTS.to_string())).await);
         };
-        let first = u64::try_from(request.start_revision).ok().filter(|first| *first > 0);
-        let first = first.map(Revision);
+        let first = (first > 0).then_some(Revision(first));
         let (watch, revision) = match self.begin(range, first).await {
             Ok(begun) => begun,
             Err(failure) => return Ok(self.send(refused(failure.to_string())).await),
@@ -213,7 +215,7 @@ impl WatchStream<'_> {
         }
         let waiting = self.wait(id, watch, &asked);
         let watched = Watched {
-            options: Options::of(&request),
+            options: Options::of(&request, compacted),
             asked,
             wants_notice: false,
             waiting,
