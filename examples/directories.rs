@@ -35,8 +35,12 @@ pub(crate) fn directories(log: History, out: &mut impl Write) -> Result<(), Box<
 }
 
 fn count(event: &Event, keys: &mut BTreeMap<String, u64>) {
-    let (directory, _) = event.key.as_str().rsplit_once('/').expect("a key begins with one");
-    let count = keys.entry(format!("{directory}/")).or_default();
+    // Clients of etcd v3 also write keys without any slash, such as `foo`.
+    let directory = match event.key.as_str().rsplit_once('/') {
+        Some((directory, _)) => format!("{directory}/"),
+        None => "(no directory)".to_owned(),
+    };
+    let count = keys.entry(directory).or_default();
     match &event.change {
         // An existing key has already been counted.
         Change::Set { prev, .. } => *count += u64::from(prev.is_none()),

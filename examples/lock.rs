@@ -42,7 +42,7 @@ impl Lock {
         let mut events = BufReader::new(events.into_body().into_reader()).lines();
         let create = [("value", &*self.me), ("prevExist", "false"), TTL];
         loop {
-            if let Some(taken) = read(ureq::post(self.key()).send_form(create))? {
+            if let Some(taken) = read(agent().post(self.key()).send_form(create))? {
                 return taken["index"].as_u64().ok_or_else(|| "no index".into());
             }
             events.next().ok_or("the watch has ended")??;
@@ -52,13 +52,13 @@ impl Lock {
     /// Renews the lock. Fails if it has already expired.
     pub(crate) fn renew(&self) -> Result<(), Box<dyn Error>> {
         let form = [("prevValue", &*self.me), ("value", &self.me), TTL];
-        let renewed = read(ureq::post(self.key()).send_form(form))?;
+        let renewed = read(agent().post(self.key()).send_form(form))?;
         renewed.map(drop).ok_or_else(|| "the lock is lost".into())
     }
 
     /// Releases the lock if this client still holds it.
     pub(crate) fn release(&self) -> Result<(), Box<dyn Error>> {
-        read(ureq::delete(self.key()).query("prevValue", &self.me).call()).map(drop)
+        read(agent().delete(self.key()).query("prevValue", &self.me).call()).map(drop)
     }
 
     fn key(&self) -> String {
@@ -66,13 +66,21 @@ impl Lock {
     }
 }
 
-/// Parses an answer; returns `None` if the condition on the key was not met.
+/// Returns a client that returns the responses with an error status too.
+fn agent() -> ureq::Agent {
+    ureq::Agent::config_builder().http_status_as_error(false).build().into()
+}
+
+/// Parses a response; returns `None` if the condition on the key was not met. Other errors have the
+/// same status, so the header `X-Etcd-Error` decides.
 fn read(
-    answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+    response: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
 ) -> Result<Option<Value>, Box<dyn Error>> {
-    match answer {
-        Ok(answer) => Ok(serde_json::from_str(&answer.into_body().read_to_string()?)?),
-        Err(ureq::Error::StatusCode(400 | 404)) => Ok(None),
-        Err(error) => Err(error.into()),
+    let (head, mut body) = response?.into_parts();
+    let text = body.read_to_string()?;
+    match head.headers.get("x-etcd-error").map(|code| code.to_str()).transpose()? {
+        _ if head.status.is_success() => Ok(serde_json::from_str(&text)?),
+        Some("key-exists" | "test-failed" | "key-not-found") => Ok(None),
+        _ => Err(format!("{}: {}", head.status, text.trim_end()).into()),
     }
 }

@@ -120,3 +120,29 @@ fn lock_passes_from_one_holder_to_the_next() {
     assert!(lock("bob").renew().is_err());
     assert!(lock("carol").acquire().unwrap() > second);
 }
+
+/// The server refuses the key for another reason than a holder, so waiting would never end.
+#[test]
+fn lock_on_a_directory_fails() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    server.post("/v1/keys/lock/data", &[("value", "x")]);
+    let error = Lock { url: server.url.clone(), me: "alice".to_owned() }.acquire().unwrap_err();
+    assert!(error.to_string().contains("Not A File"), "{error}");
+}
+
+#[test]
+fn keys_without_a_directory_are_counted() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    // `foo` and `foo/bar`.
+    for key in ["Zm9v", "Zm9vL2Jhcg=="] {
+        let put = server.agent(PATIENCE).post(format!("{}/v3/kv/put", server.url));
+        assert_eq!(put.send(format!(r#"{{"key":"{key}"}}"#)).unwrap().status(), 200);
+    }
+    assert!(server.stop("-TERM").0.success());
+    let mut out = Vec::new();
+    directories::directories(History::open(dir.path()).unwrap().without_end(), &mut out).unwrap();
+    let out = String::from_utf8(out).unwrap();
+    assert!(out.contains(" 1 (no directory)\n") && out.contains(" 1 foo/\n"), "{out}");
+}
