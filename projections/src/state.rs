@@ -391,7 +391,7 @@ impl State {
         }
         self.access.permit_command(by, command).map_err(Rejection::Denied)?;
         if let Command::Lease { id, change: LeaseChange::Revoke, .. } = command {
-            self.permit_lease(by, *id)?;
+            self.permit_lease_write(by, *id).map_err(Rejection::Denied)?;
         }
         let decided = decide((&self.tree, &self.access), command, time, self.position.index)?;
         self.quotas.permit(&self.tree, &decided)?;

@@ -5,7 +5,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use etcd_log::{Batch, LogState, NodeId, RaftIndex};
-use etcd_projections::Outcome;
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, Raft};
@@ -24,6 +23,7 @@ use super::types::TypeConfig;
 use super::unsynced::Unsynced;
 use crate::peers::{Peers, ProposalError};
 use crate::state::published::StateReader;
+use crate::state::recent_outcomes::CommandResult;
 use crate::storage::checkpoint::CheckpointError;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -88,13 +88,13 @@ impl ConsensusError {
     }
 }
 
-/// The outcomes of commands that have been applied.
+/// The results of commands that have been applied.
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// The entry that carries the commands.
     pub entry: RaftIndex,
     /// One for each command, in order.
-    pub outcomes: Vec<Outcome>,
+    pub results: Vec<CommandResult>,
 }
 
 impl Consensus {
@@ -112,8 +112,8 @@ impl Consensus {
         match written {
             Ok(response) => {
                 let entry = RaftIndex(response.log_id.index);
-                let outcomes = ticket.outcomes(entry, 0, count).ok_or(ProposalError::Unknown)?;
-                Ok(Applied { entry, outcomes })
+                let results = ticket.results(entry, 0, count).ok_or(ProposalError::Unknown)?;
+                Ok(Applied { entry, results })
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if !appended => {
                 Err(ProposalError::NotLeader)

@@ -41,6 +41,7 @@ use crate::past::{
 use crate::security::{Principal, generate_token};
 use crate::state::filter::Filter;
 use crate::state::published::{Published, StateGuard};
+use crate::state::recent_outcomes::CommandResult;
 
 /// A client of the machine. Clones are separate handles for the same principal.
 #[derive(Clone, Debug)]
@@ -308,6 +309,15 @@ impl Client {
     /// If that takes longer than `limit`. The error tells whether the command may still be
     /// executed.
     pub async fn propose(&self, command: Command, limit: Duration) -> Result<Outcome, WriteError> {
+        Ok(self.submit(command, limit).await?.outcome)
+    }
+
+    /// As [`Self::propose`], and also returns the revision of the command.
+    pub(crate) async fn submit(
+        &self,
+        command: Command,
+        limit: Duration,
+    ) -> Result<CommandResult, WriteError> {
         if !keeps_alive(&command) {
             self.admit(command.size(), limit)?;
         }
@@ -316,16 +326,17 @@ impl Client {
             Err(ReadError::Unavailable(unavailable)) => return Err(unavailable.into()),
             Err(ReadError::Denied(denied)) => {
                 let what = OutcomeKind::Rejection(Rejection::Denied(denied));
-                return Ok(Outcome::new(self.node.current().state.position(), what));
+                let outcome = Outcome::new(self.position(), what);
+                return Ok(CommandResult { outcome, revision: self.revision() });
             }
         };
         let key = key_with_previous(&command).filter(|_| by.is_some()).cloned();
         let command = self.addressed(authored(by, command));
-        let result = self.node.propose_and_note(command, limit, &self.proposed).await;
+        let mut result = self.node.propose_and_note(command, limit, &self.proposed).await?;
         if key.is_some_and(|key| !self.may_read(&key)) {
-            return result.map(|outcome| Outcome { what: redacted(outcome.what), ..outcome });
+            result.outcome.what = redacted(result.outcome.what);
         }
-        result
+        Ok(result)
     }
 
     /// Admits a write of this size and time limit. The owner of the machine's directory is always
@@ -469,7 +480,7 @@ impl Client {
     /// Returns the user that a command will name. While authentication is disabled, that is only a
     /// user who is identified by the connection: the owner of the machine's directory, or a client
     /// with a certificate.
-    fn author(&self, state: &State) -> Option<UserName> {
+    pub(super) fn author(&self, state: &State) -> Option<UserName> {
         if state.access().is_enabled() {
             self.principal.name(state.access())
         } else {

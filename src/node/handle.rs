@@ -27,6 +27,7 @@ use crate::peers::Peers;
 use crate::security::Logins;
 use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateGuard, StateReader};
+use crate::state::recent_outcomes::CommandResult;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
@@ -139,7 +140,7 @@ impl Node {
         command: Command,
         limit: Duration,
     ) -> Result<Outcome, WriteError> {
-        self.propose_and_note(command, limit, &Proposed::default()).await
+        Ok(self.propose_and_note(command, limit, &Proposed::default()).await?.outcome)
     }
 
     /// As [`Self::propose`], and notes when the command was proposed.
@@ -148,7 +149,7 @@ impl Node {
         command: Command,
         limit: Duration,
         at: &Proposed,
-    ) -> Result<Outcome, WriteError> {
+    ) -> Result<CommandResult, WriteError> {
         if !has_space(&self.inner.disk, &command) {
             return Err(WriteError::DiskFull);
         }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, KeyPath, LeaseChange, LeaseId, LogTime, Ttl};
+use etcd_log::{Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogTime, Revision, Ttl};
 use etcd_projections::{
-    Lease, OutcomeKind, Permission, Rejection, keys_of_lease, lease, lease_count, leases,
+    Denied, Lease, OutcomeKind, Permission, Rejection, State, keys_of_lease, lease, lease_count,
+    leases,
 };
 use tokio::time::Instant;
 
@@ -14,6 +15,8 @@ use super::proposer::RETRY;
 use super::reads::Freshness;
 use super::transactions::{RefusedTxn, TxnError};
 use crate::state::log_clock::Speed;
+use crate::state::recent_outcomes::CommandResult;
+use crate::util::blocking::busy;
 
 /// With this many leases, their extensions are written together.
 const MANY_LEASES: usize = 1000;
@@ -46,8 +49,17 @@ pub struct LeaseStatus {
     pub keys: Vec<KeyPath>,
 }
 
+/// The result of a keep-alive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeptAlive {
+    /// The lifetime that the lease has again.
+    pub ttl: Ttl,
+    /// The revision at which it was extended.
+    pub revision: Revision,
+}
+
 impl Client {
-    /// Creates a lease.
+    /// Creates a lease. Returns the revision at which that happened.
     ///
     /// # Errors
     ///
@@ -57,37 +69,41 @@ impl Client {
         id: LeaseId,
         ttl: Ttl,
         limit: Duration,
-    ) -> Result<(), TxnError> {
-        self.change_lease(id, LeaseChange::Grant(ttl), limit).await.map(drop)
+    ) -> Result<Revision, TxnError> {
+        self.change_lease(id, LeaseChange::Grant(ttl), limit).await
     }
 
-    /// Ends a lease, with its keys.
+    /// Ends a lease, with its keys. Returns the revision of their deletion.
     ///
     /// # Errors
     ///
     /// If it does not exist, the client may not write all of its keys, or the outcome is not known
     /// within `limit`.
-    pub async fn revoke_lease(&self, id: LeaseId, limit: Duration) -> Result<(), TxnError> {
-        self.change_lease(id, LeaseChange::Revoke, limit).await.map(drop)
+    pub async fn revoke_lease(&self, id: LeaseId, limit: Duration) -> Result<Revision, TxnError> {
+        self.change_lease(id, LeaseChange::Revoke, limit).await
     }
 
-    /// Gives a lease its whole lifetime again, and returns that; `None` if the lease does not exist.
+    /// Gives a lease its whole lifetime again; `None` if the lease does not exist.
     ///
     /// # Errors
     ///
-    /// If the outcome is not known within `limit`.
+    /// If the client may not write all of its keys, or the outcome is not known within `limit`.
     pub async fn keep_lease_alive(
         &self,
         id: LeaseId,
         limit: Duration,
-    ) -> Result<Option<Ttl>, TxnError> {
+    ) -> Result<Option<KeptAlive>, TxnError> {
         // Otherwise each extension of a lease that has ended would write to the log.
         if self.lease_here(id).is_none() {
             drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
-            if self.lease_here(id).is_none() {
-                return Ok(None);
-            }
         }
+        // The log does not check this: up to format 8, it lets every user extend every lease.
+        let permit = |state: &State| {
+            self.require_user()?;
+            state.permit_lease_write(self.author(state).as_ref(), id)
+        };
+        self.permit_current(permit, limit).await?;
+        let Some(Lease { ttl, .. }) = self.lease_here(id) else { return Ok(None) };
         let until = Instant::now() + limit;
         if let Some(delay) = self.extension_delay(id) {
             tokio::time::sleep(delay).await;
@@ -102,7 +118,11 @@ impl Client {
             }
         };
         match extended {
-            Ok(()) => Ok(self.lease_here(id).map(|lease| lease.ttl)),
+            // It may have been revoked meanwhile, and granted again with another lifetime.
+            Ok(revision) => {
+                let ttl = self.lease_here(id).map_or(ttl, |lease| lease.ttl);
+                Ok(Some(KeptAlive { ttl, revision }))
+            }
             Err(TxnError::Refused(RefusedTxn(Rejection::LeaseNotFound(_)))) => Ok(None),
             Err(error) => Err(error),
         }
@@ -123,10 +143,11 @@ impl Client {
         id: LeaseId,
         change: LeaseChange,
         limit: Duration,
-    ) -> Result<(), TxnError> {
-        let outcome = self.propose(Command::Lease { id, change, from: None }, limit).await?;
+    ) -> Result<Revision, TxnError> {
+        let CommandResult { outcome, revision } =
+            self.submit(Command::Lease { id, change, from: None }, limit).await?;
         match outcome.what {
-            OutcomeKind::Event(_) | OutcomeKind::Rejection(Rejection::Refreshed(_)) => Ok(()),
+            OutcomeKind::Event(_) | OutcomeKind::Rejection(Rejection::Refreshed(_)) => Ok(revision),
             OutcomeKind::Rejection(rejection) => Err(TxnError::Refused(RefusedTxn(rejection))),
             OutcomeKind::Tick => Err(WriteError::Unknown.into()),
         }
@@ -136,8 +157,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is no current state within `limit`, or the client may not read all of its keys, if
-    /// they are asked for.
+    /// If there is no current state within `limit`, or the client is not authenticated, or asks for keys
+    /// that it may not read.
     pub async fn lease(
         &self,
         id: LeaseId,
@@ -145,11 +166,13 @@ impl Client {
         limit: Duration,
     ) -> Result<Option<LeaseStatus>, ReadError> {
         let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+        self.require_user()?;
         let tree = now.state.tree();
         let Some(found) = lease(tree, id) else { return Ok(None) };
-        let keys = if with_keys { keys_of_lease(tree, id) } else { Vec::new() };
-        for key in &keys {
-            self.principal.permit(now.state.access(), &Permission::Read(key.clone()))?;
+        let mut keys = Vec::new();
+        if with_keys {
+            now.state.permit_lease_read(self.author(&now.state).as_ref(), id)?;
+            keys = keys_of_lease(tree, id);
         }
         let left = Duration::from_nanos(found.deadline.0.saturating_sub(self.time(&now).0));
         // While the log clock catches up, it is faster than real time, and deadlines have a margin.
@@ -159,27 +182,26 @@ impl Client {
         Ok(Some(LeaseStatus { ttl: found.ttl, left, keys }))
     }
 
-    /// Waits for a current state, and checks whether the client is a user, if there are any.
-    ///
-    /// # Errors
-    ///
-    /// If there is no current state within `limit`, or the client is not authenticated.
-    pub async fn authenticated(&self, limit: Duration) -> Result<(), ReadError> {
-        let until = Instant::now() + limit;
-        drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
-        // Like the list of the machines, this is for every user.
-        let left = until.saturating_duration_since(Instant::now());
-        self.machines(left.max(Duration::from_millis(1))).await.map(drop)
-    }
-
     /// Returns the ids of all leases.
     ///
     /// # Errors
     ///
-    /// If there is no current state within `limit`, or the client is not authenticated.
+    /// If there is no current state within `limit`, or the client is not authenticated, or may not read
+    /// the keys of every lease.
     pub async fn leases(&self, limit: Duration) -> Result<Vec<LeaseId>, ReadError> {
-        self.authenticated(limit).await?;
-        Ok(leases(self.node.current().state.tree()).collect())
+        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+        self.require_user()?;
+        let (state, by) = (&now.state, self.author(&now.state));
+        let reads_all = Permission::ReadRange(KeyRange::all());
+        let is_restricted = state.access().permit(by.as_ref(), &reads_all).is_err();
+        let permitted = |id| -> Result<LeaseId, Denied> {
+            if is_restricted {
+                state.permit_lease_read(by.as_ref(), id)?;
+            }
+            Ok(id)
+        };
+        let is_long = is_restricted || lease_count(state.tree()) >= MANY_LEASES;
+        Ok(busy(is_long, || leases(state.tree()).map(permitted).collect::<Result<_, _>>())?)
     }
 }
 

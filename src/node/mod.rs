@@ -36,7 +36,7 @@ pub use certificate_authority::{PeerAutoTls, RotateError};
 pub use client::Client;
 pub use error::{ReadError, Unavailable, WriteError};
 pub use handle::Node;
-pub use leases::LeaseStatus;
+pub use leases::{KeptAlive, LeaseStatus};
 pub use login::Visitor;
 pub use operator::BackUpError;
 pub use reads::Freshness;

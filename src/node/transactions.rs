@@ -1,10 +1,15 @@
 //! The client's operations on ranges of keys, for the etcd v3 API: read, execute a transaction,
 //! compact.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_log::{ClusterId, Command, KeyPath, KeyRange, NodeId, Revision, Term, Txn, TxnStep};
-use etcd_projections::{Denied, KeyTree, OutcomeKind, Permission, Rejection, compacted, evaluate};
+use etcd_log::{
+    ClusterId, Command, KeyPath, KeyRange, LeaseId, NodeId, PutLease, Revision, Term, Txn, TxnStep,
+};
+use etcd_projections::{
+    Denied, KeyTree, OutcomeKind, Permission, Rejection, State, compacted, evaluate,
+};
 use tokio::time::Instant;
 
 use super::client::Client;
@@ -184,15 +189,43 @@ impl Client {
         Ok(self.node.inner.reads.views.lasting(limit).await?.into_place())
     }
 
-    /// Checks whether the client may read these ranges. A right that it lacks may just have been granted
+    /// Checks permissions in the current state. One that the client lacks may just have been granted
     /// through another machine, so the newest state is waited for before it is refused.
-    async fn permit_ranges(&self, ranges: &[KeyRange], limit: Duration) -> Result<(), ReadError> {
-        let permitted = || ranges.iter().try_for_each(|range| self.permit_range(range));
-        if permitted().is_err() {
-            drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
-            permitted()?;
+    pub(super) async fn permit_current(
+        &self,
+        permit: impl Fn(&State) -> Result<(), Denied>,
+        limit: Duration,
+    ) -> Result<(), ReadError> {
+        if permit(&self.node.current().state).is_ok() {
+            return Ok(());
         }
-        Ok(())
+        Ok(permit(&self.node.inner.reads.state(Freshness::Linearizable, limit).await?.state)?)
+    }
+
+    /// Checks permissions that the log does not check, because no command contains their keys.
+    pub(crate) async fn require(
+        &self,
+        permissions: &[Permission],
+        limit: Duration,
+    ) -> Result<(), ReadError> {
+        let permit = |state: &State| {
+            permissions.iter().try_for_each(|it| self.principal.permit(state.access(), it))
+        };
+        self.permit_current(permit, limit).await
+    }
+
+    /// Checks what the log leaves to this machine: the ranges that a response contains, and the leases
+    /// of all branches. The log checks only those that a key gets.
+    fn permit_txn(&self, state: &State, txn: &Txn, reads: &[KeyRange]) -> Result<(), Denied> {
+        if !state.access().is_enabled() {
+            return Ok(());
+        }
+        let (by, mut leases) = (self.author(state), BTreeSet::new());
+        for range in reads {
+            state.access().permit(by.as_ref(), &Permission::ReadRange(range.clone()))?;
+        }
+        collect_leases(txn, &mut leases);
+        leases.into_iter().try_for_each(|id| state.permit_lease_write(by.as_ref(), id))
     }
 
     /// Evaluates a transaction that writes nothing, without the log.
@@ -207,13 +240,12 @@ impl Client {
         reads: &[KeyRange],
         limit: Duration,
     ) -> Result<TxnResult, TxnError> {
-        // This includes the ranges of the conditions.
-        self.precheck(&Command::Txn(txn.clone()), limit).await?;
         let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
         let tree = now.state.tree();
-        for range in reads {
-            self.principal.permit(now.state.access(), &Permission::ReadRange(range.clone()))?;
-        }
+        // This includes the ranges of the conditions.
+        let by = self.author(&now.state);
+        now.state.access().permit_command(by.as_ref(), &Command::Txn(txn.clone()))?;
+        self.permit_txn(&now.state, txn, reads)?;
         let succeeded =
             evaluate(tree, txn).map_err(|refused| TxnError::Refused(RefusedTxn(refused)))?;
         let revision = tree.revision();
@@ -232,7 +264,7 @@ impl Client {
         reads: &[KeyRange],
         limit: Duration,
     ) -> Result<TxnResult, TxnError> {
-        self.permit_ranges(reads, limit).await?;
+        self.permit_current(|state| self.permit_txn(state, &txn, reads), limit).await?;
         let needs_keys = |step: &TxnStep| matches!(step, TxnStep::Read | TxnStep::Txn(_));
         let ticket =
             txn.steps().any(needs_keys).then(|| self.node.inner.published.take_txn_ticket());
@@ -254,16 +286,16 @@ impl Client {
         }
     }
 
-    /// Makes the revisions before this one unreadable for clients of etcd v3. Returns the current
-    /// revision.
+    /// Makes the revisions before this one unreadable for clients of etcd v3. Returns the revision at
+    /// which that happened.
     ///
     /// # Errors
     ///
     /// If it is refused, or its outcome is not known within `limit`.
     pub async fn compact(&self, revision: Revision, limit: Duration) -> Result<Revision, TxnError> {
-        let outcome = self.propose(Command::Compact { revision }, limit).await?;
-        match outcome.into_event() {
-            Ok(_) => Ok(self.revision()),
+        let result = self.submit(Command::Compact { revision }, limit).await?;
+        match result.outcome.into_event() {
+            Ok(_) => Ok(result.revision),
             Err(rejection) => Err(TxnError::Refused(RefusedTxn(rejection))),
         }
     }
@@ -288,6 +320,17 @@ impl Client {
             (machine, is_learner)
         });
         Ok(with_vote.collect())
+    }
+}
+
+/// Adds the leases that the puts of a transaction name, in all of its branches.
+fn collect_leases(txn: &Txn, leases: &mut BTreeSet<LeaseId>) {
+    for step in txn.steps() {
+        match step {
+            TxnStep::Put { lease: PutLease::Lease(id), .. } => drop(leases.insert(*id)),
+            TxnStep::Txn(nested) => collect_leases(nested, leases),
+            _ => {}
+        }
     }
 }
 

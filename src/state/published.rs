@@ -26,7 +26,7 @@ use etcd_projections::{Access, Diverged, Machines, Outcome, Position, State};
 use tokio::sync::watch;
 
 use super::filter::Filter;
-use super::recent_outcomes::{RecentOutcomes, Ticket};
+use super::recent_outcomes::{BeforeEntry, RecentOutcomes, Ticket};
 use super::txn_views::{TxnTicket, TxnViews};
 use super::watch_hub::{Listener, WatchHub};
 use crate::storage::events::{EntryOutcomes, EventWriter};
@@ -143,11 +143,13 @@ impl Publisher {
         let (mut outcomes, mut is_stored) = (Arc::default(), true);
         let advance = |current: &mut Published| {
             let before = current.state.position();
+            let before_entry =
+                BeforeEntry { index: before.index, revision: current.state.tree().revision() };
             outcomes = Arc::new(apply(&mut current.state));
             current.applied = Some(entry);
-            self.outcomes.note(entry.index, before.index, &outcomes);
-            self.txn_views.note(current.state.take_txn_views(), &outcomes);
             let revisions = current.state.take_revisions();
+            self.outcomes.note(entry.index, before_entry, &outcomes, &revisions);
+            self.txn_views.note(current.state.take_txn_views(), &outcomes);
             if let Some(events) = &self.events {
                 let outcomes = EntryOutcomes::from(Arc::clone(&outcomes)).with_revisions(revisions);
                 let outcomes = match batch {

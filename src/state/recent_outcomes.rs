@@ -7,14 +7,32 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use etcd_log::{Index, RaftIndex};
-use etcd_projections::{Outcome, OutcomeKind, Rejection, of_commands};
+use etcd_log::{Index, RaftIndex, Revision};
+use etcd_projections::{BatchRevisions, Outcome, OutcomeKind, Rejection, of_commands};
 
 use crate::util::lock::lock;
 
 /// The approximate limit of the outcomes kept. Those of the last entry are always kept. This is
 /// enough for several round trips to the leader.
 const MAX_BYTES: usize = 64 << 20;
+
+/// The result of a command, for its client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandResult {
+    /// Its first outcome.
+    pub outcome: Outcome,
+    /// The revision directly after it. The state may have a later one by the time this is read.
+    pub revision: Revision,
+}
+
+/// The state before an entry, as far as the results of its commands depend on it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BeforeEntry {
+    /// The index of the last command.
+    pub index: Index,
+    /// The revision.
+    pub revision: Revision,
+}
 
 /// The outcomes of recent entries. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -29,8 +47,17 @@ struct OutcomeBuffer {
     /// The number of entries noted so far.
     noted: u64,
     bytes: usize,
-    /// The outcomes of the commands of each entry.
-    entries: VecDeque<(RaftIndex, Arc<Vec<Outcome>>)>,
+    entries: VecDeque<EntryResults>,
+}
+
+/// The results of the commands of an entry.
+#[derive(Debug)]
+struct EntryResults {
+    entry: RaftIndex,
+    /// The first outcome of each command.
+    outcomes: Arc<Vec<Outcome>>,
+    /// The revision after each command.
+    revisions: Vec<Revision>,
 }
 
 /// Keeps the outcomes of all entries that are applied while it exists.
@@ -49,8 +76,15 @@ impl RecentOutcomes {
         Ticket { outcomes: self.clone(), since }
     }
 
-    /// Notes the outcomes of an entry. `last` is the index of the last command before it.
-    pub fn note(&self, entry: RaftIndex, last: Index, outcomes: &Arc<Vec<Outcome>>) {
+    /// Notes the outcomes of an entry, and the revisions of its events.
+    pub fn note(
+        &self,
+        entry: RaftIndex,
+        before: BeforeEntry,
+        outcomes: &Arc<Vec<Outcome>>,
+        revisions: &BatchRevisions,
+    ) {
+        let last = before.index;
         let mut buffer = lock(&self.buffer);
         if buffer.waiting.is_empty() {
             return;
@@ -64,7 +98,8 @@ impl RecentOutcomes {
         };
         buffer.noted += 1;
         buffer.bytes += size(&answers);
-        buffer.entries.push_back((entry, answers));
+        let revisions = revisions_after_commands(before, outcomes, revisions);
+        buffer.entries.push_back(EntryResults { entry, outcomes: answers, revisions });
         // The last entry stays: its waiters have not read it yet.
         while buffer.bytes > MAX_BYTES && buffer.entries.len() > 1 {
             buffer.evict_oldest();
@@ -75,8 +110,26 @@ impl RecentOutcomes {
 impl OutcomeBuffer {
     /// Evicts the oldest entry.
     fn evict_oldest(&mut self) {
-        self.bytes -= self.entries.pop_front().map_or(0, |(_, outcomes)| size(&outcomes));
+        self.bytes -= self.entries.pop_front().map_or(0, |entry| size(&entry.outcomes));
     }
+}
+
+/// Returns the revision after each command of an entry.
+fn revisions_after_commands(
+    before: BeforeEntry,
+    outcomes: &[Outcome],
+    revisions: &BatchRevisions,
+) -> Vec<Revision> {
+    let mut current = before.revision;
+    let by_index = outcomes.chunk_by(|one, next| one.position.index == next.position.index);
+    let after = by_index.filter_map(|outcomes| {
+        let last = outcomes.last()?.position;
+        // An event of an earlier entry is not among these, and yields the lowest revision.
+        current = current.max(revisions.of(last.event).revision);
+        // Expiries have the index of the command before them.
+        (last.index > before.index).then_some(current)
+    });
+    after.collect()
 }
 
 fn size(outcomes: &[Outcome]) -> usize {
@@ -93,20 +146,25 @@ fn size(outcomes: &[Outcome]) -> usize {
 }
 
 impl Ticket {
-    /// Returns the outcomes of `count` commands of an entry, after the first `skip`. Returns `None`
+    /// Returns the results of `count` commands of an entry, after the first `skip`. Returns `None`
     /// if the entry was applied before the ticket was taken, was evicted, or was part of a received
     /// checkpoint.
-    pub fn outcomes(&self, entry: RaftIndex, skip: usize, count: usize) -> Option<Vec<Outcome>> {
+    pub fn results(
+        &self,
+        entry: RaftIndex,
+        skip: usize,
+        count: usize,
+    ) -> Option<Vec<CommandResult>> {
         // A tick has no commands, and maybe no outcome.
         if count == 0 {
             return Some(Vec::new());
         }
-        let outcomes = {
-            let buffer = lock(&self.outcomes.buffer);
-            let at = buffer.entries.binary_search_by_key(&entry, |(entry, _)| *entry).ok()?;
-            Arc::clone(&buffer.entries[at].1)
-        };
-        outcomes.get(skip..skip.checked_add(count)?).map(<[_]>::to_vec)
+        let commands = skip..skip.checked_add(count)?;
+        let buffer = lock(&self.outcomes.buffer);
+        let at = buffer.entries.binary_search_by_key(&entry, |results| results.entry).ok()?;
+        let EntryResults { outcomes, revisions, .. } = &buffer.entries[at];
+        let results = outcomes.get(commands.clone())?.iter().cloned().zip(&revisions[commands]);
+        Some(results.map(|(outcome, &revision)| CommandResult { outcome, revision }).collect())
     }
 }
 
@@ -141,7 +199,19 @@ mod tests {
 
     fn note(buffer: &RecentOutcomes, entry: u64, outcomes: Vec<Outcome>) {
         let last = Index(outcomes[0].position.index.0 - 1);
-        buffer.note(RaftIndex(entry), last, &Arc::new(outcomes));
+        note_after(buffer, entry, last, outcomes);
+    }
+
+    fn note_after(buffer: &RecentOutcomes, entry: u64, index: Index, outcomes: Vec<Outcome>) {
+        let before = BeforeEntry { index, ..BeforeEntry::default() };
+        buffer.note(RaftIndex(entry), before, &Arc::new(outcomes), &BatchRevisions::default());
+    }
+
+    impl Ticket {
+        fn outcomes(&self, entry: RaftIndex, skip: usize, count: usize) -> Option<Vec<Outcome>> {
+            let results = self.results(entry, skip, count)?;
+            Some(results.into_iter().map(|result| result.outcome).collect())
+        }
     }
 
     #[test]
@@ -164,8 +234,8 @@ mod tests {
         let buffer = RecentOutcomes::default();
         let ticket = buffer.take_ticket();
         let with_expiries = [outcomes(4, 1), outcomes(4, 1), outcomes(5, 2)].concat();
-        buffer.note(RaftIndex(1), Index(4), &Arc::new(with_expiries));
-        buffer.note(RaftIndex(2), Index(6), &Arc::new(outcomes(6, 1)));
+        note_after(&buffer, 1, Index(4), with_expiries);
+        note_after(&buffer, 2, Index(6), outcomes(6, 1));
         assert_eq!(ticket.outcomes(RaftIndex(1), 0, 2), Some(outcomes(5, 2)));
         assert_eq!(ticket.outcomes(RaftIndex(1), 2, 1), None);
         assert_eq!(ticket.outcomes(RaftIndex(2), 0, 0), Some(Vec::new()));

@@ -327,15 +327,16 @@ impl Runner {
             }
             Action::Of { name, entry, skip, count } => {
                 let ticket = self.tickets.get(name).ok_or("no such ticket")?;
-                return Ok(match ticket.outcomes(RaftIndex(*entry), *skip, count.unwrap_or(1)) {
-                    Some(outcomes) => lines(outcomes.iter().map(in_brief)),
+                return Ok(match ticket.results(RaftIndex(*entry), *skip, count.unwrap_or(1)) {
+                    Some(results) => lines(results.iter().map(|it| in_brief(&it.outcome))),
                     None => "not at hand\n".to_owned(),
                 });
             }
             Action::Note { entries, bytes } => {
                 for _ in 0..*entries {
                     let outcomes = Arc::new(vec![large(*bytes)]);
-                    self.reader.outcomes.note(self.entry, Index(0), &outcomes);
+                    let (before, revisions) = Default::default();
+                    self.reader.outcomes.note(self.entry, before, &outcomes, &revisions);
                     self.entry = self.entry.next();
                 }
             }

@@ -109,6 +109,12 @@ impl Caller {
         })
     }
 
+    /// Returns the first line of the response to a call or a stream, whether it is an error or not.
+    pub(crate) fn first_line(&self, method: &str, request: &Value) -> String {
+        let response = self.send(method, request).unwrap().into_body().into_reader();
+        BufReader::new(response).lines().next().unwrap().unwrap()
+    }
+
     /// Creates `root` and `alice`, enables authentication, and returns a client for each.
     pub(crate) fn enable_auth(&self) -> [Self; 2] {
         let users = ["root", "alice"];

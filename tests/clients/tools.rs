@@ -1,4 +1,5 @@
-//! etcd 3.4 and its client, from Debian's packages.
+//! etcd itself: version 3.7, the reference, which Go builds; version 3.4 and its client, from Debian's
+//! packages.
 #![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,26 +10,39 @@ use std::sync::OnceLock;
 use crate::support::port::kept_port;
 use crate::support::{PATIENCE, agent, eventually};
 
-/// The exit status of the script if it cannot fetch them.
+/// The exit status of a script that lacks what it needs on this computer.
 const MISSING: i32 = 3;
 
-/// Returns the folder with both programs; `None` if they cannot be fetched.
+/// Returns the folder with etcd 3.4 and etcdctl; `None` if they cannot be fetched.
 pub(crate) fn folder() -> Option<&'static Path> {
     static FOLDER: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let folder = FOLDER.get_or_init(find).as_deref();
+    let folder = FOLDER.get_or_init(|| provide("etcd.sh")).as_deref();
     if folder.is_none() {
         eprintln!("skipped: etcd 3.4 cannot be fetched from Debian's packages");
     }
     folder
 }
 
-fn find() -> Option<PathBuf> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/etcd.sh");
-    let found = Command::new(script).stderr(Stdio::null()).output().unwrap();
+/// Returns the program of etcd 3.7; `None` without Go. In CI, that is an error.
+fn reference() -> Option<&'static Path> {
+    static PROGRAM: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let program = PROGRAM.get_or_init(|| provide("reference/build.sh")).as_deref();
+    if program.is_none() {
+        assert!(std::env::var_os("CI").is_none(), "etcd 3.7 cannot be built: Go is missing");
+        eprintln!("skipped: etcd 3.7 cannot be built: Go is missing");
+    }
+    program
+}
+
+/// Runs a script of this folder, and returns the path that it prints.
+fn provide(script: &str) -> Option<PathBuf> {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(script);
+    let found = Command::new(&script).output().unwrap();
     if found.status.code() == Some(MISSING) {
         return None;
     }
-    assert!(found.status.success(), "{script}: {}", found.status);
+    let errors = String::from_utf8_lossy(&found.stderr);
+    assert!(found.status.success(), "{}: {}: {errors}", script.display(), found.status);
     Some(PathBuf::from(String::from_utf8(found.stdout).unwrap().trim_end()))
 }
 
@@ -39,11 +53,23 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Starts on a data directory; `None` if etcd cannot be fetched.
+    /// Starts etcd 3.4 on a data directory; `None` if it cannot be fetched.
     pub(crate) fn start(dir: &Path) -> Option<Self> {
-        let program = folder()?.join("etcd");
+        Some(Self::start_command(Command::new(folder()?.join("etcd")), dir))
+    }
+
+    /// Starts etcd 3.7 on a data directory; `None` if it cannot be built.
+    pub(crate) fn start_reference(dir: &Path) -> Option<Self> {
+        let mut command = Command::new(reference()?);
+        command.args(["--bcrypt-cost", "4", "--unsafe-no-fsync"]);
+        Some(Self::start_command(command, dir))
+    }
+
+    fn start_command(mut command: Command, dir: &Path) -> Self {
         let [url, peers] = [(); 2].map(|()| format!("http://127.0.0.1:{}", kept_port()));
-        let child = Command::new(program)
+        let child = command
+            // It takes every variable that begins with `ETCD_` for a setting.
+            .env_clear()
             .args(["--data-dir", dir.to_str().unwrap()])
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers])
@@ -54,7 +80,7 @@ impl Etcd {
             .unwrap();
         let etcd = Self { child, url };
         eventually("etcd", || agent(PATIENCE).get(format!("{}/health", etcd.url)).call().is_ok());
-        Some(etcd)
+        etcd
     }
 }
 

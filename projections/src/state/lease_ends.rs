@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_log::{
-    Batch, Command, EventNumber, Index, KeyPath, LeaseChange, LeaseId, LogTime, UserName,
+    Batch, Command, EventNumber, Index, KeyPath, KeyRange, LeaseChange, LeaseId, LogTime, UserName,
 };
 
 use super::{Commanded, State, event};
 use crate::decide::revoke;
 use crate::decide_leases::attached;
-use crate::denied::Permission;
+use crate::denied::{Denied, Permission};
 use crate::event::Change;
 use crate::key_tree::TreeNode;
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::Outcome;
 use crate::system_keys::{attachment_key, lease_of_key, leases_key};
 
 impl State {
@@ -71,16 +71,36 @@ impl State {
     }
 
     /// Checks whether a user may write all keys of a lease. Otherwise they could be deleted through
-    /// it.
-    pub(super) fn permit_lease(&self, by: Option<&UserName>, id: LeaseId) -> Result<(), Rejection> {
+    /// it, or kept alive. A lease that does not exist has none.
+    ///
+    /// # Errors
+    ///
+    /// With a key that the user may not write.
+    pub fn permit_lease_write(&self, by: Option<&UserName>, id: LeaseId) -> Result<(), Denied> {
+        self.permit_lease_keys(by, id, (Permission::WriteRange, Permission::Write))
+    }
+
+    /// Checks whether a user may read all keys of a lease. A lease that does not exist has none.
+    ///
+    /// # Errors
+    ///
+    /// With a key that the user may not read.
+    pub fn permit_lease_read(&self, by: Option<&UserName>, id: LeaseId) -> Result<(), Denied> {
+        self.permit_lease_keys(by, id, (Permission::ReadRange, Permission::Read))
+    }
+
+    fn permit_lease_keys(
+        &self,
+        by: Option<&UserName>,
+        id: LeaseId,
+        (on_range, on_key): (impl Fn(KeyRange) -> Permission, impl Fn(KeyPath) -> Permission),
+    ) -> Result<(), Denied> {
         let Some(span) = self.tree.attachments().span_of(id) else { return Ok(()) };
         // Usually one right covers all keys. Checking each would make n puts take n² checks.
-        if self.access.permit(by, &Permission::WriteRange(span.clone())).is_ok() {
+        if self.access.permit(by, &on_range(span.clone())).is_ok() {
             return Ok(());
         }
-        let mut keys = attached(&self.tree, id);
-        let permitted = keys.try_for_each(|key| self.access.permit(by, &Permission::Write(key)));
-        permitted.map_err(Rejection::Denied)
+        attached(&self.tree, id).try_for_each(|key| self.access.permit(by, &on_key(key)))
     }
 
     pub(super) fn note_leases(

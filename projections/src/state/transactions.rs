@@ -26,7 +26,7 @@ impl State {
         let is_new = |(key, id): &(&KeyPath, &LeaseId)| self.tree.lease_of(key) != Some(**id);
         let taken = leases.iter().filter(is_new).map(|(_, id)| id);
         for id in taken.collect::<BTreeSet<_>>() {
-            self.permit_lease(commanded.by.as_ref(), *id)?;
+            self.permit_lease_write(commanded.by.as_ref(), *id).map_err(Rejection::Denied)?;
         }
         let decided = Decided::Accounts(AccountChanges { changes, secret: None });
         self.quotas.permit(&self.tree, &decided)?;

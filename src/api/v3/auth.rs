@@ -2,6 +2,7 @@
 //! rest. The accounts are those of the v1 API.
 
 use std::borrow::Cow;
+use std::str::FromStr;
 use std::time::Duration;
 
 use etcd_log::{Command, UserName};
@@ -9,12 +10,12 @@ use etcd_projections::Rejection;
 use hyper::header::{self, HeaderMap, HeaderName};
 
 use super::Reply;
-use super::kv::{done, header};
+use super::kv::{header, header_only};
 use super::message::{self, messages};
 use super::wire::{Empty, HeaderResponse, ResponseHeader};
 use crate::api::http::grpc::Code::{FailedPrecondition, InvalidArgument};
 use crate::api::http::grpc::Failure;
-use crate::node::{Accounts, Client};
+use crate::node::{Accounts, Client, Freshness};
 use crate::security::{LoginError, PASSWORD_BYTES};
 
 /// The methods that ignore credentials: a client sends its expired token when it asks for a new one.
@@ -72,6 +73,20 @@ pub(in crate::api) fn credentials<'h>(
     Some(if has_scheme { shown.into() } else { [b"Bearer ", shown].concat().into() })
 }
 
+/// Parses the name of an account to change. As in etcd, only `root` learns that it is `invalid`.
+pub(super) async fn name_of<N: FromStr>(
+    client: &Client,
+    name: &str,
+    invalid: Failure,
+    limit: Duration,
+) -> Result<N, Failure> {
+    if let Ok(name) = name.parse() {
+        return Ok(name);
+    }
+    client.require_root(Freshness::Linearizable, limit).await?;
+    Err(invalid)
+}
+
 /// Proposes a change of an account. `explain` returns etcd's error for the rejections of this change.
 pub(super) async fn change(
     client: &Client,
@@ -79,8 +94,9 @@ pub(super) async fn change(
     limit: Duration,
     explain: &(dyn Fn(&Rejection) -> Option<Failure> + Sync),
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    match client.propose(command, limit).await?.into_event() {
-        Ok(_) => Ok(done(client)),
+    let result = client.submit(command, limit).await?;
+    match result.outcome.into_event() {
+        Ok(_) => Ok(header_only(client, result.revision)),
         Err(rejection) => Err(explain(&rejection).unwrap_or_else(|| rejection.into())),
     }
 }

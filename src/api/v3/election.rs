@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use prost::Message as _;
 
 use super::events::event;
-use super::kv::{header, key_of};
+use super::kv::{header, header_only, key_of};
 use super::message::{self, messages};
 use super::queue::{QueueHead, WaitQueue, only_if, put};
 use super::range::{key_value, signed};
@@ -85,7 +85,7 @@ pub(super) async fn proclaim(
     if !result.succeeded {
         return Err(NOT_LEADER);
     }
-    Ok(HeaderResponse { header: header(client, result.revision) }.into())
+    Ok(header_only(client, result.revision))
 }
 
 /// Ends a leadership, unless it has ended.
@@ -98,7 +98,7 @@ pub(super) async fn resign(
     let key = key_of(&leader.key)?;
     let txn = only_if(&key, Target::Created(leader.rev), TxnStep::Delete(KeyRange::of(&key)));
     let result = client.execute(txn, &[], limit).await?;
-    Ok(HeaderResponse { header: header(client, result.revision) }.into())
+    Ok(header_only(client, result.revision))
 }
 
 /// Returns the key and the value of the leader.

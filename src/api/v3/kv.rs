@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use etcd_log::{KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, encode_value};
-use etcd_projections::{KeyTree, check_readable};
+use etcd_projections::{KeyTree, Permission, check_readable};
 
 use super::Reply;
 use super::lease::lease_id;
 use super::range::{
-    AnswerLimits, Query, directory_of, key_value, range_of, signed, size_of_answer,
+    AnswerLimits, Query, directory_of, guarded_range, key_value, range_of, signed, size_of_answer,
 };
 use super::txn;
 use super::wire::{
@@ -32,9 +32,10 @@ pub(super) fn header(client: &Client, revision: Revision) -> Option<ResponseHead
     })
 }
 
-/// Returns the answer that has only the current header.
-pub(super) fn done(client: &Client) -> Reply<HeaderResponse> {
-    HeaderResponse { header: header(client, client.revision()) }.into()
+/// Returns a response that has only a header. That of a write must have the revision of its command:
+/// a later one would place it after writes that followed it.
+pub(super) fn header_only(client: &Client, revision: Revision) -> Reply<HeaderResponse> {
+    HeaderResponse { header: header(client, revision) }.into()
 }
 
 /// Reads the keys of a range, now or at an earlier revision.
@@ -48,8 +49,7 @@ pub(super) async fn range(
     }
     let query = Query::of(&request)?;
     let range = range_of(&request.key, &request.range_end);
-    // Without a range, this still needs a permission: that for the key.
-    let read = range.clone().or_else(|| range_of(&request.key, b"\0")).ok_or(error::INVALID_KEY)?;
+    let read = guarded_range(&request.key, &request.range_end);
     let freshness = if request.serializable { Freshness::Stale } else { Freshness::Linearizable };
     let wanted = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
     let (revision, answer) = {
@@ -139,7 +139,11 @@ pub(super) async fn delete_range(
         return Err(error::EMPTY_KEY);
     }
     let range = range_of(&request.key, &request.range_end);
-    let reads: Vec<_> = range.iter().filter(|_| request.prev_kv).cloned().collect();
+    let guarded = || guarded_range(&request.key, &request.range_end);
+    if range.is_none() {
+        client.require(&[Permission::WriteRange(guarded())], limit).await?;
+    }
+    let reads: Vec<_> = request.prev_kv.then(guarded).into_iter().collect();
     let delete = range.clone().map(TxnStep::Delete);
     let txn = Txn::of([TxnStep::Read].into_iter().chain(delete).collect());
     let result = client.execute(txn, &reads, limit).await?;
@@ -188,6 +192,7 @@ pub(super) async fn txn(
 ) -> Result<Reply<TxnResponse>, Failure> {
     let converted = txn::convert(&request)?;
     let reads = txn::reads(&request);
+    client.require(&txn::empty_deletions(&request), limit).await?;
     let result = if txn::has_writes(&converted) {
         client.execute(converted.clone(), &reads, limit).await?
     } else {
@@ -205,9 +210,11 @@ pub(super) async fn compact(
     request: CompactionRequest,
     limit: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let revision = Revision(u64::try_from(request.revision).unwrap_or_default());
-    let revision = client.compact(revision, limit).await?;
-    Ok(HeaderResponse { header: header(client, revision) }.into())
+    let Ok(revision) = u64::try_from(request.revision) else {
+        client.require(&[Permission::Everything], limit).await?;
+        return Err(error::COMPACTED);
+    };
+    Ok(header_only(client, client.compact(Revision(revision), limit).await?))
 }
 
 /// A message with the permit of a large one, until it is sent.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_log::{LeaseId, Ttl};
 use futures_util::StreamExt as _;
 
-use super::kv::{done, header};
+use super::kv::{header, header_only};
 use super::range::signed;
 use super::wire::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
@@ -51,8 +51,7 @@ pub(super) async fn grant(
     }
     let id = if request.id == 0 { LeaseId::random_positive() } else { lease_id(request.id) };
     let ttl = Ttl::new(request.ttl.max(SHORTEST).cast_unsigned()).ok_or(error::TTL_TOO_LARGE)?;
-    client.grant_lease(id, ttl, cap_timeout(limit)).await?;
-    let header = header(client, client.revision());
+    let header = header(client, client.grant_lease(id, ttl, cap_timeout(limit)).await?);
     Ok(LeaseGrantResponse { header, id: id_of(id), ttl: seconds(ttl), error: String::new() }.into())
 }
 
@@ -62,8 +61,8 @@ pub(super) async fn revoke(
     request: LeaseRevokeRequest,
     limit: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    client.revoke_lease(lease_id(request.id), cap_timeout(limit)).await?;
-    Ok(done(client))
+    let revision = client.revoke_lease(lease_id(request.id), cap_timeout(limit)).await?;
+    Ok(header_only(client, revision))
 }
 
 /// Extends leases, each time that the client asks for it.
@@ -74,10 +73,11 @@ pub(super) async fn keep_alive(
 ) -> Result<(), Failure> {
     let extend = async |request: Result<LeaseKeepAliveRequest, Failure>| {
         let id = request?.id;
-        // A lease that ends meanwhile was alive at this revision.
-        let header = header(&client, client.revision());
-        let ttl = client.keep_lease_alive(lease_id(id), DEFAULT_TIMEOUT).await?.map_or(0, seconds);
-        Ok::<_, Failure>(LeaseKeepAliveResponse { header, id, ttl })
+        let (revision, ttl) = match client.keep_lease_alive(lease_id(id), DEFAULT_TIMEOUT).await? {
+            Some(kept) => (kept.revision, seconds(kept.ttl)),
+            None => (client.revision(), 0),
+        };
+        Ok::<_, Failure>(LeaseKeepAliveResponse { header: header(&client, revision), id, ttl })
     };
     // Clients send the extensions of all their leases at once, and one batch can have them all.
     let mut extended = pin!(requests.map(extend).buffered(MOST_WAITING));
@@ -95,9 +95,7 @@ pub(super) async fn time_to_live(
     request: LeaseTimeToLiveRequest,
     limit: Duration,
 ) -> Result<Reply<LeaseTimeToLiveResponse>, Failure> {
-    let limit = cap_timeout(limit);
-    client.authenticated(limit).await?;
-    let lease = client.lease(lease_id(request.id), request.keys, limit).await?;
+    let lease = client.lease(lease_id(request.id), request.keys, cap_timeout(limit)).await?;
     let (header, id) = (header(client, client.revision()), request.id);
     let Some(lease) = lease else {
         return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }.into());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_log::{KeyRange, Txn, TxnStep};
 
 use super::Reply;
-use super::kv::{header, key_of};
+use super::kv::{header, header_only, key_of};
 use super::message::{self, messages};
 use super::queue::{QueueHead, WaitQueue};
 use super::wire::{HeaderResponse, ResponseHeader};
@@ -47,5 +47,5 @@ pub(super) async fn unlock(
 ) -> Result<Reply<HeaderResponse>, Failure> {
     let delete = TxnStep::Delete(KeyRange::of(&key_of(&request.key)?));
     let result = client.execute(Txn::of(vec![delete]), &[], limit).await?;
-    Ok(HeaderResponse { header: header(client, result.revision) }.into())
+    Ok(header_only(client, result.revision))
 }

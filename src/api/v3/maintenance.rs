@@ -119,7 +119,7 @@ pub(super) async fn alarm(
         AlarmType::NoSpace => Some(AlarmKind::NoSpace),
         AlarmType::Corrupt => Some(AlarmKind::Corrupt),
     };
-    let mut alarms = Vec::new();
+    let (mut alarms, mut revision) = (Vec::new(), None);
     if action == AlarmAction::Get {
         alarms = client.alarms(limit).await?;
         // A full disk needs no stored alarm: writes resume as soon as there is space.
@@ -131,14 +131,18 @@ pub(super) async fn alarm(
     } else if let Some(kind) = kind {
         let alarm = Alarm { machine: NodeId(request.member_id), kind };
         let raised = action == AlarmAction::Activate;
-        match client.propose(Command::Alarm { alarm, raised }, limit).await?.into_event() {
+        let result = client.submit(Command::Alarm { alarm, raised }, limit).await?;
+        revision = Some(result.revision);
+        match result.outcome.into_event() {
             Err(Rejection::NothingToDo) if !raised => {}
             Ok(_) | Err(Rejection::NothingToDo) => alarms.push(alarm),
             Err(rejection) => return Err(rejection.into()),
         }
+    } else {
+        client.require_root(Freshness::Linearizable, limit).await?;
     }
-    let alarms = alarms.into_iter().map(alarm_member).collect();
-    Ok(AlarmResponse { header: header(client, client.revision()), alarms }.into())
+    let header = header(client, revision.unwrap_or_else(|| client.revision()));
+    Ok(AlarmResponse { header, alarms: alarms.into_iter().map(alarm_member).collect() }.into())
 }
 
 fn alarm_member(Alarm { machine, kind }: Alarm) -> AlarmMember {

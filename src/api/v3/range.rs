@@ -26,6 +26,13 @@ pub(super) fn range_of(key: &[u8], range_end: &[u8]) -> Option<KeyRange> {
     }
 }
 
+/// Returns the keys on which a request needs a permission. If its range is empty, that is its key: no
+/// request is answered, or written into the log, without any.
+pub(super) fn guarded_range(key: &[u8], range_end: &[u8]) -> KeyRange {
+    let only_key = || range_of(&key[..key.len().min(KeyPath::MAX_BYTES)], b"");
+    range_of(key, range_end).or_else(only_key).expect("the range of one key is not empty")
+}
+
 /// Returns the lowest directory that contains a range. Reading the past there is cheaper than
 /// everywhere.
 pub(super) fn directory_of(range: &KeyRange) -> KeyPath {

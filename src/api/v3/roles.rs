@@ -11,7 +11,7 @@ use etcd_projections::Rejection;
 
 use super::Reply;
 use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED};
-use super::kv::{done, header};
+use super::kv::{header, header_only};
 use super::message::{self, enumerations, messages};
 use super::range::range_of;
 use super::wire::{Empty, HeaderResponse, ResponseHeader};
@@ -97,18 +97,19 @@ pub(super) async fn delete(
     if access.is_enabled() {
         return Err(ROOT_IS_NEEDED);
     }
+    let mut revision = client.revision();
     for (name, user) in access.users() {
         if let Some(root) = user.roles.iter().find(|role| role.as_str() == ROOT) {
             let revoke =
                 Command::User { name: name.clone(), change: UserChange::Revoke(root.clone()) };
-            if let Err(Rejection::Denied(denied)) =
-                client.propose(revoke, limit).await?.into_event()
-            {
+            let result = client.submit(revoke, limit).await?;
+            if let Err(Rejection::Denied(denied)) = result.outcome.into_event() {
                 return Err(denied.into());
             }
+            revision = result.revision;
         }
     }
-    Ok(done(client))
+    Ok(header_only(client, revision))
 }
 
 /// Grants a right on a range. It replaces an earlier one on the same range.
@@ -188,10 +189,10 @@ async fn change(
 ) -> Result<Reply<HeaderResponse>, Failure> {
     if name == ROOT {
         client.accounts(Accounts::All, limit).await?;
-        return Ok(done(client));
+        return Ok(header_only(client, client.revision()));
     }
     let invalid = if change == RoleChange::Add { INVALID_NAME } else { ROLE_NOT_FOUND };
-    let name = name.parse().map_err(|_| invalid)?;
+    let name = auth::name_of(client, name, invalid, limit).await?;
     let explain = |why: &Rejection| match why {
         Rejection::KeyExists(_) => Some(ROLE_EXISTS),
         Rejection::AccountNotFound(_) => Some(ROLE_NOT_FOUND),

@@ -14,11 +14,11 @@ use std::time::Duration;
 use etcd_log::{
     Comparison, Condition, KeyRange, PutLease, Revision, Target, Txn, TxnStep, encode_value,
 };
-use etcd_projections::{self as projections, KeyTree};
+use etcd_projections::{self as projections, KeyTree, Permission};
 use prost::Message as _;
 
 use super::kv::{deleted, put_step};
-use super::range::{AnswerLimits, Query, directory_of, key_value, range_of, signed};
+use super::range::{AnswerLimits, Query, directory_of, guarded_range, key_value, range_of, signed};
 use super::wire::{
     Compare, CompareResult, CompareTarget, DeleteRangeResponse, PutResponse, RangeRequest,
     RangeResponse, Request, RequestOp, Response, ResponseHeader, ResponseOp, TargetUnion,
@@ -165,15 +165,25 @@ fn past_revision(request: &RangeRequest) -> Option<Revision> {
 pub(super) fn reads(request: &TxnRequest) -> Vec<KeyRange> {
     let operations = request.success.iter().chain(&request.failure);
     let of = |operation: &RequestOp| match &operation.request {
-        Some(Request::Range(it)) => range_of(&it.key, &it.range_end).into_iter().collect(),
-        Some(Request::Put(it)) if it.prev_kv => range_of(&it.key, b"").into_iter().collect(),
-        Some(Request::DeleteRange(it)) if it.prev_kv => {
-            range_of(&it.key, &it.range_end).into_iter().collect()
-        }
+        Some(Request::Range(it)) => vec![guarded_range(&it.key, &it.range_end)],
+        Some(Request::Put(it)) if it.prev_kv => vec![guarded_range(&it.key, b"")],
+        Some(Request::DeleteRange(it)) if it.prev_kv => vec![guarded_range(&it.key, &it.range_end)],
         Some(Request::Txn(request)) => reads(request),
         Some(Request::Put(_) | Request::DeleteRange(_)) | None => Vec::new(),
     };
     operations.flat_map(of).collect()
+}
+
+/// Returns the permissions for deletions of empty ranges, which have no step in the log.
+pub(super) fn empty_deletions(request: &TxnRequest) -> Vec<Permission> {
+    let of = |operation: &RequestOp| match &operation.request {
+        Some(Request::DeleteRange(it)) if range_of(&it.key, &it.range_end).is_none() => {
+            vec![Permission::WriteRange(guarded_range(&it.key, &it.range_end))]
+        }
+        Some(Request::Txn(request)) => empty_deletions(request),
+        _ => Vec::new(),
+    };
+    request.success.iter().chain(&request.failure).flat_map(of).collect()
 }
 
 /// The keys that a branch writes. None may be written twice, however the conditions of nested

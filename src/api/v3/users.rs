@@ -6,7 +6,7 @@ use etcd_log::{Command, SecretHash, UserChange, UserName};
 use etcd_projections::{Account, Rejection};
 
 use super::Reply;
-use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED};
+use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED, name_of};
 use super::kv::header;
 use super::message::{self, messages};
 use super::roles::{ROLE_NOT_FOUND, RolesResponse};
@@ -76,7 +76,7 @@ pub(super) async fn add(
     let name: UserName = match request.name.as_str() {
         "" => return Err(EMPTY_NAME),
         UserName::GUEST => return Err(GUEST),
-        name => name.parse().map_err(|_| INVALID_NAME)?,
+        name => name_of(client, name, INVALID_NAME, limit).await?,
     };
     // The permission is checked first, since hashing is expensive.
     client
@@ -97,7 +97,7 @@ pub(super) async fn change_password(
     request: PasswordRequest,
     limit: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let name = request.name.parse().map_err(|_| USER_NOT_FOUND)?;
+    let name = name_of(client, &request.name, USER_NOT_FOUND, limit).await?;
     let any = UserChange::Password(SecretHash::locked());
     client.precheck(&Command::User { name, change: any }, limit).await?;
     let password = hashed(request.password, &request.hashed_password).await?;
@@ -119,7 +119,7 @@ pub(super) async fn grant_role(
     request: GrantRoleRequest,
     limit: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let role = request.role.parse().map_err(|_| ROLE_NOT_FOUND)?;
+    let role = name_of(client, &request.role, ROLE_NOT_FOUND, limit).await?;
     change(client, &request.user, UserChange::Grant(role), limit).await
 }
 
@@ -134,7 +134,7 @@ pub(super) async fn revoke_role(
     {
         return Err(ROOT_IS_NEEDED);
     }
-    let role = request.role.parse().map_err(|_| ROLE_NOT_GRANTED)?;
+    let role = name_of(client, &request.role, ROLE_NOT_GRANTED, limit).await?;
     change(client, &request.name, UserChange::Revoke(role), limit).await
 }
 
@@ -175,7 +175,7 @@ async fn change(
     change: UserChange,
     limit: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let name: UserName = name.parse().map_err(|_| USER_NOT_FOUND)?;
+    let name: UserName = name_of(client, name, USER_NOT_FOUND, limit).await?;
     let (user, revokes) =
         (Account::User(name.clone()).key(), matches!(change, UserChange::Revoke(_)));
     let explain = |why: &Rejection| match why {

@@ -80,9 +80,8 @@ async fn answer_when_applied(
     let LogPosition { entry, skip } = placed;
     let applied = published.wait_for(|now| now.applied.map(|id| id.index) >= Some(entry));
     let applied = tokio::time::timeout(BATCH_LIMIT, applied).await;
-    let outcomes = applied.ok().flatten().and_then(|_| ticket.outcomes(entry, skip, count));
-    match outcomes {
-        Some(outcomes) => answer_all(waiting, Applied { entry, outcomes }),
+    match applied.ok().flatten().and_then(|_| ticket.results(entry, skip, count)) {
+        Some(results) => answer_all(waiting, Applied { entry, results }),
         // The commands are in the log, but their outcomes were skipped by a received checkpoint.
         None => refuse_all(waiting, ProposalError::Unknown),
     }

@@ -46,6 +46,7 @@ use crate::metrics::Metrics;
 use crate::peers::{LogPosition, Peers, ProposalError};
 use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
+use crate::state::recent_outcomes::CommandResult;
 use crate::util::task;
 use crate::util::timers::Timers;
 use check::Checks;
@@ -155,7 +156,7 @@ impl Proposer {
         command: Command,
         (begun, limit): (Instant, Duration),
         proposed: &Proposed,
-    ) -> Result<Outcome, WriteError> {
+    ) -> Result<CommandResult, WriteError> {
         let _in_progress = self.load.begin();
         let is_idempotent = matches!(command.authored().1, Command::As(_));
         let (mut ticket, mut may_be_executed) = (None, false);
@@ -163,7 +164,7 @@ impl Proposer {
             loop {
                 match self.try_once(command.clone(), None, &mut ticket).await {
                     // It is not known whether an earlier attempt was executed.
-                    Ok(outcome) if is_forgotten(&outcome) => return Err(WriteError::Unknown),
+                    Ok(result) if is_forgotten(&result.outcome) => return Err(WriteError::Unknown),
                     Err(WriteError::Unknown) if is_idempotent => may_be_executed = true,
                     Err(WriteError::Unavailable(_)) => {}
                     // This attempt certainly failed, but an earlier one may have succeeded.
@@ -196,7 +197,7 @@ impl Proposer {
         let mut ticket = None;
         let trying = self.try_once(command, Some(term), &mut ticket);
         let tried = tokio::time::timeout(limit, trying).await;
-        tried.unwrap_or_else(|_| self.timed_out(ticket))
+        Ok(tried.unwrap_or_else(|_| self.timed_out(ticket))?.outcome)
     }
 
     /// Admits a request of this size and time limit.
@@ -211,7 +212,7 @@ impl Proposer {
     }
 
     /// Returns the result of a command whose time limit has passed.
-    fn timed_out(&self, ticket: Option<QueueTicket>) -> Result<Outcome, WriteError> {
+    fn timed_out(&self, ticket: Option<QueueTicket>) -> Result<CommandResult, WriteError> {
         if ticket.is_some_and(|ticket| !ticket.cancel()) {
             return Err(WriteError::Unknown);
         }
@@ -225,7 +226,7 @@ impl Proposer {
         command: Command,
         only_in: Option<Term>,
         ticket: &mut Option<QueueTicket>,
-    ) -> Result<Outcome, WriteError> {
+    ) -> Result<CommandResult, WriteError> {
         ticket.insert(self.queue.push(command, only_in).await?).answered().await
     }
 
@@ -296,7 +297,8 @@ impl Task {
         }
     }
 
-    /// Proposes the waiting commands, or a tick if a key or a check is due.
+    /// Proposes the waiting commands, or a tick if a key or a check is due. An extension of the
+    /// leases comes first.
     async fn lead(&mut self, is_due: bool) {
         let clock = Reading::of(&self.context);
         match self.leases.extension(&self.context, clock) {

@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use etcd_log::Command;
-use etcd_projections::Outcome;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::node::error::WriteError;
+use crate::state::recent_outcomes::CommandResult;
 use crate::util::lock::lock;
 
 /// The proposer's side. If it is dropped without an answer, the outcome is unknown.
@@ -39,7 +39,7 @@ struct Shared {
     pending: Option<(Command, OwnedSemaphorePermit)>,
     /// When the proposer took it.
     taken_at: Option<Instant>,
-    answer: Option<Result<Outcome, WriteError>>,
+    answer: Option<Result<CommandResult, WriteError>>,
     /// The task that waits for the answer.
     waiting: Option<Waker>,
 }
@@ -62,11 +62,11 @@ impl QueuedCommand {
     }
 
     /// Answers the request, which may be gone.
-    pub(super) fn answer(mut self, answer: Result<Outcome, WriteError>) {
+    pub(super) fn answer(mut self, answer: Result<CommandResult, WriteError>) {
         self.send(answer);
     }
 
-    fn send(&mut self, answer: Result<Outcome, WriteError>) {
+    fn send(&mut self, answer: Result<CommandResult, WriteError>) {
         self.is_answered = true;
         let mut shared = lock(&self.shared);
         shared.answer = Some(answer);
@@ -86,7 +86,7 @@ impl Drop for QueuedCommand {
 
 impl QueueTicket {
     /// Waits for the answer, which is returned once.
-    pub(super) fn answered(&self) -> impl Future<Output = Result<Outcome, WriteError>> {
+    pub(super) fn answered(&self) -> impl Future<Output = Result<CommandResult, WriteError>> {
         poll_fn(|cx| {
             let mut shared = lock(&self.shared);
             if let Some(answer) = shared.answer.take() {

@@ -41,12 +41,16 @@ impl Runner {
         let (output, request) = (self.world.output.clone(), self.another());
         self.world.spawn(async move {
             let done = if is_new {
-                client.grant_lease(LeaseId(id), ttl, TIMEOUT).await.map(|()| "granted")
+                let granted = client.grant_lease(LeaseId(id), ttl, TIMEOUT).await;
+                granted.map(|revision| format!("granted at revision {}", revision.0))
             } else {
                 let extended = client.keep_lease_alive(LeaseId(id), TIMEOUT).await;
-                extended.map(|ttl| ttl.map_or("has ended", |_| "extended"))
+                extended.map(|kept| match kept {
+                    Some(kept) => format!("extended at revision {}", kept.revision.0),
+                    None => "has ended".to_owned(),
+                })
             };
-            let shown = done.map_or_else(|error| error.to_string(), str::to_owned);
+            let shown = done.unwrap_or_else(|error| error.to_string());
             output.add(request, format!("lease {id}: {shown}"));
         });
         Ok(String::new())
