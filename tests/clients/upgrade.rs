@@ -1,36 +1,41 @@
 //! A rolling upgrade while clients of both APIs write, watch and hold a lease.
-//!
-//! The machines begin in log format 7, the first with etcd v3. `ETCD_FORMAT_7=PROGRAM` runs a release of that
-//! format instead of this version.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::path::PathBuf;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::caller::{bytes, number, text};
 use crate::failover::Failover;
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, StopOnDrop, agent, eventually};
+use crate::support::{PATIENCE, StopOnDrop, agent, eventually, last_release};
 
 #[test]
-fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
-    let released = std::env::var_os("ETCD_FORMAT_7").map(PathBuf::from);
-    let mut cluster = match released.as_deref() {
-        Some(released) => Cluster::start_programs(&[Some(released); 3], &[]),
-        None => Cluster::start_with_first_args(3, &["--plays-format", "7"]),
-    };
+fn clients_lose_nothing_during_an_upgrade_from_the_last_release() {
+    let Some(released) = last_release::program() else { return };
+    upgrade(Cluster::start_programs(&[Some(released); 3], &[]));
+}
+
+/// Format 7 is the first with etcd v3, and has no alarms.
+#[test]
+fn clients_lose_nothing_during_an_upgrade_of_the_log_format() {
+    let cluster = Cluster::start_with_first_args(3, &["--plays-format", "7"]);
+    let refused = Failover::of(&cluster).call("maintenance/alarm", &alarm());
+    assert_eq!(refused["error"], "etcdserver: not capable");
+    upgrade(cluster);
+}
+
+fn alarm() -> Value {
+    json!({"action": "ACTIVATE", "alarm": "CORRUPT"})
+}
+
+fn upgrade(mut cluster: Cluster) {
     let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
     let (client, written, is_over) =
         (Failover::of(&cluster), AtomicUsize::new(0), AtomicBool::new(false));
     client.call("lease/grant", &json!({"ID": 7, "TTL": 600}));
-    let alarm = json!({"action": "ACTIVATE", "alarm": "CORRUPT"});
-    // Releases of format 7 do not implement the call.
-    if released.is_none() {
-        assert_eq!(client.call("maintenance/alarm", &alarm)["error"], "etcdserver: not capable");
-    }
     let put = |value: &str| {
         client.call("kv/put", &json!({"key": bytes("/a"), "value": bytes(value), "lease": 7}))
     };
@@ -69,7 +74,7 @@ fn clients_of_both_apis_lose_nothing_during_a_rolling_upgrade() {
             cluster.wait(at);
         }
         eventually("the new format", || {
-            client.call("maintenance/alarm", &alarm).get("error").is_none()
+            client.call("maintenance/alarm", &alarm()).get("error").is_none()
         });
     });
     let missing = (0..written.into_inner()).find(|value| !values.contains(&value.to_string()));

@@ -6,20 +6,18 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use etcd_follow::Follower;
 use tempfile::TempDir;
 
 use crate::following::Received;
 use crate::support::cluster::Cluster;
-use crate::support::{Reply, Server, StopOnDrop, eventually, last_release, program};
+use crate::support::{PATIENCE, Reply, Server, StopOnDrop, eventually, last_release, program};
 use crate::upgrade::write;
 
 /// More writes than there are between two state digests in the log.
 const WRITES: usize = 1100;
-
-/// The arguments with which this version uses the log format of the last release, as it does during
-/// an upgrade.
-const SAME_FORMAT: [&str; 2] = ["--plays-format", "5"];
 
 fn ok(reply: Reply) -> Reply {
     assert_eq!(reply.status, 200, "{}", reply.body);
@@ -69,8 +67,7 @@ fn rolling_upgrade_from_the_last_release_under_load() {
     assert!(last.body.contains("/end"));
 }
 
-/// The last release reads everything that the current version writes, until a later log format is in
-/// force. Then it refuses the directory.
+/// Both versions have the same formats, so a machine can return to the last release.
 #[test]
 fn last_release_reads_the_data_of_this_version() {
     let Some(released) = last_release::program() else { return };
@@ -83,7 +80,7 @@ fn last_release_reads_the_data_of_this_version() {
     set(&server, "before", "released");
     assert!(server.stop("-TERM").0.success());
 
-    let server = Server::start_with(&dir, &[&["-c", "0", "-s", "0"], &SAME_FORMAT[..]].concat());
+    let server = Server::start(&dir);
     write_all_kinds(&server, "new");
     for number in 0..WRITES {
         set(&server, &format!("many/{number}"), &format!("{number}"));
@@ -101,13 +98,6 @@ fn last_release_reads_the_data_of_this_version() {
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
     let server = Server::start(&dir);
     assert!(server.get("/v1/keys/again/set").body.contains("\"value\":\"x\""));
-    eventually("the new log format is in force", || {
-        server.get("/v1/keys/_etcd/cluster?stale=true").body.contains(" format=8\"")
-    });
-    assert!(server.stop("-TERM").0.success());
-    let refused = program(released, &["-c", "0", "-s", "0", "-d"]).arg(&dir).output().unwrap();
-    let error = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && error.contains("format 2 is newer"), "{error}");
 }
 
 /// The keys and values of a listing, without the index of the read, and without the machine's own
@@ -131,7 +121,7 @@ fn last_release_and_this_version_work_in_one_cluster() {
     let Some(released) = last_release::program() else { return };
     for programs in [[None, Some(released)], [Some(released), None]] {
         // The first machine founded the cluster, and leads.
-        let cluster = Cluster::start_programs(&programs, &SAME_FORMAT);
+        let cluster = Cluster::start_programs(&programs, &[]);
         assert_eq!(cluster.leader(), 0);
         for (at, other) in [(0, 1), (1, 0)] {
             let below = format!("by{at}");
@@ -164,6 +154,17 @@ fn write_all_kinds(server: &Server, below: &str) {
     }
     ok(server.put(&format!("/v1/quotas/{below}"), &[("bytes", "1MiB")]));
     ok(server.post(&format!("/v1/auth/roles/{below}"), &[]));
+    let v3 = |method: &str, request: String| {
+        let call = server.agent(PATIENCE).post(format!("{}/v3/{method}", server.url));
+        let body = call.send(request).unwrap().body_mut().read_to_string().unwrap();
+        assert!(body.contains("header"), "{method}: {body}");
+    };
+    let (lease, key) = (before.number("x-etcd-index"), STANDARD.encode(format!("{below}/leased")));
+    v3("lease/grant", format!(r#"{{"ID":{lease},"TTL":3600}}"#));
+    v3("kv/put", format!(r#"{{"key":"{key}","lease":{lease}}}"#));
+    for method in ["lease/keepalive", "lease/revoke"] {
+        v3(method, format!(r#"{{"ID":{lease}}}"#));
+    }
     let index = before.header("x-etcd-index").to_owned();
     ok(server.post(&format!("/v1/restore/{below}/new"), &[("at", &index)]));
     for query in ["recursive=true&at=-1s", "recursive=true&at=-0s", "recursive=true&stale=true"] {

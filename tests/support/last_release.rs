@@ -12,7 +12,7 @@ use super::build_command;
 /// build.
 const READY: &str = "ETCD_LAST_RELEASE";
 
-/// The exit status of `last-release.sh` without a Git history.
+/// The exit status of `last-release/build.sh` without a Git history.
 const NO_HISTORY: i32 = 3;
 
 /// Returns the program of the last release; `None` if there is no Git history, as in a source
@@ -32,7 +32,7 @@ fn find() -> Option<PathBuf> {
     if let Some(ready) = std::env::var_os(READY) {
         return Some(PathBuf::from(ready));
     }
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/last-release.sh");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/last-release/build.sh");
     let built = build_command(script).stderr(Stdio::inherit()).output().unwrap();
     if built.status.code() == Some(NO_HISTORY) {
         return None;

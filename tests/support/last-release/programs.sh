@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# Builds and runs the examples and the library tests of the last release, unchanged, against the
+# three library crates and the program of this version. `cargo test` must have built the program.
+set -euo pipefail
+cd "$(dirname "$0")/../../.."
+source tests/support/last-release/common.sh
+
+place="$target/last-release/programs"
+old="$place/source"
+unpack "$old"
+
+# The libraries are those of today. The root package stays only for its examples and their tests.
+for crate in log projections follow; do
+  rm -r "${old:?}/$crate/src"
+  cp -r "$crate/src" "$crate/Cargo.toml" "$old/$crate"
+done
+cp Cargo.lock "$old"
+sed '/^\[\[bench\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
+share_dependencies "$old/Cargo.toml" programs
+rm -r "$old/src" "$old/benches" "$old/examples/sqlite/tests" "$old/tests/tidy.rs" "$old"/tests/*/main.rs
+mkdir "$old/src"
+echo '//! Empty.' >"$old/src/lib.rs"
+cat >"$old/tests/program/main.rs" <<'END'
+//! The tests of the examples.
+mod examples;
+#[path = "../support/mod.rs"]
+mod support;
+END
+
+in_old_workspace() {
+  CARGO_BIN_EXE_etcd="$target/debug/etcd" CARGO_TARGET_DIR="$place" \
+    cargo --quiet "$1" --workspace --manifest-path "$old/Cargo.toml" "${@:2}"
+}
+in_old_workspace build --examples --test '*'
+in_old_workspace test --test '*'
+
+# The SQLite example is a package of its own, whose test would run today's example.
+rm -f "$place/keys.db"*
+"$place/debug/examples/sqlite" "$place/keys.db" "$old/tests/recorded/workload.jsonl"
+grep -q /_etcd/cluster "$place/keys.db"*
