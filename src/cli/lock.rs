@@ -20,7 +20,8 @@ Let only one computer at a time run a job, and skip it if another one does:
 
 The lock is a key that exists while the command runs. If it is lost, the command
 gets the signal TERM, and later KILL. ETCD_LOCK_TOKEN is the fencing token: each
-holder has a higher one than the holder before.
+holder has a higher one than the holder before. etcdctl lock with the same name
+waits for this lock, and is waited for.
 
 Exit status: that of the command; 5 if another client holds the lock, 6 if no
 machine can answer, 7 if the lock was lost.";
@@ -28,8 +29,8 @@ machine can answer, 7 if the lock was lost.";
 #[derive(Debug, Args)]
 pub(super) struct LockArgs {
     /// Key of the lock
-    #[arg(value_name = "KEY", value_parser = parse_key)]
-    key: KeyPath,
+    #[arg(value_name = "KEY", value_parser = parse_name)]
+    key: (KeyPath, String),
     /// Let the lock expire this long after its holder
     /// has failed: 30, 30s or 1m
     #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "15s")]
@@ -49,12 +50,17 @@ pub(super) struct LockArgs {
     command: Vec<OsString>,
 }
 
+/// Parses the key of a lock, and keeps the text too.
+fn parse_name(text: &str) -> Result<(KeyPath, String), String> {
+    Ok((parse_key(text)?, text.to_owned()))
+}
+
 impl LockArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, ttl, timeout, no_wait, cluster, command } = self;
+        let Self { key: (key, name), ttl, timeout, no_wait, cluster, command } = self;
         let wait = if no_wait { Some(Duration::ZERO) } else { timeout };
         let mut session = Session::new(cluster.machines()?);
-        let lock = Lock { key, ttl, wait, command };
+        let lock = Lock { key, name, ttl, wait, command };
         let mut status = 0;
         run(async |_| {
             status = keys::lock(&mut session, &lock).await?;

@@ -15,7 +15,7 @@ use crate::tools::{self, Etcd};
 pub(crate) struct Etcdctl(pub(crate) String);
 
 impl Etcdctl {
-    fn command(&self, args: &[&str]) -> Command {
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = program(&tools::folder().unwrap().join("etcdctl"), args);
         command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", &self.0);
         command.env("ETCDCTL_DIAL_TIMEOUT", "1m").env("ETCDCTL_COMMAND_TIMEOUT", "1m");

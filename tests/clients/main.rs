@@ -10,6 +10,8 @@ mod etcdctl;
 mod failover;
 mod gateway;
 mod kubernetes;
+mod leases;
+mod lock_command;
 mod locks;
 mod members;
 mod ports;

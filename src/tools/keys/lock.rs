@@ -10,18 +10,24 @@
 //! The lock is held from the creation of the key until its TTL has passed since the last renewal was
 //! *sent*: it expires later, if at all. The command is ended before that, with its child processes.
 //!
+//! While it holds the key, it is also the first in the `queue` in which clients of etcd v3 wait for a
+//! lock of the same name.
+//!
 //! # Limits
 //!
+//! * The lock is not fair: it is taken only while that queue is empty.
 //! * Time counts on the clock of this computer. While it is suspended, or this process is stopped, the
 //!   lock can expire unnoticed. So a resource that must not be used by two holders has to compare
 //!   their fencing tokens. The same applies if this process is killed: the command goes on.
+
+mod queue;
 
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
-use etcd_log::KeyPath;
+use etcd_log::{KeyPath, LeaseId};
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -51,11 +57,16 @@ const LONGEST_TTL: u64 = 365 * 24 * 3600;
 /// The time limit for releasing the lock.
 const RELEASE_LIMIT: Duration = Duration::from_secs(5);
 
+/// How often a key is created again that was a directory, but has no queue below it a moment later.
+const MAX_DIRECTORY_RETRIES: u32 = 5;
+
 /// A lock, and the command that needs it.
 #[derive(Clone, Debug)]
 pub struct Lock {
     /// The key.
     pub key: KeyPath,
+    /// The name as the user has written it. Clients of etcd v3 tell `x` from `/x`.
+    pub name: String,
     /// How long the key lasts without renewal, in seconds.
     pub ttl: u64,
     /// How long to wait for the lock; `None` for ever.
@@ -74,13 +85,34 @@ impl Lock {
     fn grace(&self) -> Duration {
         self.lifetime() / 4
     }
+
+    /// Returns the names of its queues.
+    fn queues(&self) -> impl Iterator<Item = &str> {
+        let written = Some(&*self.name).filter(|name| *name != self.key.as_str());
+        std::iter::once(self.key.as_str()).chain(written)
+    }
+}
+
+/// What this process writes to hold a lock, and has to remove again.
+struct Claim<'a> {
+    lock: &'a Lock,
+    /// The value of the key, which no other holder has.
+    value: String,
+    /// The lease of its places in the queues, while it may exist.
+    lease: Cell<Option<LeaseId>>,
+}
+
+/// Another client that holds the lock.
+struct Holder {
+    /// The key that it holds the lock with.
+    key: KeyPath,
+    /// What identifies it, for people.
+    name: String,
 }
 
 /// A lock that is held.
 struct Held<'a> {
-    lock: &'a Lock,
-    /// The value of the key, which no other holder has.
-    value: &'a str,
+    claim: &'a Claim<'a>,
     /// The index of the command that created the key: the fencing token.
     token: u64,
     /// The lock is held until this time.
@@ -95,42 +127,39 @@ struct Held<'a> {
 /// If the lock is held by another client, if it is lost, if no machine answers, or if the command
 /// cannot be started.
 pub async fn lock(session: &mut Session, lock: &Lock) -> Result<u8, KeyError> {
-    let value = holder();
+    let claim = Claim { lock, value: holder(), lease: Cell::new(None) };
     let mut signals = Signals::receive()?;
     let acquired = tokio::select! {
-        acquired = acquire(session, lock, &value) => Ok(acquired?),
+        acquired = acquire(session, &claim) => Ok(acquired?),
         signal = signals.next() => Err(signal),
     };
     let held = match acquired {
         Ok(held) => held,
         Err(signal) => {
             // The key may have been created already.
-            release(session, lock, &value).await;
+            release(session, &claim).await;
             return Ok(status_after(signal));
         }
     };
     let ended = run(session, &held, &mut signals).await;
-    release(session, lock, &value).await;
+    release(session, &claim).await;
     ended
 }
 
 /// Creates the key, and waits while another client has it.
-async fn acquire<'a>(
-    session: &mut Session,
-    lock: &'a Lock,
-    value: &'a str,
-) -> Result<Held<'a>, KeyError> {
+async fn acquire<'a>(session: &mut Session, claim: &'a Claim<'a>) -> Result<Held<'a>, KeyError> {
+    let lock = claim.lock;
     let deadline = lock.wait.map(|wait| Instant::now() + wait);
-    let mut held_by = match try_acquire(session, lock, value).await? {
+    let mut held_by = match try_acquire(session, claim).await? {
         Ok(held) => return Ok(held),
         Err(holder) => holder,
     };
     loop {
         let left = deadline.map(|it| it.saturating_duration_since(Instant::now()));
         if left.is_some_and(|left| left.is_zero()) {
-            return Err(KeyError::Locked { key: lock.key.clone(), holder: held_by });
+            return Err(KeyError::Locked { key: lock.key.clone(), holder: held_by.name });
         }
-        match next_attempt(session, lock, value, left).await {
+        match next_attempt(session, claim, left).await {
             Ok(Ok(held)) => return Ok(held),
             Ok(Err(holder)) => held_by = holder,
             // The machines may be restarting.
@@ -143,23 +172,22 @@ async fn acquire<'a>(
     }
 }
 
-/// Tries to create the key. If it exists, waits for an event that removes it. The events are counted
-/// from before the attempt, so that none is missed.
+/// Tries to take the lock. If it is held, waits for an event that removes the holder's key. The events
+/// are counted from before the attempt, so that none is missed.
 async fn next_attempt<'a>(
     session: &mut Session,
-    lock: &'a Lock,
-    value: &'a str,
+    claim: &'a Claim<'a>,
     left: Option<Duration>,
-) -> Result<Result<Held<'a>, String>, KeyError> {
-    let watch = path_of("/v1/watch", &lock.key, &[]);
+) -> Result<Result<Held<'a>, Holder>, KeyError> {
+    let watch = path_of("/v1/watch", &claim.lock.key, &[]);
     let now = session.send(Method::HEAD, &watch, "").await?;
     let after = now.header("x-etcd-event").to_owned();
-    let held_by = match try_acquire(session, lock, value).await? {
+    let held_by = match try_acquire(session, claim).await? {
         Ok(held) => return Ok(Ok(held)),
         Err(holder) => holder,
     };
     let wait = left.map_or(ATTEMPT_INTERVAL, |left| left.min(ATTEMPT_INTERVAL));
-    wait_for_removal(session, &lock.key, after, Instant::now() + wait).await?;
+    wait_for_removal(session, &held_by.key, after, Instant::now() + wait).await?;
     Ok(Err(held_by))
 }
 
@@ -190,45 +218,92 @@ async fn wait_for_removal(
     }
 }
 
-/// Creates the key; returns the value of another holder if it exists.
+/// Takes the lock, or returns the client that holds it. Unless it succeeds, nothing of the claim stays.
 async fn try_acquire<'a>(
     session: &mut Session,
-    lock: &'a Lock,
-    value: &'a str,
-) -> Result<Result<Held<'a>, String>, KeyError> {
+    claim: &'a Claim<'a>,
+) -> Result<Result<Held<'a>, Holder>, KeyError> {
+    let (lock, sent, lease) = (claim.lock, Instant::now(), LeaseId::random_positive());
+    claim.lease.set(Some(lease));
+    if !queue::grant(session, lease, lock.lifetime(), &lock.key).await? {
+        claim.lease.set(None);
+    }
+    let token = match create_key(session, claim).await {
+        Ok(Ok(token)) => token,
+        Ok(Err(holder)) => {
+            leave_queues(session, claim).await;
+            return Ok(Err(holder));
+        }
+        Err(error) => {
+            leave_queues(session, claim).await;
+            return Err(error);
+        }
+    };
+    let held = Held { claim, token, until: Cell::new(sent + lock.lifetime()) };
+    let holder = enter_queues(session, &held).await;
+    if !matches!(holder, Ok(None)) {
+        release(session, claim).await;
+    }
+    Ok(holder?.map_or(Ok(held), Err))
+}
+
+/// Creates the key, and returns the index of that. Returns the holder if the key exists, or has a queue.
+async fn create_key(
+    session: &mut Session,
+    claim: &Claim<'_>,
+) -> Result<Result<u64, Holder>, KeyError> {
     #[derive(Deserialize)]
     struct Created {
         index: u64,
     }
+    let (Lock { key, ttl, .. }, mut retries) = (claim.lock, 0);
     loop {
-        let sent = Instant::now();
-        let bytes = value.as_bytes().to_vec();
-        let reply = put(session, &lock.key, bytes, Some(lock.ttl), &Condition::Absent).await?;
-        if reply.is_ok() {
-            let Created { index: token } = serde_json::from_slice(&reply.body)?;
-            // Without another machine, the lock would be lost with the one in use. This takes time
-            // from the lock, so it comes before the check.
-            session.learn_machines().await;
-            let until = sent + lock.lifetime();
-            if until - lock.grace() <= Instant::now() {
-                // The key may have expired before its answer came, as in an election.
-                release(session, lock, value).await;
-                let why = format!("the answer took too long for a lock of {} s", lock.ttl);
-                return Err(KeyError::Unreachable(why));
+        let value = claim.value.as_bytes().to_vec();
+        let reply = put(session, key, value, Some(*ttl), &Condition::Absent).await?;
+        match reply.code() {
+            _ if reply.is_ok() => {
+                return Ok(Ok(serde_json::from_slice::<Created>(&reply.body)?.index));
             }
-            return Ok(Ok(Held { lock, value, token, until: Cell::new(until) }));
-        }
-        if reply.code() != "key-exists" {
-            return Err(KeyError::of_reply(&reply, &lock.key));
-        }
-        match read_holder(session, &lock.key).await? {
-            // An earlier attempt, whose answer was lost, has created it. Its index is unknown.
-            Some(holder) if holder == value => release(session, lock, value).await,
-            Some(holder) => return Ok(Err(holder)),
-            // It has expired meanwhile.
-            None => {}
+            "key-exists" => match read_holder(session, key).await? {
+                // An earlier attempt, whose answer was lost, has created it. Its index is unknown.
+                Some(name) if name == claim.value => delete_key(session, claim).await,
+                Some(name) => return Ok(Err(Holder { key: key.clone(), name })),
+                // It has expired meanwhile.
+                None => {}
+            },
+            "not-a-file" if retries < MAX_DIRECTORY_RETRIES => {
+                match queue::holder(session, key.as_str()).await? {
+                    Some(holder) => return Ok(Err(holder)),
+                    None => retries += 1,
+                }
+            }
+            _ => return Err(KeyError::of_reply(&reply, key)),
         }
     }
+}
+
+/// Takes the places in the queues, once the key is created. Returns the holder if one was not empty.
+async fn enter_queues(session: &mut Session, held: &Held<'_>) -> Result<Option<Holder>, KeyError> {
+    let lock = held.claim.lock;
+    let is_late = || held.until.get() - lock.grace() <= Instant::now();
+    if let Some(lease) = held.claim.lease.get() {
+        for name in lock.queues() {
+            match queue::enter(session, (name, lease), &lock.key).await {
+                Ok(None) => {}
+                Err(_) if is_late() => break,
+                entered => return entered,
+            }
+        }
+    }
+    // Without another machine, the lock would be lost with the one in use. This takes time from the
+    // lock, so it comes before the check.
+    session.learn_machines().await;
+    if is_late() {
+        // The key may have expired before its answer came, as in an election.
+        let why = format!("the answer took too long for a lock of {} s", lock.ttl);
+        return Err(KeyError::Unreachable(why));
+    }
+    Ok(None)
 }
 
 /// Returns the value of the key; `None` if it does not exist.
@@ -252,11 +327,12 @@ async fn run(
     held: &Held<'_>,
     signals: &mut Signals,
 ) -> Result<u8, KeyError> {
-    let mut command = command(&held.lock.command);
-    command.env("ETCD_LOCK_KEY", held.lock.key.as_str());
+    let lock = held.claim.lock;
+    let mut command = command(&lock.command);
+    command.env("ETCD_LOCK_KEY", lock.key.as_str());
     command.env("ETCD_LOCK_TOKEN", held.token.to_string());
     let mut running = Running::start(command)?;
-    let grace = held.lock.grace();
+    let grace = lock.grace();
     let mut renewing = pin!(renew(session, held));
     let why = loop {
         let warned = held.until.get() - grace;
@@ -274,12 +350,12 @@ async fn run(
     // If the key belongs to another client already, each moment counts.
     let kill_at = (held.until.get() - grace / 5).min(Instant::now() + grace);
     running.end(kill_at).await?;
-    Err(KeyError::LockLost { key: held.lock.key.clone(), why })
+    Err(KeyError::LockLost { key: lock.key.clone(), why })
 }
 
 /// Renews the lock for as long as it is held. Returns why it is lost.
 async fn renew(session: &mut Session, held: &Held<'_>) -> String {
-    let ttl = held.lock.lifetime();
+    let ttl = held.claim.lock.lifetime();
     // Two machines can be asked before the command has to be ended.
     let limit = (ttl / 6).min(Duration::from_secs(8));
     let mut can_refresh = true;
@@ -288,9 +364,15 @@ async fn renew(session: &mut Session, held: &Held<'_>) -> String {
     loop {
         sleep_until(next).await;
         let sent = Instant::now();
-        let reply = send_renewal(session, held, can_refresh, limit).await;
+        // The lease first, so that it ends before the key.
+        let has_places = keep_places(session, held.claim, limit).await;
+        if has_places == Some(false) {
+            return "its lease has ended".to_owned();
+        }
+        let reply = send_renewal(session, held.claim, can_refresh, limit).await;
         next = Instant::now() + ttl / 20;
         match reply {
+            Ok(reply) if reply.is_ok() && has_places.is_none() => {}
             Ok(reply) if reply.is_ok() => {
                 held.until.set(sent + ttl);
                 next = sent + ttl / 3;
@@ -311,6 +393,18 @@ async fn renew(session: &mut Session, held: &Held<'_>) -> String {
     }
 }
 
+/// Renews the places in the queues. Returns whether they are still held; `None` if that is unknown.
+async fn keep_places(session: &mut Session, claim: &Claim<'_>, limit: Duration) -> Option<bool> {
+    let Some(lease) = claim.lease.get() else { return Some(true) };
+    let why = match queue::keep_alive(session, lease, limit).await {
+        Ok(Ok(is_alive)) => return Some(is_alive),
+        Ok(Err(reply)) => reply.text(),
+        Err(error) => ErrorChain(&error).to_string(),
+    };
+    tracing::warn!("cannot renew the lease of the lock: {why}");
+    None
+}
+
 /// Returns whether a machine refuses a renewal that it may accept in another form.
 fn is_not_understood(reply: &Reply) -> bool {
     reply.status.is_client_error() && reply.status != StatusCode::TOO_MANY_REQUESTS
@@ -319,19 +413,34 @@ fn is_not_understood(reply: &Reply) -> bool {
 /// Renews the deadline alone, which wakes no watches, or sets the key again.
 async fn send_renewal(
     session: &mut Session,
-    held: &Held<'_>,
+    Claim { lock, value, .. }: &Claim<'_>,
     is_refresh: bool,
     limit: Duration,
 ) -> Result<Reply, ClientError> {
-    let ttl = held.lock.ttl.to_string();
-    let what = if is_refresh { ("refresh", "true") } else { ("value", held.value) };
-    let fields = [what, ("ttl", &ttl), ("prevValue", held.value)];
-    let path = path_of("/v1/keys", &held.lock.key, &fields.map(|(name, it)| (name, Some(it))));
+    let ttl = lock.ttl.to_string();
+    let what = if is_refresh { ("refresh", "true") } else { ("value", &**value) };
+    let fields = [what, ("ttl", &ttl), ("prevValue", value)];
+    let path = path_of("/v1/keys", &lock.key, &fields.map(|(name, it)| (name, Some(it))));
     session.send_within(limit, Method::PUT, &path, "").await
 }
 
-/// Deletes the key if it still belongs to this holder. If that fails, the key expires.
-async fn release(session: &mut Session, lock: &Lock, value: &str) {
+/// Ends the lease of a claim. If that fails, it expires.
+async fn leave_queues(session: &mut Session, claim: &Claim<'_>) {
+    let Some(lease) = claim.lease.get() else { return };
+    if let Ok(Err(error)) = timeout(RELEASE_LIMIT, queue::revoke(session, lease)).await {
+        tracing::debug!("cannot revoke the lease of the lock: {}", ErrorChain(&error));
+    }
+    claim.lease.set(None);
+}
+
+/// Leaves the queues, and deletes the key if it still belongs to this holder. If that fails, the key
+/// expires.
+async fn release(session: &mut Session, claim: &Claim<'_>) {
+    leave_queues(session, claim).await;
+    delete_key(session, claim).await;
+}
+
+async fn delete_key(session: &mut Session, Claim { lock, value, .. }: &Claim<'_>) {
     let path = path_of("/v1/keys", &lock.key, &[("prevValue", Some(value))]);
     let failed = match timeout(RELEASE_LIMIT, session.send(Method::DELETE, &path, "")).await {
         Ok(Ok(reply)) if reply.is_ok() => return,
@@ -361,7 +470,13 @@ mod tests {
     fn clock_can_count_every_ttl() {
         let key = KeyPath::clean("/lock").unwrap();
         for (ttl, lifetime) in [(1, 1), (LONGEST_TTL, LONGEST_TTL), (u64::MAX, LONGEST_TTL)] {
-            let lock = Lock { key: key.clone(), ttl, wait: None, command: Vec::new() };
+            let lock = Lock {
+                key: key.clone(),
+                name: String::new(),
+                ttl,
+                wait: None,
+                command: Vec::new(),
+            };
             assert_eq!(lock.lifetime().as_secs(), lifetime);
             assert!(Instant::now() + lock.lifetime() > Instant::now());
         }
