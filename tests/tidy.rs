@@ -86,8 +86,13 @@ const UPWARDS_IN_THE_LOG: &[(&str, &str)] = &[
     ("wal/backfill.rs", "testing/fixtures.rs"),
 ];
 
-/// The Rust files below a folder.
+/// The Rust files below a folder, at least one.
 fn files(below: &str) -> Vec<PathBuf> {
+    files_where(below, |path| path.extension().is_some_and(|extension| extension == "rs"))
+}
+
+/// The wanted files below a folder, at least one.
+fn files_where(below: &str, is_wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut open = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(below)];
     while let Some(dir) = open.pop() {
@@ -95,11 +100,12 @@ fn files(below: &str) -> Vec<PathBuf> {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 open.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else if is_wanted(&path) {
                 found.push(path);
             }
         }
     }
+    assert!(!found.is_empty(), "{below}: no file to check");
     found
 }
 
@@ -172,7 +178,7 @@ fn scripts_begin_with_their_claim_and_are_short() {
     for below in
         ["log/tests/scripts", "log/tests/faults", "projections/tests/scripts", "tests/scripts"]
     {
-        for path in files(below) {
+        for path in files_where(below, |_| true) {
             let text = fs::read_to_string(&path).unwrap();
             assert!(text.starts_with("# "), "{}", path.display());
             assert!(text.lines().count() <= 80, "{}", path.display());
@@ -234,9 +240,11 @@ fn dependencies_have_a_reason_in_the_manifest() {
     let (dependencies, _) = rest.split_once("\n[").unwrap();
     let wanted =
         ["chrono", "clap", "hyper", "okaywal", "serde", "serde_json", "tokio", "tokio-stream"];
-    for line in
-        dependencies.lines().filter(|line| line.contains(" = ") && !line.contains("path = "))
-    {
+    let lines =
+        dependencies.lines().filter(|line| line.contains(" = ") && !line.contains("path = "));
+    let lines: Vec<_> = lines.collect();
+    assert!(lines.len() > wanted.len(), "{lines:?}");
+    for line in lines {
         let name = line.split(' ').next().unwrap();
         assert!(wanted.contains(&name) || line.contains(" # "), "{line}");
     }

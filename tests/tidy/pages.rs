@@ -9,6 +9,7 @@ use clap::{Command, CommandFactory as _};
 use etcd::cli::Cli;
 
 use crate::documentation::{PAGES, blocks};
+use crate::files_where;
 
 /// Flags of other programs that the pages name outside of a command.
 const FOREIGN_FLAGS: &[&str] =
@@ -20,11 +21,12 @@ pub(crate) fn read(page: &str) -> String {
 
 #[test]
 fn links_in_the_documentation_are_valid() {
-    let mut errors = Vec::new();
+    let (mut links, mut errors) = (0, Vec::new());
     for page in PAGES {
         let text = without_code(&read(page));
         let folder = Path::new(page).parent().unwrap();
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+            links += 1;
             let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if path.is_empty() { page.into() } else { folder.join(path) };
             let is_valid = link.contains("://")
@@ -36,6 +38,7 @@ fn links_in_the_documentation_are_valid() {
             }
         }
     }
+    assert!(links > 100, "the pages have {links} links");
     assert!(errors.is_empty(), "broken links:\n{}", errors.join("\n"));
 }
 
@@ -43,10 +46,11 @@ fn links_in_the_documentation_are_valid() {
 fn commands_and_flags_in_the_documentation_exist() {
     let mut cli = Cli::command();
     cli.build();
-    let mut errors = Vec::new();
+    let (mut named, mut errors) = (0, Vec::new());
     for page in PAGES {
         let text = read(page);
         for line in code(&text) {
+            named += commands(&line).count();
             let found = commands(&line).find_map(|words| error_in(&cli, &words));
             let flag = line.split([' ', '=']).next().unwrap_or_default();
             let is_known = FOREIGN_FLAGS.contains(&flag) || has_anywhere(&cli, flag);
@@ -56,6 +60,7 @@ fn commands_and_flags_in_the_documentation_exist() {
             errors.extend(error);
         }
     }
+    assert!(named > 100, "the pages name {named} commands");
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
@@ -162,11 +167,9 @@ fn anchors(page: &str) -> BTreeSet<String> {
 
 #[test]
 fn documentation_pages_are_listed() {
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")).unwrap() {
-        let path = entry.unwrap().path();
+    for path in files_where("docs", |path| path.extension().is_some_and(|end| end == "md")) {
         let page = format!("docs/{}", path.file_name().unwrap().display());
-        let is_page = path.extension().is_some_and(|extension| extension == "md");
-        assert!(!is_page || PAGES.contains(&&*page), "{page}");
+        assert!(PAGES.contains(&&*page), "{page}");
     }
 }
 
