@@ -134,10 +134,14 @@ impl Recorded {
 
     /// # Panics
     ///
-    /// If a request takes 10 % more instructions than recorded.
+    /// If a request takes 10 % more instructions than recorded, or only others have a figure.
     fn check(&self, counted: &BTreeMap<&str, u64>) {
         for (id, instructions) in counted {
             let Some(recorded) = self.get(id) else {
+                assert!(
+                    !self.text.contains(&format!("{ARCH} {BUILD} ")),
+                    "this build has figures, but none of {id}; -- --write records it"
+                );
                 println!("no figure of {id} is recorded for {ARCH}; -- --write records it");
                 continue;
             };

@@ -252,6 +252,7 @@ fn damage_in_deleted_history_is_ignored() {
         }
     };
     let forgotten = before.iter().map(|(_, path)| path).filter(|path| **path < kept[0]);
+    assert!(forgotten.clone().next().is_some(), "retention has deleted no file");
     for damaged in forgotten {
         restore(damaged);
         open(Retain::Bytes(0)).unwrap().close().unwrap();

@@ -51,6 +51,7 @@ fn sealed(dir: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(dir.join("archive")).unwrap().map(|file| file.unwrap().path());
     let mut sealed: Vec<_> =
         files.filter(|path| path.extension().is_some_and(|end| end == "sealed")).collect();
+    assert!(!sealed.is_empty(), "no file is sealed");
     sealed.sort();
     sealed
 }
@@ -186,8 +187,9 @@ fn recording_equals_directory_and_needs_an_end_marker() {
     let path = dir.path().join("log.jsonl");
     fs::write(&path, lines.join("\n")).unwrap();
     let mut recorded = History::open(&path).unwrap().into_iter();
-    let same = recorded.by_ref().map(Result::unwrap).zip(&batches);
-    assert!(same.into_iter().all(|(found, batch)| found.index == batch.index
+    let replayed: Vec<_> = recorded.by_ref().map(Result::unwrap).collect();
+    assert_eq!(replayed.len(), batches.len());
+    assert!(replayed.iter().zip(&batches).all(|(found, batch)| found.index == batch.index
         && found.batch == batch.batch
         && found.entry.is_none()));
     assert_eq!(recorded.end(), Some(end));

@@ -311,6 +311,7 @@ mod tests {
     fn every_verb_of_the_log_has_an_example() {
         let cli = Cli::command();
         let log = cli.find_subcommand("log").unwrap();
+        assert!(log.has_subcommands());
         for verb in log.get_subcommands() {
             let (name, help) = (verb.get_name(), verb.get_after_help());
             let help = help.map(ToString::to_string).unwrap_or_default();

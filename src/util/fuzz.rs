@@ -57,7 +57,8 @@ pub(crate) fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(
         let _guard = PrintOnPanic { seed, input: valid };
         target(valid);
     }
-    while begun.elapsed() < lasts {
+    // At least one round, also on a busy computer.
+    loop {
         for _ in 0..64 {
             let input = mutator.make();
             {
@@ -65,6 +66,9 @@ pub(crate) fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(
                 target(&input);
             }
             mutator.keep(input);
+        }
+        if begun.elapsed() >= lasts {
+            break;
         }
     }
 }

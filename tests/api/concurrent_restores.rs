@@ -101,6 +101,7 @@ fn concurrent_restores_are_executed_one_after_the_other() {
         }
     }
     let all = changing.len();
+    assert!(all > 0, "no restore changed a key");
     changing.sort_unstable();
     changing.dedup();
     assert_eq!(changing.len(), all, "each restore has its own index: {first:?}");

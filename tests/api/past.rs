@@ -299,6 +299,7 @@ fn head_request_about_the_past_gets_the_headers_of_get() {
 fn times_may_have_any_time_zone() {
     let (_dir, server) = with_history();
     let lines = server.get("/v1/history/p?recursive=true").body;
+    assert!(!lines.is_empty(), "the history has no event");
     for line in lines.lines().map(json) {
         let (index, time) = (line["index"].as_u64().unwrap(), line["time"].as_str().unwrap());
         let then = DateTime::parse_from_rfc3339(time).unwrap();

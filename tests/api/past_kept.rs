@@ -38,7 +38,9 @@ fn answers(server: &Server) -> Vec<String> {
 
 fn event_files(dir: &Path) -> Vec<std::path::PathBuf> {
     let entries = fs::read_dir(dir.join("events")).unwrap();
-    entries.map(|entry| entry.unwrap().path()).collect()
+    let files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    assert!(!files.is_empty(), "the event store has no file");
+    files
 }
 
 #[test]

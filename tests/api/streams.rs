@@ -74,6 +74,7 @@ fn filtered_watch_returns_the_matching_events_of_a_full_watch() {
             let wanted = all.iter().filter(|line| fits(line, children, actions));
             let wanted: Vec<_> = wanted.cloned().collect();
             let fields = format!("children={children}&action={actions}");
+            assert!(!wanted.is_empty(), "no event matches {fields}");
             let stream = format!("/v1/watch/d?stream=true&after=0&{fields}");
             let given: Vec<_> = server.lines(&stream, &[]).take(wanted.len()).collect();
             let given: Vec<_> = given.iter().map(|line| json(line)).collect();

@@ -369,6 +369,7 @@ fn check_writes(shared: &Shared, seen: &[String]) {
         let (answer, _) = line.split_once(",\"event\":").unwrap();
         *events.entry(format!("{answer}}}\n")).or_default() += 1;
     }
+    assert!(!shared.acknowledged.lock().unwrap().is_empty(), "no write was acknowledged");
     for answer in shared.acknowledged.lock().unwrap().iter() {
         assert_eq!(events.get(answer), Some(&1), "{answer}");
     }
@@ -381,6 +382,7 @@ fn check_writes(shared: &Shared, seen: &[String]) {
         assert!(values.insert(value.to_owned()), "{value} was written twice");
         assert!(written.contains(value), "{value} is in an event, but was not written");
     }
+    assert!(!values.is_empty(), "no event has a value of a client");
 }
 
 /// Whether an event belongs to a key that the clients write.

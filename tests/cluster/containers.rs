@@ -11,7 +11,10 @@ const COMPOSE: &str = include_str!("../../ops/compose.yml");
 /// Returns the arguments of the machine in a file, which stand on lines of their own.
 fn arguments(file: &str) -> Vec<String> {
     let lines = file.lines().map(str::trim);
-    lines.filter_map(|line| line.strip_prefix("- --")).map(|line| format!("--{line}")).collect()
+    let flags = lines.filter_map(|line| line.strip_prefix("- --"));
+    let arguments: Vec<_> = flags.map(|flag| format!("--{flag}")).collect();
+    assert!(!arguments.is_empty(), "no arguments in {file}");
+    arguments
 }
 
 /// Returns the value of a key, which may occur only once.

@@ -407,6 +407,7 @@ fn running_member_cannot_be_redirected_by_a_forger() {
             assert!(forger.ask(&request, &[]).is_ok());
             let list = cluster.server(leader).get("/v1/machines?detail=true").body;
             let list: Vec<serde_json::Value> = serde_json::from_str(&list).unwrap();
+            assert!(!list.is_empty(), "no machine is listed");
             assert!(list.iter().all(|machine| machine["role"] != "unreachable"), "{list:?}");
         }
         let machine = described(address);

@@ -122,8 +122,9 @@ fn lost_machine_is_restored_with_its_history() {
     fs::create_dir(&owned).unwrap();
     if chown(&owned, Some(12345), Some(12345)).is_ok() {
         assert!(run(&["restore", text(&machine), "-d", text(&owned)]).0);
-        let mut files = fs::read_dir(owned.join("archive")).unwrap().map(|file| file.unwrap());
-        assert!(files.all(|file| file.metadata().unwrap().uid() == 12345));
+        let files = entries(&owned.join("archive"));
+        assert!(!files.is_empty(), "no file was restored");
+        assert!(files.iter().all(|file| file.metadata().unwrap().uid() == 12345));
     }
     let (is_good, printed) = run(&["backup", "verify", &format!("{}/", text(&machine))]);
     assert!(is_good && printed.starts_with(&format!("{}:\ngood: ", text(&machine))), "{printed}");

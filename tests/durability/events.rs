@@ -44,6 +44,7 @@ fn stopped() -> (TempDir, Vec<String>) {
     }
     eventually("the first events in a file", || has_first(dir.path()));
     let seen = old_watch(&server);
+    assert!(!seen.is_empty(), "the watch returns no event");
     assert!(server.stop("-TERM").0.success());
     (dir, seen)
 }
@@ -66,7 +67,9 @@ fn lost_event_store_is_rebuilt() {
 fn damaged_event_files_are_ignored() {
     let (dir, seen) = stopped();
     for at in [3, 60, 200, 1000] {
-        for path in files(dir.path()) {
+        let paths = files(dir.path());
+        assert!(!paths.is_empty(), "no file to damage at byte {at}");
+        for path in paths {
             let mut bytes = fs::read(&path).unwrap();
             let at = at % bytes.len();
             bytes[at] ^= 4;
@@ -74,6 +77,7 @@ fn damaged_event_files_are_ignored() {
         }
         let server = Server::start_with(dir.path(), &ARGS);
         assert_eq!(old_watch(&server), seen);
+        eventually("the first events in a file again", || has_first(dir.path()));
         assert!(server.stop("-TERM").0.success());
     }
 }

@@ -84,6 +84,7 @@ fn replay_from_any_checkpoint_leads_to_the_same_state() {
     assert!(!recordings.is_empty());
     for recording in recordings {
         let batches = load(&recording).unwrap();
+        assert!(!batches.is_empty(), "{}: no batch", recording.display());
         let whole = describe(&replay(&batches, u64::MAX)).unwrap();
         for at in 0..batches.len() {
             let mut state = State::new(RING);

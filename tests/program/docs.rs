@@ -33,16 +33,22 @@ use shell::{Shell, each_word};
 fn documented_commands_print_the_documented_output() {
     let one = env::var("PAGE").ok();
     let mut differing = Vec::new();
-    for page in PAGES.iter().filter(|page| one.as_ref().is_none_or(|one| one == *page)) {
+    let pages: Vec<_> =
+        PAGES.iter().filter(|page| one.as_ref().is_none_or(|one| one == *page)).collect();
+    assert!(!pages.is_empty(), "PAGE must be one of {PAGES:?}");
+    let mut blocks_run = 0;
+    for page in pages {
         limit::begin();
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
         let text = fs::read_to_string(&path).unwrap();
+        blocks_run += blocks_to_run(&text).len();
         let differences = run(&text);
         if env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(&path, with(&text, &differences)).unwrap();
         }
         differing.extend(differences.iter().map(|it| format!("{page}:{}", it.report())));
     }
+    assert!(blocks_run > 0, "there is no command to run");
     assert!(differing.is_empty(), "{}", differing.join("\n"));
 }
 
@@ -70,8 +76,7 @@ impl Difference<'_> {
 /// Runs the commands of a page. Returns those whose output differs.
 fn run(page: &str) -> Vec<Difference<'_>> {
     let (mut shell, mut differences) = (None, Vec::new());
-    let all = blocks(page).into_iter().filter(|block| block.language == "console");
-    for block in all.filter(|block| !block.mark.starts_with("not run: ")) {
+    for block in blocks_to_run(page) {
         match block.mark {
             "" => {}
             "fresh node" | "no node" => shell = None,
@@ -98,6 +103,12 @@ fn run(page: &str) -> Vec<Difference<'_>> {
         }
     }
     differences
+}
+
+/// Returns the blocks of a page whose commands are run.
+fn blocks_to_run(page: &str) -> Vec<Block<'_>> {
+    let all = blocks(page).into_iter().filter(|block| block.language == "console");
+    all.filter(|block| !block.mark.starts_with("not run: ")).collect()
 }
 
 /// Splits a block into commands.

@@ -389,6 +389,7 @@ fn verify_accepts_an_undamaged_log() {
 fn log_tools_do_not_change_the_directory() {
     let dir = stopped();
     let before = contents(dir.path());
+    assert!(!before.is_empty(), "the machine has left no file");
     for args in [&["show"][..], &["show", "--json"], &["replay"], &["verify"], &["export"]] {
         tool(args, dir.path());
     }

@@ -246,6 +246,7 @@ impl Cluster {
 
     /// The running machines.
     pub fn running(&self) -> impl Iterator<Item = &Server> {
+        assert!(self.servers.iter().any(Option::is_some), "no machine is running");
         self.servers.iter().flatten()
     }
 

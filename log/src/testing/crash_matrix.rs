@@ -299,6 +299,7 @@ fn crash_while_opening_loses_no_acknowledged_write() {
             open_and_crash(&image.after(crash), work.dir.path(), possible);
         }
     }
+    assert!(acknowledged > 0, "no write was acknowledged");
 }
 
 fn open_and_crash(found: &BTreeMap<PathBuf, Vec<u8>>, root: &Path, possible: &[Model]) {
@@ -336,6 +337,7 @@ fn simulated_disk_has_the_contents_of_the_real_one() {
         .map(|file| file.unwrap().path())
         .map(|path| (path.clone(), fs::read(path).unwrap()))
         .collect();
+    assert!(!real.is_empty(), "the log has no file");
     let simulated = image.after(Crash::KeepsAll);
     assert_eq!(real.keys().collect::<Vec<_>>(), simulated.keys().collect::<Vec<_>>());
     for (path, content) in &real {

@@ -115,6 +115,10 @@ fn blocks_without_the_key_are_skipped() {
     let others = blocks.iter().filter(|block| {
         wanted.iter().all(|it| it.position <= block.before || it.position > block.after)
     });
+    assert!(
+        !wanted.is_empty() && others.clone().next().is_some(),
+        "blocks with and without the key"
+    );
     for block in others {
         file.write(b"?", block.offset + u64::from(block.length) - 1).unwrap();
     }

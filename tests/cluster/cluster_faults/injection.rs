@@ -55,6 +55,8 @@ pub(crate) fn inject_all(
     shared: &Shared,
     faults: impl IntoIterator<Item = (Fault, Target)>,
 ) {
+    let mut faults = faults.into_iter().peekable();
+    assert!(faults.peek().is_some(), "there is no fault to inject");
     for fault in faults {
         inject(cluster, shared, fault);
     }

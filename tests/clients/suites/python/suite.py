@@ -71,8 +71,10 @@ def start_tests(venv, etcdctl, files_with_port, arguments):
 def read_results(report, library, status):
     # 1: tests failed. 5: none was selected.
     assert status in (0, 1) or (ONLY and status == 5), f"pytest failed: see {library}.log"
-    for case in ElementTree.parse(f"{library}/results.xml").iter("testcase"):
-        if case.find("skipped") is None:
-            problems = [problem.text for problem in case if problem.tag in ("failure", "error")]
-            group = case.get("classname").rpartition(".")[2]
-            report.add(f"{library}.{group}.{case.get('name')}", not problems, "\n".join(problems))
+    cases = ElementTree.parse(f"{library}/results.xml").iter("testcase")
+    cases = [case for case in cases if case.find("skipped") is None]
+    assert cases or ONLY, f"no test of {library} ran: see {library}.log"
+    for case in cases:
+        problems = [problem.text for problem in case if problem.tag in ("failure", "error")]
+        group = case.get("classname").rpartition(".")[2]
+        report.add(f"{library}.{group}.{case.get('name')}", not problems, "\n".join(problems))

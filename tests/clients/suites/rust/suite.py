@@ -18,7 +18,9 @@ def run(report):
     directory = install.once("etcd-client", build, VERSION, TARGETS)
     for program in (directory / target for target in TARGETS):
         # The crate ignores its tests of RangeStream and MemberAdd.
-        for test in selected(sorted(list_tests(program) - list_tests(program, "--ignored"))):
+        tests = list_tests(program) - list_tests(program, "--ignored")
+        assert tests, f"{program.name} has no tests"
+        for test in selected(sorted(tests)):
             cluster = Cluster(size=1, name=f"{test}-")
             # The crate's CI creates this user.
             cluster.call("auth/user/add", name="root", password="rootpwd")
