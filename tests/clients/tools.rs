@@ -28,8 +28,8 @@ fn reference() -> Option<&'static Path> {
     static PROGRAM: OnceLock<Option<PathBuf>> = OnceLock::new();
     let program = PROGRAM.get_or_init(|| provide("reference/build.sh")).as_deref();
     if program.is_none() {
-        assert!(std::env::var_os("CI").is_none(), "etcd 3.7 cannot be built: Go is missing");
-        eprintln!("skipped: etcd 3.7 cannot be built: Go is missing");
+        assert!(std::env::var_os("CI").is_none(), "etcd 3.7 cannot be built: it needs Go 1.26");
+        eprintln!("skipped: etcd 3.7 cannot be built: it needs Go 1.26");
     }
     program
 }

@@ -299,7 +299,8 @@ fn simulate(seed: u64) -> World {
 }
 
 fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
 /// Runs one seed, `SIM_SEED` if it is set, and prints its trace.
@@ -345,11 +346,14 @@ fn stderr_of(test: &str, seed: u64, process: &mut Command) -> Vec<String> {
     let output = process.output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{test}, seed {seed}, failed:\n{log}");
+    // A name that matches no test succeeds, too.
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "no test {test}");
     log.lines().map(str::to_owned).collect()
 }
 
 /// Runs a function for this many seeds, from `SIM_FIRST` on if it is set, on all cores.
 fn with_each_seed(seeds: u64, run: impl Fn(u64) + Sync) {
+    assert!(seeds > 0, "SIM_SEEDS is 0");
     let first = number("SIM_FIRST").unwrap_or(1);
     let next = AtomicU64::new(first);
     let run_some = || {
@@ -421,6 +425,7 @@ fn same_seed_gives_the_same_run() {
         assert_eq!(one, other);
     }
     assert_eq!(first.len(), second.len());
+    assert!(!first.is_empty(), "the runs have no trace");
 }
 
 /// A writer that collects the log lines.
