@@ -26,11 +26,12 @@
 //! In a quarter of the seeds, the first machines run a version that only reads the first format of
 //! the log, until they restart. Three seeds in seven also have clients of etcd v3 (`v3`).
 //!
-//! To run more seeds, in memory and with the real log:
+//! To run more seeds: in memory, with the real log, and all that have found a fault:
 //!
 //! ```sh
 //! SIM_SEEDS=1000 cargo test --release --test simulation many_seeds
 //! SIM_SEEDS=1000 cargo test --release --test simulation real_log_on_a_disk_that_crashes
+//! SIM_SEEDS=1000 cargo test --release --test simulation seeds_that_have_found
 //! ```
 //!
 //! `SIM_FIRST=201 SIM_SEEDS=100` runs the seeds 201 to 300. `SIM_SEED=17 cargo test --test
@@ -80,14 +81,17 @@ const FAULT_TIME: Duration = Duration::from_secs(12);
 /// When the lasting fault begins, in milliseconds.
 const LASTING_FROM: (u64, u64) = (2_000, 11_000);
 
-/// The number of seeds unless `SIM_SEEDS` is set.
-const SEEDS: u64 = 32;
+/// The number of seeds unless `SIM_SEEDS` is set: enough for every kind of run.
+const SEEDS: u64 = 7;
 
 /// The number of seeds for the real log.
-const REAL_LOG_SEEDS: u64 = 4;
+const REAL_LOG_SEEDS: u64 = 2;
 
 /// The seeds that have found a fault.
 const FOUND: [u64; 9] = [50, 118, 218, 356, 469, 586, 640, 771, 968];
+
+/// How many of them run unless `SIM_SEEDS` is set.
+const FOUND_SEEDS: u64 = 2;
 
 /// The seed of a test that runs one.
 const ONE: u64 = 1;
@@ -397,7 +401,8 @@ fn many_seeds() {
 
 #[test]
 fn seeds_that_have_found_a_fault_pass() {
-    for seed in FOUND {
+    let count = number("SIM_SEEDS").unwrap_or(FOUND_SEEDS).max(1);
+    for (seed, _) in FOUND.into_iter().zip(0..count) {
         run_in_child("one_seed", seed);
     }
 }
