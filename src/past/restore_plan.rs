@@ -96,6 +96,9 @@ impl Target<'_> {
 impl<'a> Planner<'a> {
     /// Returns the change of a key; `None` if it does not differ.
     fn target(&self, key: &'a KeyPath) -> Option<Target<'a>> {
+        if is_place_in_queue(self.then, key) {
+            return None;
+        }
         let (now, then) = (file(self.now, key), file(self.then, key));
         let set = then.and_then(|(value, deadline)| match deadline {
             Some(deadline) => Some((value, self.ttl(deadline)?)),
@@ -163,6 +166,13 @@ impl<'a> Planner<'a> {
         }
         made.into_iter().map(|(_, directory)| directory)
     }
+}
+
+/// Returns whether a key is named after its own lease, as those of locks and elections are. It would
+/// come back without the lease, and hold its lock for ever.
+fn is_place_in_queue(tree: &KeyTree, key: &KeyPath) -> bool {
+    let lease = tree.key_value(key).and_then(|found| found.lease);
+    lease.is_some_and(|lease| key.name() == format!("{:x}", lease.0))
 }
 
 /// Returns the value and the deadline of a file, if it exists.

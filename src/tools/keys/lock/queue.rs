@@ -7,7 +7,7 @@
 //!
 //! The holder of the key also takes a place, so that these clients wait for it. It does not wait in
 //! the queue: a place makes `/x` a directory, on which `etcd lock` up to 0.5.4 fails instead of
-//! waiting. For the same reason, the place ends before the key.
+//! waiting. For the same reason, the place is removed before the key, and renewed before it.
 
 use std::time::Duration;
 
