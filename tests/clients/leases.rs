@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use crate::caller::{Caller, bytes, number, revision};
 use crate::support::cluster::Cluster;
+use crate::support::users::{ALICE, enable_auth};
 use crate::support::{Server, StopOnDrop, eventually};
 
 /// A client that takes a later revision for that of its write sees writes in an impossible order.
@@ -82,4 +83,22 @@ fn new_leader_extends_the_leases_although_nothing_is_written() {
     cluster.kill(leader);
     let path = format!("/v1/history{}", lease_key(LeaseId(7)));
     eventually("the extension", || cluster.server(stays).get(&path).body.lines().count() > 1);
+}
+
+/// A copy would keep them for ever otherwise. The user may not read the leases themselves.
+#[test]
+fn listing_for_a_copy_has_the_expirations_of_leases() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let caller = Caller::of(&server.url);
+    caller.succeed("lease/grant", &json!({"ID": 7, "TTL": 600}));
+    caller.succeed("kv/put", &json!({"key": bytes("/app/a"), "lease": 7}));
+    caller.put("/app/b", "1");
+    enable_auth(&server);
+    let alice = server.client_as("alice", ALICE);
+    let expiring = |query: &str| -> Vec<_> {
+        let listing = alice.get(&format!("/v1/keys/app?recursive=true{query}")).body;
+        listing.lines().map(|line| line.contains("expiration")).collect()
+    };
+    assert_eq!([expiring("&leases=true"), expiring("")], [[true, false], [false, false]]);
 }

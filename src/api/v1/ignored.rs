@@ -33,6 +33,7 @@ pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderV
     let resumes = streams && (has_last_event_id || fields.has("after"));
     let has_effect = |name: &str| match name {
         "children" | "stream" => is_subtree,
+        "leases" => is_subtree && !resumes,
         "match" => is_subtree && !resumes && !is_set(&fields, "children"),
         "action" => streams,
         "bookmarks" => streams && !is_sse,

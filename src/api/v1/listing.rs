@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogId, LogTime};
-use etcd_projections::{Child, KeyTree, Position, Rejection, TreeNode};
+use etcd_projections::{Child, KeyTree, Position, Rejection, TreeNode, lease};
 use percent_encoding::utf8_percent_encode;
 
 use super::json;
@@ -129,6 +129,8 @@ pub(super) struct Selection {
     has_exact: bool,
     /// The text that a key or its value must contain; only for subtrees.
     search: Option<Arc<str>>,
+    /// Whether a key with a lease has the expiration of that; only for subtrees.
+    shows_leases: bool,
 }
 
 impl Selection {
@@ -139,7 +141,8 @@ impl Selection {
         }
         let (limit, start) = (fields.lines()?, fields.start(is_deep)?);
         let search = if is_deep { fields.text("match")? } else { None };
-        Ok(Self { limit, start, has_exact: fields.has("exact"), search })
+        let shows_leases = is_deep && fields.flag("leases")?;
+        Ok(Self { limit, start, has_exact: fields.has("exact"), search, shows_leases })
     }
 
     /// Returns whether the listing is complete.
@@ -321,7 +324,11 @@ impl Listing {
 
     /// Returns a writer for the listing.
     fn writer(&self) -> ListingWriter {
-        ListingWriter { kind: self.kind, has_begun: false }
+        ListingWriter {
+            kind: self.kind,
+            shows_leases: self.selection.shows_leases,
+            has_begun: false,
+        }
     }
 }
 
@@ -367,6 +374,7 @@ impl Part {
 /// Writes the entries of a listing.
 struct ListingWriter {
     kind: ListingKind,
+    shows_leases: bool,
     has_begun: bool,
 }
 
@@ -385,7 +393,13 @@ impl ListingWriter {
             ListingKind::Children { .. } => json::node(key, node, index, view.time),
             ListingKind::Names => json::child(key.name(), node),
             ListingKind::Subtree { format, .. } => {
-                format.line(&json::listed_node(key, node, index, view.time))
+                let leased = self.shows_leases.then(|| with_lease_deadline(key, view)).flatten();
+                format.line(&json::listed_node(
+                    key,
+                    leased.as_ref().unwrap_or(node),
+                    index,
+                    view.time,
+                ))
             }
         });
     }
@@ -399,6 +413,15 @@ impl ListingWriter {
             (ListingKind::Subtree { .. }, _) => b"",
         });
     }
+}
+
+/// Returns a key with the time at which its lease, or its own TTL, ends; `None` if it has no lease.
+fn with_lease_deadline(key: &KeyPath, view: &View) -> Option<TreeNode> {
+    let found = view.tree.key_value(key)?;
+    // A view of the past below a directory has today's leases. One that is missing has ended since.
+    let ends = lease(&view.tree, found.lease?).map_or(view.time, |lease| lease.deadline);
+    let deadline = Some(found.deadline.map_or(ends, |own| own.min(ends)));
+    Some(TreeNode::File { value: Arc::clone(found.value), deadline })
 }
 
 #[cfg(test)]

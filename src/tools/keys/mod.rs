@@ -13,7 +13,6 @@ mod changes;
 mod error;
 mod exec;
 pub(super) mod gateway;
-mod leases;
 mod lock;
 mod lookup;
 mod machines;

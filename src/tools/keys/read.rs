@@ -10,7 +10,6 @@ use hyper::StatusCode;
 use serde::Deserialize;
 
 use super::error::KeyError;
-use super::leases::Expirations;
 use super::session::{Session, path_of};
 use crate::api::v1::json;
 use crate::tools::client::{ClientError, Lines};
@@ -128,15 +127,9 @@ async fn list_subtree(
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let at = query.at.map(|at| at.to_string());
-    let expirations = if query.json {
-        Expirations::read(session, at.as_deref()).await?
-    } else {
-        Expirations::default()
-    };
     let mut nodes = nodes(session, &query.key, query.at, true).await?;
     while let Some(line) = nodes.next().await? {
-        write_node(expirations.add_to(&line).as_deref().unwrap_or(&line), query, out)?;
+        write_node(&line, query, out)?;
     }
     Ok(())
 }
@@ -207,7 +200,9 @@ async fn nodes(
 ) -> Result<Lines, KeyError> {
     let when = at.map(|at| at.to_string());
     let recursive = recursive.then_some("true");
-    let path = path_of("/v1/keys", key, &[("recursive", recursive), ("at", when.as_deref())]);
+    // Without their expirations, a copy would keep locks and registrations for ever.
+    let fields = [("recursive", recursive), ("leases", recursive), ("at", when.as_deref())];
+    let path = path_of("/v1/keys", key, &fields);
     session.lines(&path).await.map_err(|error| match (KeyError::of_client(error, key), at) {
         (KeyError::NotFound(key), Some(at)) => KeyError::NotFoundAt { key, at },
         (error, _) => error,
