@@ -21,6 +21,9 @@ use super::rows::{Cell, Quotes, Row, Rows};
 const KEY_NAMES: [&str; 6] = ["key", "keys", "key name", "name", "path", "setting"];
 const VALUE_NAMES: [&str; 3] = ["value", "values", "val"];
 
+/// Words that may name the second column, but may be a value too.
+const LIKELY_VALUE_NAMES: [&str; 6] = ["data", "content", "contents", "text", "string", "setting"];
+
 const QUOTED: &str = "the value is in quotes; use --format tsv to remove them, as for a spreadsheet, or --format lines to keep them";
 const UNCLOSED: &str = "a quote is not closed; use --format lines if quotes are part of the values";
 const THIRD_COLUMN: &str =
@@ -35,7 +38,7 @@ const NOT_UTF8: &str =
 const SWAPPED: &str = "the header row names the value first; put the keys in the first column";
 const LATE_HEADER: &str = "a header row follows other rows; remove it and any title above it, or write a slash before it if it is a key";
 const TITLE: &str =
-    "this looks like a header row or a title; remove it, or write a slash before it if it is a key";
+    "this looks like a header row or a title; remove it, or use --format lines if it is a key";
 
 /// What the rows so far show about the table.
 #[derive(Default)]
@@ -126,8 +129,10 @@ impl Table {
             return if is_first { Ok(true) } else { Err(LATE_HEADER) };
         }
         if !key.contains(&b'/') {
-            if is_first && (matches!(key, b"Key" | b"KEY") || matches!(value, b"Value" | b"VALUE"))
-            {
+            let is_like_header = matches!(key, b"Key" | b"KEY")
+                || matches!(value, b"Value" | b"VALUE")
+                || (is_in(&KEY_NAMES, key) && is_in(&LIKELY_VALUE_NAMES, value));
+            if is_first && is_like_header {
                 return Err(TITLE);
             }
             let is_in_word = |it: char| it.is_alphabetic() || " _-()".contains(it);
@@ -178,6 +183,8 @@ mod tests {
             (b"/a\tcaf\xe9\n", 1, NOT_UTF8),
             (b"value\tkey\n1\t/a\n", 1, SWAPPED),
             (b"Settings\t\nkey\tvalue\n/a\t1\n", 2, LATE_HEADER),
+            (b"key\tdata\nport\t1\n", 1, TITLE),
+            (b"Name\tSetting\nport\t1\n", 1, TITLE),
             (b"Variable\tValue\nport\t1\n", 1, TITLE),
             (b"Parameter\tCurrent value\n/a\t1\n", 1, TITLE),
         ] {
