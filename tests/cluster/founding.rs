@@ -276,11 +276,11 @@ fn founder_finds_the_listed_machines_at_new_addresses() {
 }
 
 #[test]
-fn automatic_certificates_need_a_join_token() {
+fn automatic_certificates_need_a_secret_or_a_join_token() {
     let dir = TempDir::new().unwrap();
     let args = ["--peer-auto-tls", "-c", "0", "-s", "0", "-C", "127.0.0.1:1,127.0.0.1:2", "-d"];
     let output = etcd(&args).arg(dir.path()).output().unwrap();
     let printed = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(2), "{printed}");
-    assert!(printed.contains("run etcd join-token there"), "{printed}");
+    assert!(printed.contains("requires --cluster-secret or --join-token"), "{printed}");
 }
