@@ -56,7 +56,7 @@ fn lock_and_etcdctl_exclude_each_other() {
     if tools::folder().is_none() {
         return;
     }
-    for name in ["/x", "jobs/report"] {
+    for name in ["/x", "/x/", "jobs/report"] {
         check_exclusion(name, &this_version, &etcdctl);
         check_exclusion(name, &etcdctl, &this_version);
     }

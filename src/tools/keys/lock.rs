@@ -272,10 +272,12 @@ async fn create_key(
                 None => {}
             },
             "not-a-file" if retries < MAX_DIRECTORY_RETRIES => {
-                match queue::holder(session, key.as_str()).await? {
-                    Some(holder) => return Ok(Err(holder)),
-                    None => retries += 1,
+                for name in claim.lock.queues() {
+                    if let Some(holder) = queue::holder(session, name).await? {
+                        return Ok(Err(holder));
+                    }
                 }
+                retries += 1;
             }
             _ => return Err(KeyError::of_reply(&reply, key)),
         }
@@ -377,17 +379,15 @@ async fn renew(session: &mut Session, held: &Held<'_>) -> String {
                 held.until.set(sent + ttl);
                 next = sent + ttl / 3;
             }
-            Ok(reply) => match reply.code() {
-                "test-failed" | "key-not-found" => {
-                    return "another client has changed it".to_owned();
-                }
-                // A machine of an earlier version, or a cluster in the middle of an upgrade.
-                _ if can_refresh && is_not_understood(&reply) => {
-                    can_refresh = false;
-                    next = Instant::now();
-                }
-                _ => tracing::warn!("cannot renew the lock: {}", reply.text()),
-            },
+            Ok(reply) if is_taken_away(&reply) => {
+                return "another client has changed it".to_owned();
+            }
+            // A machine of an earlier version, or a cluster in the middle of an upgrade.
+            Ok(reply) if can_refresh && is_not_understood(&reply) => {
+                can_refresh = false;
+                next = Instant::now();
+            }
+            Ok(reply) => tracing::warn!("cannot renew the lock: {}", reply.text()),
             Err(error) => tracing::warn!("cannot renew the lock: {}", ErrorChain(&error)),
         }
     }
@@ -403,6 +403,11 @@ async fn keep_places(session: &mut Session, claim: &Claim<'_>, limit: Duration) 
     };
     tracing::warn!("cannot renew the lease of the lock: {why}");
     None
+}
+
+/// Returns whether the key has another value, or none. Its queue may still make it a directory.
+fn is_taken_away(reply: &Reply) -> bool {
+    matches!(reply.code(), "test-failed" | "key-not-found" | "not-a-file")
 }
 
 /// Returns whether a machine refuses a renewal that it may accept in another form.
@@ -444,7 +449,7 @@ async fn delete_key(session: &mut Session, Claim { lock, value, .. }: &Claim<'_>
     let path = path_of("/v1/keys", &lock.key, &[("prevValue", Some(value))]);
     let failed = match timeout(RELEASE_LIMIT, session.send(Method::DELETE, &path, "")).await {
         Ok(Ok(reply)) if reply.is_ok() => return,
-        Ok(Ok(reply)) if matches!(reply.code(), "key-not-found" | "test-failed") => return,
+        Ok(Ok(reply)) if is_taken_away(&reply) => return,
         Ok(Ok(reply)) => reply.text(),
         Ok(Err(error)) => ErrorChain(&error).to_string(),
         Err(late) => late.to_string(),
