@@ -110,6 +110,8 @@ fn input_is_never_misread() {
         ("Parameter\tWert\n/a\t8080\n", "line 1: this looks like a header row"),
         (keys_only, "export without --keys-only"),
         ("", "it is empty"),
+        ("[]\n", "it is empty"),
+        ("key\tvalue\n", "it is empty"),
         ("\u{feff}\r\n", "it is empty"),
     ] {
         let (status, _, error) = import(&["-u", &server.url], text);

@@ -170,9 +170,10 @@ fn survey(input: &mut Input, import: &Import, checker: &mut Checker) -> Result<u
     }
     let (now, bar) = (Utc::now(), progress("checking", input.bytes()));
     let (mut has_keys, mut has_text, mut has_values) = (false, false, false);
-    let mut without_slash = 0;
+    let (mut has_entries, mut without_slash) = (false, 0);
     let mut each = |Entry { format, key, content, .. }: Entry| {
         checker.is_exact = import.exact || format == Format::Etcd;
+        has_entries |= content != Err(SkipReason::Header);
         has_text |= content == Err(SkipReason::NoTab);
         if let Ok(content) = content {
             has_keys = true;
@@ -187,6 +188,9 @@ fn survey(input: &mut Input, import: &Import, checker: &mut Checker) -> Result<u
     let read = export::read_file(input.reader(&bar)?, import.format, now, &mut each);
     bar.finish_and_clear();
     read?;
+    if !has_entries && !import.allow_empty {
+        return Err(ReadError::Empty);
+    }
     if has_text && !has_keys {
         return Err(ReadError::UnknownFormat);
     }
