@@ -57,7 +57,7 @@ const REFUSED: &[(&str, &[&str])] = &[
     ("", &["auth-token", "auth-token-ttl", "bcrypt-cost"]),
     ("etcd user add root and etcd auth enable", &["root-password", "root-password-file"]),
     // Files.
-    ("--config, with a TOML file", &["config-file"]),
+    ("--config, with a TOML file", &["config-file", "conf-file"]),
     ("--data-dir", &["wal-dir"]),
     ("etcd import", &["start-from-snapshot"]),
     ("--backup-to", &["disaster-recovery"]),

@@ -250,12 +250,13 @@ pub(super) struct DiffArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("keys").args(["key", "all"]).required(true))]
 pub(super) struct RevertArgs {
     /// Key or directory to restore
-    #[arg(value_name = "KEY", required_unless_present = "all")]
+    #[arg(value_name = "KEY")]
     key: Option<String>,
     /// Restore all keys, also those outside /
-    #[arg(long, conflicts_with = "key")]
+    #[arg(long)]
     all: bool,
     #[command(flatten)]
     exact: ExactArg,

@@ -62,7 +62,7 @@ impl KeyName {
         tracing::warn!("{key} does not exist; reading the key {literal}, as with --exact");
     }
 
-    /// Logs that a write does not use a literal key.
+    /// Logs that a command does not use a literal key.
     pub(super) fn warn_of_other_key(&self, literal: &KeyPath) {
         let (key, literal) = (Printable(&self.key), Printable(literal));
         tracing::warn!(

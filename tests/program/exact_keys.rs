@@ -111,12 +111,14 @@ fn reads_fall_back_to_the_key_as_it_is_written() {
     quiet(run(&server, "delete --exact service/web/1"));
     assert_eq!(noted(run(&server, "history service/web/1"), 0, FALLBACK).lines().count(), 3);
     noted(run(&server, "get service/web/1"), 4, "/service/web/1 does not exist");
-    // The path has priority, but not as an empty directory.
+    // The path has priority, also after it was deleted.
     put(&server, "service/web/1", "C");
     quiet(run(&server, "set /service/web/1 D"));
     assert_eq!(quiet(run(&server, "get service/web/1")), "D\n");
     quiet(run(&server, "delete service/web/1"));
-    assert_eq!(noted(run(&server, "list service -r"), 0, FALLBACK), "service/web/1\n");
+    let hint = "use --exact service/web/1";
+    assert_eq!(noted(run(&server, "get service/web/1"), 4, hint), "");
+    assert_eq!(noted(run(&server, "history service/web/1"), 0, hint).lines().count(), 2);
 }
 
 #[test]

@@ -36,10 +36,10 @@ pub enum KeyError {
         at: PointInTime,
     },
     /// The history contains no change of the key, or of a key below it.
-    #[error("{} has no history: it never existed, or has not changed in the history that is kept", Printable(.0))]
+    #[error("{} has no history: it never existed, or has not changed in the history that is kept{}", Printable(.0), slash_hint(.0))]
     NoHistory(KeyPath),
     /// Neither the present state nor the history contains the key, or a key below it.
-    #[error("{} never existed in the history that is kept; nothing was reverted", Printable(.0))]
+    #[error("{} never existed in the history that is kept; nothing was reverted{}", Printable(.0), slash_hint(.0))]
     NeverExisted(KeyPath),
     /// The condition of a write does not hold.
     #[error("condition failed: {0}")]
@@ -94,6 +94,12 @@ pub enum KeyError {
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
+}
+
+/// Returns advice for a key that may be copied from a listing, where a directory ends with a slash.
+fn slash_hint(key: &KeyPath) -> &'static str {
+    let is_listed = key.as_str().ends_with('/') && key.parts().next().is_some();
+    if is_listed { "; for a directory, omit the last slash" } else { "" }
 }
 
 /// A command that was run has ended with this status, which is passed on without a message.

@@ -50,6 +50,11 @@ pub async fn key_to_read(
         return Ok(KeyPath::root());
     }
     if let Some(literal) = only_literal(session, name, reading).await? {
+        // A key that was deleted must not seem to have the value or the history of another.
+        if first_event(session, key).await.is_some_and(|reply| has_lines(&reply)) {
+            name.warn_of_other_key(&literal);
+            return Ok(key.clone());
+        }
         name.warn_of_fallback(&literal);
         return Ok(literal);
     }

@@ -22,7 +22,7 @@ pub fn key_to_read(log: &LogPath, name: &KeyName) -> Result<KeyPath, ToolError> 
     }
     let keys: Vec<_> = [key].into_iter().chain(name.literals()).collect();
     let (existed, tree) = survey(log, &keys)?;
-    let rank = |at: usize| (has_value(&tree, keys[at]), existed[at]);
+    let rank = |at: usize| (at == 0 && existed[at], has_value(&tree, keys[at]), existed[at]);
     // Of equal ones, the last is the maximum.
     let best = (0..keys.len()).rev().max_by_key(|at| rank(*at)).unwrap_or(0);
     if best > 0 {
