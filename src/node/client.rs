@@ -7,41 +7,29 @@
 //!  stream  checked again before each event after permissions have changed
 //! ```
 //!
-//! A user who may write a key but not read it gets the result of the write, without the previous
-//! value.
+//! The writes are in `writes`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{
-    AddressedCommand, Command, KeyPath, LogFormat, LogTime, RequestId, TokenChange, TokenId,
-    TokenOf, Ttl, UserName,
-};
-use etcd_projections::{
-    Denied, Event, FirstAnswer, KeyTree, Outcome, OutcomeKind, Permission, Position, Rejection,
-    State, TreeNode,
-};
+use etcd_log::{Command, KeyPath, LogTime, RequestId};
+use etcd_projections::{Denied, KeyTree, Outcome, Permission, Position, TreeNode};
 use tokio::time::Instant;
 
 use super::Node;
 use super::error::{ReadError, Unavailable, WriteError};
-use super::keep_alive::keeps_alive;
-use super::permit::{Permit, authored};
+use super::permit::Permit;
 use super::proposed::Proposed;
 use super::reads::Freshness;
-use super::redact::{key_with_previous, redacted, redacted_event};
 use super::view::View;
-use crate::members::LeaveError;
-use crate::metrics::ShedReason;
 use crate::past::{
     Diff, HistoryQuery, PastError, PastEvents, PointInTime, RestoreQuery, RestoreTarget, Restored,
     Start, TimelinePart, Watch,
 };
-use crate::security::{Principal, generate_token};
+use crate::security::Principal;
 use crate::state::filter::Filter;
 use crate::state::published::{Published, StateGuard};
-use crate::state::recent_outcomes::CommandResult;
 
 /// A client of the machine. Clones are separate handles for the same principal.
 #[derive(Clone, Debug)]
@@ -50,7 +38,7 @@ pub struct Client {
     pub(super) principal: Principal,
     /// The address that the log names if there is no user.
     pub(super) address: Option<IpAddr>,
-    proposed: Proposed,
+    pub(super) proposed: Proposed,
 }
 
 impl Node {
@@ -83,18 +71,6 @@ impl Client {
     #[must_use]
     pub fn at_address(self, address: IpAddr) -> Self {
         Self { address: (!address.is_unspecified()).then_some(address), ..self }
-    }
-
-    /// Adds the address of the client to a command without a user, if the log format has it.
-    fn addressed(&self, command: Command) -> Command {
-        let has_user = matches!(command, Command::By(_));
-        let is_supported = || self.node.inner.published.format() >= LogFormat(6);
-        match self.address.filter(|_| !has_user && is_supported()) {
-            Some(address) => {
-                Command::From(AddressedCommand { address, command: Box::new(command) })
-            }
-            None => command,
-        }
     }
 
     /// Returns a state that is fresh enough to read a key and everything below it, waiting for it
@@ -291,152 +267,6 @@ impl Client {
         self.node.inner.past.restore(self, (query, now), id, by, left).await
     }
 
-    /// Gives a command a request id, which makes it idempotent from here on.
-    ///
-    /// # Panics
-    ///
-    /// If the command does not contain everything that the client has sent: see
-    /// [`etcd_log::IdempotentCommand::new`].
-    pub fn once(&self, id: RequestId, command: Command) -> Command {
-        self.node.once(id, command)
-    }
-
-    /// Proposes a command. Returns its outcome once it is committed, and applied on this machine.
-    /// The log decides whether the client has permission.
-    ///
-    /// # Errors
-    ///
-    /// If that takes longer than `limit`. The error tells whether the command may still be
-    /// executed.
-    pub async fn propose(&self, command: Command, limit: Duration) -> Result<Outcome, WriteError> {
-        Ok(self.submit(command, limit).await?.outcome)
-    }
-
-    /// As [`Self::propose`], and also returns the revision of the command.
-    pub(crate) async fn submit(
-        &self,
-        command: Command,
-        limit: Duration,
-    ) -> Result<CommandResult, WriteError> {
-        if !keeps_alive(&command) {
-            self.admit(command.size(), limit)?;
-        }
-        let by = match self.precheck(&command, limit).await {
-            Ok(by) => by,
-            Err(ReadError::Unavailable(unavailable)) => return Err(unavailable.into()),
-            Err(ReadError::Denied(denied)) => {
-                let what = OutcomeKind::Rejection(Rejection::Denied(denied));
-                let outcome = Outcome::new(self.position(), what);
-                return Ok(CommandResult { outcome, revision: self.revision() });
-            }
-        };
-        let key = key_with_previous(&command).filter(|_| by.is_some()).cloned();
-        let command = self.addressed(authored(by, command));
-        let mut result = self.node.propose_and_note(command, limit, &self.proposed).await?;
-        if key.is_some_and(|key| !self.may_read(&key)) {
-            result.outcome.what = redacted(result.outcome.what);
-        }
-        Ok(result)
-    }
-
-    /// Admits a write of this size and time limit. The owner of the machine's directory is always
-    /// admitted, as this may be a repair.
-    ///
-    /// # Errors
-    ///
-    /// If the cluster is overloaded.
-    pub fn admit(&self, bytes: usize, limit: Duration) -> Result<(), Unavailable> {
-        if self.principal == Principal::Owner {
-            return Ok(());
-        }
-        let admitted = self.node.inner.proposer.admit(bytes, limit);
-        admitted.inspect_err(|_| self.node.inner.metrics.shed(ShedReason::Overloaded))
-    }
-
-    /// Returns when the client's write entered the queue, and when it was taken from there, if it
-    /// was.
-    pub fn proposed_at(&self) -> Option<(Instant, Instant)> {
-        self.proposed.at()
-    }
-
-    /// Checks a command against the current permissions, and returns the user that it will name.
-    /// The log decides, but a command that it refuses has already been written on all machines.
-    ///
-    /// # Errors
-    ///
-    /// If the client has no permission, or `limit` passes before this machine knows of permissions
-    /// granted elsewhere.
-    pub async fn precheck(
-        &self,
-        command: &Command,
-        limit: Duration,
-    ) -> Result<Option<UserName>, ReadError> {
-        if let Ok(by) = self.permitted_author(command) {
-            return Ok(by);
-        }
-        drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
-        Ok(self.permitted_author(command)?)
-    }
-
-    /// Adds a token, as [`Self::propose`]. Returns the token itself, which is not stored and cannot
-    /// be returned again.
-    ///
-    /// # Errors
-    ///
-    /// As there, or if it is a join token, and the client does not own this machine's directory.
-    pub async fn add_token(
-        &self,
-        of: TokenOf,
-        ttl: Option<Ttl>,
-        limit: Duration,
-    ) -> Result<(String, Outcome), WriteError> {
-        // A join token gives access to the private key of the cluster's certificate authority.
-        if of == TokenOf::Newcomer && self.principal != Principal::Owner {
-            return Err(WriteError::OwnerOnly);
-        }
-        let (id, (secret, hash)) = (TokenId::random(), generate_token());
-        let command = Command::Token { id, change: TokenChange::Add { of, secret: hash, ttl } };
-        Ok((id.token(&secret), self.propose(command, limit).await?))
-    }
-
-    /// Returns the number of keys that the client's command with this request id has changed; `None`
-    /// if that is no longer known.
-    pub fn changed_by(&self, id: &RequestId) -> Option<u32> {
-        let now = self.node.current();
-        let by = self.author(&now.state);
-        let first = now.state.requests().find(by.as_ref(), id, now.state.position().time)?;
-        Some(first.changed)
-    }
-
-    /// Returns the event or refresh of an earlier command with the same request id: the first event
-    /// if there were several, and `None` if the command was refused.
-    ///
-    /// # Errors
-    ///
-    /// If the event is no longer kept, or not found within `limit`.
-    pub async fn event_again(
-        &self,
-        first: &FirstAnswer,
-        limit: Duration,
-    ) -> Result<Option<Arc<Event>>, PastError> {
-        let event = self.node.inner.past.event_of(first.index, limit).await?;
-        let shown = |event: Arc<Event>| {
-            if self.may_read(&event.key) { event } else { redacted_event(&event) }
-        };
-        Ok(event.map(shown))
-    }
-
-    /// Removes a machine from the cluster. Any machine may execute this.
-    ///
-    /// # Errors
-    ///
-    /// If the machine may not be removed, the client is not `root`, or the log cannot be written
-    /// within `limit`.
-    pub async fn leave(&self, name: &Arc<str>, limit: Duration) -> Result<(), LeaveError> {
-        let by = self.author(&self.node.current().state);
-        self.node.inner.members.remove(name, by, limit).await
-    }
-
     /// Returns the position of the applied state.
     pub fn position(&self) -> Position {
         self.node.current().state.position()
@@ -475,37 +305,5 @@ impl Client {
         let left = until.saturating_duration_since(Instant::now());
         let (permit, left) = self.permit_by(wanted, freshness, left).await?;
         Ok((permit, now, left))
-    }
-
-    /// Returns the user that a command will name. While authentication is disabled, that is only a
-    /// user who is identified by the connection: the owner of the machine's directory, or a client
-    /// with a certificate.
-    pub(super) fn author(&self, state: &State) -> Option<UserName> {
-        if state.access().is_enabled() {
-            self.principal.name(state.access())
-        } else {
-            self.principal.claimed_user().filter(|_| state.format() >= LogFormat(4))
-        }
-    }
-
-    /// Checks a command against the current permissions. Returns the user that it will name.
-    fn permitted_author(&self, command: &Command) -> Result<Option<UserName>, Denied> {
-        let now = self.node.current();
-        let (by, access) = (self.author(&now.state), now.state.access());
-        access.permit_command(by.as_ref(), command)?;
-        let is_of_accounts = matches!(command, Command::User { .. } | Command::Token { .. });
-        // A stolen token must not give access to further credentials.
-        let is_bearer = is_of_accounts
-            && access.is_enabled()
-            && !self.principal.is_authenticated_without_token();
-        match by.as_ref().filter(|by| is_bearer && !access.is_root(by)) {
-            Some(user) => Err(Denied { by: Some(user.clone()), wanted: Permission::InPerson }),
-            None => Ok(by),
-        }
-    }
-
-    fn may_read(&self, key: &KeyPath) -> bool {
-        let now = self.node.current();
-        self.principal.permit(now.state.access(), &Permission::Read(key.clone())).is_ok()
     }
 }

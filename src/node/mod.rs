@@ -31,6 +31,7 @@ mod startup_gate;
 mod store_clock;
 mod transactions;
 mod view;
+mod writes;
 
 pub use certificate_authority::{PeerAutoTls, RotateError};
 pub use client::Client;
