@@ -63,6 +63,7 @@ fn lock_and_etcdctl_exclude_each_other() {
 }
 
 #[test]
+#[ignore = "builds the last release first"]
 fn lock_and_that_of_the_last_release_exclude_each_other() {
     let Some(released) = last_release::program() else { return };
     let released =

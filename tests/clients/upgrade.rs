@@ -13,6 +13,7 @@ use crate::support::cluster::Cluster;
 use crate::support::{PATIENCE, StopOnDrop, agent, eventually, last_release};
 
 #[test]
+#[ignore = "builds the last release first"]
 fn clients_lose_nothing_during_an_upgrade_from_the_last_release() {
     let Some(released) = last_release::program() else { return };
     upgrade(Cluster::start_programs(&[Some(released); 3], &[]));

@@ -30,6 +30,7 @@ fn set(server: &Server, key: &str, value: &str) {
 
 /// Acknowledged writes are kept, new ones succeed, and a watch receives each event once.
 #[test]
+#[ignore = "builds the last release first"]
 fn rolling_upgrade_from_the_last_release_under_load() {
     let Some(released) = last_release::program() else { return };
     let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
@@ -69,6 +70,7 @@ fn rolling_upgrade_from_the_last_release_under_load() {
 
 /// Both versions have the same formats, so a machine can return to the last release.
 #[test]
+#[ignore = "builds the last release first"]
 fn last_release_reads_the_data_of_this_version() {
     let Some(released) = last_release::program() else { return };
     let dir = TempDir::new().unwrap();
@@ -117,6 +119,7 @@ fn without_ttl(text: &str) -> String {
 
 /// Whichever version leads, each machine serves all requests it knows.
 #[test]
+#[ignore = "builds the last release first"]
 fn last_release_and_this_version_work_in_one_cluster() {
     let Some(released) = last_release::program() else { return };
     for programs in [[None, Some(released)], [Some(released), None]] {

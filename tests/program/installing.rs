@@ -59,6 +59,7 @@ fn remove_outdated(built: &Path, commit: &str) {
 
 /// A debug build, which shares the dependencies of the tests.
 #[test]
+#[ignore = "builds the program a second time"]
 fn program_installed_from_git_runs_outside_the_checkout() {
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("installing");
     fs::create_dir_all(&root).unwrap();

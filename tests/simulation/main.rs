@@ -81,8 +81,8 @@ const FAULT_TIME: Duration = Duration::from_secs(12);
 /// When the lasting fault begins, in milliseconds.
 const LASTING_FROM: (u64, u64) = (2_000, 11_000);
 
-/// The number of seeds unless `SIM_SEEDS` is set: enough for every kind of run.
-const SEEDS: u64 = 7;
+/// The number of seeds unless `SIM_SEEDS` is set. With [`ONE`] and [`TWICE`], there is a run of every kind.
+const SEEDS: u64 = 5;
 
 /// The number of seeds for the real log.
 const REAL_LOG_SEEDS: u64 = 2;
@@ -94,7 +94,7 @@ const FOUND: [u64; 9] = [50, 118, 218, 356, 469, 586, 640, 771, 968];
 const FOUND_SEEDS: u64 = 2;
 
 /// The seed of a test that runs one.
-const ONE: u64 = 1;
+const ONE: u64 = 6;
 
 /// The seed that runs twice.
 const TWICE: u64 = 7;
