@@ -132,9 +132,8 @@ impl Choices {
             65..=89 => ("kv/txn", self.txn(revision, NESTED)),
             90..=93 => ("lease/grant", json!({"ID": 1 + self.below(4), "TTL": 10_000})),
             94..=95 => ("lease/revoke", json!({"ID": 1 + self.below(4)})),
-            96 => ("lease/leases", json!({})),
             97 if self.one_in(5) => ("kv/compaction", json!({"revision": -1})),
-            97 => ("lease/leases", json!({})),
+            96..=97 => ("lease/leases", json!({})),
             _ => ("kv/compaction", json!({"revision": revision.saturating_sub(self.below(20))})),
         }
     }
