@@ -32,7 +32,8 @@ pub(super) enum CaCommand {
     #[command(after_help = "\
 Run this command once, and start all machines with its output:
   export ETCD_CLUSTER_SECRET=$(etcd ca create)
-  etcd --auto-tls -a 10.0.0.1 -C 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
+  etcd --auto-tls --peer-auto-tls -a 10.0.0.1 \\
+    -C 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
 
 Anyone who has the secret can add a machine to the cluster.")]
     Create,

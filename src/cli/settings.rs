@@ -34,12 +34,14 @@ pub(super) enum SettingError {
         source: io::Error,
     },
     /// The file is not valid TOML.
-    #[error("{}", path.display())]
+    #[error("{}: line {line} is not valid TOML: {why}", path.display())]
     Syntax {
         /// The file.
         path: PathBuf,
+        /// The number of the line. Its text may be a secret, and is not shown.
+        line: usize,
         /// The error.
-        source: Box<toml::de::Error>,
+        why: String,
     },
     /// There is no such flag.
     #[error("{place}: unknown flag {name}; see etcd --help")]
@@ -227,7 +229,11 @@ fn written(
 fn read(path: &PathBuf) -> Result<toml::Table, SettingError> {
     let text = fs::read(path).and_then(text_file::text);
     let text = text.map_err(|source| SettingError::File { path: path.clone(), source })?;
-    let failed = |source| SettingError::Syntax { path: path.clone(), source: Box::new(source) };
+    let failed = |error: toml::de::Error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        let (line, why) = (1 + before.matches('\n').count(), error.message().to_owned());
+        SettingError::Syntax { path: path.clone(), line, why }
+    };
     let settings: toml::Table = text.parse().map_err(failed)?;
     let of_etcd = |source| SettingError::OfEtcdInFile { path: path.clone(), source };
     etcd_settings::check_names(settings.keys().map(String::as_str)).map_err(of_etcd)?;

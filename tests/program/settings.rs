@@ -162,3 +162,21 @@ fn service_manager_is_notified_of_start_watchdog_and_stop() {
     assert!(server.stop("-TERM").0.success());
     until("STOPPING=1");
 }
+
+/// Errors go to the journal, which more people can read than the file.
+#[test]
+fn invalid_secret_is_not_printed() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("etcd.toml");
+    for (setting, why) in [
+        ("cluster-secret = hidden", "line 2 is not valid TOML"),
+        ("cluster-secret = \"hidden", "line 2 is not valid TOML"),
+        ("cluster-secret = \"hidden\"", "expected the whole line"),
+        ("join-token = \"hidden\"", "expected a token"),
+    ] {
+        fs::write(&file, format!("join = [\"127.0.0.1:1\"]\n{setting}\n")).unwrap();
+        let ended = etcd(&["--config"]).arg(&file).output().unwrap();
+        let printed = String::from_utf8(ended.stderr).unwrap();
+        assert!(printed.contains(why) && !printed.contains("hidden"), "{setting}: {printed}");
+    }
+}
