@@ -3,8 +3,10 @@
 //! The flags of a lost machine need not show that it used TLS: automatic certificates are in the data
 //! directory, and not in a backup. The addresses in the log show it.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use etcd_log::{Command, LogError, LogReader, Machine, RaftIndex};
 
@@ -27,20 +29,22 @@ impl PreviousTls {
         })
     }
 
-    /// Returns the ports with TLS of the machine that registered last in the log of a directory. A
+    /// Returns the ports on which any machine used TLS at the end of the log in a directory. A
     /// restore of an earlier time must keep the TLS that was enabled after it.
     pub(super) fn at_end_of_log(dir: &Path) -> Result<Self, LogError> {
         let (log, _) = LogReader::open(&dir.join("wal"), &dir.join("archive"), &mut |_| {})?;
-        let mut last = Self::default();
+        let mut machines = BTreeMap::new();
         // Damage after the restored time does not prevent a restore.
         for entry in log.iter(log.first()..RaftIndex(u64::MAX)).map_while(Result::ok) {
             for command in entry.batch().iter().flat_map(|batch| &batch.commands) {
-                if let Command::Join(machine) = command {
-                    last = Self::of([machine]);
+                match command.wanted() {
+                    Command::Join(it) => drop(machines.insert(Arc::clone(&it.name), it.clone())),
+                    Command::Leave { name } => drop(machines.remove(name)),
+                    _ => {}
                 }
             }
         }
-        Ok(last)
+        Ok(Self::of(machines.values()))
     }
 
     /// Makes the machine in a directory use TLS between machines, if the cluster did.
