@@ -15,7 +15,7 @@ use super::deadline::Deadline;
 use super::history::{HistoryQuery, PastEvents};
 use super::net::{NetChange, net, touched};
 use super::restore::{RestoreQuery, TtlPolicy, is_untouched};
-use super::restore_plan::{Plan, plan};
+use super::restore_plan::{Plan, examined, plan};
 use super::view::take_back;
 use super::{PastError, PointInTime};
 use crate::storage::events::fixtures::{self, log, prefix};
@@ -78,7 +78,7 @@ impl World {
         let moment = PointInTime::Index(then.index);
         let query = RestoreQuery { key: key.clone(), at: moment, if_index: None, ttl };
         let touched = touched(&self.store, (then, base), key, in_time())?;
-        let tree = self.view(then, key);
+        let tree = self.view(then, &examined(self.state.tree(), key));
         plan(&query, &touched, (then, &tree), (base, self.state.tree()))
     }
 

@@ -38,7 +38,7 @@ use super::error::PastError;
 use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached};
 use super::net::{Diff, touched};
-use super::restore_plan::{Plan, plan};
+use super::restore_plan::{Plan, examined, plan};
 use crate::node::{Unavailable, View, WriteError, authored, concerns};
 use crate::storage::events::{EventStore, Interest, StoredOutcome, StoredWhat};
 
@@ -336,9 +336,7 @@ impl Past {
             self.check_unchanged(events, (index, base), &query.key, deadline)?;
         }
         let touched = touched(events, (then, base), &query.key, deadline)?;
-        // The plan also needs the past of a file that is in the way.
-        let examined = now.file_above(&query.key).unwrap_or_else(|| query.key.clone());
-        let view = self.take_back(events, view, then, &examined, deadline)?;
+        let view = self.take_back(events, view, then, &examined(&now, &query.key), deadline)?;
         let plan = plan(query, &touched, (then, &view.tree), (base, &now))?;
         Ok((plan, view))
     }

@@ -16,6 +16,11 @@ pub(super) struct Plan {
     pub(super) diff: Vec<NetChange>,
 }
 
+/// Returns the key at and below which a plan needs the past: a file that is in the way, if there is one.
+pub(super) fn examined(now: &KeyTree, key: &KeyPath) -> KeyPath {
+    now.file_above(key).unwrap_or_else(|| key.clone())
+}
+
 /// Computes the changes that restore a key and everything below it, given the keys that were
 /// touched since.
 pub(super) fn plan(
