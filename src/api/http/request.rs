@@ -36,7 +36,7 @@ const LONGEST_LIMIT: f64 = 365.0 * 24.0 * 3600.0;
 const LONGEST_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 41] = [
+const NAMES: [&str; 42] = [
     "value",
     "raw",
     "prevValue",
@@ -73,6 +73,7 @@ const NAMES: [&str; 41] = [
     "verbose",
     "bytes",
     "prefix",
+    "leases",
     "match",
     "refresh",
     "exact",

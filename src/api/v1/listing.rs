@@ -394,12 +394,8 @@ impl ListingWriter {
             ListingKind::Names => json::child(key.name(), node),
             ListingKind::Subtree { format, .. } => {
                 let leased = self.shows_leases.then(|| with_lease_deadline(key, view)).flatten();
-                format.line(&json::listed_node(
-                    key,
-                    leased.as_ref().unwrap_or(node),
-                    index,
-                    view.time,
-                ))
+                let node = leased.as_ref().unwrap_or(node);
+                format.line(&json::listed_node(key, node, index, view.time))
             }
         });
     }
