@@ -35,6 +35,7 @@ in_old_workspace build --examples --test '*'
 in_old_workspace test --test '*'
 
 # The SQLite example is a package of its own, whose test would run today's example.
-rm -f "$place/keys.db"*
-"$place/debug/examples/sqlite" "$place/keys.db" "$old/tests/recorded/workload.jsonl"
+rm -rf "$place/keys.db"* "$place/data"
+"$target/debug/etcd" log import "$old/tests/recorded/workload.jsonl" --without-end -d "$place/data"
+"$place/debug/examples/sqlite" "$place/keys.db" "$place/data" >/dev/null
 grep -q /_etcd/cluster "$place/keys.db"*
