@@ -1,7 +1,7 @@
 //! Settings of etcd 3 that this program does not have, and must not ignore.
 //!
 //! Without its addresses, members, certificates or files, a machine that was configured for etcd would
-//! create an empty cluster of one, which everybody can write to. So these settings stop the start,
+//! create an empty cluster of one, which any client can write to. So these settings stop the start,
 //! whether they are flags, variables or lines of the file.
 //!
 //! Names are compared as a whole. What Kubernetes sets for a service (`ETCD_PORT`,

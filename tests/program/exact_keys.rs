@@ -71,7 +71,7 @@ fn commands_without_a_key_cover_all_keys() {
     assert_eq!(quiet(run(&server, "list -r")), "/app\nservice/web/1\n");
     assert_eq!(quiet(run(&server, "diff --from 3")), format!("+ /app = \"1\"\n{CHANGE}"));
     assert_eq!(quiet(run(&server, "history --from 3")).lines().count(), 3);
-    noted(run(&server, "revert --at 3"), 2, "<KEY>");
+    noted(run(&server, "revert --at 3"), 2, "<KEY|--all>");
     noted(run_with("revert --at 3", &["", "-u", &server.url]), 2, "the key is empty");
     quiet(run(&server, "revert --all --at 3"));
     assert_eq!(quiet(run(&server, "list -r -v")), "service/web/1\tA\n");
