@@ -97,12 +97,12 @@ impl Copier {
     /// # Errors
     ///
     /// If the log no longer has the entries after `newest`, or is another log.
-    pub fn go_on(
+    pub fn resume(
         &mut self,
         newest: &CopiedFile,
         before: Option<&CopiedFile>,
     ) -> Result<(), LogError> {
-        self.go_behind(newest)?;
+        self.resume_after(newest)?;
         let footer = &newest.sealed.footer;
         if !newest.is_long() && footer.first >= self.log.first() {
             let start = Predecessor { before: footer.before, ..Predecessor::default() };
@@ -112,12 +112,36 @@ impl Copier {
         Ok(())
     }
 
+    /// The former name of [`Self::resume`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::resume`].
+    #[deprecated(note = "renamed to resume")]
+    pub fn go_on(
+        &mut self,
+        newest: &CopiedFile,
+        before: Option<&CopiedFile>,
+    ) -> Result<(), LogError> {
+        self.resume(newest, before)
+    }
+
+    /// The former name of [`Self::resume_after`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::resume`].
+    #[deprecated(note = "renamed to resume_after")]
+    pub fn go_behind(&mut self, newest: &CopiedFile) -> Result<(), LogError> {
+        self.resume_after(newest)
+    }
+
     /// Continues an existing copy with a new file after `newest`, however short that is.
     ///
     /// # Errors
     ///
-    /// As [`Self::go_on`].
-    pub fn go_behind(&mut self, newest: &CopiedFile) -> Result<(), LogError> {
+    /// As [`Self::resume`].
+    pub fn resume_after(&mut self, newest: &CopiedFile) -> Result<(), LogError> {
         let (footer, first) = (&newest.sealed.footer, self.log.first());
         let behind = footer.last.index.next();
         if behind < first {
@@ -340,7 +364,7 @@ mod tests {
         // Another process continues the copy.
         let mut other = Copier::new(wal.reader(), drafts.to_owned());
         let [long, short] = &files(to)[..] else { panic!("two files") };
-        other.go_on(short, Some(long)).unwrap();
+        other.resume(short, Some(long)).unwrap();
         assert_eq!(copy(&mut other, to), None);
         fill(&wal, 22..24, "v");
         assert_eq!(copy(&mut other, to), Some((21, 24)));

@@ -61,9 +61,9 @@ pub(super) fn resume(
         let (mut before, mut shorter) = split_replaced(files);
         shorter.extend(before.pop_if(|before| first_of(&before.name) == first_of(&newest.name)));
         match before.last().map(|before| open(before, copier)).transpose()? {
-            // A damaged previous file does not tell what follows it.
-            Some(None) => copier.go_behind(&opened)?,
-            before => copier.go_on(&opened, before.flatten().as_ref())?,
+            // A damaged previous file does not show what follows it.
+            Some(None) => copier.resume_after(&opened)?,
+            before => copier.resume(&opened, before.flatten().as_ref())?,
         }
         for file in shorter {
             super::remove(destination, &format!("{archive}/{}", file.name));

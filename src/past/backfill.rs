@@ -119,7 +119,7 @@ impl Past {
             return give_up(filler, "not enough disk space").await;
         }
         waiting.short_since = None;
-        let (from, upto) = filler.wanted();
+        let (from, upto) = filler.missing_range();
         let (known, silent) = self.find_sources(from, upto).await;
         let furthest = known.into_iter().min_by_key(|(_, oldest)| oldest.entry);
         // If no answering machine has it, a silent one may.
@@ -204,7 +204,7 @@ async fn fetch(
 ) -> Result<(), FetchError> {
     let begin = move || filler.skip_to(oldest.entry, oldest.before).map(|()| filler);
     let mut filler = blocking(begin).await?;
-    let (from, upto) = filler.wanted();
+    let (from, upto) = filler.missing_range();
     let (mut conversation, _) = ask_entries(peers, node, &Request::Entries { from, upto }).await?;
     let (mut is_whole, mut limit) = (false, ProgressLimit::begin(SILENCE));
     loop {

@@ -13,9 +13,9 @@ pub struct BackfillSource(pub Arc<dyn Fn() -> Option<Box<dyn FillHistory>> + Sen
 #[expect(clippy::missing_errors_doc, reason = "the errors are those of `Backfill`")]
 pub trait FillHistory: Send {
     /// Returns the first and the last entry that are still missing.
-    fn wanted(&self) -> (RaftIndex, RaftIndex);
+    fn missing_range(&self) -> (RaftIndex, RaftIndex);
 
-    /// Sets the oldest entry of the source. This may change what is wanted.
+    /// Sets the oldest entry of the source. This may change which entries are requested.
     fn skip_to(&mut self, next: RaftIndex, before: Index) -> Result<(), BackfillError>;
 
     /// Appends the next entry. Returns whether it was the last missing one.
@@ -26,8 +26,8 @@ pub trait FillHistory: Send {
 }
 
 impl FillHistory for Backfill {
-    fn wanted(&self) -> (RaftIndex, RaftIndex) {
-        Self::wanted(self)
+    fn missing_range(&self) -> (RaftIndex, RaftIndex) {
+        Self::missing_range(self)
     }
 
     fn skip_to(&mut self, next: RaftIndex, before: Index) -> Result<(), BackfillError> {

@@ -265,7 +265,7 @@ impl SimFiller {
 }
 
 impl FillHistory for SimFiller {
-    fn wanted(&self) -> (RaftIndex, RaftIndex) {
+    fn missing_range(&self) -> (RaftIndex, RaftIndex) {
         (self.next, self.upto.index)
     }
 

@@ -101,16 +101,22 @@ impl Backfill {
     }
 
     /// Returns the first and the last missing entry.
-    pub fn wanted(&self) -> (RaftIndex, RaftIndex) {
+    pub fn missing_range(&self) -> (RaftIndex, RaftIndex) {
         (self.next, self.upto.index)
     }
 
+    /// The former name of [`Self::missing_range`].
+    #[deprecated(note = "renamed to missing_range")]
+    pub fn wanted(&self) -> (RaftIndex, RaftIndex) {
+        self.missing_range()
+    }
+
     /// Sets the oldest entry of the source, and the last command before it. Afterwards
-    /// [`Self::wanted`] returns the entry to continue with.
+    /// [`Self::missing_range`] returns the entry to continue with.
     ///
     /// If that entry is later than the first missing one, existing files are deleted, because the
     /// archive must not have a gap. If it is earlier and there is no file, the entries from there on
-    /// are wanted, but only to count their commands.
+    /// are requested, but only to count their commands.
     ///
     /// # Errors
     ///
@@ -282,7 +288,7 @@ mod tests {
     fn fetched_history_survives_a_restart() {
         let (dir, wal) = installed(50);
         let mut backfill = wal.backfill().unwrap();
-        assert_eq!(backfill.wanted(), (RaftIndex(0), RaftIndex(50)));
+        assert_eq!(backfill.missing_range(), (RaftIndex(0), RaftIndex(50)));
         backfill.skip_to(RaftIndex(10), Index(10)).unwrap();
         for index in 10..=50 {
             assert_eq!(backfill.push(encoded(index)).unwrap(), index == 50);
@@ -322,7 +328,7 @@ mod tests {
         wal.backfill().unwrap().skip_to(RaftIndex(10), Index(10)).unwrap();
         let mut backfill = wal.backfill().unwrap();
         backfill.skip_to(RaftIndex(4), Index(4)).unwrap();
-        for index in backfill.wanted().0.0..=50 {
+        for index in backfill.missing_range().0.0..=50 {
             backfill.push(encoded(index)).unwrap();
         }
         assert_eq!(wal.state().oldest, (RaftIndex(10), Index(10)));
@@ -337,7 +343,7 @@ mod tests {
         wal.close().unwrap();
         let (wal, _) = Wal::open(&options(dir.path(), 1024)).unwrap();
         assert_eq!(wal.first(), RaftIndex(51));
-        assert_eq!(wal.backfill().unwrap().wanted(), (RaftIndex(0), RaftIndex(50)));
+        assert_eq!(wal.backfill().unwrap().missing_range(), (RaftIndex(0), RaftIndex(50)));
     }
 
     /// Another checkpoint was installed meanwhile. Marking the first one's history as complete
@@ -364,7 +370,7 @@ mod tests {
             let skipped = backfill.skip_to(RaftIndex(10), Index(before));
             assert!(matches!(skipped, Err(BackfillError::Foreign(_))), "{skipped:?}");
         }
-        assert_eq!(backfill.wanted(), (RaftIndex(0), RaftIndex(50)));
+        assert_eq!(backfill.missing_range(), (RaftIndex(0), RaftIndex(50)));
         backfill.skip_to(RaftIndex(10), Index(10)).unwrap();
     }
 

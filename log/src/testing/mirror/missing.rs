@@ -45,7 +45,7 @@ impl Mirror {
         let backfill = self.wal.backfill();
         assert_eq!(backfill.is_some(), self.model.missing.is_some());
         let Some(mut backfill) = backfill else { return };
-        let (from, upto) = backfill.wanted();
+        let (from, upto) = backfill.missing_range();
         assert_eq!(Some(upto), self.model.missing.map(|id| id.index));
         assert!(from <= upto && self.model.forgotten.is_none_or(|id| id.index < from));
         let next = upto.min(RaftIndex(from.0 + skip));
