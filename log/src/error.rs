@@ -66,7 +66,7 @@ pub enum LogError {
     /// A file in the log's directory has the name of a segment, but is not one.
     #[error("{} does not belong in this directory: it would be read as a part of the log", .0.display())]
     Stray(PathBuf),
-    /// The requested entry lies before the first one in the log.
+    /// The requested entry precedes the first one in the log.
     #[error("{wanted} is no longer in the log; its first entry is {first}")]
     NoLongerKept {
         /// The requested entry.
@@ -82,10 +82,10 @@ pub enum LogError {
         /// The duration of the write so far, in seconds.
         seconds: u64,
     },
-    /// The time limit expired before a write was durable. The write may still succeed.
+    /// The timeout expired before a write was durable. The write may still succeed.
     #[error("not synced to disk after {seconds} s")]
     NotSafeYet {
-        /// The time limit, in seconds.
+        /// The timeout, in seconds.
         seconds: u64,
     },
     /// The writer has stopped, because of an earlier error or because the log was closed.

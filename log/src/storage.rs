@@ -114,7 +114,7 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// If the log is closed, the disk fails, or the limit expires. In the last case the write may
+    /// If the log is closed, the disk fails, or the timeout expires. In the last case the write may
     /// still succeed.
     ///
     /// # Panics

@@ -27,7 +27,7 @@ use super::store::{BackupStore, StoredFile};
 /// The maximum length of an error message of a bucket, in characters. It may be a page of XML.
 const MAX_MESSAGE_CHARS: usize = 200;
 
-/// The time limit of a request, long enough for a file of 64 MiB. Requests without any response are
+/// The timeout of a request, long enough for a file of 64 MiB. Requests without any response are
 /// retried within it.
 const LIMIT: &str = "2 minutes";
 

@@ -27,7 +27,7 @@ impl Folder {
         Self { path }
     }
 
-    /// Lists a directory. The flag tells whether an entry is a directory itself.
+    /// Lists a directory. The flag is set if an entry is a directory itself.
     ///
     /// While the running machine replaces its newest file by a longer one, a list may contain
     /// neither. So a list only counts if the next one has the same files.

@@ -21,7 +21,7 @@ use super::store::StoredFile;
 pub struct Series {
     /// The machine's ID.
     pub node: NodeId,
-    /// The first command of the series. 1 stands for the first series, wherever that begins.
+    /// The first command of the series. 1 means the first series, wherever that begins.
     pub first: Index,
 }
 

@@ -81,7 +81,7 @@ impl BackupTask {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         // The continuous backup may run at the same time, with temporary files of its own.
         let task = Self { drafts: self.drafts.join("once"), ..self.clone() };
-        // A limit beyond the range of the clock is none.
+        // A timeout beyond the range of the clock never expires.
         let until = Instant::now().checked_add(limit);
         let status = loop {
             match task.begin(url).and_then(|mut active| active.catch_up(until)) {

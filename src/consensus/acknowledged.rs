@@ -2,8 +2,8 @@
 //!
 //! The leader counts acknowledged entries towards the majority that commits them. A follower that
 //! no longer has such an entry runs on an older copy of its directory, or on a disk that was reset.
-//! openraft panics on its answer, so the answer is withheld: the follower is not counted, and the
-//! log names the cause.
+//! openraft panics on its response, so the response is withheld: the follower is not counted, and
+//! the log names the cause.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -38,7 +38,7 @@ impl Acknowledged {
         }
     }
 
-    /// Checks whether a machine may answer that it does not have an entry.
+    /// Checks whether a machine may report that it does not have an entry.
     pub(super) fn check_conflict(
         &self,
         node: NodeId,

@@ -8,7 +8,7 @@
 //! in flight:  ═════════════════════════════════════════════════════▶
 //! ```
 //!
-//! The time limit of an append depends on its size, and is extended while the other machine signals
+//! The timeout of an append depends on its size, and is extended while the other machine signals
 //! that it is working on it.
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,8 +32,8 @@ use crate::peers::{Appended, Request, Response, encode_entries, transfer_time};
 use crate::util::blocking::{LONG_BYTES, busy};
 use crate::util::lock::lock;
 
-/// How long a machine may take to answer entries, or to signal that it is working on them, after
-/// they have arrived. A dead connection is only detected by its silence.
+/// How long a machine may take to respond to entries, or to signal that it is working on them,
+/// after they have arrived. A dead connection is only detected by its silence.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 pub(super) type AppendResult = RpcResult<AppendEntriesResponse<u64>>;
@@ -41,7 +41,7 @@ pub(super) type AppendResult = RpcResult<AppendEntriesResponse<u64>>;
 /// The appends to one machine, one at a time. An append that openraft abandons continues.
 ///
 /// A single future processes all of them for the life of the connection: it takes kilobytes, which
-/// are not allocated anew for each write.
+/// are not allocated again for each write.
 pub(super) struct Appends {
     next: Arc<Mutex<Option<Job>>>,
     /// The mutex only makes the stream `Sync`.

@@ -137,8 +137,8 @@ impl RaftNetwork<TypeConfig> for Connection {
             }));
             return Ok(AppendEntriesResponse::Success);
         }
-        // Every read asks every machine, and does not wait for all answers. The limit keeps
-        // requests to a machine that does not answer from piling up.
+        // Every read asks every machine, and does not wait for all responses. The
+        // timeout keeps requests to a machine that does not respond from piling up.
         let check = is_heartbeat.then(|| self.network.begin_leadership_check(self.target));
         if matches!(check, Some(None)) {
             return Err(Unreachable::new(&io::Error::other("too many requests in flight")).into());
@@ -238,7 +238,7 @@ mod tests {
     }
 
     /// A linearizable read relies on an empty append over a new connection. If that succeeded
-    /// without the other machine, a deposed leader could answer reads.
+    /// without the other machine, a deposed leader could serve reads.
     #[tokio::test]
     async fn first_heartbeat_waits_for_the_other_machine() {
         limit::begin();

@@ -1,9 +1,10 @@
-//! Elections: when a machine stands, and whether a majority would vote for it (pre-vote).
+//! Elections: when a machine becomes a candidate, and whether a majority would vote for it
+//! (pre-vote).
 //!
 //! ```text
-//! no leader heard for a random time ─▶ "would you vote for me?" ─ a majority would ─▶ stand
-//!             ▲                                       │ another machine hears a leader
-//!             └───────────────────────────────────────┘ and answers with the leader's address
+//! no leader for a random time ─▶ pre-vote request ─ a majority grants it ─▶ campaign
+//!             ▲                         │ another machine has a leader
+//!             └─────────────────────────┘ and responds with its address
 //! ```
 //!
 //! Without pre-vote (Raft dissertation, section 9.6), a machine that was paused or partitioned
@@ -135,8 +136,8 @@ impl Consensus {
     }
 
     /// Sends a pre-vote request to the other machines. Returns whether a majority would vote for
-    /// this machine, and it has neither heard a leader nor voted for another machine meanwhile: it
-    /// would lose its majority at once.
+    /// this machine, and it has neither heard from a leader nor voted for another machine
+    /// meanwhile: it would lose its majority at once.
     async fn would_be_elected(&self, hints: &Hints) -> bool {
         let begun = Instant::now();
         let request =
@@ -156,7 +157,7 @@ impl Consensus {
         };
         while !elected(&granted) {
             let Some((node, answer)) = asking.next().await else { break };
-            // A new machine may answer at the address of one that has lost its disk.
+            // A new machine may respond at the address of one that has lost its disk.
             if is_from_expected(&answer) {
                 self.liveness.reached(node);
             }
@@ -165,7 +166,7 @@ impl Consensus {
             }
         }
         if !elected(&granted) {
-            // In the background: a leader may be heard meanwhile, or the next round begin.
+            // In the background: a leader may be heard from meanwhile, or the next round begin.
             task::spawn(self.clone().ask_configured_peers(hints.clone(), request.clone(), limit));
             return false;
         }
@@ -186,7 +187,7 @@ impl Consensus {
             self.process_response(answer.map(|(_, answer)| answer));
         }
         // The leader may have joined or moved after this machine last heard of the others, and it
-        // alone can tell that this machine is no longer a member.
+        // alone can confirm that this machine is no longer a member.
         let hint = self.liveness.take_leader_hint();
         // Other machines may still take this one for the leader.
         if let Some(leader) = hint.filter(|leader| leader.node != self.me) {
@@ -215,7 +216,7 @@ impl Consensus {
         }
     }
 
-    /// Answers a pre-vote request: whether this machine would vote for another one.
+    /// Responds to a pre-vote request: whether this machine would vote for another one.
     ///
     /// The term does not matter. A candidate in a past term learns the current one, and stands
     /// again in a later one.
@@ -226,7 +227,7 @@ impl Consensus {
         Response::PreVote { granted, following }
     }
 
-    /// Returns whether this machine leads, or has heard a leader within the election timeout.
+    /// Returns whether this machine leads, or has heard from a leader within the election timeout.
     pub(super) fn hears_leader(&self) -> bool {
         self.leader() == Some(self.me) || self.liveness.leader(self.timing.election.0).is_some()
     }

@@ -28,11 +28,11 @@ use crate::storage::checkpoint::CheckpointError;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 
-/// The limit of appends that wait for the disk at a time. A leader resends after a timeout, and
-/// each of these requests is held in memory.
+/// The maximum number of appends that wait for the disk at a time. A leader resends after a
+/// timeout, and each of these requests is held in memory.
 pub(super) const MAX_APPENDS: usize = 8;
 
-/// The limit of heartbeats that wait behind these appends.
+/// The maximum number of heartbeats that wait behind these appends.
 pub(super) const MAX_HEARTBEATS: usize = 16;
 
 /// The consensus engine of this machine. Clones share it.
@@ -56,7 +56,7 @@ pub struct ConsensusParts {
     pub(super) incoming_checkpoints: IncomingCheckpoints,
     pub(super) sent_checkpoints: SentCheckpoints,
     pub(super) log_state: Box<dyn Fn() -> LogState + Send + Sync>,
-    /// Tells the log which checkpoints exist.
+    /// Reports the existing checkpoints to the log.
     pub(super) note_checkpoints: Box<dyn Fn() -> Result<(), CheckpointError> + Send + Sync>,
     pub(super) validator: MessageValidator,
     /// Permits for appends that wait for the disk.

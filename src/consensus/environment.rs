@@ -18,7 +18,7 @@ pub struct NodeIdentity {
     pub machine: Machine,
     /// The newest log format that this program reads.
     pub reads: LogFormat,
-    /// Whether it founds the cluster if its log is empty. Otherwise it waits to be added.
+    /// Whether it creates the cluster if its log is empty. Otherwise it waits to be added.
     pub founds: bool,
 }
 
@@ -27,7 +27,7 @@ pub struct NodeIdentity {
 pub struct Environment {
     /// Connects to other machines.
     pub network: Arc<dyn Connect>,
-    /// Addresses to try when the known ones no longer answer.
+    /// Addresses to try when the known ones no longer respond.
     pub hints: Vec<String>,
     /// The heartbeat interval and the election timeouts.
     pub timing: Timing,

@@ -9,11 +9,11 @@
 //! openraft sends no heartbeat to a follower while entries are in flight to it. These heartbeats
 //! are sent beside the entries, and their responses need neither the disk nor openraft.
 //!
-//! openraft also keeps a leader in office that no majority answers, or whose disk hangs. Its
-//! heartbeats would prevent an election for ever. Such a leader therefore steps down (check quorum;
-//! Raft dissertation, section 6.2) when:
+//! openraft also keeps a leader in office without responses from a majority, or whose disk hangs.
+//! Its heartbeats would prevent an election for ever. Such a leader therefore steps down (check
+//! quorum; Raft dissertation, section 6.2) when:
 //!
-//! * no majority has answered for an election timeout, or
+//! * no majority has responded for an election timeout, or
 //! * its own disk delays what the others have on theirs, for an election timeout or for half of the
 //!   last ten seconds, and the others are a majority without it.
 
@@ -36,7 +36,7 @@ const DELAY_PERIOD: Duration = Duration::from_secs(10);
 /// The number of consecutive heartbeats without a majority after which a leader steps down.
 const MAX_MISSED: u32 = 3;
 
-/// How long a machine whose disk was too slow does not stand for election.
+/// How long a machine whose disk was too slow does not campaign.
 const COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The state of the leader's heartbeat task.
@@ -122,7 +122,7 @@ impl HeartbeatState {
             .then_some(StepDownReason::SlowDisk(total))
     }
 
-    /// Makes openraft step down. While the disk hangs, openraft cannot store the vote and goes on
+    /// Makes openraft step down. While the disk hangs, openraft cannot store the vote and keeps
     /// leading, but nothing that it sends leaves this machine.
     fn demote_openraft(&mut self, consensus: &Consensus, vote: Vote) {
         if self.demotion.as_ref().is_some_and(|before| !before.is_finished()) {
@@ -150,7 +150,8 @@ impl Consensus {
         let sent = Instant::now();
         let request = Request::Pulse { vote, time: self.clock.now() };
         let response = self.peers.ask(node, &request, &[], timeout).await;
-        // A machine that follows another leader tells openraft so in its answer to the next entries.
+        // A machine that follows another leader tells openraft so in its response to the next
+        // entries.
         let is_accepted = matches!(
             response,
             Ok(Response::Pulse { vote: known }) if (known.term, known.node) <= (vote.term, vote.node)

@@ -42,7 +42,7 @@ impl Consensus {
         IdleTimer { consensus: self.clone(), group, system }
     }
 
-    /// Returns whether this machine leads a group of its own, as the log wants it.
+    /// Returns whether this machine leads a group of its own, as the log specifies.
     fn is_settled_alone(&self) -> bool {
         let (members, machines) = (self.membership().nodes, self.published.machines());
         let machines = machines.iter().map(|machine| (machine.node, machine.peer_address()));
@@ -53,7 +53,7 @@ impl Consensus {
 }
 
 /// Returns the time until the next multiple of an interval that is at least half of one away: the
-/// other machines need time to answer in between.
+/// other machines need time to respond in between.
 fn until_beat(elapsed: Duration, interval: Duration) -> Duration {
     let since_last = elapsed.as_nanos() % interval.as_nanos().max(1);
     let since_last = Duration::from_nanos(u64::try_from(since_last).unwrap_or(0));

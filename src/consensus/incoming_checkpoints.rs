@@ -116,7 +116,7 @@ pub(crate) enum ReceiveError {
 }
 
 impl ReceiveError {
-    /// Returns the answer to the sender.
+    /// Returns the response to the sender.
     pub(crate) fn refusal(&self) -> Refusal {
         match self {
             // The leader sends it again.
@@ -256,7 +256,7 @@ impl IncomingCheckpoints {
                 Ok(Some(file))
             });
             file = written.await.map_err(failed("write"))?.ok_or(ReceiveError::NoSpace)?;
-            // Pieces smaller than a leader sends do not extend the time limit.
+            // Pieces smaller than a leader sends do not extend the timeout.
             if received >= next_renewal {
                 limit.renew();
                 let next = bytes.min(received + PIECE_BYTES as u64);

@@ -35,7 +35,7 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(5);
 /// the log clock follows; clocks with a common source differ by much less.
 const MAX_AHEAD: Duration = MAX_JUMP;
 
-/// Checks what leaders want appended. Clones share the state.
+/// Checks the entries that leaders send. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct LeaderValidation {
     clock: LogClock,
@@ -122,7 +122,7 @@ impl LeaderValidation {
         checks.filter(|entry| Some(*entry) <= committed && Some(*entry) > applied).max()
     }
 
-    /// Waits until an entry is applied here, up to a time limit.
+    /// Waits until an entry is applied here, up to a timeout.
     pub(super) async fn until_applied(&self, entry: RaftIndex, limit: Duration) {
         let applied = self.published.wait_for(|now| now.applied.map(|id| id.index) >= Some(entry));
         // After a timeout, the checks are verified as far as possible.
@@ -133,7 +133,7 @@ impl LeaderValidation {
         self.published.applied().map(|id| id.index)
     }
 
-    /// Validates the entries that a leader wants appended. `committed` is the last entry that it
+    /// Validates the entries that a leader sends. `committed` is the last entry that it
     /// declares committed.
     ///
     /// # Errors
@@ -303,7 +303,7 @@ mod tests {
         // Another leader is accepted.
         assert!(!follower.leader_validation.refuses(vote(2), Some(id(9))));
         assert!(follower.validate(2, 8, &[at(9, 1001)]));
-        // The entry's time limit does not restart when another machine leads in between.
+        // The entry's timeout does not restart when another machine leads in between.
         tokio::time::advance(REFUSAL_LIMIT / 2).await;
         assert!(!follower.validate(3, 8, &wrong));
         tokio::time::advance(REFUSAL_LIMIT / 2).await;
@@ -369,7 +369,7 @@ mod tests {
         assert_eq!(needed(7, 6), None, "the check itself is committed");
     }
 
-    /// The wait ends when the entry is applied, or at the time limit.
+    /// The wait ends when the entry is applied, or at the timeout.
     #[tokio::test(start_paused = true)]
     async fn wait_for_an_applied_entry_is_bounded() {
         limit::begin();

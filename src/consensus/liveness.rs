@@ -1,6 +1,6 @@
-//! Liveness: which machines were heard, and when.
+//! Liveness: which machines were heard from, and when.
 //!
-//! A follower that has recently heard its leader votes for no other machine. A leader that no
+//! A follower that has recently heard from its leader votes for no other machine. A leader that no
 //! majority has answered recently steps down (`heartbeat`). Both are decided here, by the monotonic
 //! clock.
 
@@ -29,19 +29,19 @@ pub(crate) struct Liveness {
 
 #[derive(Debug, Default)]
 struct Contacts {
-    /// The leader that was heard last: its vote, and when.
+    /// The leader that was heard from last: its vote, and when.
     leader: Option<(Vote, Instant)>,
     /// When this machine last voted for another one.
     voted: Option<Instant>,
     /// The leader that another machine reports.
     leader_hint: Option<LeaderHint>,
-    /// When the last request was sent that each machine has answered.
+    /// For each machine, when the last request that got a response was sent.
     answered: BTreeMap<NodeId, Instant>,
-    /// When each machine was last heard.
+    /// When each machine was last heard from.
     reached: BTreeMap<NodeId, Instant>,
     /// The latest term in which this machine has stepped down, whatever openraft assumes.
     stepped_down: Option<Term>,
-    /// Until when this machine does not stand for election.
+    /// Until when this machine does not campaign.
     cooldown_until: Option<Instant>,
 }
 
@@ -51,20 +51,20 @@ impl Liveness {
         lock(&self.heard).leader = Some((vote, Instant::now()));
     }
 
-    /// Returns the leader that was heard within this time.
+    /// Returns the leader that was heard from within this time.
     pub(crate) fn leader(&self, within: Duration) -> Option<NodeId> {
         let (vote, at) = lock(&self.heard).leader?;
         (at.elapsed() < within).then_some(vote.node)
     }
 
-    /// Returns the leader that was heard within this time, if it was elected after this vote.
+    /// Returns the leader that was heard from within this time, if it was elected after this vote.
     pub(crate) fn leader_beyond(&self, vote: Vote, within: Duration) -> Option<NodeId> {
         let (heard, _) = lock(&self.heard).leader?;
         let leader = self.leader(within)?;
         ((heard.term, heard.node) > (vote.term, vote.node)).then_some(leader)
     }
 
-    /// Returns when a leader was last heard.
+    /// Returns when a leader was last heard from.
     pub(crate) fn last_heard(&self) -> Option<Instant> {
         lock(&self.heard).leader.map(|(_, at)| at)
     }
@@ -74,8 +74,8 @@ impl Liveness {
         lock(&self.heard).voted = Some(Instant::now());
     }
 
-    /// Returns when the election timeout last restarted: when a leader was heard, or this machine
-    /// voted for another one (Raft dissertation, section 3.4).
+    /// Returns when the election timeout last restarted: when a leader was heard from, or this
+    /// machine voted for another one (Raft dissertation, section 3.4).
     pub(crate) fn timeout_reset(&self) -> Option<Instant> {
         let contacts = lock(&self.heard);
         contacts.leader.map(|(_, at)| at).max(contacts.voted)
@@ -99,12 +99,12 @@ impl Liveness {
         heard.reached.insert(node, Instant::now());
     }
 
-    /// Notes that a machine has answered, even if it follows another leader.
+    /// Notes that a machine has responded, even if it follows another leader.
     pub(crate) fn reached(&self, node: NodeId) {
         lock(&self.heard).reached.insert(node, Instant::now());
     }
 
-    /// Returns whether a machine was heard within this time.
+    /// Returns whether a machine was heard from within this time.
     pub(crate) fn has_reached(&self, node: NodeId, within: Duration) -> bool {
         lock(&self.heard).reached.get(&node).is_some_and(|at| at.elapsed() < within)
     }
@@ -124,7 +124,7 @@ impl Liveness {
         lock(&self.heard).cooldown_until = Some(Instant::now() + time);
     }
 
-    /// Returns whether this machine must not stand for election now.
+    /// Returns whether this machine must not campaign now.
     pub(crate) fn is_cooling_down(&self) -> bool {
         lock(&self.heard).cooldown_until.is_some_and(|until| Instant::now() < until)
     }
@@ -219,7 +219,7 @@ mod tests {
         let vote = |term, node| Vote { term: Term(term), node: NodeId(node), committed: true };
         liveness.heard_leader(vote(2, 3));
         assert_eq!((liveness.leader(MINUTE), liveness.leader(within)), (Some(NodeId(3)), None));
-        // A leader of an earlier term, heard before this machine was elected, does not count.
+        // A leader of an earlier term, last seen before this machine was elected, does not count.
         assert_eq!(liveness.leader_beyond(vote(3, 1), MINUTE), None);
         assert_eq!(liveness.leader_beyond(vote(1, 1), MINUTE), Some(NodeId(3)));
     }

@@ -217,7 +217,7 @@ impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
         written.map_err(|error| StorageIOError::write_vote(&error).into())
     }
 
-    /// Reads the vote. A machine that led before it stopped has to stand for election again:
+    /// Reads the vote. A machine that led before it stopped has to campaign again:
     /// otherwise it would lead without proof that no other machine does.
     async fn read_vote(&mut self) -> StorageResult<Option<openraft::Vote<u64>>> {
         let mut vote = self.log.state().vote;

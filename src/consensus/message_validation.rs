@@ -10,7 +10,7 @@
 //! the last possible term does so at every start, and a vote that names a leader makes it the
 //! leader. So the properties that openraft relies on are checked here (Raft, figure 3):
 //!
-//! * A candidate or leader speaks for itself, and no machine speaks for this one.
+//! * A candidate or leader sends only its own vote, and no other machine sends that of this one.
 //! * Terms advance by elections, so none is far ahead of the known ones.
 //! * Entries have consecutive indexes, and terms that do not decrease.
 //! * A committed entry is the same everywhere, in every term (*leader completeness*), and entries
@@ -119,7 +119,7 @@ pub(super) fn check_stored_vote(log: &LogState) -> Result<(), ImplausibleStoredT
 /// Checks the vote in a response to a request that was sent with the vote `asked`.
 pub(super) fn check_response_vote(asked: Vote, answered: Vote) -> Result<(), Implausible> {
     check_term(asked.term, TERMS_AHEAD, answered.term)?;
-    // No machine can know of a vote for this one in a term in which it has not stood.
+    // No machine can know of a vote for this one in a term in which it was no candidate.
     if answered.node == asked.node && answered.term > asked.term {
         return Err(Implausible::NotMine(answered.term));
     }
@@ -220,7 +220,7 @@ impl LocalState {
     }
 }
 
-/// The entries that a leader wants appended.
+/// The entries that a leader sends.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Append<'e> {
     pub(super) from: NodeId,

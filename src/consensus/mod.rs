@@ -32,7 +32,7 @@
 //! * A read error of an old entry that a follower needs is fatal to it. `unreadable` has a
 //!   checkpoint sent instead.
 //! * It panics when a follower has lost entries that it acknowledged. `acknowledged` withholds that
-//!   answer.
+//!   response.
 //! * It appends whatever a leader sends. `leader_validation` refuses an entry with a suspicious
 //!   time or check for a while, so that another machine can be elected.
 

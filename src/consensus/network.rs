@@ -25,7 +25,7 @@ pub(super) type RpcResult<T> = Result<T, RPCError<u64, BasicNode, RaftError<u64>
 /// An entry, and its encoding for the network.
 pub(super) type Encoded = (LogId, Arc<[u8]>);
 
-/// The limit of leadership checks that may be in progress with one machine.
+/// The maximum number of leadership checks that may be in progress with one machine.
 const MAX_LEADERSHIP_CHECKS: usize = 4;
 
 /// The state that all connections share.

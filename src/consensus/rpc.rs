@@ -1,4 +1,4 @@
-//! Answers to the Raft requests of other machines: append, heartbeat, vote, checkpoint.
+//! Responses to the Raft requests of other machines: append, heartbeat, vote, checkpoint.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::util::task;
 const APPLY_LIMIT: Duration = Duration::from_millis(500);
 
 impl Consensus {
-    /// Appends a leader's entries, and answers once they are durable.
+    /// Appends a leader's entries, and responds once they are durable.
     ///
     /// # Errors
     ///
@@ -94,8 +94,9 @@ impl Consensus {
         let validated =
             self.leader_validation.validate(append.vote, append.committed, append.entries);
         validated.map_err(Refusal::Impossible)?;
-        // The leader counts as heard once its append is valid, not when the disk has it. Otherwise
-        // an invalid leader would prevent elections for ever, and a slow disk would cause them.
+        // The leader counts as heard from once its append is valid, not when the disk has it.
+        // Otherwise an invalid leader would prevent elections for ever, and a slow disk would cause
+        // them.
         self.heard(append.vote);
         let request: AppendEntriesRequest<TypeConfig> = AppendEntriesRequest {
             vote: from_vote(append.vote),
@@ -123,7 +124,7 @@ impl Consensus {
         LocalState { me: self.me, vote: self.known_vote(), log, committed }
     }
 
-    /// Notes that a leader was heard, unless a later one is known.
+    /// Notes that a leader was heard from, unless a later one is known.
     fn heard(&self, vote: Vote) {
         let known = self.known_vote();
         if (vote.term, vote.node) >= (known.term, known.node) {
@@ -131,7 +132,7 @@ impl Consensus {
         }
     }
 
-    /// Answers a heartbeat. The entries beside it are handled by `append`.
+    /// Responds to a heartbeat. The entries beside it are handled by `append`.
     ///
     /// # Errors
     ///
@@ -149,7 +150,7 @@ impl Consensus {
         to_vote(self.raft.server_metrics().borrow().vote)
     }
 
-    /// Answers a vote request.
+    /// Responds to a vote request.
     ///
     /// # Errors
     ///
@@ -168,7 +169,7 @@ impl Consensus {
             self.liveness.voted();
         } else if last < self.last_entry() && !self.hears_leader() {
             // openraft refuses a candidate with a shorter log without entering its term. This
-            // machine would then stand in the same term, and lose to the candidate's vote for
+            // machine would then campaign in the same term, and lose to the candidate's vote for
             // itself, again and again.
             self.enter_term(vote.term).await;
         }
@@ -274,7 +275,7 @@ struct AppendGuard {
 }
 
 impl AppendGuard {
-    /// Releases both: openraft has answered.
+    /// Releases both: openraft has responded.
     fn release(mut self) {
         self.held = None;
     }
@@ -286,7 +287,8 @@ impl Drop for AppendGuard {
         if let (Some(held), Ok(_)) = (self.held.take(), Handle::try_current()) {
             let raft = self.raft.clone();
             task::spawn(async move {
-                // openraft processes its requests in order, so this answer comes after the append.
+                // openraft processes its requests in order, so this response comes after the
+                // append.
                 let _answered = raft.with_raft_state(|_| ()).await;
                 drop(held);
             });

@@ -20,14 +20,14 @@ use crate::util::blocking::blocking;
 /// The size of one piece of a checkpoint.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 
-/// How long the other machine may be silent when an answer is due. If the connection is broken, it gets
-/// no entries until then. If it is only slow, it still installs what it has received.
+/// How long the other machine may be silent when a response is due. If the connection is broken, it
+/// gets no entries until then. If it is only slow, it still installs what it has received.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// The time limit for one piece, and the longest silence of the other machine.
+/// The timeout for one piece, and the longest silence of the other machine.
 pub(super) const PIECE_LIMIT: Duration = Duration::from_secs(10);
 
-/// The time limit for verifying and installing a small checkpoint.
+/// The timeout for verifying and installing a small checkpoint.
 const INSTALL_LIMIT: Duration = Duration::from_mins(2);
 
 /// Why a checkpoint was not sent.

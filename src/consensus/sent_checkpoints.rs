@@ -5,9 +5,9 @@
 //!                   └ purged meanwhile: the follower needs another checkpoint
 //! ```
 //!
-//! A leader purges entries behind its own checkpoints, and may write several of them during a transfer.
-//! Then a follower would get one checkpoint after the other and never catch up. So the entries after
-//! the sent checkpoint are not purged until the follower has them.
+//! A leader purges the entries that its own checkpoints cover, and may write several of them during
+//! a transfer. Then a follower would get one checkpoint after the other and never catch up. So the
+//! entries after the sent checkpoint are not purged until the follower has them.
 //!
 //! Retention cannot delete them either. So only the newest part of the log is kept for this, however
 //! long a follower takes.
@@ -23,7 +23,8 @@ use crate::util::lock::lock;
 /// is, the more of them are written during one transfer.
 const KEPT_BYTES: usize = 1 << 30;
 
-/// The least and the most checkpoints whose log is kept. The latter bounds the memory of their list.
+/// The minimum and maximum number of checkpoints whose log is kept. The latter bounds the memory of
+/// their list.
 const KEPT_CHECKPOINTS: (usize, usize) = (2, 4096);
 
 /// The last entry in the last checkpoint that each follower got. Clones share the state.

@@ -1,4 +1,4 @@
-//! The start of the engine: founding a group, duplicate detection, and the background tasks.
+//! The start of the engine: creating a group, duplicate detection, and the background tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub(crate) struct ConsensusOptions<L> {
 
 impl Consensus {
     /// Starts the engine, and applies the entries that are known to be committed. A founder creates
-    /// the group if the log is empty. A voter stands for election when it hears no leader.
+    /// the group if the log is empty. A voter campaigns when it hears from no leader.
     ///
     /// # Panics
     ///
@@ -141,7 +141,7 @@ impl Consensus {
 
     /// Passes the addresses of the members in the log to the connections.
     async fn learn_addresses(&self) -> Result<(), ConsensusError> {
-        // After this answer openraft's metrics hold the membership.
+        // After this response openraft's metrics hold the membership.
         let answered = self.raft.is_initialized().await;
         answered.map_err(|error| failed("start", error, &self.permanent_failure))?;
         for (node, address) in &self.membership().nodes {
@@ -188,8 +188,9 @@ impl Consensus {
         }
     }
 
-    /// Tells openraft of each new checkpoint, and purges the entries up to the previous one, unless a
-    /// follower needs them after its last checkpoint. One that is further behind gets a checkpoint.
+    /// Notifies openraft of each new checkpoint, and purges the entries up to the previous one,
+    /// unless a follower needs them after its last checkpoint. One that is further behind gets a
+    /// checkpoint.
     ///
     /// Nothing is purged while history is missing here. A follower may be the last machine that has
     /// it, and a checkpoint would replace that follower's log.
@@ -242,7 +243,7 @@ async fn until(raft: &Raft<TypeConfig>, condition: impl Fn(&EngineMetrics) -> bo
 fn config(timing: &Timing) -> Arc<Config> {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     // openraft's election timer is off. It uses these times only as the lease during which a
-    // follower refuses its vote after it has heard a leader.
+    // follower refuses its vote after it has heard from a leader.
     let lease = millis(timing.election.0);
     let config = Config {
         cluster_name: "etcd".to_owned(),

@@ -134,7 +134,7 @@ impl StateMachine {
             now.state.changes_of(batch, LONG) > LONG
         };
         self.uncovered_bytes += batch.size();
-        // In a blocking section, so that a slow machine still answers heartbeats.
+        // In a blocking section, so that a slow machine still responds to heartbeats.
         busy(takes_long, || {
             self.publisher.apply_batch(id, batch, takes_long);
         });

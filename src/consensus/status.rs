@@ -20,9 +20,9 @@ pub enum Role {
     Leader,
     /// It led, but no majority has answered recently, or it has stepped down because of its disk.
     LeaderWithoutQuorum,
-    /// It hears this leader.
+    /// It hears from this leader.
     Follower(NodeId),
-    /// It hears no leader.
+    /// It hears from no leader.
     NoLeader,
 }
 
@@ -186,7 +186,7 @@ fn is_only_member(me: NodeId, membership: &openraft::Membership<u64, BasicNode>)
 mod tests {
     use super::*;
 
-    /// A learner may answer with an entry that its leader has not applied yet.
+    /// A learner may respond with an entry that its leader has not applied yet.
     #[test]
     fn only_member_has_neither_learners_nor_a_joint_configuration() {
         let is_only = |voters: &[&[u64]], nodes: &[u64]| {

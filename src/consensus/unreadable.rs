@@ -18,7 +18,8 @@ use tokio::sync::Notify;
 use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
 
-/// The limit of failed reads to remember. A replication that has ended never collects its own.
+/// The maximum number of failed reads to remember. A replication that has ended never collects its
+/// own.
 const MAX_FAILED: usize = 64;
 
 /// The reads for other machines that failed. Clones share the state.

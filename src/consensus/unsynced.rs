@@ -9,7 +9,7 @@
 //! 10.2.1). To openraft, the batch counts as written here at once. Everything that relies on that
 //! has to wait until it is true, and takes a [`Synced`] value, which only these waits return:
 //!
-//! * applying, and with it every answer and every read ([`Unsynced::to_apply`]);
+//! * applying, and with it every response and every read ([`Unsynced::to_apply`]);
 //! * telling the followers what is committed ([`Unsynced::to_declare`]);
 //! * acknowledging the entry later, as a follower ([`Unsynced::to_acknowledge`]).
 //!

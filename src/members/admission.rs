@@ -9,8 +9,8 @@
 //!
 //! A follower that lags behind does not know the machines that have joined since. One of them may
 //! be the leader, from which alone the follower can learn this. So it asks the members that it
-//! knows. If none of them hears a leader either, they know no more than this machine, or are gone
-//! for good. Then the sender is accepted, as it may be the only machine that can lead.
+//! knows. If none of them hears from a leader either, they know no more than this machine, or are
+//! permanently gone. Then the sender is accepted, as it may be the only machine that can lead.
 //!
 //! A former member is accepted for a while longer: a leader that removes itself still has to
 //! replicate that. A machine that knows no members accepts every machine of its cluster.
@@ -35,17 +35,17 @@ const MEMBER_EXPIRES_AFTER: Duration = Duration::from_secs(1);
 /// How long messages of a former member are still accepted.
 const FORMER_MEMBER_EXPIRES_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const LIMIT: Duration = Duration::from_millis(500);
 
 /// The delay before the members are asked about the same machine again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The limit of unknown machines that are checked at a time. Each check takes one round trip, so
-/// that invented ids do not keep a real machine out.
+/// The maximum number of unknown machines that are checked at a time. Each check takes one round
+/// trip, so that invented ids do not keep a real machine out.
 const MAX_CHECKS: usize = 8;
 
-/// The limit of unknown machines for which the last check is remembered.
+/// The maximum number of unknown machines for which the last check is remembered.
 const MAX_REMEMBERED: usize = 1000;
 
 /// The machines that are known to be members, and the unknown ones that are being checked.
@@ -138,7 +138,7 @@ impl Members {
         lock(&self.inner.known_peers).note_member(node);
     }
 
-    /// Answers whether this machine knows another one as a member. If it leads, it also returns the
+    /// Reports whether this machine knows another one as a member. If it leads, it also returns the
     /// address in the log to that machine itself.
     pub(crate) async fn answer_knows(&self, from: NodeId, node: NodeId) -> Response {
         let is_led = self.consensus.leader().is_some();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! start: the log has another address ─▶ ask there ─▶ this machine, in another process: stop
-//!                                           │ no answer: the machine has moved
+//!                                           │ no response: the machine has moved
 //!                                           └─▶ register ─▶ serve ─▶ another is registered: stop
 //! ```
 //!
@@ -17,7 +17,7 @@
 //! other members know the current address, and they can only be asked once consensus runs.
 //!
 //! An unsolicited message that reports a duplicate is ignored, as any sender could stop the machine
-//! with it. Only the log counts, and the answers of members.
+//! with it. Only the log counts, and the responses of members.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -45,7 +45,7 @@ pub(super) struct ListedMachines {
 }
 
 impl Members {
-    /// Returns whether this machine has founded a cluster that still lacks a majority of the listed
+    /// Returns whether this machine has created a cluster that still lacks a majority of the listed
     /// machines.
     pub(crate) fn is_founding(&self) -> bool {
         self.inner.founding.borrow().is_some()

@@ -57,13 +57,13 @@ pub use join::JoinError;
 pub(crate) use join::taken_name;
 pub use removal::LeaveError;
 
-/// How long another machine may take to answer.
+/// How long another machine may take to respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 /// How long a leader may take to confirm that it leads.
 const CONFIRMATION_LIMIT: Duration = Duration::from_millis(500);
 
-/// How long a machine may take to answer if a leader first has to confirm that it leads.
+/// How long a machine may take to respond if a leader first has to confirm that it leads.
 const LEADER_ANSWER_LIMIT: Duration = CONFIRMATION_LIMIT.saturating_mul(2);
 
 /// How long a change of the members that another machine requests may take.
@@ -121,7 +121,7 @@ pub struct MemberStatus {
     pub machine: Machine,
     /// Whether it has a vote.
     pub votes: bool,
-    /// Its status; `None` if it does not answer.
+    /// Its status; `None` if it does not respond.
     pub standing: Option<Status>,
 }
 

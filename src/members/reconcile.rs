@@ -21,8 +21,8 @@ use super::{ANSWER_LIMIT, GROUP_INTERVAL, Members};
 use crate::consensus::ConsensusError;
 use crate::util::error_chain::ErrorChain;
 
-/// The limit of entries that a learner may still lack when it becomes a voter. It receives them
-/// before its vote is needed.
+/// The maximum number of entries that a learner may still lack when it becomes a voter. It receives
+/// them before its vote is needed.
 const NEAR: u64 = 100;
 
 /// How long a step may take.
@@ -63,7 +63,7 @@ impl Members {
             return;
         }
         tracing::debug!("changing the membership: {step:?}");
-        // openraft may never answer a leader that was deposed meanwhile.
+        // openraft may never respond to a leader that was deposed meanwhile.
         match (tokio::time::timeout(STEP_LIMIT, self.carry_out(&step)).await, step) {
             (Ok(Ok(())), MembershipStep::Remove(node)) => self.notify_removed(node),
             (Ok(Err(error)), _) => {

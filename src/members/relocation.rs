@@ -11,13 +11,13 @@
 //!
 //! ```text
 //! "I am machine 7, now at B" ─▶ ask at B:               ask at A, its known address:
-//!                                ├─ machine 7 ───────────┬─ no answer ───────▶ moved
+//!                                ├─ machine 7 ───────────┬─ no response ─────▶ moved
 //!                                │                       ├─ the same process ▶ moved
 //!                                │                       └─ another process ─▶ refused
 //!                                └─ no or another machine ───────────────────▶ refused
 //! ```
 //!
-//! *Limit*: without TLS, machine ids are not verified. A process that answers with the id of a
+//! *Limit*: without TLS, machine ids are not verified. A process that responds with the id of a
 //! stopped machine is accepted. The real machine returns by reporting its address.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ impl Members {
     }
 
     /// Verifies a reported address in the background, and uses it if it is valid. The machine
-    /// repeats its report, so there is no answer.
+    /// repeats its report, so there is no response.
     pub(super) fn verify_in_background(&self, node: NodeId, address: &str) {
         let known = self.peers.address(node);
         let is_known = node == self.consensus.me() || known.as_deref() == Some(address);
@@ -138,7 +138,7 @@ impl Members {
         match change.machines.iter().find(|known| known.node == machine.node) {
             Some(known) if *known == machine => Ok(()),
             Some(known) if known.name != machine.name => Err(JoinError::Rejected(machine.name)),
-            // A machine that is alone founds the cluster, and adds itself.
+            // A machine that is alone creates the cluster, and adds itself.
             None if machine.node != self.consensus.me() || !self.is_alone() => {
                 Err(JoinError::Removed(machine.name))
             }

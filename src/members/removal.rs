@@ -31,7 +31,7 @@ const MAX_NOTICES: u32 = 60;
 /// The interval between these notices.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The limit of reported leaders to ask: the current one, and some former ones.
+/// The maximum number of reported leaders to ask: the current one, and some former ones.
 const MAX_LEADERS: usize = 8;
 
 /// Why a machine was not removed.

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! ask each member for its format ─▶ all read n or later ─▶ leader: `upgrade` to n
-//!                                     └─ one reads less, or does not answer: not yet
+//!                                     └─ one reads less, or does not respond: not yet
 //! ```
 //!
 //! A machine stops at a command that it cannot read. A command that needs a later format than the
 //! one in force is therefore refused where it is requested, and the refusal names the member that
-//! prevents the upgrade. A member that does not answer prevents it too, because it may return with
+//! prevents the upgrade. A member that does not respond prevents it too, because it may return with
 //! the old version.
 //!
 //! No machine that reads less can join meanwhile: joins and upgrades exclude each other
@@ -61,7 +61,7 @@ impl Members {
         Ok(())
     }
 
-    /// Returns the newest format that another machine reads, or `None` if it does not answer.
+    /// Returns the newest format that another machine reads, or `None` if it does not respond.
     async fn ask_format(&self, node: NodeId) -> Option<LogFormat> {
         let asking = self.peers.ask(node, &Request::LogFormat, &[], ANSWER_LIMIT);
         match asking.await {
@@ -94,7 +94,7 @@ impl Members {
         in_time.ok().flatten().map(drop).ok_or(Unavailable::NoLeader.into())
     }
 
-    /// Describes a member that does not read a format, or does not answer.
+    /// Describes a member that does not read a format, or does not respond.
     async fn preventing_member(&self, format: LogFormat) -> Option<String> {
         let NodeIdentity { machine: me, reads, .. } = &self.identity;
         if *reads < format {
@@ -106,13 +106,13 @@ impl Members {
             others.map(|machine| async move { (machine, self.ask_format(machine.node).await) });
         let asked = join_all(asking).await.into_iter();
         let preventing = asked.filter(|(_, reads)| *reads < Some(format));
-        // A member that reads less takes precedence over one that does not answer.
+        // A member that reads less takes precedence over one that does not respond.
         let first = preventing.min_by_key(|(_, reads)| reads.is_none());
         first.map(|(machine, reads)| describe(machine, reads))
     }
 }
 
-/// Describes a machine by the newest format that it reads; `None` if it does not answer.
+/// Describes a machine by the newest format that it reads; `None` if it does not respond.
 fn describe(machine: &Machine, reads: Option<LogFormat>) -> String {
     match reads {
         Some(reads) => format!("{} Reads Log Format {reads}", machine.name),

@@ -202,7 +202,7 @@ impl Metrics {
         self.received_bytes.with_label_values(&[from]).inc_by(bytes as u64);
     }
 
-    /// Counts a request that another machine did not answer.
+    /// Counts a request that another machine did not respond to.
     pub fn request_failed(&self, by: &str) {
         self.unsent.with_label_values(&[by]).inc();
     }

@@ -40,7 +40,7 @@ const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(1);
 /// How long a machine may work on an append. One whose disk takes longer than this stops.
 const BUSY_LIMIT: Duration = Duration::from_mins(2);
 
-/// How long another process with this machine's identity may take to answer.
+/// How long another process with this machine's identity may take to respond.
 const DUPLICATE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The connections to the other machines. Clones share them.
@@ -249,7 +249,7 @@ impl Peers {
 
     /// Sends a request to the leader at the address that another machine reports. The address is
     /// not stored: only the log is authoritative for addresses. The number of unconfirmed addresses
-    /// that are tried is limited, and only the named machine may answer.
+    /// that are tried is limited, and only the named machine may respond.
     ///
     /// # Errors
     ///
@@ -274,7 +274,7 @@ impl Peers {
         answered.map(|(_, answer)| answer)
     }
 
-    /// Sends a request to a machine at an address; `node` is zero if any machine may answer.
+    /// Sends a request to a machine at an address; `node` is zero if any machine may respond.
     async fn ask_of(
         &self,
         node: NodeId,
@@ -301,7 +301,7 @@ impl Peers {
         })
     }
 
-    /// Returns the reason for a closed connection: the machine may speak version 1 of the protocol,
+    /// Returns the reason for a closed connection: the machine may use version 1 of the protocol,
     /// which closes connections of later versions.
     async fn explain(&self, error: CallError, node: NodeId, to: &Arc<str>) -> CallError {
         let Ok(mut stream) = self.connect(node, to).await else { return error };
@@ -311,7 +311,7 @@ impl Peers {
         }
     }
 
-    /// Returns whether another process with this machine's identity answers at an address.
+    /// Returns whether another process with this machine's identity responds at an address.
     pub async fn has_duplicate_at(&self, address: &str) -> bool {
         let result = self.ask_at(address, &Request::Process, DUPLICATE_LIMIT).await;
         matches!(result, Ok((node, Response::Process { number }))
@@ -343,7 +343,7 @@ impl Peers {
         Conversation { stream, envelope, to: Arc::clone(to), limit: Duration::MAX }
     }
 
-    /// Connects to a machine; `node` is zero if any machine may answer.
+    /// Connects to a machine; `node` is zero if any machine may respond.
     async fn connect(&self, node: NodeId, to: &Arc<str>) -> Result<Box<dyn Stream>, CallError> {
         let name = self.name(node);
         let connecting = self.inner.network.connect(to, name.as_deref());

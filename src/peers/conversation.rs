@@ -20,7 +20,7 @@ pub struct Conversation {
     pub(super) stream: Box<dyn Stream>,
     pub(super) envelope: Envelope,
     pub(super) to: Arc<str>,
-    /// The time limit of each step: sending a piece, or waiting for one.
+    /// The timeout of each step: sending a piece, or waiting for one.
     pub(super) limit: Duration,
 }
 

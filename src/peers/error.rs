@@ -48,7 +48,7 @@ impl CallError {
         }
     }
 
-    /// Returns whether the other machine closed the connection instead of answering.
+    /// Returns whether the other machine closed the connection instead of responding.
     pub(super) fn is_closed(&self) -> bool {
         let closed = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
         self.lost_by().is_some_and(|kind| closed.contains(&kind))
@@ -60,7 +60,7 @@ impl CallError {
         Some(source.kind())
     }
 
-    /// Returns whether the machine speaks another version of the peer protocol.
+    /// Returns whether the machine uses another version of the peer protocol.
     pub fn is_version_mismatch(&self) -> bool {
         matches!(self, Self::Lost { source: FrameError::Version { .. }, .. })
     }

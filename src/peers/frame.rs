@@ -47,7 +47,7 @@ pub const MOST_BYTES: usize = 80 << 20;
 /// request needs far less.
 pub(super) const MOST_NON_MEMBER_BYTES: usize = 64 << 10;
 
-/// How long the rest of a header may take, and the base of the time limit for a portion.
+/// How long the rest of a header may take, and the base of the timeout for a portion.
 const HEADER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The minimum transfer rate in bytes per second, below that of any network on which a cluster
@@ -62,7 +62,7 @@ pub(super) const PORTION: usize = 256 << 10;
 /// all writes behind a large one.
 const ACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(4);
 
-/// The maximum size of a body that is copied behind its header, to be sent in one write.
+/// The maximum size of a body that is copied after its header, to be sent in one write.
 const COPIED_BYTES: usize = 64 << 10;
 
 /// The type of a frame.
@@ -80,7 +80,7 @@ pub(super) enum FrameKind {
     Refusal = 5,
 }
 
-/// The sender and the receiver of a frame. Zero stands for "unknown": a machine that joins knows
+/// The sender and the receiver of a frame. Zero means "unknown": a machine that joins knows
 /// neither the cluster nor the machine it asks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Envelope {
@@ -236,7 +236,7 @@ pub(super) async fn read(
     Ok(Some(Frame { kind, envelope, body: body.into() }))
 }
 
-/// Waits for an operation up to a time limit.
+/// Waits for an operation up to a timeout.
 pub(super) async fn with_limit<T>(
     limit: Duration,
     operation: impl Future<Output = io::Result<T>>,

@@ -51,7 +51,7 @@ pub enum Request {
         /// The sender's current address.
         address: Arc<str>,
     },
-    /// Install a checkpoint. Its bytes are streamed after the receiver has answered with a piece.
+    /// Install a checkpoint. Its bytes are streamed after the receiver has responded with a piece.
     Checkpoint {
         /// The leader and its term.
         vote: Vote,
@@ -117,7 +117,7 @@ pub enum Request {
         /// The machine.
         node: NodeId,
     },
-    /// Ask for the number of the process that answers.
+    /// Ask for the number of the process that responds.
     Process,
     /// Ask for the newest log format that the receiver can read. The first version refuses this
     /// request.
@@ -138,10 +138,10 @@ pub enum Request {
     History(HistoryRequest),
     /// Ask for a range of log entries, which are streamed.
     Entries {
-        /// The first entry wanted. If it is no longer kept, the stream begins with the oldest
+        /// The first requested entry. If it is no longer kept, the stream begins with the oldest
         /// entry.
         from: RaftIndex,
-        /// The last entry wanted.
+        /// The last requested entry.
         upto: RaftIndex,
     },
 }
@@ -153,11 +153,11 @@ pub struct HistoryRequest {
     /// Only events below this prefix are sent.
     #[serde(deserialize_with = "key_or_top")]
     pub prefix: KeyPath,
-    /// The number of the first event wanted.
+    /// The number of the first requested event.
     pub number: Option<EventNumber>,
-    /// The index of the first command whose event is wanted.
+    /// The index of the first command whose event is requested.
     pub index: Index,
-    /// The number of the last event wanted.
+    /// The number of the last requested event.
     pub upto: EventNumber,
 }
 
@@ -251,7 +251,7 @@ pub enum Response {
         /// itself.
         address: Option<Arc<str>>,
     },
-    /// The process that answers.
+    /// The process that responds.
     Process {
         /// The random number that identifies the process.
         number: u64,

@@ -10,7 +10,7 @@
 //! reused.
 //!
 //! Every frame names the cluster, the sender and the receiver. Frames from machines that are not
-//! members are refused before their body is parsed. Each frame has a time limit once it has begun,
+//! members are refused before their body is parsed. Each frame has a timeout once it has begun,
 //! and each member has connection slots of its own (`connection_slots`).
 
 mod client;

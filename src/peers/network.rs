@@ -48,7 +48,7 @@ pub(super) fn buffered(stream: Box<dyn Stream>) -> Box<dyn Stream> {
 
 /// TCP connections, plain or with TLS.
 ///
-/// The log stores the address of a machine that speaks TLS with the prefix `https://`.
+/// The log stores the address of a machine that uses TLS with the prefix `https://`.
 #[derive(Clone, Debug, Default)]
 pub enum Sockets {
     /// Without TLS.
@@ -56,26 +56,26 @@ pub enum Sockets {
     Plain,
     /// With TLS.
     Tls(ReloadableTls),
-    /// With TLS to machines whose address says that they speak it, and without it to others.
+    /// With TLS to machines whose address says that they use it, and without it to others.
     TlsWhereSpoken(ReloadableTls),
     /// With TLS to any machine whose certificate is issued by a pinned certificate authority. No
     /// client certificate is presented.
     Pinned(ClientTls),
 }
 
-/// The prefix of the address of a machine that speaks TLS.
+/// The prefix of the address of a machine that uses TLS.
 const TLS_SCHEME: &str = "https://";
 
-/// Why a connection fails where one side speaks TLS and the other does not.
+/// Why a connection fails where one side uses TLS and the other does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum WrongProtocol {
-    /// Only the other machine speaks TLS.
+    /// Only the other machine uses TLS.
     #[error("it requires TLS: set --server-cert, --server-key and --server-ca-file here, too")]
     SpeaksTls,
     /// The address is that of a client port.
     #[error("it is a client port, not the peer port of a machine")]
     ClientPort,
-    /// Only this machine speaks TLS.
+    /// Only this machine uses TLS.
     #[error("it does not use TLS: set --server-cert, --server-key and --server-ca-file there, too")]
     SpeaksPlainly,
 }
@@ -101,7 +101,7 @@ impl Connect for Sockets {
             let stream = TcpStream::connect(address).await?;
             // Frames are written whole, so waiting for more data would only delay them.
             stream.set_nodelay(true)?;
-            // Without this limit, TCP retransmits for minutes over a link that drops packets.
+            // Without this timeout, TCP retransmits for minutes over a link that drops packets.
             SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_LIMIT))?;
             if let Self::Pinned(tls) = self {
                 return tls.connect(address, stream).await.map(|dialled| Box::new(dialled) as _);

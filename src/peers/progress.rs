@@ -1,4 +1,4 @@
-//! A time limit for streamed requests, which progress renews.
+//! A timeout for streamed requests, which progress renews.
 //!
 //! A streamed request may take long in total, as long as data arrives. An empty piece only shows
 //! that the other machine is alive; it does not count as progress, or a machine that sends nothing
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A time limit that progress renews.
+/// A timeout that progress renews.
 #[derive(Clone, Copy, Debug)]
 pub struct ProgressLimit {
     limit: Duration,
@@ -32,7 +32,7 @@ impl ProgressLimit {
     ///
     /// # Errors
     ///
-    /// If the limit passes first.
+    /// If the timeout passes first.
     pub async fn wait<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         let waited = tokio::time::timeout_at(self.until, work).await;
         waited.map_err(|_| io::ErrorKind::TimedOut.into())

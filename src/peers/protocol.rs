@@ -1,12 +1,12 @@
-//! Detection of machines that speak another version of the peer protocol.
+//! Detection of machines that use another version of the peer protocol.
 //!
 //! ```text
 //! request ─▶ │ other version            ─▶ an empty refusal, whose header names the local version
-//! request ─▶ │ closed without an answer ─▶ a version 1 request ─▶ the version of the response
+//! request ─▶ │ closed without response ──▶ a version 1 request ─▶ the version of the response
 //! ```
 //!
-//! Version 1 closes a connection on which it sees a later version, but answers requests of its own
-//! version. So a client that finds a connection closed asks again in version 1.
+//! Version 1 closes a connection on which it sees a later version, but responds to requests of its
+//! own version. So a client that finds a connection closed asks again in version 1.
 
 use std::io;
 
@@ -16,19 +16,20 @@ use super::frame::{
     Envelope, FrameError, FrameKind, HEADER, Link, VERSION, read_header, write_empty,
 };
 
-/// The remedy where machines speak different versions.
+/// The remedy where machines use different versions.
 pub(crate) const SAME_PROTOCOL: &str =
     "stop all machines, and start all of them with the same version of etcd";
 
 /// The version that closes the connection instead of refusing another version.
 const SILENT: u8 = 1;
 
-/// Answers a frame of another version with an empty refusal, whose header names the version here.
+/// Responds to a frame of another version with an empty refusal, whose header names the version
+/// here.
 pub(super) async fn refuse(stream: &mut (impl Link + ?Sized)) -> io::Result<()> {
     write_empty(stream, VERSION, FrameKind::Refusal, Envelope::default()).await
 }
 
-/// Returns the version mismatch if the other machine speaks version 1. The stream must be new.
+/// Returns the version mismatch if the other machine uses version 1. The stream must be new.
 pub(super) async fn ask(stream: &mut (impl Link + ?Sized)) -> Option<FrameError> {
     write_empty(stream, SILENT, FrameKind::Request, Envelope::default()).await.ok()?;
     let mut header = [0; HEADER];

@@ -56,7 +56,7 @@ pub enum Refusal {
     #[error("it does not know this machine yet")]
     #[serde(rename = "stranger")]
     UnknownMachine,
-    /// The machine cannot answer now: it is starting, busy, or shutting down. A retry may succeed.
+    /// The machine cannot respond now: it is starting, busy, or shutting down. A retry may succeed.
     #[error("it is not ready")]
     NotReady,
     /// The commands were not proposed, or may not have been.

@@ -30,7 +30,7 @@ const PIECE_LIMIT: Duration = Duration::from_secs(30);
 /// The interval of keep-alives while a response is computed.
 const KEEP_ALIVE: Duration = Duration::from_millis(300);
 
-/// Answers the requests of other machines.
+/// Responds to the requests of other machines.
 pub trait Handler: Clone + Send + Sync + 'static {
     /// Returns the identity of this machine, and its cluster.
     fn identity(&self) -> (NodeId, ClusterId);
@@ -39,7 +39,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// new and does not know the members yet.
     fn accepts_from(&self, node: NodeId) -> bool;
 
-    /// Answers a request.
+    /// Responds to a request.
     ///
     /// # Errors
     ///
@@ -100,7 +100,7 @@ impl Incoming<'_> {
     }
 }
 
-/// Answers the requests on a connection until it is closed or `stop` completes. A response in
+/// Responds to the requests on a connection until it is closed or `stop` completes. A response in
 /// progress is completed first.
 ///
 /// # Errors
@@ -153,7 +153,7 @@ pub async fn serve_at(
     }
 }
 
-/// Reads the next frame. Connections that no member has used have a time limit.
+/// Reads the next frame. Connections that no member has used have a timeout.
 async fn next_frame(
     slot: &ConnectionSlot,
     stream: &mut Box<dyn Stream>,
@@ -175,7 +175,7 @@ async fn next_frame(
     frame::read(stream, patience, most).await
 }
 
-/// Answers one frame. Returns whether the answer is a refusal.
+/// Responds to one frame. Returns whether the response is a refusal.
 async fn answer(
     stream: &mut Box<dyn Stream>,
     handler: &impl Handler,
@@ -198,7 +198,7 @@ async fn answer(
     Ok(kind == FrameKind::Refusal)
 }
 
-/// Encodes an answer. A refusal may quote the request and so exceed the limit of a frame; it is
+/// Encodes a response. A refusal may quote the request and so exceed the limit of a frame; it is
 /// replaced by a short one.
 fn encode(answer: &Result<Response, Refusal>) -> (FrameKind, Vec<u8>) {
     let (kind, body) = match answer {
@@ -275,7 +275,7 @@ mod tests {
         assert!(matches!(opened, Err(Refusal::NotUnderstood(_))), "{opened:?}");
     }
 
-    /// Checks which requests are accepted by cluster and receiver. Zero stands for "unknown".
+    /// Checks which requests are accepted by cluster and receiver. Zero means "unknown".
     #[test]
     fn unknown_senders_may_send_few_requests() {
         let machine = etcd_log::Machine {

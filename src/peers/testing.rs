@@ -9,7 +9,7 @@ use super::{Connect, Connecting, Handler, Incoming, Peers, Refusal, Request, Res
 
 /// The responses of a mock machine.
 pub trait Respond: Clone + fmt::Debug + Send + Sync + 'static {
-    /// Answers a request.
+    /// Responds to a request.
     fn respond(
         &self,
         request: Request,

@@ -61,7 +61,7 @@ struct ThrottleEntry {
     used: Instant,
 }
 
-/// The right to make one login attempt.
+/// The permission to make one login attempt.
 #[derive(Debug)]
 pub(super) struct Attempt(OwnedMutexGuard<FailedAttempts>);
 

@@ -1,4 +1,4 @@
-//! Creates the identity of a machine with a new data directory, which founds a cluster or joins
+//! Creates the identity of a machine with a new data directory, which creates a cluster or joins
 //! one.
 
 use std::io;
@@ -18,7 +18,7 @@ use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::recovery::RecoveryError;
 
 /// Creates the identity of a new machine. With `-C`, it joins the cluster of the listed machines, or
-/// founds it with them.
+/// creates it with them.
 pub(crate) async fn bootstrap(
     data_dir: &DataDir,
     options: &Options,
@@ -28,7 +28,7 @@ pub(crate) async fn bootstrap(
     remove_interrupted_start(data_dir)?;
     let joining = data_dir.pending_join()?;
     if options.join.is_empty() {
-        // A machine that has begun to join may already be a member, so it must not found another
+        // A machine that has begun to join may already be a member, so it must not create another
         // cluster.
         return match joining {
             Some(identity) => Err(ServeError::Joining(identity.name)),
@@ -62,7 +62,7 @@ pub(crate) async fn bootstrap(
     }
 }
 
-/// Creates the identity of a machine that founds a cluster with others. Its id is new, because a
+/// Creates the identity of a machine that creates a cluster with others. Its id is new, because a
 /// cluster that it has tried to join may know the previous one.
 fn found(
     data_dir: &DataDir,

@@ -3,7 +3,7 @@
 //! ```text
 //! create an id, store it ─▶ ask each address in turn ─▶ leader: append `join` ─▶ the cluster's id
 //!                              ▲                │
-//!                              └─ wait ◀────────┘ not ready, or no answer
+//!                              └─ wait ◀────────┘ not ready, or no response
 //! ```
 //!
 //! The id is stored first, so that a machine that is killed meanwhile asks again with the same id,
@@ -24,7 +24,7 @@ use crate::util::rate_limit::RateLimit;
 /// The first and the maximum pause after all addresses have failed.
 pub(super) const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// How long an answer may take, including the election of a leader.
+/// How long a response may take, including the election of a leader.
 const LIMIT: Duration = Duration::from_secs(15);
 
 /// The minimum time between two log lines about failures.
@@ -36,7 +36,7 @@ const TRIES: u32 = 10;
 /// The first and the maximum pause between these checks.
 const TRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 
-/// The time limit of such a check.
+/// The timeout of such a check.
 const TRY_LIMIT: Duration = Duration::from_secs(5);
 
 /// Why a machine cannot join.
@@ -72,7 +72,7 @@ pub async fn join(
     ask_until_answered(through, |address| request.send(address)).await
 }
 
-/// Calls `ask` with each address in turn, until one gives an answer.
+/// Calls `ask` with each address in turn, until one gives a response.
 ///
 /// # Errors
 ///
@@ -95,7 +95,7 @@ where
     }
 }
 
-/// Calls `ask` with each address in turn. Returns the first answer; `None` if there is none.
+/// Calls `ask` with each address in turn. Returns the first response; `None` if there is none.
 async fn ask_each<T, F>(
     through: &[String],
     ask: impl Fn(String) -> F,

@@ -31,7 +31,7 @@ use crate::tls::{
     authorities_of, fingerprint, only_certificate,
 };
 
-/// How long an answer may take, including a request to another machine.
+/// How long a response may take, including a request to another machine.
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// Prepares the certificates of the peer port; `None` without automatic TLS.
@@ -117,7 +117,7 @@ async fn obtain(options: &Options, is_restored: bool) -> Result<Admitted, ServeE
 /// Returns the host names and addresses at which other machines reach this one.
 ///
 /// Machines with a cluster secret look for each other at the addresses of `-C`, and cannot know yet
-/// which one is their own. The name in a certificate still tells them apart.
+/// which one is their own. The name in a certificate still distinguishes them.
 fn hosts(options: &Options) -> Vec<String> {
     let own = (!options.address.is_unspecified()).then(|| options.address.to_string());
     let listed = options.join.iter().filter(|_| options.tls.cluster_secret.is_some());

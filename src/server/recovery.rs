@@ -74,7 +74,7 @@ pub(crate) struct Recovery {
     /// The last command in the checkpoint.
     pub(crate) from: Index,
     pub(crate) started: Instant,
-    /// Whether the machine has joined a cluster that another one founded.
+    /// Whether the machine has joined a cluster that another one created.
     pub(crate) joined: bool,
     /// Whether the machine was started with `-C`.
     pub(crate) has_list: bool,

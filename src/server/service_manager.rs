@@ -19,7 +19,7 @@ use crate::security::Principal;
 /// The time after which a machine counts as started, even if it does not serve yet.
 const LONGEST: Duration = Duration::from_mins(1);
 
-/// The time limit of the check whether the machine serves.
+/// The timeout of the check whether the machine serves.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The interval of the checks, unless the watchdog needs a shorter one.
@@ -30,7 +30,7 @@ pub(super) async fn notify(startup: Startup) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }
-    // A check and a pause together take at most half of the watchdog limit, so that one may be
+    // A check and a pause together take at most half of the watchdog timeout, so that one may be
     // late.
     let interval = sd_notify::watchdog_enabled().map_or(INTERVAL, |limit| INTERVAL.min(limit / 4));
     report_status(&startup, interval, send).await;
@@ -64,7 +64,7 @@ async fn report_status(startup: &Startup, interval: Duration, send: impl Fn(Noti
 /// The status of a machine that serves.
 const SERVES: &str = "serving clients";
 
-/// Returns the status of a machine. The check whether it serves has a time limit.
+/// Returns the status of a machine. The check whether it serves has a timeout.
 async fn status(stage: &Stage, limit: Duration) -> &'static str {
     match stage {
         Stage::Recovering => "reading its log",

@@ -63,7 +63,7 @@ fn is_false(value: &bool) -> bool {
 }
 
 impl Identity {
-    /// Creates the identity of a machine that founds a new cluster.
+    /// Creates the identity of a machine that creates a new cluster.
     pub fn founder(name: &str) -> Self {
         Self {
             format: FIRST_FORMAT,

@@ -27,7 +27,7 @@ pub struct TlsFiles {
     /// The revocation lists.
     pub crl: Option<PathBuf>,
     /// The certificate authorities of the other port. If the two ports share one, certificates are
-    /// told apart by their names.
+    /// distinguished by their names.
     pub ca_of_others: Option<PathBuf>,
 }
 

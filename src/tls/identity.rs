@@ -65,7 +65,7 @@ impl Issuer {
         Some(Self { name, key: key_identifier(certificate.extensions(), true) })
     }
 
-    /// Returns whether both are the same certificate authority, as far as their identifiers tell.
+    /// Returns whether both are the same certificate authority, according to their identifiers.
     pub(super) fn may_be(&self, other: &Self) -> bool {
         let keys = self.key.as_ref().zip(other.key.as_ref());
         self.name == other.name && keys.is_none_or(|(own, other)| own == other)

@@ -96,7 +96,7 @@ impl Session {
         if is_right { Ok(()) } else { Err(wrong()) }
     }
 
-    /// Describes for whom the certificate is issued, for a refusal.
+    /// Describes the subject of the certificate, for a refusal.
     pub fn describe(&self) -> String {
         match &*self.identity.machines {
             [] => "its certificate names no machine, expected the URI etcd:NAME".to_owned(),

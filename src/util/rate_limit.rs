@@ -24,7 +24,7 @@ impl Default for RateLimit {
 }
 
 impl RateLimit {
-    /// Creates a limit of one action per interval.
+    /// Creates a rate limit of one action per interval.
     pub(crate) fn every(interval: Duration) -> Self {
         Self { interval, last: Mutex::default() }
     }

@@ -35,7 +35,7 @@ pub(crate) fn without_mark(mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
 pub(crate) fn text(bytes: Vec<u8>) -> io::Result<String> {
     String::from_utf8(without_mark(bytes)?).map_err(|error| {
         let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        // `split` returns one part more than there are line ends.
+        // `split` returns one part more than there are newlines.
         let line = good.split(|byte| *byte == b'\n').count();
         invalid(format!("line {line} is not UTF-8; save the file as UTF-8"))
     })

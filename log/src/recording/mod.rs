@@ -25,7 +25,7 @@
 //! | `set` | `key`, `value`, and optionally `ttl` in whole seconds |
 //! | `testAndSet` | `key`, `prevValue`, `value`, `ttl` as above |
 //! | `delete`, `deleteDir` | `key` |
-//! | `sync` | `cluster`: founds a cluster. The first command of every log |
+//! | `sync` | `cluster`: creates a cluster. The first command of every log |
 //! | `join` | `name`, `node`, `peerUrl`, `clientUrl`: registers a machine, or updates its addresses |
 //! | `leave` | `name` |
 //!
@@ -43,7 +43,7 @@
 //!
 //! | command | fields |
 //! |---|---|
-//! | `by` | `user`, and `do`, the command; it is rejected if the user lacks the right to it |
+//! | `by` | `user`, and `do`, the command; it is rejected if the user lacks permission for it |
 //! | `user`, `role` | `name`, `change` |
 //! | `token` | `id`, `change` |
 //! | `auth` | `enabled`: whether authentication is required |

@@ -57,7 +57,7 @@ pub struct Recovered {
     /// The incomplete write at the end, if there is one.
     pub torn: Option<TornTail>,
     /// The file of the high-water mark, if it is invalid. Without the mark, a damaged last commit
-    /// cannot be told from an interrupted one.
+    /// cannot be distinguished from an interrupted one.
     pub unreadable_high_water: Option<PathBuf>,
 }
 

@@ -8,9 +8,9 @@
 //! * The **CRC** (CRC-32C) covers all other bytes, including the payload.
 //! * `sequence` numbers the frames, and `previous` is the CRC of the frame before. They form a
 //!   **chain** over all segments, which detects missing, duplicated and moved frames.
-//! * `salt` is random and equal in all frames of a segment. It tells them from frames of an earlier
-//!   use of the same file. Client data cannot look like a frame, because a header contains zero
-//!   bytes and JSON does not.
+//! * `salt` is random and equal in all frames of a segment. It distinguishes them from frames of an
+//!   earlier use of the same file. Client data cannot look like a frame, because a header contains
+//!   zero bytes and JSON does not.
 //! * `commit` numbers the fsyncs, and `left` is the number of frames that follow in the same
 //!   commit. A commit is acknowledged as a whole or not at all.
 //!
@@ -96,7 +96,7 @@ pub struct Installed {
 }
 
 /// The removal of the last entries, and the state after it. That state cannot always be computed,
-/// because the entries before the removed ones may lie in deleted segments.
+/// because the entries before the removed ones may be in deleted segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Truncation {
@@ -172,7 +172,7 @@ pub(crate) struct EntryHead {
     pub(crate) commands: u32,
 }
 
-/// The length of an entry's head, in bytes.
+/// The length of an entry's header, in bytes.
 const ENTRY_HEAD: usize = 28;
 
 impl EntryHead {
@@ -190,7 +190,7 @@ impl EntryHead {
         bytes
     }
 
-    /// Reads the head of an entry's payload.
+    /// Reads the header of an entry's payload.
     ///
     /// # Errors
     ///

@@ -123,7 +123,7 @@ impl FullSegments {
         self.lock().rounds
     }
 
-    /// Tells the archiver to stop.
+    /// Stops the archiver.
     pub(crate) fn stop(&self) {
         self.change(|state| state.stopped = true);
     }

@@ -78,7 +78,7 @@ impl Tail {
         Self { cache_limit, ..Self::default() }
     }
 
-    /// Resets the commit index if it lies beyond the last entry. Earlier versions wrote it before
+    /// Resets the commit index if it is beyond the last entry. Earlier versions wrote it before
     /// the entries. The remaining last entries may then be uncommitted.
     pub(crate) fn clamp_committed(&mut self) {
         if self.committed > self.last() {
@@ -175,7 +175,7 @@ impl Tail {
     }
 
     /// Checks the invariants: released entries precede the first slot, and no recorded position
-    /// lies after the last entry. Only `committed` may, because a leader announces it before the
+    /// is after the last entry. Only `committed` may, because a leader announces it before the
     /// entries arrive.
     fn check(&self) {
         let at = |id: Option<LogId>| id.map(|id| id.index);

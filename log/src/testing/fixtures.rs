@@ -17,11 +17,11 @@ use crate::wal::options::WalOptions;
 /// The machine that writes the log.
 pub(crate) const NODE: NodeId = NodeId(0xa1);
 
-/// The time limit for waiting: longer than any operation takes on a busy machine.
+/// The timeout for waiting: longer than any operation takes on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Returns options for the log in a directory, with segments of this size. Also restarts the time
-/// limit of the test.
+/// timeout of the test.
 pub(crate) fn options(dir: &Path, segment_bytes: u32) -> WalOptions {
     limit::begin();
     let on_fatal = Arc::new(|error| panic!("the log failed: {error}"));

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The real and the in-memory log share the tail, and its bugs. The model shares only data types
-//! with them. It keeps all entries forever, and computes every answer from them. Deleted and
+//! with them. It keeps all entries forever, and computes every result from them. Deleted and
 //! missing history are represented by positions.
 
 use std::collections::BTreeMap;

@@ -199,7 +199,7 @@ impl Archiver {
     /// Deletes the oldest files that exceed the retention policy.
     fn drop_oldest(&self) -> Result<(), LogError> {
         let Some(covered) = self.full_segments.covered().all else { return Ok(()) };
-        // Raft may still want to send entries that are not purged to another machine.
+        // Raft may still send entries that are not purged to another machine.
         let Some(purged) = self.reader.tail().state().purged else { return Ok(()) };
         let superfluous = covered.min(purged.index);
         if !self.reader.goes_on_from_archive() {

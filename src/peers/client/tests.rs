@@ -81,7 +81,7 @@ async fn hint_is_limited_and_not_stored() {
     assert_eq!(peers.address(NodeId(2)).as_deref(), Some("machine2:1"));
 }
 
-/// A machine that answers every request with `Removed`.
+/// A machine that responds to every request with `Removed`.
 #[derive(Clone, Debug)]
 struct Removing;
 
@@ -102,7 +102,7 @@ async fn hinted_address_must_belong_to_the_leader() {
     };
     let result = peers.ask_hinted(&hint(2, 0), &request, LIMIT).await;
     assert!(matches!(result, Err(CallError::Refused { refusal: Refusal::Removed, .. })));
-    // Machine 2 answers at every address, where machine 3 is expected.
+    // Machine 2 responds at every address, where machine 3 is expected.
     for number in 0..100 {
         let result = peers.ask_hinted(&hint(3, number), &request, LIMIT).await;
         let is_refused =

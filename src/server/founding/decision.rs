@@ -1,6 +1,6 @@
 //! The decision of a new machine: found a cluster, join one, or wait.
 //!
-//! | answers | decision |
+//! | responses | decision |
 //! |---|---|
 //! | one comes from a member of a cluster | join it |
 //! | all come from new machines with the identical list, twice, the first one from this machine | found |
@@ -8,7 +8,7 @@
 
 use etcd_log::{ClusterId, NodeId};
 
-/// The answer at a listed address.
+/// The response at a listed address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FoundingAnswer {
     /// A new machine.
@@ -32,9 +32,9 @@ pub(super) enum Decision {
         /// The number of machines in the list.
         machines: usize,
     },
-    /// Join the cluster of the members that have answered.
+    /// Join the cluster of the members that have responded.
     Join,
-    /// Ask once more: the machine founds a cluster if all answers are the same.
+    /// Ask once more: the machine creates a cluster if all responses are the same.
     Confirm,
     /// Wait, and ask again.
     Wait,
@@ -47,7 +47,7 @@ pub(super) struct FoundingRounds {
     process: NodeId,
     /// The list with which this machine was started.
     list: Vec<String>,
-    /// The answers of the previous round.
+    /// The responses of the previous round.
     previous: Vec<FoundingAnswer>,
 }
 
@@ -56,13 +56,13 @@ impl FoundingRounds {
         Self { process, list: list.to_vec(), previous: Vec::new() }
     }
 
-    /// Decides from the answers of a round, one for each listed address.
+    /// Decides from the responses of a round, one for each listed address.
     pub(super) fn decide(&mut self, answers: &[FoundingAnswer]) -> Decision {
         let decision = decide(self.process, &self.list, answers);
         let is_confirmed = self.previous == answers;
         self.previous = answers.to_vec();
         match decision {
-            // The answers of one round come from different times. If two rounds are equal, all
+            // The responses of one round come from different times. If two rounds are equal, all
             // machines were new at one time, between the two.
             Decision::Found { .. } if !is_confirmed => Decision::Confirm,
             decision => decision,

@@ -1,31 +1,31 @@
 //! Founding: machines that are started with the same list (`-C`) form one cluster.
 //!
 //! ```text
-//!            ┌─ a member answers ──────────────────────────────────▶ join its cluster
-//! new ─▶ ask all listed addresses ◀─ wait ◀─ any other answers
-//!            └─ all are new with the identical list, this machine is the first ─▶ found a cluster
+//!            ┌─ a member responds ─────────────────────────────────▶ join its cluster
+//! new ─▶ ask all listed addresses ◀─ wait ◀─ any other responses
+//!            └─ all are new with the identical list, this machine is the first ─▶ create a cluster
 //! ```
 //!
-//! A new machine answers the others while it asks. It recognizes itself in the list by the id with
-//! which it answers, so names, proxies and several addresses work. A machine that is not in the list
-//! never founds a cluster.
+//! A new machine responds to the others while it asks. It recognizes itself in the list by the id
+//! with which it responds, so names, proxies and several addresses work. A machine that is not in
+//! the list never creates a cluster.
 //!
 //! | stored | when |
 //! |---|---|
 //! | `joining.json` | before the first question. Without `-C`, the machine then does not start |
-//! | `founding.json` | after the decision to found a cluster, until a majority of the list has a vote |
+//! | `founding.json` | after the decision to create a cluster, until a majority of the list has a vote |
 //! | `node.json` | after that decision, or after a cluster has accepted the machine. It is no longer new |
 //!
 //! # Why there are never two clusters
 //!
-//! 1. **Only one machine can found a cluster**: the one at the first address. All others have
-//!    confirmed the identical list, so they do not found one. Addresses that lead to another machine
-//!    on each computer are refused (`shared_address`).
-//! 2. **It founds none while another one exists.** All listed machines were new at one time: two
-//!    successive rounds had the same answers of the same processes, and a process that has joined a
-//!    cluster never answers again that it is new. So no listed machine had data of a cluster at that
-//!    time, and none could join one after it. A silent machine may have such data, and is waited for.
-//!    If the first machine loses its disk, the others are members, or silent.
+//! 1. **Only one machine can create a cluster**: the one at the first address. All others have
+//!    confirmed the identical list, so they do not create one. Addresses that lead to another
+//!    machine on each computer are refused (`shared_address`).
+//! 2. **It creates none while another one exists.** All listed machines were new at one time: two
+//!    successive rounds had the same responses of the same processes, and a process that has joined
+//!    a cluster never again reports that it is new. So no listed machine had data of a cluster at
+//!    that time, and none could join one after it. A silent machine may have such data, and is
+//!    waited for. If the first machine loses its disk, the others are members, or silent.
 //! 3. **A cluster without a majority of the list accepts no writes** (`members::founding`). A machine
 //!    belongs to one cluster only, and two majorities of one list have a machine in common. So even if
 //!    the first address leads to another machine while the previous one is paused after its
@@ -35,13 +35,14 @@
 //! |---|---|
 //! | the founder is killed after the decision, before `node.json` | it is still new, and asks again. Nothing refers to the cluster |
 //! | … after `node.json` | it continues with its cluster, and the others join |
-//! | … and loses its disk before another machine has joined | all are new, and it founds another cluster. The first one had no writes |
-//! | … and loses its disk after another machine has joined | that machine is a member, so no cluster is founded. An operator decides: `etcd recover` |
+//! | … and loses its disk before another machine has joined | all are new, and it creates another cluster. The first one had no writes |
+//! | … and loses its disk after another machine has joined | that machine is a member, so no cluster is created. An operator decides: `etcd recover` |
 //! | another machine is killed before it has its vote | the founder still is the majority. The machine joins again |
 //! | two of three machines lose their disks | they wait for the third one, which is a member |
-//! | all machines lose their disks | they found a new cluster |
+//! | all machines lose their disks | they create a new cluster |
 //!
-//! *Limit*: without TLS, any process that is reachable at a listed address can give false answers.
+//! *Limit*: without TLS, any process that is reachable at a listed address can give false
+//! responses.
 
 mod decision;
 mod shared_address;
@@ -62,7 +63,7 @@ use crate::util::rate_limit::RateLimit;
 use decision::{Decision, FoundingAnswer, FoundingRounds};
 use shared_address::shared_address;
 
-/// How long a machine may take to answer.
+/// How long a machine may take to respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 /// The minimum time between two log lines that say why the machine waits.
@@ -76,7 +77,7 @@ const LIST_BYTES: usize = 16 << 10;
 pub(super) enum BootstrapMode {
     /// A cluster has accepted it.
     Joined(ClusterId),
-    /// It founds a cluster with the other machines of the list.
+    /// It creates a cluster with the other machines of the list.
     Founds {
         /// The number of machines in the list.
         machines: usize,
@@ -114,7 +115,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Asks the listed machines until this one has a cluster, and answers them meanwhile.
+    /// Asks the listed machines until this one has a cluster, and responds to them meanwhile.
     ///
     /// # Errors
     ///
@@ -156,7 +157,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Asks all listed addresses at the same time. Returns an answer for each, and the errors of
+    /// Asks all listed addresses at the same time. Returns a response for each, and the errors of
     /// those that gave none.
     async fn ask_all(&self) -> (Vec<FoundingAnswer>, Vec<(&str, CallError)>) {
         let asked = join_all(self.list.iter().map(|address| self.ask(address))).await;
@@ -196,7 +197,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the addresses at which members have answered.
+    /// Returns the addresses at which members have responded.
     fn members(&self, answers: &[FoundingAnswer]) -> Vec<String> {
         let answers = self.list.iter().zip(answers);
         let members = answers.filter(|(_, answer)| matches!(answer, FoundingAnswer::Member(_)));

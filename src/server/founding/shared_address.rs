@@ -1,5 +1,5 @@
 //! Addresses that lead to another machine on each computer. With them, several machines would take
-//! themselves for the first one, so no machine founds a cluster.
+//! themselves for the first one, so no machine creates a cluster.
 //!
 //! | address | leads to |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The file name of a checkpoint, which tells its position.
+//! The file name of a checkpoint, which contains its position.
 //!
 //! ```text
 //! 00000000000000000512-1042-977.checkpoint

@@ -9,7 +9,7 @@ pub(super) const PAGE: usize = 4096;
 /// The page with the list of free pages, which is empty.
 const FREE_LIST_PAGE: u64 = 2;
 
-/// The most children of a branch. With etcd's keys, they fit in one page.
+/// The maximum number of children of a branch. With etcd's keys, they fit in one page.
 const CHILDREN: usize = 100;
 
 /// The flag of an element whose value is a bucket.

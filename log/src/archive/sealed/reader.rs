@@ -72,7 +72,7 @@ impl SealedReader {
     ///
     /// # Panics
     ///
-    /// If the command lies before this file.
+    /// If the command precedes this file.
     pub(crate) fn find(&self, index: Index) -> Result<(RaftIndex, Index), LogError> {
         let at = self.blocks.partition_point(|block| block.before < index);
         let at = at.checked_sub(1).expect("the file holds the command");

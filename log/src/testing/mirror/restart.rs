@@ -58,7 +58,7 @@ impl Mirror {
         self.checkpoints = (None, None);
     }
 
-    /// Checks the commit index. It may have gone back, but not behind the stored one. Then repeats
+    /// Checks the commit index. It may have gone back, but not below the stored one. Then repeats
     /// the notification of the leader.
     fn after_opening(&mut self) {
         let (found, known) = (self.wal.state().committed, self.model.committed);

@@ -1,4 +1,4 @@
-//! A table of answers, and a model of machines that are asked, killed, and lose their disks.
+//! A table of responses, and a model of machines that are asked, killed, and lose their disks.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -78,7 +78,7 @@ struct Machine {
     cluster: Option<ClusterId>,
     process: NodeId,
     rounds: FoundingRounds,
-    /// The answers of the current round.
+    /// The responses of the current round.
     answers: Vec<FoundingAnswer>,
     /// A decision that the machine has yet to carry out.
     decided: Option<Decision>,
@@ -100,7 +100,7 @@ impl Machine {
     }
 }
 
-/// All machines, and the number of clusters that were founded.
+/// All machines, and the number of clusters that were created.
 struct Model {
     machines: Vec<Machine>,
     started: u64,
@@ -161,7 +161,7 @@ impl Model {
         }
     }
 
-    /// Joins through the first member that has answered, if it still is one.
+    /// Joins through the first member that has responded, if it still is one.
     fn join(&mut self, at: usize, is_lost: bool) {
         let machine = &self.machines[at];
         let is_member = |answer: &FoundingAnswer| matches!(answer, FoundingAnswer::Member(_));
@@ -173,7 +173,7 @@ impl Model {
         machine.answers.clear();
     }
 
-    /// Founds a cluster. No other machine may have data of one.
+    /// Creates a cluster. No other machine may have data of one.
     fn found(&mut self, at: usize) {
         let known: Vec<_> = self.machines.iter().map(|machine| machine.cluster).collect();
         assert_eq!((at, known), (0, vec![None; MACHINES]), "a second cluster");
@@ -193,7 +193,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Whatever machines are killed, or lose their disks, and whenever answers arrive.
+    /// Whatever machines are killed, or lose their disks, and whenever responses arrive.
     #[test]
     fn machine_founds_only_if_no_other_one_has_a_cluster(steps in steps()) {
         let mut model = Model::new(None);
