@@ -1,155 +1,139 @@
-//! A single HTTP request and its answer, which may be a stream. Each request uses a new connection,
-//! because another machine may have the address since the last one.
+//! An HTTP connection to a machine, through TCP, TLS or its admin socket.
 
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{self, HeaderValue};
-use hyper::{Method, Request, Response};
+use hyper::header::{HOST, HeaderValue};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
-use crate::addresses::{SOCKET_SCHEME, TLS_SCHEME};
+use crate::addresses::{SOCKET_SCHEME, TLS_SCHEME, authority};
 use crate::error::Fault;
-use crate::messages::{Message, Messages};
 
-/// The time limit for the beginning of an answer. A machine may take two seconds to look for the
-/// first event of a stream.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// The interval between attempts to connect to an admin socket that is missing.
+const SOCKET_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The maximum length of a short answer, in bytes.
-const SHORT_BYTES: usize = 64 << 10;
+/// Decides whether to wait any longer for an admin socket.
+pub(crate) type SocketWait = fn(&Path, Duration) -> io::Result<()>;
 
-/// The credentials and the TLS configuration for requests.
-#[derive(Clone)]
-pub(crate) struct Access {
-    /// The TLS configuration, which machines with `https://` addresses require.
-    pub(crate) tls: Option<TlsConnector>,
-    /// The value of the `Authorization` header.
-    pub(crate) authorization: Option<HeaderValue>,
+/// The settings for new connections.
+#[derive(Clone, Default)]
+pub(crate) struct Connector {
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    pub(crate) socket_wait: Option<SocketWait>,
 }
 
-/// The sending side of a connection, and the task that runs it.
-type Connected = (SendRequest<Empty<Bytes>>, JoinSet<()>);
-
-/// An answer with its connection, which is closed when this is dropped.
+/// A connection. Dropping it closes the connection.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    response: Response<Incoming>,
-    _connection: JoinSet<()>,
+pub(crate) struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    host: HeaderValue,
+    _task: JoinSet<()>,
 }
 
-/// A stream of messages.
-#[derive(Debug)]
-pub(crate) struct Stream {
-    answer: Answer,
-    messages: Messages,
-    silence: Duration,
-}
-
-impl Answer {
-    /// Sends a request to a machine, given as `host:port`, `https://host:port` or `unix:PATH`, and
-    /// waits for the head of the answer. Any status counts as an answer.
-    pub(crate) async fn ask(
-        address: &str,
-        access: &Access,
-        method: Method,
-        path: &str,
-        is_stream: bool,
-    ) -> Result<Self, Fault> {
-        let asked = tokio::time::timeout(ANSWER_LIMIT, async {
-            let (mut sender, task) = connect(address, access).await?;
-            let is_socket = address.starts_with(SOCKET_SCHEME);
-            let authority = address.strip_prefix(TLS_SCHEME).unwrap_or(address);
-            let authority = if is_socket { "localhost" } else { authority };
-            let accept = if is_stream { "text/event-stream" } else { "*/*" };
-            let mut request = Request::builder().method(method).uri(path);
-            if let Some(shown) = &access.authorization {
-                request = request.header(header::AUTHORIZATION, shown);
-            }
-            let request = request.header(header::HOST, authority).header(header::ACCEPT, accept);
-            let request = request.body(Empty::<Bytes>::new());
-            let request = request.map_err(|error| Fault::Unreadable(error.to_string()))?;
-            let response = sender.send_request(request).await?;
-            Ok(Self { response, _connection: task })
+impl Connector {
+    /// Connects to a machine. The timeout does not apply to an admin socket.
+    pub(crate) async fn connect(&self, url: &str, timeout: Duration) -> Result<Connection, Fault> {
+        if let Some(path) = url.strip_prefix(SOCKET_SCHEME) {
+            return Connection::start(self.open_socket(Path::new(path)).await?, "localhost").await;
+        }
+        let needs_tls = url.starts_with(TLS_SCHEME);
+        let tls = needs_tls.then(|| self.tls.clone().ok_or(Fault::NoTls)).transpose()?;
+        let address = authority(url);
+        let connecting = tokio::time::timeout(timeout, async {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            let Some(tls) = tls else { return Connection::start(stream, address).await };
+            let (host, _port) = address.rsplit_once(':').unwrap_or((address, ""));
+            let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+            let handshake =
+                TlsConnector::from(tls).connect(name.map_err(io::Error::other)?, stream);
+            // The state of TLS is large.
+            Box::pin(async { Connection::start(handshake.await.map_err(explain)?, address).await })
+                .await
         });
-        asked.await.unwrap_or(Err(Fault::Silent { seconds: ANSWER_LIMIT.as_secs() }))
+        connecting.await.map_err(io::Error::from)?
     }
 
-    /// Returns the status.
-    pub(crate) fn status(&self) -> u16 {
-        self.response.status().as_u16()
-    }
-
-    /// Returns the value of a header field; `None` if it is missing or invalid.
-    pub(crate) fn field<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
-        self.response.headers().get(name)?.to_str().ok()?.parse().ok()
-    }
-
-    /// Reads a short body, without the final line break.
-    pub(crate) async fn text(self) -> Result<String, Fault> {
-        let body = Limited::new(self.response.into_body(), SHORT_BYTES).collect();
-        let body = tokio::time::timeout(ANSWER_LIMIT, body).await;
-        let body = body.map_err(|_| Fault::Silent { seconds: ANSWER_LIMIT.as_secs() })?;
-        let body = body.map_err(|error| Fault::Unreadable(error.to_string()))?.to_bytes();
-        Ok(String::from_utf8_lossy(&body).trim_end().to_owned())
-    }
-
-    /// Reads the body as a stream. `silence` is the maximum time without data.
-    pub(crate) fn into_stream(self, silence: Duration) -> Stream {
-        Stream { answer: self, messages: Messages::default(), silence }
-    }
-}
-
-/// Connects to a machine.
-async fn connect(address: &str, access: &Access) -> Result<Connected, Fault> {
-    if let Some(path) = address.strip_prefix(SOCKET_SCHEME) {
-        return talk(UnixStream::connect(path).await?).await;
-    }
-    let with_tls = address.strip_prefix(TLS_SCHEME);
-    let authority = with_tls.unwrap_or(address);
-    let stream = TcpStream::connect(authority).await?;
-    let Some(tls) = access.tls.as_ref().filter(|_| with_tls.is_some()) else {
-        return talk(stream).await;
-    };
-    let (host, _port) = authority.rsplit_once(':').unwrap_or((authority, ""));
-    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-    let name = name.map_err(std::io::Error::other)?;
-    talk(Box::new(tls.connect(name, stream).await?)).await
-}
-
-/// Starts an HTTP connection.
-async fn talk<S>(stream: S) -> Result<Connected, Fault>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let mut task = JoinSet::new();
-    // The reader of the answer gets the error of the connection.
-    task.spawn(async { drop(connection.await) });
-    Ok((sender, task))
-}
-
-impl Stream {
-    /// Waits for the next message. Cancelling this call loses no data.
-    pub(crate) async fn next(&mut self) -> Result<Message, Fault> {
+    async fn open_socket(&self, path: &Path) -> io::Result<UnixStream> {
+        let begun = Instant::now();
         loop {
-            if let Some(message) = self.messages.next() {
-                return Ok(message);
+            match (UnixStream::connect(path).await, self.socket_wait) {
+                // The socket does not exist yet, or was left behind by a process that was killed.
+                (Err(error), Some(wait))
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::NotFound | ErrorKind::ConnectionRefused
+                    ) =>
+                {
+                    wait(path, begun.elapsed())?;
+                }
+                (connected, _) => return connected,
             }
-            let frame = tokio::time::timeout(self.silence, self.answer.response.frame()).await;
-            let frame = frame.map_err(|_| Fault::Silent { seconds: self.silence.as_secs() })?;
-            let frame = frame.ok_or(Fault::Ended)??;
-            if let Some(bytes) = frame.data_ref() {
-                self.messages.feed(bytes)?;
-            }
+            tokio::time::sleep(SOCKET_INTERVAL).await;
         }
     }
+}
+
+/// Explains a TLS handshake that fails as at a port without TLS.
+fn explain(error: io::Error) -> io::Error {
+    use rustls::Error::{AlertReceived, InvalidMessage};
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(AlertReceived(AlertDescription::HandshakeFailure) | InvalidMessage(_)) => {
+            io::Error::other(
+                "it refuses TLS; if it does not use TLS, write http:// instead of https://",
+            )
+        }
+        _ => error,
+    }
+}
+
+impl Connection {
+    async fn start<S>(stream: S, host: &str) -> Result<Self, Fault>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let host = HeaderValue::try_from(host).map_err(io::Error::other)?;
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        let mut task = JoinSet::new();
+        // The reader of the response gets the error of the connection.
+        task.spawn(async { drop(connection.await) });
+        Ok(Self { sender, host, _task: task })
+    }
+
+    /// Waits until a request can be sent. Fails if the connection is closed.
+    pub(crate) async fn ready(&mut self) -> Result<(), Fault> {
+        Ok(self.sender.ready().await?)
+    }
+
+    /// Sends a request, and waits for the headers of the response.
+    pub(crate) async fn send(
+        &mut self,
+        mut request: hyper::Request<Full<Bytes>>,
+    ) -> Result<hyper::Response<Incoming>, Fault> {
+        request.headers_mut().insert(HOST, self.host.clone());
+        self.ready().await?;
+        Ok(self.sender.send_request(request).await?)
+    }
+}
+
+/// Applies a timeout to the wait for data.
+pub(crate) async fn within<T>(
+    timeout: Duration,
+    wait: impl Future<Output = Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let silent = Fault::Silent { seconds: timeout.as_secs() };
+    tokio::time::timeout(timeout, wait).await.unwrap_or(Err(silent))
 }

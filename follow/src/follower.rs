@@ -8,19 +8,18 @@ use std::time::Duration;
 
 use etcd_log::{ClusterId, EventNumber, KeyPath};
 use etcd_projections::Event;
-use futures_util::stream;
+use futures_util::stream::BoxStream;
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
-use tokio_rustls::TlsConnector;
 use tokio_stream::Stream;
 
-use crate::addresses::Addresses;
-use crate::connection::Access;
+use crate::client::Client;
 use crate::error::{Fault, FollowError};
-use crate::following::{Following, OnFault};
+use crate::following::Following;
 use crate::listing::Listing;
+use crate::resuming::{OnFault, Source, resume};
 
-/// The default time limit without data. Machines send a heartbeat every 15 seconds.
+/// The default timeout without data. Machines send a heartbeat every 15 seconds.
 const SILENCE: Duration = Duration::from_secs(45);
 
 /// The position at which the stream starts.
@@ -33,19 +32,17 @@ pub enum Start {
     Beginning,
     /// After this event, which is the last one that the client has processed.
     After(EventNumber),
-    /// After the newest event of the first machine that answers.
+    /// After the newest event of the first machine that responds.
     Now,
 }
 
 /// A client that follows the events of a cluster: by default all keys, from the beginning.
 #[derive(Clone)]
 pub struct Follower {
-    urls: Vec<String>,
+    client: Client,
     prefix: KeyPath,
     start: Start,
     cluster: Option<ClusterId>,
-    tls: Option<Arc<ClientConfig>>,
-    authorization: Option<HeaderValue>,
     silence: Duration,
     on_fault: OnFault,
 }
@@ -53,7 +50,7 @@ pub struct Follower {
 /// The stream of events: each event once, in order. It waits for new events and ends after an
 /// error. Cancelling a wait loses no event.
 pub struct Events {
-    events: Pin<Box<dyn Stream<Item = Result<Arc<Event>, FollowError>> + Send>>,
+    events: BoxStream<'static, Result<Arc<Event>, FollowError>>,
 }
 
 impl Follower {
@@ -61,16 +58,7 @@ impl Follower {
     /// as `http://host:port`. One is enough: the client requests the addresses of the others.
     /// `unix:PATH` is the admin socket of a machine on this computer, which is used alone.
     pub fn new<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Self {
-        Self {
-            urls: urls.into_iter().map(Into::into).collect(),
-            prefix: KeyPath::top(),
-            start: Start::default(),
-            cluster: None,
-            tls: None,
-            authorization: None,
-            silence: SILENCE,
-            on_fault: Arc::new(|_, _| {}),
-        }
+        Client::new(urls).into()
     }
 
     /// Follows only this key and the keys below it. The event numbers then have gaps, so missing
@@ -84,7 +72,7 @@ impl Follower {
         Self { start, ..self }
     }
 
-    /// Accepts only this cluster. By default, the first answer determines it. To continue after a
+    /// Accepts only this cluster. By default, the first response determines it. To continue after a
     /// stored event number, store the cluster with it and set it here.
     pub fn cluster(self, cluster: ClusterId) -> Self {
         Self { cluster: Some(cluster), ..self }
@@ -93,14 +81,13 @@ impl Follower {
     /// Uses TLS for machines whose addresses begin with `https://`. Without this, such addresses
     /// are invalid.
     pub fn tls(self, config: Arc<ClientConfig>) -> Self {
-        Self { tls: Some(config), ..self }
+        Self { client: self.client.tls(config), ..self }
     }
 
     /// Authenticates the client with this value of the `Authorization` header, which contains a
     /// password or a token. It is sent to all machines of the cluster.
-    pub fn authorization(self, mut shown: HeaderValue) -> Self {
-        shown.set_sensitive(true);
-        Self { authorization: Some(shown), ..self }
+    pub fn authorization(self, value: HeaderValue) -> Self {
+        Self { client: self.client.authorization(value), ..self }
     }
 
     /// Sets the time without data after which a connection counts as failed. The default is 45
@@ -111,13 +98,13 @@ impl Follower {
 
     /// Sets a callback for faults that do not end the stream, for logging. It gets the URL of the
     /// machine and the fault.
-    pub fn on_fault(self, tell: impl Fn(&str, &Fault) + Send + Sync + 'static) -> Self {
-        Self { on_fault: Arc::new(tell), ..self }
+    pub fn on_fault(self, report: impl Fn(&str, &Fault) + Send + Sync + 'static) -> Self {
+        Self { on_fault: Arc::new(report), ..self }
     }
 
     /// Returns the stream of events. It connects when it is first polled.
     pub fn events(self) -> Events {
-        Events::of(self.following())
+        Events { events: resume(self.following(), self.source()) }
     }
 
     /// Reads the current keys, and returns them with the stream of the events after them. The
@@ -131,50 +118,37 @@ impl Follower {
     ///
     /// If an address is invalid, or the machines refuse the request. While they are unreachable, it waits.
     pub async fn listing_and_events(self) -> Result<(Listing, Events), FollowError> {
-        let mut following = self.following()?;
-        let listing = following.list().await?;
-        Ok((listing, Events::of(Ok(following))))
+        let (mut following, mut source) = (self.following(), self.source()?);
+        let listing = following.list(&mut source).await?;
+        Ok((listing, Events { events: resume(following, Ok(source)) }))
     }
 
-    fn following(self) -> Result<Following, FollowError> {
-        Ok(Following {
-            addresses: Addresses::new(&self.urls, self.tls.is_some())
-                .map_err(FollowError::Address)?,
-            access: Access {
-                tls: self.tls.map(TlsConnector::from),
-                authorization: self.authorization,
-            },
-            prefix: self.prefix,
-            after: match self.start {
-                Start::Beginning => Some(EventNumber(0)),
-                Start::After(number) => Some(number),
-                Start::Now => None,
-            },
-            cluster: self.cluster,
-            silence: self.silence,
-            on_fault: self.on_fault,
-            stream: None,
-            has_opened: false,
-            lasting: None,
-            said_in: 0,
-            all_answered: true,
-        })
+    /// Returns what a stream is read from.
+    pub(crate) fn source(self) -> Result<Source, FollowError> {
+        Source::new(self.client, self.cluster, self.silence, self.on_fault)
+    }
+
+    fn following(&self) -> Following {
+        let after = match self.start {
+            Start::Beginning => Some(EventNumber(0)),
+            Start::After(number) => Some(number),
+            Start::Now => None,
+        };
+        Following::new(self.prefix.clone(), after)
     }
 }
 
-impl Events {
-    fn of(following: Result<Following, FollowError>) -> Self {
-        let events = stream::unfold(Some(following), |state| async {
-            let mut following = match state? {
-                Ok(following) => following,
-                Err(error) => return Some((Err(error), None)),
-            };
-            match following.next().await {
-                Ok(event) => Some((Ok(event), Some(Ok(following)))),
-                Err(error) => Some((Err(error), None)),
-            }
-        });
-        Self { events: Box::pin(events) }
+impl From<Client> for Follower {
+    /// Creates a follower with the addresses and the credentials of a client.
+    fn from(client: Client) -> Self {
+        Self {
+            client,
+            prefix: KeyPath::top(),
+            start: Start::default(),
+            cluster: None,
+            silence: SILENCE,
+            on_fault: Arc::new(|_, _| {}),
+        }
     }
 }
 
@@ -194,9 +168,9 @@ impl fmt::Debug for Events {
 
 impl fmt::Debug for Follower {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { urls, prefix, start, cluster, silence, .. } = self;
+        let Self { client, prefix, start, cluster, silence, .. } = self;
         f.debug_struct("Follower")
-            .field("urls", urls)
+            .field("urls", &client.urls())
             .field("prefix", prefix)
             .field("start", start)
             .field("cluster", cluster)

@@ -7,15 +7,9 @@
 //! id: 8\ndata: {…           an incomplete message, discarded if the connection ends here
 //! ```
 
-use std::collections::VecDeque;
-
 use etcd_log::EventNumber;
 
 use crate::error::Fault;
-
-/// The maximum length of a line, in bytes. JSON escaping can make two values of 1 MiB six times as
-/// long.
-const LINE_BYTES: usize = 16 << 20;
 
 /// A parsed message.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,65 +25,41 @@ pub(crate) enum Message {
     Comment,
 }
 
-/// The parser.
+/// The parser. It holds the fields of the current, incomplete message.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
-    /// The current, incomplete line.
-    line: Vec<u8>,
     id: Option<EventNumber>,
     data: Option<Vec<u8>>,
-    whole: VecDeque<Message>,
 }
 
 impl Messages {
-    /// Returns the next complete message.
-    pub(crate) fn next(&mut self) -> Option<Message> {
-        self.whole.pop_front()
-    }
-
-    /// Parses received bytes.
-    pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), Fault> {
-        while let Some(end) = bytes.iter().position(|byte| *byte == b'\n') {
-            self.line.extend_from_slice(&bytes[..end]);
-            let line = std::mem::take(&mut self.line);
-            self.take_line(line.strip_suffix(b"\r").unwrap_or(&line))?;
-            bytes = &bytes[end + 1..];
-        }
-        self.line.extend_from_slice(bytes);
-        if self.line.len() > LINE_BYTES {
-            return Err(Fault::Unreadable(format!("a line has more than {LINE_BYTES} bytes")));
-        }
-        Ok(())
-    }
-
-    fn take_line(&mut self, line: &[u8]) -> Result<(), Fault> {
+    /// Parses a line without its newline. Returns the message that it completes.
+    pub(crate) fn read(&mut self, line: &[u8]) -> Result<Option<Message>, Fault> {
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
         let (name, value) = match line.iter().position(|byte| *byte == b':') {
-            Some(0) => {
-                self.whole.push_back(Message::Comment);
-                return Ok(());
-            }
+            Some(0) => return Ok(Some(Message::Comment)),
             Some(at) => (&line[..at], &line[at + 1..]),
             None => (line, &[][..]),
         };
         let value = value.strip_prefix(b" ").unwrap_or(value);
         match name {
-            b"" => self.end_message(),
+            b"" => return Ok(self.end_message()),
             b"id" => self.id = Some(number(value)?),
             b"data" if self.data.is_none() => self.data = Some(value.to_vec()),
             b"data" => return Err(Fault::Unreadable("two lines in one message".to_owned())),
             // The standard requires that other fields are ignored.
             _ => {}
         }
-        Ok(())
+        Ok(None)
     }
 
-    fn end_message(&mut self) {
+    fn end_message(&mut self) -> Option<Message> {
         match (self.id.take(), self.data.take()) {
-            (Some(id), Some(data)) => self.whole.push_back(Message::Event { id, data }),
+            (Some(id), Some(data)) => Some(Message::Event { id, data }),
             // The empty line after a heartbeat.
-            (None, None) => {}
-            (None, Some(data)) => self.whole.push_back(Message::Listed(data)),
-            (Some(id), None) => self.whole.push_back(Message::Seen(id)),
+            (None, None) => None,
+            (None, Some(data)) => Some(Message::Listed(data)),
+            (Some(id), None) => Some(Message::Seen(id)),
         }
     }
 }
@@ -113,38 +83,37 @@ mod tests {
         Message::Event { id: EventNumber(id), data: data.as_bytes().to_vec() }
     }
 
-    fn all(pieces: &[&[u8]]) -> Result<Vec<Message>, Fault> {
+    /// Returns the messages in the complete lines of a text.
+    fn all(text: &[u8]) -> Result<Vec<Message>, Fault> {
         let mut messages = Messages::default();
-        pieces.iter().try_for_each(|piece| messages.feed(piece))?;
-        Ok(std::iter::from_fn(|| messages.next()).collect())
+        let lines = text.split_inclusive(|byte| *byte == b'\n');
+        let lines = lines.filter_map(|line| line.strip_suffix(b"\n"));
+        lines.filter_map(|line| messages.read(line).transpose()).collect()
     }
 
     #[test]
     fn message_is_complete_with_its_empty_line() {
         let (alive, seen) = (Message::Comment, Message::Seen(EventNumber(39)));
         let whole = [Message::Comment, event(7, "{\"a\":1}"), alive, seen, event(40, "b")];
-        for cut in 0..=TEXT.len() {
-            let (first, second) = TEXT.split_at(cut);
-            assert_eq!(all(&[first, second]).unwrap(), whole);
-            let count = all(&[first]).unwrap().len();
-            assert_eq!(all(&[first]).unwrap(), whole[..count]);
+        assert_eq!(all(TEXT).unwrap(), whole);
+        for cut in 0..TEXT.len() {
+            assert!(whole.starts_with(&all(&TEXT[..cut]).unwrap()));
         }
-        assert_eq!(all(&[&TEXT[..TEXT.len() - 2]]).unwrap().len(), 4);
+        assert_eq!(all(&TEXT[..TEXT.len() - 2]).unwrap().len(), 4);
     }
 
     #[test]
     fn invalid_message_is_refused() {
         for text in ["id: x\n", "id: 7\ndata: a\ndata: b\n\n"] {
-            assert!(all(&[text.as_bytes()]).is_err(), "{text:?}");
+            assert!(all(text.as_bytes()).is_err(), "{text:?}");
         }
-        assert!(all(&[&vec![b'x'; LINE_BYTES + 1]]).is_err());
     }
 
     proptest! {
         /// Parsing arbitrary bytes does not panic.
         #[test]
         fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _judged = all(&[&bytes]);
+            let _judged = all(&bytes);
         }
     }
 }
