@@ -213,7 +213,7 @@ impl Fault {
     }
 
     /// Converts the fault to the cause of an error that already says what has failed.
-    pub(crate) fn into_cause(self) -> Cause {
+    pub fn into_cause(self) -> Box<dyn std::error::Error + Send + Sync> {
         match self {
             Self::Io(error) => error.into(),
             Self::Http(error) => error.into(),

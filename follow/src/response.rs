@@ -74,9 +74,10 @@ impl Response {
 
     /// Returns the body of an error as one line of at most 4 KiB, with control characters escaped.
     pub fn message(&self) -> String {
-        let text = String::from_utf8_lossy(&self.body[..self.body.len().min(MAX_MESSAGE_BYTES)]);
+        let text = self.body.trim_ascii_end();
+        let text = String::from_utf8_lossy(&text[..text.len().min(MAX_MESSAGE_BYTES)]);
         let mut message = String::new();
-        for character in text.trim_end().chars() {
+        for character in text.chars() {
             match character {
                 '\\' | '"' | '\'' => message.push(character),
                 _ => message.extend(character.escape_debug()),

@@ -391,14 +391,16 @@ impl AuthCommand {
 
 impl AccountAction {
     fn run(self, cluster: ClusterArg) -> Result<(), Box<dyn Error>> {
-        let at = cluster.endpoint_or_socket()?;
+        let mut client = cluster.endpoint_or_socket()?;
         wait(async |out| match self {
-            Self::Change(change) => accounts::change(&at, change, out).await,
-            Self::Grant(change, key) => accounts::change_grant(&at, change, &key, out).await,
-            Self::AddToken(change) => accounts::add_token(&at, change, out).await,
-            Self::ListUsers => accounts::list_users(&at, out).await,
-            Self::ListRoles => accounts::list_roles(&at, out).await,
-            Self::ListTokens => accounts::list_tokens(&at, out).await,
+            Self::Change(change) => accounts::change(&mut client, change, out).await,
+            Self::Grant(change, key) => {
+                accounts::change_grant(&mut client, change, &key, out).await
+            }
+            Self::AddToken(change) => accounts::add_token(&mut client, change, out).await,
+            Self::ListUsers => accounts::list_users(&mut client, out).await,
+            Self::ListRoles => accounts::list_roles(&mut client, out).await,
+            Self::ListTokens => accounts::list_tokens(&mut client, out).await,
         })
     }
 }

@@ -205,22 +205,26 @@ impl LoadArgs {
         keys: &KeyArgs,
         reading: &ReadArgs,
     ) -> Result<(), Box<dyn Error>> {
-        let machines = self.cluster.machines()?;
+        let mut client = self.cluster.machines()?;
         let api = match self.api {
             ApiArg::V1 => Api::V1,
             ApiArg::V2 => Api::V2,
             ApiArg::V3 => Api::V3,
         };
-        let shown = machines.trust.authorization.as_ref();
-        if api == Api::V3 && shown.is_some_and(|it| it.value().as_bytes().starts_with(b"Basic ")) {
-            let why = "for etcd 3, use --token-file with a token of /v3/auth/authenticate\n";
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, why).into());
+        if let Some(value) = client.credentials().filter(|_| api == Api::V3) {
+            // etcd 3 expects only the token.
+            let Some(token) = value.as_bytes().strip_prefix(b"Bearer ") else {
+                let why = "for etcd 3, use --token-file with a token of /v3/auth/authenticate\n";
+                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, why).into());
+            };
+            let token = token.try_into()?;
+            client = client.authorization(token);
         }
         let cores = available_parallelism().map_or(1, NonZero::get);
         let plan = Plan {
             workload,
             api,
-            machines,
+            client,
             connections: self.connections,
             threads: self.threads.unwrap_or(cores / 2),
             duration: self.duration,

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{StringValueParser, TypedValueParser as _};
+use etcd_follow::Client;
 
 use super::environment::{self, is_of_environment};
 use super::trust_args::TrustArgs;
 use super::values::with_client_port;
-use crate::tools::log::Remote;
-use crate::tools::{Endpoint, Trust, TrustError};
+use crate::tools::{TrustError, admin_client, admin_socket_url, has_machine};
 
 /// The address of a machine in the cluster.
 #[derive(Debug, Args)]
@@ -37,48 +37,48 @@ pub(super) struct ClusterArg {
 }
 
 impl ClusterArg {
-    /// Returns the endpoint to use; by default, the default client port. With credentials, the data
+    /// Returns the client to use; by default, of the default client port. With credentials, the data
     /// directory from the environment is ignored, because an admin socket has no users.
-    pub(super) fn endpoint(mut self) -> Result<Endpoint, TrustError> {
+    pub(super) fn endpoint(mut self) -> Result<Client, TrustError> {
         self.dir = self.dir.filter(|_| !self.trust.has_credentials());
-        self.or(|| Endpoint { url: default_url(), trust: Trust::default() })
+        self.or(default_url)
     }
 
-    /// Returns the endpoint to use; by default, the admin socket in the default data directory.
-    pub(super) fn endpoint_or_socket(self) -> Result<Endpoint, TrustError> {
-        self.or(|| Endpoint::admin_socket(Path::new("default.etcd")))
+    /// Returns the client to use; by default, of the admin socket in the default data directory.
+    pub(super) fn endpoint_or_socket(self) -> Result<Client, TrustError> {
+        self.or(|| admin_socket_url(Path::new("default.etcd")))
     }
 
-    /// Returns the machines for a command that reads or writes keys: those of `-u`; the one in the
+    /// Returns the client for a command that reads or writes keys: of the machines of `-u`; the one in the
     /// data directory, unless there are credentials; or the default client port.
     ///
     /// The data directory from the environment can belong to another user, or be meant for a machine
     /// that does not exist yet. Then it is not used. If its machine is stopped, the command fails:
     /// the default client port can belong to another cluster.
-    pub(super) fn machines(self) -> Result<Remote, TrustError> {
-        self.machines_unless(|dir| is_of_environment(dir) && !Endpoint::has_machine(dir))
+    pub(super) fn machines(self) -> Result<Client, TrustError> {
+        self.machines_unless(|dir| is_of_environment(dir) && !has_machine(dir))
     }
 
     /// The same, without the data directory if `is_unused` holds for it.
-    fn machines_unless(self, is_unused: impl Fn(&Path) -> bool) -> Result<Remote, TrustError> {
+    fn machines_unless(self, is_unused: impl Fn(&Path) -> bool) -> Result<Client, TrustError> {
         let Self { url: urls, dir, trust } = self;
         if urls.is_empty()
             && !trust.has_credentials()
             && let Some(dir) = dir.filter(|dir| !is_unused(dir))
         {
-            return Ok(Remote::in_directory(&dir));
+            return Ok(admin_client(&dir));
         }
-        let trust = trust.open()?;
-        let scheme = if trust.tls.is_some() { "https://" } else { "" };
-        let default = || vec![format!("{scheme}{}", default_url())];
-        Ok(Remote { urls: if urls.is_empty() { default() } else { urls }, trust })
+        let scheme = if trust.has_authority() { "https://" } else { "" };
+        trust.client(if urls.is_empty() {
+            vec![format!("{scheme}{}", default_url())]
+        } else {
+            urls
+        })
     }
 
-    fn or(self, default: impl Fn() -> Endpoint) -> Result<Endpoint, TrustError> {
-        let of_dir = self.dir.as_deref().map(Endpoint::admin_socket);
-        let Endpoint { url, .. } = of_dir.unwrap_or_else(default);
-        let url = if self.url.is_empty() { url } else { self.url.join(",") };
-        Ok(Endpoint { url, trust: self.trust.open()? })
+    fn or(self, default: impl FnOnce() -> String) -> Result<Client, TrustError> {
+        let local = self.dir.as_deref().map_or_else(default, admin_socket_url);
+        self.trust.client(if self.url.is_empty() { vec![local] } else { self.url })
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
     fn urls(line: &str, is_unused: bool) -> Vec<String> {
         let words = ["etcd"].into_iter().chain(line.split_whitespace());
         let Line { cluster } = Line::try_parse_from(words).unwrap();
-        cluster.machines_unless(|_| is_unused).unwrap().urls
+        cluster.machines_unless(|_| is_unused).unwrap().urls().to_vec()
     }
 
     #[test]
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(urls("", false), [default_url()]);
     }
 
-    /// The owner of an admin socket has more rights than the user may have.
+    /// The owner of an admin socket has more permissions than the user may have.
     #[test]
     fn certificate_excludes_a_data_directory() {
         let line = "etcd -d node1 --ca-file ca --cert-file alice.crt --key-file alice.key";
@@ -133,7 +133,7 @@ mod tests {
         // As the environment sets it.
         cluster.dir = Some("node1".into());
         let machines = cluster.machines_unless(|_| false).unwrap();
-        assert_eq!(machines.urls, [default_url()]);
-        assert!(machines.trust.authorization.is_some());
+        assert_eq!(machines.urls(), [default_url()]);
+        assert!(machines.credentials().is_some());
     }
 }

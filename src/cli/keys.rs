@@ -20,15 +20,15 @@ use super::lock::LockArgs;
 use super::output::is_closed_pipe;
 use super::values::{parse_limit, parse_ttl};
 use super::watch::WatchArgs;
-use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report, Session};
-use crate::tools::log::{DiffQuery, HistoryQuery, OutputStyle};
+use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report};
+use crate::tools::log::{DiffQuery, HistoryQuery, OutputStyle, remote};
 use crate::tools::warn_of_unknown_key;
 use crate::util::point_in_time::PointInTime;
 use crate::util::task;
 
 /// The most bytes that are read as a value: one more than a request can have, so that the machine
 /// refuses the rest.
-const MOST_BYTES: u64 = (1 << 20) + 1;
+const MAX_BYTES: u64 = (1 << 20) + 1;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum KeyCommand {
@@ -304,10 +304,10 @@ impl GetArgs {
             _ if io::stdout().is_terminal() => Format::Terminal,
             _ => Format::Line,
         };
-        let (name, mut session) = (exact.name(Some(&key))?, Session::new(cluster.machines()?));
+        let (name, mut client) = (exact.name(Some(&key))?, cluster.machines()?);
         run(async |out| {
-            let key = keys::key_to_read(&mut session, &name, Reading::State(at)).await?;
-            keys::get(&session, &key, at, format, out).await
+            let key = keys::key_to_read(&mut client, &name, Reading::State(at)).await?;
+            keys::get(&mut client, &key, at, format, out).await
         })
     }
 }
@@ -325,11 +325,11 @@ impl SetArgs {
             None if if_absent => Condition::Absent,
             None => Condition::None,
         };
-        let mut session = Session::new(cluster.machines()?);
+        let mut client = cluster.machines()?;
         run(async |out| {
-            keys::check_write(&mut session, &name, None).await?;
+            keys::check_write(&mut client, &name, None).await?;
             let how = (ttl, &condition);
-            keys::set(&mut session, name.key(), value, how, (report(json), out)).await
+            keys::set(&mut client, name.key(), value, how, (report(json), out)).await
         })
     }
 }
@@ -346,9 +346,9 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>, Box<dyn Error>> {
     let mut value = Vec::new();
     let read = match file {
         Some(path) => {
-            File::open(path).and_then(|file| file.take(MOST_BYTES).read_to_end(&mut value))
+            File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut value))
         }
-        None => io::stdin().lock().take(MOST_BYTES).read_to_end(&mut value),
+        None => io::stdin().lock().take(MAX_BYTES).read_to_end(&mut value),
     };
     let from = file.map_or("the standard input".to_owned(), |path| path.display().to_string());
     read.map_err(|source| KeyError::Value { from, source })?;
@@ -364,11 +364,11 @@ fn is_stdin_a_device() -> bool {
 impl DeleteArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, exact, recursive, if_value, json, cluster } = self;
-        let (name, mut session) = (exact.name(Some(&key))?, Session::new(cluster.machines()?));
+        let (name, mut client) = (exact.name(Some(&key))?, cluster.machines()?);
         run(async |out| {
-            keys::check_write(&mut session, &name, None).await?;
+            keys::check_write(&mut client, &name, None).await?;
             let (previous, report) = (if_value.as_deref(), (report(json), out));
-            keys::delete(&mut session, name.key(), recursive, previous, report).await
+            keys::delete(&mut client, name.key(), recursive, previous, report).await
         })
     }
 }
@@ -376,10 +376,10 @@ impl DeleteArgs {
 impl ListArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, exact, recursive, values, at, json, cluster } = self;
-        let (name, mut session) = (exact.name(key.as_deref())?, Session::new(cluster.machines()?));
+        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
         run(async |out| {
-            let key = keys::key_to_read(&mut session, &name, Reading::State(at)).await?;
-            keys::list(&session, &ListQuery { key, recursive, values, json, at }, out).await
+            let key = keys::key_to_read(&mut client, &name, Reading::State(at)).await?;
+            keys::list(&mut client, &ListQuery { key, recursive, values, json, at }, out).await
         })
     }
 }
@@ -387,12 +387,12 @@ impl ListArgs {
 impl HistoryArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, exact, recursive: _, from, to, by, reverse, limit, json, cluster } = self;
-        let (name, machines) = (exact.name(key.as_deref())?, cluster.machines()?);
-        let (mut session, recursive, style) = (Session::new(machines.clone()), true, style());
+        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
+        let (recursive, style) = (true, style());
         run(async |out| {
-            let key = keys::key_to_read(&mut session, &name, Reading::Changes(from)).await?;
+            let key = keys::key_to_read(&mut client, &name, Reading::Changes(from)).await?;
             let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
-            keys::history(&machines, &query, out).await
+            keys::history(&mut client, &query, out).await
         })
     }
 }
@@ -400,13 +400,12 @@ impl HistoryArgs {
 impl DiffArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, exact, from, to, json, cluster } = self;
-        let (name, machines) = (exact.name(key.as_deref())?, cluster.machines()?);
-        let mut session = Session::new(machines.clone());
+        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
         run(async |out| {
-            let key = keys::key_to_read(&mut session, &name, Reading::Changes(Some(from))).await?;
+            let key = keys::key_to_read(&mut client, &name, Reading::Changes(Some(from))).await?;
             let query = DiffQuery { from, to, key, json, style: style() };
-            if !machines.diff(&query, out).await?
-                && keys::never_existed(&mut session, &query.key).await?
+            if !remote::diff(&mut client, &query, out).await?
+                && keys::never_existed(&mut client, &query.key).await?
             {
                 warn_of_unknown_key(&query.key);
             }
@@ -419,11 +418,11 @@ impl RevertArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, all: _, exact, at, dry_run, if_index, json, cluster } = self;
         let name = exact.name_to_change(key.as_deref())?;
-        let mut session = Session::new(cluster.machines()?);
+        let mut client = cluster.machines()?;
         let query = DiffQuery { from: at, to: None, key: name.key().clone(), json, style: style() };
         run(async |out| {
-            keys::check_write(&mut session, &name, Some(at)).await?;
-            keys::revert(&mut session, &query, dry_run, if_index, (report(json), out)).await
+            keys::check_write(&mut client, &name, Some(at)).await?;
+            keys::revert(&mut client, &query, dry_run, if_index, (report(json), out)).await
         })
     }
 }

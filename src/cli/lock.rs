@@ -10,7 +10,7 @@ use etcd_log::KeyPath;
 use super::cluster_arg::ClusterArg;
 use super::keys::run;
 use super::values::{parse_key, parse_timeout, parse_ttl};
-use crate::tools::keys::{self, CommandStatus, Lock, Session};
+use crate::tools::keys::{self, CommandStatus, Lock};
 
 /// Examples, the environment of the command, and the exit statuses.
 pub(super) const HELP: &str = "\
@@ -59,11 +59,11 @@ impl LockArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key: (key, name), ttl, timeout, no_wait, cluster, command } = self;
         let wait = if no_wait { Some(Duration::ZERO) } else { timeout };
-        let mut session = Session::new(cluster.machines()?);
+        let mut client = cluster.machines()?;
         let lock = Lock { key, name, ttl, wait, command };
         let mut status = 0;
         run(async |_| {
-            status = keys::lock(&mut session, &lock).await?;
+            status = keys::lock(&mut client, &lock).await?;
             Ok(())
         })?;
         CommandStatus::check(status)

@@ -6,17 +6,18 @@ use std::path::PathBuf;
 
 use clap::builder::{StringValueParser, TypedValueParser as _};
 use clap::{ArgGroup, Args};
+use etcd_follow::Client;
 use etcd_log::{KeyPath, NodeId, UserName};
 
 use super::key_arg::ExactArg;
 use super::trust_args::TrustArgs;
 use super::values::{parse_limit, parse_name, with_client_port};
-use crate::tools::keys::{self, Reading, Session};
+use crate::tools::keys::{self, Reading};
 use crate::tools::log::{
     self, Action, Condition, DiffQuery, Following, Fork, HistoryQuery, Import, LogPath,
-    OutputStyle, Remote, Selection, ToolError,
+    OutputStyle, Selection, ToolError, remote,
 };
-use crate::tools::{KeyName, warn_of_unknown_key};
+use crate::tools::{KeyName, admin_client, warn_of_unknown_key};
 use crate::util::point_in_time::PointInTime;
 use crate::util::task;
 
@@ -73,8 +74,8 @@ pub(super) struct WhereArgs {
 
 impl WhereArgs {
     /// Returns the running machines.
-    fn remote(self) -> Result<Remote, ToolError> {
-        Ok(Remote { urls: self.url, trust: self.trust.open()? })
+    fn remote(self) -> Result<Client, ToolError> {
+        Ok(self.trust.client(self.url)?)
     }
 }
 
@@ -143,9 +144,9 @@ impl ShowArgs {
         let with =
             |key: KeyPath| Selection { key: (!key.is_top()).then_some(key), ..selection.clone() };
         let following = if follow { Following::BehindPast } else { Following::No };
-        let ask = async |machines: Remote, out: &mut dyn io::Write| {
-            let key = key_to_read(&machines, &name, from).await?;
-            machines.show(&with(key), following, out).await
+        let ask = async |mut client: Client, out: &mut dyn io::Write| {
+            let key = key_to_read(&mut client, &name, from).await?;
+            remote::show(&mut client, &with(key), following, out).await
         };
         if !place.url.is_empty() {
             return Ok(wait(ask(place.remote()?, out))?);
@@ -185,14 +186,13 @@ impl TailArgs {
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
         let (name, selection) = self.filter.selection()?;
-        let machines =
-            Remote { urls: self.url, trust: self.trust.open().map_err(ToolError::from)? };
+        let mut client = self.trust.client(self.url).map_err(ToolError::from)?;
         Ok(wait(async {
             // If no machine answers yet, this command waits for one.
-            let key = key_to_read(&machines, &name, None).await;
+            let key = key_to_read(&mut client, &name, None).await;
             let key = Some(key.unwrap_or_else(|_| name.key().clone()));
             let selection = Selection { key, json: self.json, style, ..selection };
-            machines.show(&selection, Following::FromNow, out).await
+            remote::show(&mut client, &selection, Following::FromNow, out).await
         })?)
     }
 }
@@ -236,11 +236,11 @@ impl HistoryArgs {
         let (name, SpanArgs { from, to }) = (exact.name(key.as_deref())?, span);
         let (key, recursive) = (name.key().clone(), recursive || key.is_none());
         let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
-        let ask = async |machines: Remote, out: &mut dyn io::Write| {
-            let key = key_to_read(&machines, &name, from).await?;
+        let ask = async |mut client: Client, out: &mut dyn io::Write| {
+            let key = key_to_read(&mut client, &name, from).await?;
             let query = HistoryQuery { key, ..query.clone() };
-            if !machines.history(&query, out).await?
-                && keys::never_existed(&mut Session::new(machines), &query.key).await?
+            if !remote::history(&mut client, &query, out).await?
+                && keys::never_existed(&mut client, &query.key).await?
             {
                 warn_of_unknown_key(&query.key);
             }
@@ -296,9 +296,9 @@ impl DiffArgs {
         let Self { from, to, place, key, exact, json } = self;
         let name = exact.name(key.as_deref())?;
         let query = |key| DiffQuery { from, to, key, json, style };
-        let ask = async |machines: Remote, out: &mut dyn io::Write| {
-            let key = key_to_read(&machines, &name, Some(from)).await?;
-            machines.diff(&query(key), out).await.map(drop)
+        let ask = async |mut client: Client, out: &mut dyn io::Write| {
+            let key = key_to_read(&mut client, &name, Some(from)).await?;
+            remote::diff(&mut client, &query(key), out).await.map(drop)
         };
         if !place.url.is_empty() {
             return Ok(wait(ask(place.remote()?, out))?);
@@ -468,21 +468,20 @@ impl ForkArgs {
 
 /// Returns the key that a name means in the history of a running cluster.
 async fn key_to_read(
-    machines: &Remote,
+    client: &mut Client,
     name: &KeyName,
     from: Option<PointInTime>,
 ) -> Result<KeyPath, ToolError> {
-    let mut session = Session::new(machines.clone());
-    Ok(keys::key_to_read(&mut session, name, Reading::Changes(from)).await?)
+    Ok(keys::key_to_read(client, name, Reading::Changes(from)).await?)
 }
 
 /// If a running machine uses the directory of a log, asks that machine, through its admin socket.
 fn or_ask(
     done: Result<(), ToolError>,
-    ask: impl AsyncFnOnce(Remote) -> Result<(), ToolError>,
+    ask: impl AsyncFnOnce(Client) -> Result<(), ToolError>,
 ) -> Result<(), ToolError> {
     match done {
-        Err(ToolError::InUse(dir)) => wait(ask(Remote::in_directory(&dir))),
+        Err(ToolError::InUse(dir)) => wait(ask(admin_client(&dir))),
         done => done,
     }
 }

@@ -41,12 +41,12 @@ impl MachineCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         match self {
             Self::List { cluster } => {
-                let at = cluster.endpoint()?;
-                wait(async |out| machines::list(&at, out).await)
+                let mut client = cluster.endpoint()?;
+                wait(async |out| machines::list(&mut client, out).await)
             }
             Self::Remove { name, cluster } => {
-                let at = cluster.endpoint()?;
-                wait(async |out| machines::remove(&at, &name, out).await)
+                let mut client = cluster.endpoint()?;
+                wait(async |out| machines::remove(&mut client, &name, out).await)
             }
         }
     }

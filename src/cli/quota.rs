@@ -60,10 +60,10 @@ impl QuotaCommand {
             Self::Set { prefix, bytes, cluster } => (Some((prefix, Some(bytes))), cluster),
             Self::Remove { prefix, cluster } => (Some((prefix, None)), cluster),
         };
-        let at = cluster.endpoint_or_socket()?;
+        let mut client = cluster.endpoint_or_socket()?;
         wait(async |out| match &change {
-            Some((prefix, bytes)) => quotas::set(&at, prefix, *bytes, out).await,
-            None => quotas::list(&at, out).await,
+            Some((prefix, bytes)) => quotas::set(&mut client, prefix, *bytes, out).await,
+            None => quotas::list(&mut client, out).await,
         })
     }
 }

@@ -4,9 +4,10 @@ use std::io::{self, BufRead as _, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use etcd_follow::Client;
 
 use crate::tls::ClientTls;
-use crate::tools::{Authorization, Trust, TrustError};
+use crate::tools::{TrustError, client_of};
 use crate::util::text_file::text;
 
 /// The credentials of requests.
@@ -39,32 +40,31 @@ impl TrustArgs {
         self.login.is_some() || self.token_file.is_some() || self.certificate.is_some()
     }
 
-    /// Reads the files, and asks for a password if necessary.
-    pub(super) fn open(self) -> Result<Trust, TrustError> {
-        let own = self.certificate.zip(self.own_key);
-        let tls = self.authority.map(|ca| ClientTls::open(&ca, own)).transpose()?;
-        let authorization = match (self.login, self.token_file) {
-            (Some(user), _) => {
-                let password = match self.password_file {
-                    Some(path) => first_line("password", &path)?,
-                    None => ask(&format!("Password for {user}: ")).map_err(TrustError::Password)?,
-                };
-                Some(Authorization::password(&user, &password))
-            }
-            (None, Some(path)) => {
-                let token = Authorization::token(&first_line("token", &path)?);
-                let wrong = || {
-                    io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        "it has characters that a token cannot have",
-                    )
-                };
-                let source = wrong();
-                Some(token.ok_or(TrustError::Secret { what: "token", path, source })?)
-            }
-            (None, None) => None,
-        };
-        Ok(Trust { tls, authorization })
+    /// Returns whether a certificate authority is given, as TLS requires.
+    pub(super) fn has_authority(&self) -> bool {
+        self.authority.is_some()
+    }
+
+    /// Returns a client of these machines. Reads the files, and asks for a password if necessary.
+    pub(super) fn client(self, urls: Vec<String>) -> Result<Client, TrustError> {
+        let mut client = client_of(urls);
+        if let Some(authority) = self.authority {
+            let own = self.certificate.zip(self.own_key);
+            client = client.tls(ClientTls::open(&authority, own)?.config());
+        }
+        if let Some(user) = self.login {
+            let password = match self.password_file {
+                Some(path) => first_line("password", &path)?,
+                None => ask(&format!("Password for {user}: ")).map_err(TrustError::Password)?,
+            };
+            return Ok(client.password(&user, &password));
+        }
+        let Some(path) = self.token_file else { return Ok(client) };
+        client.token(&first_line("token", &path)?).map_err(|_| {
+            let why = "it has characters that a token cannot have";
+            let source = io::Error::new(io::ErrorKind::InvalidData, why);
+            TrustError::Secret { what: "token", path, source }
+        })
     }
 }
 

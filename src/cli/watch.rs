@@ -4,14 +4,15 @@ use std::error::Error;
 use std::ffi::OsString;
 
 use clap::Args;
+use etcd_follow::{Client, ClientError};
 use etcd_log::KeyPath;
 
 use super::cluster_arg::ClusterArg;
 use super::key_arg::ExactArg;
 use super::keys::{run, style};
-use crate::tools::keys::{self, CommandStatus, KeyError, Reading, Session};
-use crate::tools::log::{Following, Remote, Selection};
-use crate::tools::{ClientError, KeyName};
+use crate::tools::KeyName;
+use crate::tools::keys::{self, CommandStatus, KeyError, Reading};
+use crate::tools::log::{Following, Selection, remote};
 use crate::util::point_in_time::PointInTime;
 
 /// Examples, and the environment of the command.
@@ -58,12 +59,12 @@ pub(super) struct WatchArgs {
 impl WatchArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, exact, from, json, cluster, mut exec } = self;
-        let (name, machines) = (exact.name(key.as_deref())?, cluster.machines()?);
+        let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
         if exec.is_empty() {
             let following = from.map_or(Following::FromNow, |_| Following::BehindPast);
             return run(async |out| {
-                let key = key_to_watch(&machines, &name, from).await?;
-                machines.check(&key).await?;
+                let key = key_to_watch(&mut client, &name, from).await?;
+                remote::check(&mut client, &key).await?;
                 let selection = Selection {
                     from,
                     key: Some(key),
@@ -71,7 +72,7 @@ impl WatchArgs {
                     style: style(),
                     ..Selection::default()
                 };
-                Ok(machines.show(&selection, following, out).await?)
+                Ok(remote::show(&mut client, &selection, following, out).await?)
             });
         }
         if exec.len() == 1 {
@@ -79,8 +80,8 @@ impl WatchArgs {
         }
         let mut status = 0;
         run(async |_| {
-            let key = key_to_watch(&machines, &name, None).await?;
-            status = keys::exec(&machines, &key, &exec).await?;
+            let key = key_to_watch(&mut client, &name, None).await?;
+            status = keys::exec(&mut client, &key, &exec).await?;
             Ok(())
         })?;
         CommandStatus::check(status)
@@ -89,12 +90,11 @@ impl WatchArgs {
 
 /// Returns the key that a name means. A watch can begin without a leader, so then it is the path.
 async fn key_to_watch(
-    machines: &Remote,
+    client: &mut Client,
     name: &KeyName,
     from: Option<PointInTime>,
 ) -> Result<KeyPath, KeyError> {
-    let mut session = Session::new(machines.clone());
-    match keys::key_to_read(&mut session, name, Reading::Changes(from)).await {
+    match keys::key_to_read(client, name, Reading::Changes(from)).await {
         Err(ClientError::Refused { status, .. }) if status.is_server_error() => {
             Ok(name.key().clone())
         }

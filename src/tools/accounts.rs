@@ -1,17 +1,17 @@
-//! `etcd user`, `role`, `token`, `auth`: users and their rights in a running cluster.
+//! `etcd user`, `role`, `token`, `auth`: users and their permissions in a running cluster.
 
 use std::io::{self, Write};
 
+use bytes::Bytes;
+use etcd_follow::{Client, Method, Request, StatusCode};
 use etcd_log::{KeyPath, KeyRange, Right, RoleName};
 use etcd_projections::{RoleValue, TokenValue, UserValue};
-use hyper::{Method, StatusCode};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
+use super::client::{RequestError, ask};
 use super::key_name::KeyName;
-use super::keys::{Session, check_write};
-use super::log::Remote;
-use super::port::{Endpoint, PortError, ask, from_machine};
+use super::keys::check_write;
 use super::table;
 use crate::util::printable::Printable;
 
@@ -21,13 +21,13 @@ use crate::util::printable::Printable;
 pub enum AccountError {
     /// The request failed.
     #[error(transparent)]
-    Port(#[from] PortError),
+    Request(#[from] RequestError),
     /// The cluster rejected the request.
     #[error("request refused: {0}")]
     Refused(String),
     /// The response is malformed.
     #[error("cannot read the answer")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
@@ -67,11 +67,11 @@ pub(super) struct MadeToken {
 ///
 /// If the request fails or is rejected.
 pub async fn change(
-    at: &Endpoint,
+    client: &mut Client,
     change: Change,
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
-    request(at, &change).await?;
+    request(client, &change).await?;
     Ok(writeln!(out, "{}", change.done)?)
 }
 
@@ -82,16 +82,14 @@ pub async fn change(
 ///
 /// As [`change`].
 pub async fn change_grant(
-    at: &Endpoint,
+    client: &mut Client,
     grant: Change,
     name: &KeyName,
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
-    change(at, grant, out).await?;
-    let urls = at.urls().map(str::to_owned).collect();
-    let mut session = Session::new(Remote { urls, trust: at.trust.clone() });
+    change(client, grant, out).await?;
     // The change is made, whether this check succeeds or not.
-    let _checked = check_write(&mut session, name, None).await;
+    let _checked = check_write(client, name, None).await;
     Ok(())
 }
 
@@ -101,35 +99,34 @@ pub async fn change_grant(
 ///
 /// As [`change`].
 pub async fn add_token(
-    at: &Endpoint,
+    client: &mut Client,
     change: Change,
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
-    let answer = request(at, &change).await?;
-    let MadeToken { token } = serde_json::from_slice(&answer)?;
+    let response = request(client, &change).await?;
+    let MadeToken { token } = serde_json::from_slice(&response)?;
     Ok(writeln!(out, "{token}")?)
 }
 
 /// Sends a change, and returns the response.
-pub(super) async fn request(at: &Endpoint, change: &Change) -> Result<Vec<u8>, AccountError> {
-    let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-    let fields = change.fields.iter().map(|(name, value)| format!("{name}={}", encode(value)));
-    let form = fields.collect::<Vec<_>>().join("&");
-    ask_for(at, change.method.clone(), &format!("/v1/auth{}", change.path), &form).await
+async fn request(client: &mut Client, change: &Change) -> Result<Bytes, AccountError> {
+    let request = Request::new(change.method.clone(), format!("/v1/auth{}", change.path));
+    let fields = change.fields.iter();
+    ask_for(client, fields.fold(request, |request, (name, value)| request.form(name, value))).await
 }
 
 /// Sends a request, and returns the body of the response.
-pub(super) async fn ask_for(
-    at: &Endpoint,
-    method: Method,
-    path: &str,
-    form: &str,
-) -> Result<Vec<u8>, AccountError> {
-    let answer = from_machine(at, ask(at, method, path, form).await).await?;
-    if answer.status != StatusCode::OK {
-        return Err(AccountError::Refused(answer.message()));
+pub(super) async fn ask_for(client: &mut Client, request: Request) -> Result<Bytes, AccountError> {
+    let response = ask(client, request).await?;
+    if response.status != StatusCode::OK {
+        return Err(AccountError::Refused(response.message()));
     }
-    Ok(answer.body.to_vec())
+    Ok(response.body)
+}
+
+/// Parses lines of JSON.
+pub(super) fn parse_lines<T: DeserializeOwned>(body: &[u8]) -> Result<Vec<T>, AccountError> {
+    Ok(serde_json::Deserializer::from_slice(body).into_iter().collect::<Result<_, _>>()?)
 }
 
 /// Prints all users with their roles.
@@ -137,8 +134,8 @@ pub(super) async fn ask_for(
 /// # Errors
 ///
 /// If the request fails or the output cannot be written.
-pub async fn list_users(at: &Endpoint, out: &mut impl Write) -> Result<(), AccountError> {
-    let rows = lines(at, "users").await?.into_iter().map(|line| {
+pub async fn list_users(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+    let rows = lines(client, "users").await?.into_iter().map(|line| {
         let UserValue { has_password, roles } = line.value.parse().unwrap_or_default();
         let roles: Vec<_> = roles.iter().map(RoleName::as_str).collect();
         let password = if has_password { "yes" } else { "no" };
@@ -152,9 +149,9 @@ pub async fn list_users(at: &Endpoint, out: &mut impl Write) -> Result<(), Accou
 /// # Errors
 ///
 /// As [`list_users`].
-pub async fn list_roles(at: &Endpoint, out: &mut impl Write) -> Result<(), AccountError> {
+pub async fn list_roles(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
     let mut rows = Vec::new();
-    for line in lines(at, "roles").await? {
+    for line in lines(client, "roles").await? {
         let RoleValue(grants) = line.value.parse().unwrap_or_default();
         let name = line.key.name().to_owned();
         if grants.is_empty() {
@@ -203,8 +200,8 @@ fn shown(grants: &[(KeyRange, Right)]) -> Vec<(&'static str, String)> {
 /// # Errors
 ///
 /// As [`list_users`].
-pub async fn list_tokens(at: &Endpoint, out: &mut impl Write) -> Result<(), AccountError> {
-    let rows = lines(at, "tokens").await?.into_iter().map(|line| {
+pub async fn list_tokens(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+    let rows = lines(client, "tokens").await?.into_iter().map(|line| {
         let of = match line.value.parse() {
             Ok(TokenValue(etcd_log::TokenOf::User(user))) => user.to_string(),
             _ => "(join token)".to_owned(),
@@ -216,17 +213,14 @@ pub async fn list_tokens(at: &Endpoint, out: &mut impl Write) -> Result<(), Acco
 }
 
 /// Lists the accounts of one kind.
-async fn lines(at: &Endpoint, kind: &str) -> Result<Vec<AccountLine>, AccountError> {
+async fn lines(client: &mut Client, kind: &str) -> Result<Vec<AccountLine>, AccountError> {
     let path = format!("/v1/keys/_etcd/auth/{kind}?recursive=true");
-    let answer = from_machine(at, ask(at, Method::GET, &path, "").await).await?;
-    match answer.status {
-        StatusCode::OK => {
-            let lines = answer.body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-            Ok(lines.map(serde_json::from_slice).collect::<Result<_, _>>()?)
-        }
+    let response = ask(client, Request::new(Method::GET, path)).await?;
+    match response.status {
+        StatusCode::OK => parse_lines(&response.body),
         // There are none yet.
         StatusCode::NOT_FOUND => Ok(Vec::new()),
-        _ => Err(AccountError::Refused(answer.message())),
+        _ => Err(AccountError::Refused(response.message())),
     }
 }
 

@@ -8,14 +8,13 @@ use std::time::{Duration, SystemTime};
 
 use bytesize::ByteSize;
 use chrono::{DateTime, SecondsFormat, Utc};
+use etcd_follow::{Method, Request};
 use etcd_log::{Index, IoError, NodeId};
-use hyper::Method;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::accounts::{AccountError, ask_for};
+use super::client::admin_client;
 use super::log::{LogPath, Opened, ToolError, verify};
-use super::port::Endpoint;
-use super::starting::{NotRunning, StartTimeout};
+use super::starting::{self, NotRunning};
 use super::table;
 use crate::backup::{
     BackupError, BackupStatus, BackupStore, BackupTask, BackupUrl, Series, StoredFile, commands_of,
@@ -82,11 +81,11 @@ pub async fn back_up(
     to: &BackupUrl,
     out: &mut impl Write,
 ) -> Result<(), BackupCommandError> {
-    let timeout = StartTimeout::with(dir);
+    let begun = std::time::Instant::now();
     let identity = loop {
         match identity_of(dir)? {
             Some(identity) => break identity,
-            None => timeout.pause().await?,
+            None => starting::pause(dir, begun).await?,
         }
     };
     let to = to.absolute()?;
@@ -120,11 +119,11 @@ pub async fn back_up(
 
 /// Asks a running machine to back up, until everything is copied. Each request is limited in time.
 async fn ask_for_backup(dir: &Path, to: &BackupUrl) -> Result<BackupStatus, BackupCommandError> {
-    let at = Endpoint::admin_socket(dir);
-    let form = format!("to={}", utf8_percent_encode(&to.to_string(), NON_ALPHANUMERIC));
+    let mut client = admin_client(dir);
+    let request = Request::new(Method::POST, "/v1/backup").form("to", to);
     loop {
-        let answer = ask_for(&at, Method::POST, "/v1/backup", &form).await?;
-        let status: BackupStatus = serde_json::from_slice(&answer)?;
+        let body = ask_for(&mut client, request.clone()).await?;
+        let status: BackupStatus = serde_json::from_slice(&body)?;
         if status.is_all {
             return Ok(status);
         }

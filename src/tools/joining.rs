@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use etcd_follow::{Method, Request};
 use etcd_log::TokenId;
-use hyper::Method;
 
-use super::accounts::{AccountError, Change, MadeToken, request};
-use super::port::Endpoint;
+use super::accounts::{AccountError, MadeToken, ask_for};
+use super::client::admin_client;
 use super::starting::{self, NotRunning};
 use crate::security::JoinToken;
-use crate::storage::data_dir::{DataDirError, admin_socket_path, identity_of};
+use crate::storage::data_dir::{DataDirError, identity_of};
 use crate::tls::{Authorities, CertError, ClusterSecret, authorities_of, client_folder};
 
 /// The reason why a join token or a new CA cannot be created.
@@ -37,7 +37,7 @@ pub enum JoiningError {
     CertificateAuthority(#[from] CertError),
     /// The request failed or was rejected.
     #[error(transparent)]
-    Asked(#[from] AccountError),
+    Request(#[from] AccountError),
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
@@ -50,12 +50,12 @@ pub enum JoiningError {
 /// If no machine runs in the directory, or it does not use automatic certificates.
 pub async fn add_token(dir: &Path, ttl: u64, out: &mut impl Write) -> Result<(), JoiningError> {
     // The identity and the certificates exist once the machine accepts connections.
-    starting::connect(&admin_socket_path(dir)).await?;
+    starting::wait(dir).await?;
     let identity = identity_of(dir)?.ok_or_else(|| NotRunning::Stopped(dir.to_owned()))?;
     let authorities = authorities_of(dir)?.ok_or_else(|| JoiningError::NotOwn(dir.to_owned()))?;
-    let fields = vec![("newcomer", "true".to_owned()), ("ttl", ttl.to_string())];
-    let answer = asked(dir, "/tokens", fields).await?;
-    let MadeToken { token } = serde_json::from_slice(&answer).map_err(AccountError::from)?;
+    let request = Request::new(Method::POST, "/v1/auth/tokens").form("newcomer", true);
+    let response = ask_for(&mut admin_client(dir), request.form("ttl", ttl)).await?;
+    let MadeToken { token } = serde_json::from_slice(&response).map_err(AccountError::from)?;
     let (id, secret) = TokenId::parse_token(&token).ok_or(JoiningError::NoToken)?;
     let (cluster, authority) = (identity.cluster, authorities.fingerprint());
     let token = JoinToken { cluster, authority, id, secret: secret.to_owned() };
@@ -92,7 +92,8 @@ fn print_secret(secret: &ClusterSecret, out: &mut impl Write) -> Result<(), Join
 ///
 /// If no machine runs in the directory, or not all machines accept the new CA.
 pub async fn rotate(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError> {
-    let machines = asked(dir, "/authority", Vec::new()).await?;
+    let request = Request::new(Method::POST, "/v1/auth/authority");
+    let machines = ask_for(&mut admin_client(dir), request).await?;
     let machines: Vec<String> = serde_json::from_slice(&machines).map_err(AccountError::from)?;
     let names = machines.join(", ");
     writeln!(
@@ -103,15 +104,4 @@ pub async fn rotate(dir: &Path, out: &mut impl Write) -> Result<(), JoiningError
         out,
         "earlier join tokens and cluster secrets are no longer valid; get new ones with etcd join-token and etcd ca export"
     )?)
-}
-
-/// Sends a request to the machine in a directory.
-async fn asked(
-    dir: &Path,
-    path: &str,
-    fields: Vec<(&'static str, String)>,
-) -> Result<Vec<u8>, AccountError> {
-    let path = path.to_owned();
-    let change = Change { method: Method::POST, path, fields, done: String::new() };
-    request(&Endpoint::admin_socket(dir), &change).await
 }

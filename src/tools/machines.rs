@@ -2,12 +2,11 @@
 
 use std::io::{self, Write};
 
-use hyper::{Method, StatusCode};
+use etcd_follow::{Client, ClientError, Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::client::Failure;
-use super::port::{Endpoint, PortError, ask, from_machine};
+use super::client::{RequestError, ask};
 use super::table;
 use crate::util::printable::Printable;
 
@@ -17,7 +16,7 @@ use crate::util::printable::Printable;
 pub enum MachineError {
     /// The request failed.
     #[error(transparent)]
-    Port(#[from] PortError),
+    Request(#[from] RequestError),
     /// The outcome of a removal is unknown.
     #[error(
         "no answer from {url}: machine {name} may or may not have been removed; check with etcd machine list"
@@ -38,7 +37,7 @@ pub enum MachineError {
     NotFound(String),
     /// The response is malformed.
     #[error("cannot read the answer")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
@@ -62,15 +61,13 @@ struct MachineRow {
 /// # Errors
 ///
 /// If the request fails or the output cannot be written.
-pub async fn list(at: &Endpoint, out: &mut impl Write) -> Result<(), MachineError> {
-    let answer = ask(at, Method::GET, "/v1/machines?detail=true", "").await;
-    let answer = from_machine(at, answer).await?;
-    if answer.status != StatusCode::OK {
-        return Err(MachineError::Refused(answer.message()));
+pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), MachineError> {
+    let response = ask(client, Request::new(Method::GET, "/v1/machines?detail=true")).await?;
+    if response.status != StatusCode::OK {
+        return Err(MachineError::Refused(response.message()));
     }
-    let body = answer.body;
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |n| n.to_string());
-    let lines = serde_json::from_slice::<Vec<MachineRow>>(&body)?;
+    let lines = serde_json::from_slice::<Vec<MachineRow>>(&response.body)?;
     let rows = lines.into_iter().map(|line| {
         let MachineRow { name, id, role, peer_url, client_url, index, lag } = line;
         [name, id, role, peer_url, client_url, number(index), number(lag)]
@@ -84,21 +81,22 @@ pub async fn list(at: &Endpoint, out: &mut impl Write) -> Result<(), MachineErro
 /// # Errors
 ///
 /// If the request fails or is rejected, or if its outcome is unknown.
-pub async fn remove(at: &Endpoint, name: &str, out: &mut impl Write) -> Result<(), MachineError> {
+pub async fn remove(
+    client: &mut Client,
+    name: &str,
+    out: &mut impl Write,
+) -> Result<(), MachineError> {
     let path = format!("/v1/machines/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
-    let unknown = |source| {
-        let (url, name) = (at.url.clone(), name.to_owned());
-        Err(MachineError::Unknown { url, name, source })
+    let response = match ask(client, Request::new(Method::DELETE, path)).await {
+        Err(RequestError::Client(ClientError::OutcomeUnknown { url, source })) => {
+            return Err(MachineError::Unknown { url, name: name.to_owned(), source });
+        }
+        response => response?,
     };
-    let answer = match ask(at, Method::DELETE, &path, "").await {
-        Err(Failure::Unanswered(source)) => return unknown(source),
-        answer => from_machine(at, answer).await?,
-    };
-    match answer.status {
+    match response.status {
         StatusCode::NO_CONTENT => Ok(writeln!(out, "removed machine {}", Printable(name))?),
         StatusCode::NOT_FOUND => Err(MachineError::NotFound(name.to_owned())),
-        StatusCode::GATEWAY_TIMEOUT => unknown(answer.message().into()),
-        _ => Err(MachineError::Refused(answer.message())),
+        _ => Err(MachineError::Refused(response.message())),
     }
 }
 
@@ -108,30 +106,32 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::tools::Trust;
-    use crate::tools::port::ANSWER_BYTES;
+    use crate::tools::client::MAX_SHORT_BYTES;
     use crate::util::error_chain::ErrorChain;
     use crate::util::limit;
 
     /// Starts a machine that sends this response to the first request, and closes the connection.
-    async fn machine(message: impl Into<String>) -> Endpoint {
+    async fn machine(message: impl Into<String>) -> Client {
         let message = message.into();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = port(&format!("http://{}", listener.local_addr().unwrap()));
+        let client = Client::new([format!("http://{}", listener.local_addr().unwrap())]);
         tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
             // The client may close the connection early.
             let _written = stream.write_all(message.as_bytes()).await;
         });
-        port
+        client
     }
 
-    fn port(url: &str) -> Endpoint {
-        Endpoint { url: url.to_owned(), trust: Trust::default() }
+    fn is_unreachable(error: &MachineError) -> bool {
+        matches!(
+            error,
+            MachineError::Request(RequestError::Client(ClientError::Unreachable { .. }))
+        )
     }
 
-    fn answer(status: &str, body: &str) -> String {
+    fn response(status: &str, body: &str) -> String {
         let fields = format!("X-Etcd-Cluster-Id: c1\r\nContent-Length: {}", body.len());
         format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n{body}")
     }
@@ -139,14 +139,14 @@ mod tests {
     #[tokio::test]
     async fn lost_response_to_a_removal_is_reported_as_unknown() {
         limit::begin();
-        let half = answer("204 No Content", "");
+        let half = response("204 No Content", "");
         for (message, why) in [
-            (answer("504 Gateway Timeout", "Outcome Unknown\n"), "Outcome Unknown"),
+            (response("504 Gateway Timeout", "Outcome Unknown\n"), "Outcome Unknown"),
             (half[..half.len() / 2].to_owned(), ""),
             (String::new(), ""),
         ] {
-            let url = machine(message).await;
-            let error = remove(&url, "two", &mut Vec::new()).await.unwrap_err();
+            let mut client = machine(message).await;
+            let error = remove(&mut client, "two", &mut Vec::new()).await.unwrap_err();
             assert!(matches!(error, MachineError::Unknown { .. }), "{error}");
             let text = ErrorChain(&error).to_string();
             assert!(
@@ -159,21 +159,22 @@ mod tests {
     #[tokio::test]
     async fn failed_connection_is_not_reported_as_an_unknown_removal() {
         limit::begin();
-        let error = remove(&port("127.0.0.1:1"), "two", &mut Vec::new()).await.unwrap_err();
-        assert!(matches!(error, MachineError::Port(PortError::Unreachable { .. })), "{error}");
-        let url = machine(answer("503 Service Unavailable", "No Leader\n")).await;
-        let error = remove(&url, "two", &mut Vec::new()).await.unwrap_err();
+        let error =
+            remove(&mut Client::new(["127.0.0.1:1"]), "two", &mut Vec::new()).await.unwrap_err();
+        assert!(is_unreachable(&error), "{error}");
+        let mut client = machine(response("503 Service Unavailable", "No Leader\n")).await;
+        let error = remove(&mut client, "two", &mut Vec::new()).await.unwrap_err();
         assert!(matches!(&error, MachineError::Refused(why) if why == "No Leader"), "{error}");
         // A listing changes nothing, so a lost response leaves no doubt.
-        let error = list(&machine("").await, &mut Vec::new()).await.unwrap_err();
-        assert!(matches!(error, MachineError::Port(PortError::Unreachable { .. })), "{error}");
+        let error = list(&mut machine("").await, &mut Vec::new()).await.unwrap_err();
+        assert!(is_unreachable(&error), "{error}");
     }
 
     #[tokio::test]
     async fn response_length_is_limited() {
         limit::begin();
-        let url = machine(answer("200 OK", &"x".repeat(2 * ANSWER_BYTES))).await;
-        let error = list(&url, &mut Vec::new()).await.unwrap_err();
-        assert!(matches!(error, MachineError::Port(PortError::Unreachable { .. })), "{error}");
+        let mut client = machine(response("200 OK", &"x".repeat(2 * MAX_SHORT_BYTES))).await;
+        let error = list(&mut client, &mut Vec::new()).await.unwrap_err();
+        assert!(is_unreachable(&error), "{error}");
     }
 }

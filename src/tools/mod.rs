@@ -13,16 +13,12 @@ pub mod keys;
 pub mod log;
 pub mod machines;
 mod new_cluster;
-mod port;
 mod previous_tls;
 pub mod quotas;
 pub mod restore;
 mod starting;
 mod table;
-mod trust;
 
-pub use client::ClientError;
+pub use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};
 pub use key_name::{KeyName, warn_of_unknown_key};
-pub use port::{Endpoint, PortError};
-pub use starting::NotRunning;
-pub use trust::{Authorization, Trust, TrustError};
+pub use starting::{NotRunning, has_machine};

@@ -4,14 +4,14 @@ use std::io::Write;
 use std::num::NonZeroU64;
 
 use bytesize::ByteSize;
+use etcd_follow::{Client, Method, Request};
 use etcd_log::KeyPath;
-use hyper::Method;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
-use super::accounts::{AccountError, ask_for};
-use super::port::Endpoint;
+use super::accounts::{AccountError, ask_for, parse_lines};
 use super::table;
+use crate::util::path_encoding::ENCODED;
 use crate::util::printable::Printable;
 
 /// A quota in a listing of the API.
@@ -28,20 +28,17 @@ struct QuotaLine {
 ///
 /// If the request fails or is rejected.
 pub async fn set(
-    at: &Endpoint,
+    client: &mut Client,
     prefix: &KeyPath,
     bytes: Option<NonZeroU64>,
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
-    let (method, form) = match bytes {
-        Some(bytes) => (Method::PUT, format!("bytes={bytes}")),
-        None => (Method::DELETE, String::new()),
-    };
-    let path = format!("/v1/quotas{}", utf8_percent_encode(prefix.as_str(), NON_ALPHANUMERIC));
-    ask_for(at, method, &path.replace("%2F", "/"), &form).await?;
+    let method = if bytes.is_some() { Method::PUT } else { Method::DELETE };
+    let path = format!("/v1/quotas{}", utf8_percent_encode(prefix.as_str(), ENCODED));
+    ask_for(client, Request::new(method, path).form_some("bytes", bytes)).await?;
     let prefix = Printable(prefix);
-    let most = bytes.map_or("no limit".to_owned(), |bytes| ByteSize(bytes.get()).to_string());
-    Ok(writeln!(out, "quota of {prefix}: {most}")?)
+    let max = bytes.map_or("no limit".to_owned(), |bytes| ByteSize(bytes.get()).to_string());
+    Ok(writeln!(out, "quota of {prefix}: {max}")?)
 }
 
 /// Prints all quotas and their use.
@@ -49,10 +46,8 @@ pub async fn set(
 /// # Errors
 ///
 /// If the request fails or the output cannot be written.
-pub async fn list(at: &Endpoint, out: &mut impl Write) -> Result<(), AccountError> {
-    let answer = ask_for(at, Method::GET, "/v1/quotas/", "").await?;
-    let lines = answer.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let lines = lines.map(serde_json::from_slice).collect::<Result<Vec<QuotaLine>, _>>()?;
+pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), AccountError> {
+    let lines = parse_lines(&ask_for(client, Request::new(Method::GET, "/v1/quotas/")).await?)?;
     let rows = lines.into_iter().map(|QuotaLine { prefix, bytes, used }| {
         [prefix.to_string(), ByteSize(bytes).to_string(), ByteSize(used).to_string()]
     });

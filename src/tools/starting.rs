@@ -1,18 +1,18 @@
 //! Waiting for a machine that is starting, in tools that use its admin socket.
 //!
-//! | in the directory | meaning | time limit |
+//! | in the directory | meaning | timeout |
 //! |---|---|---|
 //! | no lock, or one that no process holds | stopped, a wrong path, or only just started | [`LOCK_TIMEOUT`] |
 //! | a lock that a process holds | starting | [`START_TIMEOUT`] |
 //! | a socket that accepts connections | running | |
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use tokio::net::UnixStream;
-use tokio::time::Instant;
-
+use crate::storage::data_dir::admin_socket_path;
 use crate::storage::lock::is_in_use;
 
 /// The time that a new process may take to lock its directory, on a busy computer.
@@ -43,46 +43,42 @@ pub enum NotRunning {
     },
 }
 
-/// The time limit for a machine to start.
-pub(super) struct StartTimeout<'a> {
-    dir: &'a Path,
-    begun: Instant,
+/// Returns whether a directory has a machine that this user could ask: it runs or starts there, or is
+/// stopped and has left its identity.
+pub fn has_machine(dir: &Path) -> bool {
+    let is_absent = |error: io::Error| {
+        matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)
+    };
+    let is_running = UnixStream::connect(admin_socket_path(dir)).is_ok() || is_in_use(dir);
+    is_running || !File::open(dir.join("node.json")).is_err_and(is_absent)
 }
 
-impl<'a> StartTimeout<'a> {
-    /// Starts waiting for the machine in a directory.
-    pub(super) fn with(dir: &'a Path) -> Self {
-        Self { dir, begun: Instant::now() }
-    }
+/// Fails if the machine in a directory should have started in the time waited so far.
+pub(super) fn check(dir: &Path, waited: Duration) -> Result<(), NotRunning> {
+    let (timeout, error): (_, fn(PathBuf) -> _) = if is_in_use(dir) {
+        (START_TIMEOUT, NotRunning::Starting)
+    } else {
+        (LOCK_TIMEOUT, NotRunning::Stopped)
+    };
+    if waited > timeout { Err(error(dir.to_owned())) } else { Ok(()) }
+}
 
-    /// Waits before the next attempt. Returns an error after the time limit.
-    pub(super) async fn pause(&self) -> Result<(), NotRunning> {
-        let (limit, why): (_, fn(PathBuf) -> _) = if is_in_use(self.dir) {
-            (START_TIMEOUT, NotRunning::Starting)
-        } else {
-            (LOCK_TIMEOUT, NotRunning::Stopped)
-        };
-        if self.begun.elapsed() > limit {
-            return Err(why(self.dir.to_owned()));
+/// Waits before the next look at a machine, for which a tool has waited since `begun`.
+pub(super) async fn pause(dir: &Path, begun: Instant) -> Result<(), NotRunning> {
+    check(dir, begun.elapsed())?;
+    tokio::time::sleep(PAUSE).await;
+    Ok(())
+}
+
+/// Waits until the machine in a directory accepts connections at its admin socket.
+pub(super) async fn wait(dir: &Path) -> Result<(), NotRunning> {
+    let (path, begun) = (admin_socket_path(dir), Instant::now());
+    while let Err(source) = UnixStream::connect(&path) {
+        // The socket does not exist yet, or was left behind by a process that was killed.
+        if !matches!(source.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) {
+            return Err(NotRunning::Socket { path, source });
         }
-        tokio::time::sleep(PAUSE).await;
-        Ok(())
+        pause(dir, begun).await?;
     }
-}
-
-/// Connects to an admin socket, and waits until it exists.
-pub(super) async fn connect(socket: &Path) -> Result<UnixStream, NotRunning> {
-    let timeout = StartTimeout::with(socket.parent().unwrap_or(socket));
-    loop {
-        match UnixStream::connect(socket).await {
-            Ok(stream) => return Ok(stream),
-            // The socket does not exist yet, or was left behind by a process that was killed.
-            Err(error) if is_missing(&error) => timeout.pause().await?,
-            Err(source) => return Err(NotRunning::Socket { path: socket.to_owned(), source }),
-        }
-    }
-}
-
-fn is_missing(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused)
+    Ok(())
 }

@@ -20,7 +20,7 @@ const SCALES: [&[u64]; 4] = [
     &[100],
 ];
 
-/// The most rows of a chart, not counting the one for the longest latencies.
+/// The maximum number of rows of a chart, not counting the one for the longest latencies.
 const ROWS: usize = 12;
 
 /// The length of the longest bar.
@@ -156,10 +156,10 @@ mod tests {
 
     #[test]
     fn chart_has_few_rows_of_at_most_80_columns() {
-        let latencies = Histogram::default();
+        let mut latencies = Histogram::default();
         let mut micros = 50;
         while micros < 60_000_000 {
-            latencies.record(Duration::from_micros(micros));
+            latencies.record(Duration::from_micros(micros), 1);
             let look = Look { colour: false, blocks: micros % 2 == 0 };
             let chart = chart(&latencies, look);
             assert!(chart.lines().count() <= ROWS + 1, "{chart}");
@@ -170,9 +170,9 @@ mod tests {
 
     #[test]
     fn rows_show_the_share_of_each_step() {
-        let latencies = Histogram::default();
+        let mut latencies = Histogram::default();
         for (micros, count) in [(180, 1), (220, 25), (240, 25), (300, 49)] {
-            (0..count).for_each(|_| latencies.record(Duration::from_micros(micros)));
+            latencies.record(Duration::from_micros(micros), count);
         }
         let plain = chart(&latencies, Look::default());
         let rows = plain.lines().map(|line| line.split_whitespace().collect());

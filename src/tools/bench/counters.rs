@@ -1,27 +1,29 @@
-//! What the clients of a thread have measured, and how often they have failed.
+//! What the workers of a thread have measured, and how often they have failed.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::fmt;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
+
+use etcd_follow::Response;
 
 use super::histogram::Histogram;
 use crate::tools::keys::KeyError;
-use crate::util::lock::lock;
+use crate::util::error_chain::ErrorChain;
+use crate::util::printable::Printable;
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Measure {
-    /// The time from a read to its answer.
+    /// The time from a read to its response.
     Read,
-    /// The time from a write to its answer.
+    /// The time from a write to its response.
     Write,
     /// The time from a write until a watch has its event.
     Event,
     /// The time until a client holds the lock.
     Lock,
-    /// The time from an attempt to take the lock to its answer.
+    /// The time from an attempt to take the lock to its response.
     Attempt,
 }
 
@@ -47,15 +49,15 @@ impl Measure {
 pub(super) enum FaultKind {
     /// The connection cannot be opened.
     Connect,
-    /// The connection was lost before the answer was complete.
+    /// The connection was lost before the response was complete.
     Lost,
-    /// There was no answer within the time limit.
+    /// There was no response within the timeout.
     Timeout,
-    /// The answer is not HTTP.
+    /// The response is not HTTP.
     Malformed,
-    /// The machine has answered with this status.
+    /// The machine has responded with this status.
     Status(u16),
-    /// A watch has not received an event within the time limit.
+    /// A watch has not received an event within the timeout.
     MissingEvent,
     /// Another client still held the lock long after the end of the run.
     Locked,
@@ -84,9 +86,25 @@ pub(super) struct Fault {
 }
 
 impl Fault {
-    /// The machine has ended a stream of events.
-    pub(super) fn stream_ended() -> Self {
-        Self { kind: FaultKind::Lost, why: "the stream has ended".to_owned() }
+    /// Returns the failure that a response with this status is. Its reason fits on a line.
+    pub(super) fn refusal(status: u16, response: &Response) -> Self {
+        let text = String::from_utf8_lossy(&response.body);
+        let line = Printable(text.lines().next().unwrap_or_default()).to_string();
+        Self { kind: FaultKind::Status(status), why: line.chars().take(100).collect() }
+    }
+
+    /// Returns the failure for a fault of the connection to a machine.
+    pub(super) fn of_connection(url: &str, fault: &etcd_follow::Fault) -> Self {
+        use etcd_follow::Fault::{Ended, Http, Io, NoTls, Silent};
+        let cause = ErrorChain(fault.source().unwrap_or(fault));
+        let (kind, why) = match fault {
+            Io(_) | NoTls => (FaultKind::Connect, format!("{url}: {cause}")),
+            Silent { seconds } => (FaultKind::Timeout, format!("within {seconds} s")),
+            Ended => (FaultKind::Lost, "the stream has ended".to_owned()),
+            Http(error) if !error.is_parse() => (FaultKind::Lost, cause.to_string()),
+            _ => (FaultKind::Malformed, cause.to_string()),
+        };
+        Self { kind, why }
     }
 }
 
@@ -109,65 +127,44 @@ pub(super) struct FaultCount {
     pub(super) first: String,
 }
 
-/// The results of some clients.
+/// The results of some workers.
 #[derive(Default)]
 pub(super) struct Counters {
     latencies: [Histogram; Measure::ALL.len()],
-    faults: Mutex<BTreeMap<FaultKind, FaultCount>>,
-    /// How many clients are connected.
-    connected: AtomicUsize,
+    pub(super) faults: BTreeMap<FaultKind, FaultCount>,
+    /// How many workers are connected, or were until they ended.
+    pub(super) connected: usize,
     /// How many of the latencies are those of requests that were due, but not sent.
-    unsent: [AtomicU64; Measure::ALL.len()],
+    unsent: [u64; Measure::ALL.len()],
 }
 
 impl Counters {
     /// Counts a latency.
-    pub(super) fn record(&self, measure: Measure, latency: Duration) {
-        self.latencies(measure).record(latency);
+    pub(super) fn record(&mut self, measure: Measure, latency: Duration) {
+        self.latencies[measure as usize].record(latency, 1);
     }
 
     /// Counts a failure.
-    pub(super) fn fail(&self, fault: &Fault) {
-        let mut faults = lock(&self.faults);
-        let known = faults.entry(fault.kind).or_default();
-        if known.count == 0 {
-            known.first.clone_from(&fault.why);
-        }
-        known.count += 1;
-    }
-
-    /// Counts a client that is connected.
-    pub(super) fn connect(&self) {
-        self.connected.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Removes a client that was connected.
-    pub(super) fn disconnect(&self) {
-        self.connected.fetch_sub(1, Ordering::Relaxed);
-    }
-
-    /// Returns whether a client is connected, or was until it ended.
-    pub(super) fn is_connected(&self) -> bool {
-        self.connected.load(Ordering::Relaxed) > 0
+    pub(super) fn fail(&mut self, Fault { kind, why }: Fault) {
+        self.faults.entry(kind).or_insert(FaultCount { count: 0, first: why }).count += 1;
     }
 
     /// Counts requests that were due, but not sent before the end of the run. Their latency is the
     /// time for which they have waited until then.
-    pub(super) fn add_unsent(&self, measure: Measure, latency: Duration, requests: u64) {
-        self.latencies(measure).record_many(latency, requests);
-        self.unsent[measure as usize].fetch_add(requests, Ordering::Relaxed);
+    pub(super) fn add_unsent(&mut self, measure: Measure, latency: Duration, requests: u64) {
+        self.latencies[measure as usize].record(latency, requests);
+        self.unsent[measure as usize] += requests;
     }
 
     /// Returns how many requests were due, but not sent.
     pub(super) fn unsent(&self) -> u64 {
-        self.unsent.iter().map(|unsent| unsent.load(Ordering::Relaxed)).sum()
+        self.unsent.iter().sum()
     }
 
     /// Returns how many latencies of one kind were measured, without those of requests that were not
     /// sent.
     pub(super) fn measured(&self, measure: Measure) -> u64 {
-        let unsent = self.unsent[measure as usize].load(Ordering::Relaxed);
-        self.latencies(measure).count().saturating_sub(unsent)
+        self.latencies(measure).count() - self.unsent[measure as usize]
     }
 
     /// Returns the latencies of one kind.
@@ -175,33 +172,22 @@ impl Counters {
         &self.latencies[measure as usize]
     }
 
-    /// Returns the failures.
-    pub(super) fn faults(&self) -> BTreeMap<FaultKind, FaultCount> {
-        lock(&self.faults).clone()
-    }
-
     /// Returns the most frequent failure.
     pub(super) fn main_fault(&self) -> Option<Fault> {
-        let faults = self.faults();
-        let (kind, main) = faults.into_iter().max_by_key(|(_, fault)| fault.count)?;
-        Some(Fault { kind, why: main.first })
+        let (&kind, main) = self.faults.iter().max_by_key(|(_, fault)| fault.count)?;
+        Some(Fault { kind, why: main.first.clone() })
     }
 
-    /// Adds the latencies and failures of other clients.
-    pub(super) fn add(&self, other: &Self) {
-        for (latencies, more) in self.latencies.iter().zip(&other.latencies) {
-            latencies.add(more);
+    /// Adds the results of other workers.
+    pub(super) fn add(&mut self, other: &Self) {
+        for measure in Measure::ALL {
+            self.latencies[measure as usize].add(other.latencies(measure));
+            self.unsent[measure as usize] += other.unsent[measure as usize];
         }
-        let mut faults = lock(&self.faults);
-        for (kind, more) in other.faults() {
-            let known = faults.entry(kind).or_default();
-            if known.count == 0 {
-                known.first = more.first;
-            }
-            known.count += more.count;
+        for (kind, more) in &other.faults {
+            let none = || FaultCount { count: 0, first: more.first.clone() };
+            self.faults.entry(*kind).or_insert_with(none).count += more.count;
         }
-        for (unsent, more) in self.unsent.iter().zip(&other.unsent) {
-            unsent.fetch_add(more.load(Ordering::Relaxed), Ordering::Relaxed);
-        }
+        self.connected += other.connected;
     }
 }

@@ -8,20 +8,20 @@ use indicatif::HumanCount;
 use tokio::time::sleep;
 
 use super::api::Operation;
-use super::client::Client;
 use super::plan::Plan;
 use super::progress::Progress;
+use super::worker::Worker;
 use super::workers::Workers;
 use crate::tools::keys::KeyError;
 
-/// The most connections. More do not make it faster.
-const MAX_CLIENTS: usize = 64;
+/// The maximum number of connections. More do not make it faster.
+const MAX_WORKERS: usize = 64;
 
 /// How often a request is sent until it succeeds, and the pause between.
 const TRIES: usize = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The progress of all clients.
+/// The progress of all workers.
 #[derive(Default)]
 struct Counts {
     begun: AtomicU64,
@@ -32,16 +32,16 @@ struct Counts {
 /// ends this early.
 pub(super) async fn for_each_key(
     plan: &Arc<Plan>,
-    operation: Operation,
+    operation: fn(u64) -> Operation,
     what: &'static str,
 ) -> Result<bool, KeyError> {
     let counts = Arc::new(Counts::default());
     let work = {
         let counts = Arc::clone(&counts);
-        move |client| take_keys(client, operation, Arc::clone(&counts))
+        move |worker| take_keys(worker, operation, Arc::clone(&counts))
     };
-    let clients = plan.connections.min(MAX_CLIENTS);
-    let mut workers = Workers::start(plan, clients, work).await?;
+    let workers = plan.connections.min(MAX_WORKERS);
+    let mut workers = Workers::start(plan, workers, work).await?;
     let progress = Progress::new(what, plan.keys);
     let done = || counts.done.load(Ordering::Relaxed);
     let report = |_: &Workers| {
@@ -55,18 +55,17 @@ pub(super) async fn for_each_key(
 }
 
 /// Takes one key after the other, until there are none left, or one cannot be changed.
-async fn take_keys(mut client: Client, operation: Operation, counts: Arc<Counts>) {
-    let mut request = client.request(operation);
-    client.start(None).await;
+async fn take_keys(mut worker: Worker, operation: fn(u64) -> Operation, counts: Arc<Counts>) {
+    worker.start(None).await;
     loop {
-        request.key = counts.begun.fetch_add(1, Ordering::Relaxed);
-        if request.key >= client.plan.keys || client.stop.is_set() {
+        let key = counts.begun.fetch_add(1, Ordering::Relaxed);
+        if key >= worker.plan().keys || worker.stop.is_set() {
             return;
         }
         let mut tries = 0;
-        while !is_done(operation, client.status(&mut request).await) {
+        while !is_done(operation(key), worker.status(operation(key)).await) {
             tries += 1;
-            if tries == TRIES || client.stop.or(sleep(PAUSE)).await.is_none() {
+            if tries == TRIES || worker.stop.or(sleep(PAUSE)).await.is_none() {
                 return;
             }
         }
@@ -74,11 +73,11 @@ async fn take_keys(mut client: Client, operation: Operation, counts: Arc<Counts>
     }
 }
 
-/// Returns whether a key is written or deleted, by the status of the answer.
+/// Returns whether a key is written or deleted, by the status of the response.
 fn is_done(operation: Operation, status: Option<u16>) -> bool {
     match status {
         Some(200..300) => true,
-        Some(404) => operation == Operation::Delete,
+        Some(404) => matches!(operation, Operation::Delete(_)),
         _ => false,
     }
 }

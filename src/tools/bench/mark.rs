@@ -14,11 +14,13 @@ use memchr::memmem;
 use tokio::time::Instant;
 
 use super::plan::Api;
-use super::template::write_number;
 
 /// The length of a mark. It is a multiple of three, so that the rest of the value can be encoded in
 /// Base64 separately.
 pub(super) const MARK_BYTES: usize = 30;
+
+/// A mark.
+pub(super) type Mark = [u8; MARK_BYTES];
 
 /// The digits of the run, and those of the writer after them. The time follows.
 const RUN_DIGITS: usize = 6;
@@ -57,7 +59,7 @@ impl Marks {
     }
 
     /// Returns the mark of a write.
-    pub(super) fn of(&self, write: Write) -> [u8; MARK_BYTES] {
+    pub(super) fn of(&self, write: Write) -> Mark {
         let since_start = write.due.saturating_duration_since(self.begun).as_nanos();
         let mut mark = [0; MARK_BYTES];
         let (run, rest) = mark.split_at_mut(RUN_DIGITS);
@@ -91,6 +93,14 @@ impl Marks {
         }
         let due = self.begun + Duration::from_nanos(number(time)?);
         Some(Write { writer: usize::try_from(number(writer)?).ok()?, due })
+    }
+}
+
+/// Writes a number with leading zeros. Only its last digits are written if it has more.
+fn write_number(digits: &mut [u8], mut number: u64) {
+    for digit in digits.iter_mut().rev() {
+        *digit = b'0' + u8::try_from(number % 10).unwrap_or_default();
+        number /= 10;
     }
 }
 

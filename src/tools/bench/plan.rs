@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use etcd_follow::Client;
 use etcd_log::KeyPath;
-
-use crate::tools::log::Remote;
 
 /// The HTTP API of the machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +44,8 @@ pub struct Plan {
     pub workload: Workload,
     /// The API of the machines.
     pub api: Api,
-    /// The machines. The connections are spread over them.
-    pub machines: Remote,
+    /// The machines and the credentials. The connections are spread over them.
+    pub client: Client,
     /// The number of clients, which have one connection each.
     pub connections: usize,
     /// The number of threads.
@@ -61,7 +60,7 @@ pub struct Plan {
     pub keys: u64,
     /// The length of a value.
     pub value_bytes: usize,
-    /// Whether a machine may answer reads from its own state.
+    /// Whether a machine may serve reads from its own state.
     pub is_stale: bool,
     /// Whether to use the keys of an earlier run.
     pub has_keys: bool,

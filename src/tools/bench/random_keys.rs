@@ -3,31 +3,30 @@
 use tokio::time::Instant;
 
 use super::api::Operation;
-use super::client::Client;
 use super::counters::Measure;
 use super::plan::Workload;
 use super::random::Random;
+use super::worker::Worker;
 
 /// Sends requests until the run ends.
-pub(super) async fn use_random_keys(mut client: Client) {
-    let share = match client.plan.workload {
+pub(super) async fn use_random_keys(mut worker: Worker) {
+    let share = match worker.plan().workload {
         Workload::Get => 100,
         Workload::Mixed { reads } => reads,
         Workload::Put | Workload::Watch { .. } | Workload::Lock => 0,
     };
-    let mut get = client.request(Operation::Get);
-    let mut put = client.request(Operation::Put);
-    let mut random = Random::new(client.number);
-    let Some(mut schedule) = client.start(client.plan.rate).await else { return };
-    let mut answered = Instant::now();
-    while let Some(due) = schedule.next(answered, &mut client.stop).await {
+    let mut random = Random::new(worker.number);
+    let Some(mut schedule) = worker.start(worker.plan().rate).await else { return };
+    let mut responded = Instant::now();
+    while let Some(due) = schedule.next(responded, &mut worker.stop).await {
         let measure = choose(share, &mut random);
-        let request = if measure == Measure::Read { &mut get } else { &mut put };
-        request.key = random.below(client.plan.keys);
-        answered =
-            if client.send(request).await { client.record(measure, due) } else { Instant::now() };
+        let key = random.below(worker.plan().keys);
+        let request =
+            if measure == Measure::Read { Operation::Get(key) } else { Operation::Put(key, None) };
+        responded =
+            if worker.send(request).await { worker.record(measure, due) } else { Instant::now() };
     }
-    client.add_unsent(&schedule, || choose(share, &mut random));
+    worker.add_unsent(&schedule, || choose(share, &mut random));
 }
 
 /// Returns whether the next request is a read or a write, for this share of reads in percent.

@@ -11,7 +11,6 @@ use serde::Serialize;
 use super::chart::{Look, millis, steps, write_chart};
 use super::counters::{Counters, FaultCount, FaultKind, Measure};
 use super::plan::{Plan, Workload};
-use crate::tools::client::address_of;
 use crate::tools::keys::KeyError;
 
 /// The titles of the table.
@@ -96,7 +95,8 @@ impl Report {
     /// successfully.
     pub(super) fn failure(&self) -> Option<KeyError> {
         if !self.is_connected {
-            let why = self.counters.faults().remove(&FaultKind::Connect).map(|fault| fault.first);
+            let why =
+                self.counters.faults.clone().remove(&FaultKind::Connect).map(|fault| fault.first);
             let why = why.unwrap_or_else(|| "no machine answers".to_owned());
             return Some(KeyError::Unreachable(format!("lost all connections: {why}")));
         }
@@ -136,7 +136,7 @@ impl Report {
             let per_second = HumanCount(per_second(count, self.took)).to_string();
             writeln!(out, "{longest:>8}{:>13}{per_second:>11}", HumanCount(count).to_string())?;
         }
-        for (kind, FaultCount { count, first }) in self.counters.faults() {
+        for (kind, FaultCount { count, first }) in self.counters.faults.clone() {
             let count = HumanCount(count).to_string();
             writeln!(out, "{failure}{:<12}{count:>8}  {kind}: {first}{failure:#}", "failures")?;
         }
@@ -170,7 +170,9 @@ impl Report {
 
     /// Returns the addresses of the machines.
     fn machines(&self) -> Vec<&str> {
-        self.plan.machines.urls.iter().map(|url| address_of(url)).collect()
+        let urls = self.plan.client.urls().iter();
+        urls.map(|url| url.split_once("://").map_or(&**url, |it| it.1).trim_end_matches('/'))
+            .collect()
     }
 
     fn json(&self) -> JsonReport {
@@ -192,7 +194,7 @@ impl Report {
             value_bytes: plan.value_bytes,
             seconds: rounded(self.took.as_secs_f64()),
             results: results.collect(),
-            failures: self.counters.faults().into_iter().map(failure).collect(),
+            failures: self.counters.faults.clone().into_iter().map(failure).collect(),
             unsent: self.counters.unsent(),
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use indicatif::HumanCount;
 use tokio::time::Instant;
 
-use super::api::Operation;
-use super::check::{ask, check};
+use super::api::{Operation, Requests};
+use super::check::check;
 use super::counters::Measure;
 use super::each_key::for_each_key;
 use super::lock::compete;
@@ -23,7 +23,7 @@ use crate::tools::keys::KeyError;
 /// The measures of requests, without the events and the attempts that follow from them.
 const REQUESTS: [Measure; 3] = [Measure::Read, Measure::Write, Measure::Lock];
 
-/// Measures how fast a cluster answers, and writes the results. An interrupt (Ctrl-C) ends the
+/// Measures how fast a cluster responds, and writes the results. An interrupt (Ctrl-C) ends the
 /// measurement early.
 ///
 /// # Errors
@@ -50,7 +50,7 @@ async fn fill_and_measure(
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
     let fills = plan.reads() && !plan.has_keys;
-    if fills && !for_each_key(plan, Operation::Put, "writing keys").await? {
+    if fills && !for_each_key(plan, |key| Operation::Put(key, None), "writing keys").await? {
         return Ok(());
     }
     let report = measure(plan, lease).await?;
@@ -66,18 +66,18 @@ async fn measure(plan: &Arc<Plan>, lease: u64) -> Result<Report, KeyError> {
             (None, Workers::start(plan, clients, use_random_keys).await?)
         }
         Workload::Lock => {
-            (None, Workers::start(plan, clients, move |client| compete(client, lease)).await?)
+            (None, Workers::start(plan, clients, move |worker| compete(worker, lease)).await?)
         }
         Workload::Watch { writers } => {
             let events = Arc::new(Events::new(writers));
             let of_watches = Arc::clone(&events);
-            let watching = move |client| watch(client, Arc::clone(&of_watches));
+            let watching = move |worker| watch(worker, Arc::clone(&of_watches));
             let watches = Workers::start(plan, clients, watching).await?;
             let fault = watches.total().main_fault().filter(|_| events.open_watches() == 0);
             if let Some(fault) = fault {
                 return Err((&fault).into());
             }
-            let writing = move |client| write(client, Arc::clone(&events));
+            let writing = move |worker| write(worker, Arc::clone(&events));
             (Some(watches), Workers::start(plan, writers, writing).await?)
         }
     };
@@ -88,7 +88,7 @@ async fn measure(plan: &Arc<Plan>, lease: u64) -> Result<Report, KeyError> {
         |workers: &Workers| progress.reach(millis(begun.elapsed()), so_far(workers, begun));
     workers.run_or_interrupt(Some(begun + plan.duration), report).await;
     let end = workers.stopped().unwrap_or_else(Instant::now);
-    let (took, counters) = (end.saturating_duration_since(begun), workers.total());
+    let (took, mut counters) = (end.saturating_duration_since(begun), workers.total());
     if let Some(watches) = &mut watches {
         watches.stop();
         watches.ended().await;
@@ -100,12 +100,12 @@ async fn measure(plan: &Arc<Plan>, lease: u64) -> Result<Report, KeyError> {
 
 /// Describes the progress.
 fn so_far(workers: &Workers, begun: Instant) -> String {
-    let (mut answers, mut failures) = (0, 0);
+    let (mut responses, mut failures) = (0, 0);
     for counters in workers.counters() {
-        answers += REQUESTS.iter().map(|of| counters.measured(*of)).sum::<u64>();
-        failures += counters.faults().values().map(|fault| fault.count).sum::<u64>();
+        responses += REQUESTS.iter().map(|of| counters.measured(*of)).sum::<u64>();
+        failures += counters.faults.values().map(|fault| fault.count).sum::<u64>();
     }
-    let rate = HumanCount(per_second(answers, begun.elapsed()));
+    let rate = HumanCount(per_second(responses, begun.elapsed()));
     match failures {
         0 => format!("{rate}/s"),
         _ => format!("{rate}/s, {} failures", HumanCount(failures)),
@@ -116,12 +116,10 @@ fn so_far(workers: &Workers, begun: Instant) -> String {
 async fn remove_keys(plan: &Arc<Plan>) -> Result<(), KeyError> {
     for_each_key(plan, Operation::Delete, "deleting keys").await?;
     if plan.api != Api::V3 {
-        for machine in 0..plan.machines.urls.len() {
-            // It stays if it contains other keys.
-            if ask(plan, machine, Operation::RemoveDirectory).await.is_ok() {
-                break;
-            }
-        }
+        let request = Requests::new(plan, 0).build(Operation::RemoveDirectory);
+        // It stays if it contains other keys.
+        let _removed =
+            plan.client.clone().send(request.idempotent().retry_for(Duration::ZERO)).await;
     }
     Ok(())
 }

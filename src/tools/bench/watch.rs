@@ -1,4 +1,4 @@
-//! The workload watch: some clients write, and all others receive an event for each write.
+//! The workload watch: some workers write, and all others receive an event for each write.
 //!
 //! Without a rate, a writer waits until all watches have its event before it writes again. Otherwise
 //! events could be written faster than they arrive, and each would take longer than the one before.
@@ -6,27 +6,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use memchr::memchr;
+use etcd_follow::Lines;
 use tokio::sync::watch::Sender;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::api::Operation;
-use super::client::Client;
-use super::connection::Connection;
-use super::counters::{Counters, Fault, FaultKind, Measure};
+use super::counters::{Fault, FaultKind, Measure};
 use super::mark::{Marks, Write};
-use super::plan::Api;
 use super::random::Random;
+use super::worker::Worker;
 
 /// How long a writer waits for the last event.
-const EVENT_LIMIT: Duration = Duration::from_secs(10);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long watches may take for an event if one was opened or lost since the write.
 const CHANGE_PAUSE: Duration = Duration::from_millis(100);
-
-/// The longest line of events. Those of the largest values are shorter.
-const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// What the writers and the watches of a run share.
 pub(super) struct Events {
@@ -68,8 +63,8 @@ impl Events {
 
     /// Waits until all watches have their events. If a watch was opened or lost meanwhile, their number
     /// is uncertain, and this only waits a short time.
-    async fn all_received(&self, client: usize, expected: Expected, counters: &Counters) {
-        let (received, mut watches) = (&self.received[client], self.watches.subscribe());
+    async fn all_received(&self, worker: &Worker, expected: Expected) {
+        let (received, mut watches) = (&self.received[worker.number], self.watches.subscribe());
         let all = async {
             let mut rest = expected.events;
             while rest > 0 {
@@ -83,7 +78,7 @@ impl Events {
             let _changed = watches.wait_for(|now| now.changes != expected.changes).await.is_ok();
             sleep(CHANGE_PAUSE).await;
         };
-        let done = timeout(EVENT_LIMIT, async {
+        let done = timeout(EVENT_TIMEOUT, async {
             tokio::select! {
                 biased;
                 _received = all => {}
@@ -91,17 +86,17 @@ impl Events {
             }
         });
         if done.await.is_err() {
-            let why = format!("by all watches within {} s", EVENT_LIMIT.as_secs());
-            counters.fail(&Fault { kind: FaultKind::MissingEvent, why });
+            let why = format!("by all watches within {} s", EVENT_TIMEOUT.as_secs());
+            worker.counters().fail(Fault { kind: FaultKind::MissingEvent, why });
         }
         // They must not count for the next write.
         received.forget_permits(usize::MAX);
     }
 
     /// Counts the events in a line.
-    fn read(&self, api: Api, counters: &Counters, line: &[u8], now: Instant) {
-        for Write { writer, due } in self.marks.find(api, line) {
-            counters.record(Measure::Event, now.saturating_duration_since(due));
+    fn read(&self, worker: &Worker, line: &[u8]) {
+        for Write { writer, due } in self.marks.find(worker.plan().api, line) {
+            worker.record(Measure::Event, due);
             if let Some(received) = self.received.get(writer) {
                 received.add_permits(1);
             }
@@ -110,109 +105,64 @@ impl Events {
 }
 
 /// Writes random keys until the run ends.
-pub(super) async fn write(mut client: Client, events: Arc<Events>) {
-    let mut put = client.request(Operation::Put);
-    let mut random = Random::new(client.number);
-    let Some(mut schedule) = client.start(client.plan.rate).await else { return };
-    let (mut answered, mut expected) = (Instant::now(), events.expect_none());
-    while let Some(due) = schedule.next(answered, &mut client.stop).await {
-        put.key = random.below(client.plan.keys);
-        put.mark = Some(events.marks.of(Write { writer: client.number, due }));
+pub(super) async fn write(mut worker: Worker, events: Arc<Events>) {
+    let mut random = Random::new(worker.number);
+    let Some(mut schedule) = worker.start(worker.plan().rate).await else { return };
+    let (mut responded, mut expected) = (Instant::now(), events.expect_none());
+    while let Some(due) = schedule.next(responded, &mut worker.stop).await {
+        let mark = events.marks.of(Write { writer: worker.number, due });
+        let put = Operation::Put(random.below(worker.plan().keys), Some(mark));
         let watches = events.open_watches();
-        if client.send(&mut put).await {
-            client.record(Measure::Write, due);
+        if worker.send(put).await {
+            worker.record(Measure::Write, due);
             expected.events += watches;
         }
         if schedule.is_closed() {
-            events.all_received(client.number, expected, &client.counters).await;
+            events.all_received(&worker, expected).await;
             expected = events.expect_none();
         }
-        answered = Instant::now();
+        responded = Instant::now();
     }
-    events.all_received(client.number, expected, &client.counters).await;
-    client.add_unsent(&schedule, || Measure::Write);
+    events.all_received(&worker, expected).await;
+    worker.add_unsent(&schedule, || Measure::Write);
 }
 
 /// Receives events until the run ends. A lost stream is opened again.
-pub(super) async fn watch(mut client: Client, events: Arc<Events>) {
-    let mut stop = client.stop.clone();
-    let mut stream = open(&mut client, &events).await;
-    client.ready.wait().await;
+pub(super) async fn watch(mut worker: Worker, events: Arc<Events>) {
+    let mut stop = worker.stop.clone();
+    let mut stream = open(&mut worker, &events).await;
+    worker.shared.ready.wait().await;
     while !stop.is_set() {
-        if let Some(connection) = stream {
-            let received = receive(connection, &events, client.plan.api, &client.counters);
+        if let Some(lines) = stream {
+            let received = receive(lines, &events, &worker);
             let Some(fault) = stop.or(received).await else { return };
-            client.counters.fail(&fault);
+            worker.fail(&fault);
             events.watches.send_modify(|watches| {
                 watches.open -= 1;
                 watches.changes += 1;
             });
         }
-        let Some(opened) = stop.or(open(&mut client, &events)).await else { return };
+        let Some(opened) = stop.or(open(&mut worker, &events)).await else { return };
         stream = opened;
     }
 }
 
 /// Opens a stream of events, and counts it.
-async fn open(client: &mut Client, events: &Events) -> Option<Connection> {
-    let connection = client.open_stream().await?;
+async fn open(worker: &mut Worker, events: &Events) -> Option<Lines> {
+    let lines = worker.open_stream().await?;
     events.watches.send_modify(|watches| {
         watches.open += 1;
         watches.changes += 1;
     });
-    Some(connection)
+    Some(lines)
 }
 
 /// Receives events until the stream fails.
-async fn receive(
-    mut connection: Connection,
-    events: &Events,
-    api: Api,
-    counters: &Counters,
-) -> Fault {
-    let mut line = Vec::new();
-    while line.len() <= MAX_LINE_BYTES {
-        let piece = match connection.piece().await {
-            Ok(Some(piece)) => piece,
-            Ok(None) => return Fault::stream_ended(),
+async fn receive(mut lines: Lines, events: &Events, worker: &Worker) -> etcd_follow::Fault {
+    loop {
+        match lines.next_of_stream().await {
+            Ok(line) => events.read(worker, &line),
             Err(fault) => return fault,
-        };
-        let now = Instant::now();
-        for_each_line(&mut line, piece, |line| events.read(api, counters, line, now));
-    }
-    Fault { kind: FaultKind::Malformed, why: "a line of events is too long".to_owned() }
-}
-
-/// Passes on each complete line. The last, incomplete one is kept for the next piece.
-fn for_each_line(line: &mut Vec<u8>, piece: &[u8], mut pass: impl FnMut(&[u8])) {
-    let mut rest = piece;
-    while let Some(end) = memchr(b'\n', rest) {
-        if line.is_empty() {
-            pass(&rest[..end]);
-        } else {
-            line.extend_from_slice(&rest[..end]);
-            pass(line);
-            line.clear();
-        }
-        rest = &rest[end + 1..];
-    }
-    line.extend_from_slice(rest);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_may_arrive_in_any_pieces() {
-        let text = b"first\n\nsecond line\nthird";
-        for length in 1..=text.len() {
-            let (mut line, mut lines) = (Vec::new(), Vec::new());
-            for piece in text.chunks(length) {
-                for_each_line(&mut line, piece, |line| lines.push(line.to_vec()));
-            }
-            assert_eq!(lines, [&b"first"[..], b"", b"second line"]);
-            assert_eq!(line, b"third");
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Threads that run clients. Each has its own runtime, so that clients of different threads share
+//! Threads that run workers. Each has its own runtime, so that workers of different threads share
 //! nothing while they measure.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
@@ -12,33 +12,34 @@ use tokio::sync::{Barrier, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::client::{Client, Shared};
 use super::counters::Counters;
 use super::plan::Plan;
 use super::schedule::Stop;
+use super::worker::{Shared, Worker};
 use crate::tools::keys::KeyError;
+use crate::util::lock::lock;
 
 /// The interval between reports.
 const TICK: Duration = Duration::from_millis(200);
 
-/// How long clients try to reach a machine while none of them can.
+/// How long workers try to reach a machine while none of them can.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The running clients.
+/// The running workers.
 pub(super) struct Workers {
-    /// What the clients of each thread have measured.
-    threads: Vec<Arc<Counters>>,
+    /// What the workers of each thread have measured.
+    threads: Vec<Arc<Mutex<Counters>>>,
     stop: watch::Sender<Option<Instant>>,
     /// Closed when all threads have ended.
     running: mpsc::Receiver<Infallible>,
 }
 
 impl Workers {
-    /// Starts clients that do this work, and waits until all are ready.
+    /// Starts workers that do this work, and waits until all are ready.
     pub(super) async fn start<F>(
         plan: &Arc<Plan>,
         count: usize,
-        work: impl Fn(Client) -> F + Clone + Send + 'static,
+        work: impl Fn(Worker) -> F + Clone + Send + 'static,
     ) -> Result<Self, KeyError>
     where
         F: Future<Output = ()> + Send + 'static,
@@ -47,25 +48,24 @@ impl Workers {
         let (stop, stopped) = watch::channel(None);
         let (runs, running) = mpsc::channel(1);
         let ready = Arc::new(Barrier::new(count + 1));
-        let shared =
-            Shared { plan: Arc::clone(plan), stop: Stop(stopped), ready: Arc::clone(&ready) };
         let mut threads = Vec::new();
         for thread in 0..thread_count {
-            let counters = Arc::new(Counters::default());
+            let counters = Arc::default();
             threads.push(Arc::clone(&counters));
             let runtime =
                 Builder::new_current_thread().enable_all().build().map_err(KeyError::Threads)?;
-            let (work, runs, shared) = (work.clone(), runs.clone(), shared.clone());
+            let (work, runs, stop) = (work.clone(), runs.clone(), Stop(stopped.clone()));
+            let shared =
+                Shared { plan: Arc::clone(plan), count, ready: Arc::clone(&ready), counters };
             let run = async move {
-                let clients = (thread..count).step_by(thread_count);
-                let clients = clients.map(|number| {
-                    Client::new(number, count, shared.clone(), Arc::clone(&counters))
-                });
-                let clients: JoinSet<_> = clients.map(work).collect();
-                clients.join_all().await;
+                let workers = (thread..count).step_by(thread_count);
+                let workers =
+                    workers.map(|number| Worker::new(number, shared.clone(), stop.clone()));
+                let workers: JoinSet<_> = workers.map(work).collect();
+                workers.join_all().await;
                 drop(runs);
             };
-            let name = format!("clients-{thread}");
+            let name = format!("workers-{thread}");
             let started = thread::Builder::new().name(name).spawn(move || runtime.block_on(run));
             started.map_err(KeyError::Threads)?;
         }
@@ -73,19 +73,19 @@ impl Workers {
         Ok(Self { threads, stop, running })
     }
 
-    /// Returns what the clients of each thread have measured so far.
-    pub(super) fn counters(&self) -> impl Iterator<Item = &Counters> {
-        self.threads.iter().map(|counters| &**counters)
+    /// Returns what the workers of each thread have measured so far.
+    pub(super) fn counters(&self) -> impl Iterator<Item = MutexGuard<'_, Counters>> {
+        self.threads.iter().map(|counters| lock(counters))
     }
 
-    /// Returns what all clients have measured.
+    /// Returns what all workers have measured.
     pub(super) fn total(&self) -> Counters {
-        let all = Counters::default();
-        self.counters().for_each(|counters| all.add(counters));
+        let mut all = Counters::default();
+        self.counters().for_each(|counters| all.add(&counters));
         all
     }
 
-    /// Waits until all clients have ended. They are stopped at `end`, or after
+    /// Waits until all workers have ended. They are stopped at `end`, or after
     /// [`RECONNECT_TIMEOUT`] without any connection. Meanwhile, `report` is called several times a
     /// second.
     pub(super) async fn run(&mut self, end: Option<Instant>, report: impl Fn(&Self)) {
@@ -109,8 +109,8 @@ impl Workers {
         self.ended().await;
     }
 
-    /// Like [`Self::run`], but Ctrl-C also stops the clients. Returns whether it did. After a second
-    /// one, this does not wait for their last answers.
+    /// Like [`Self::run`], but Ctrl-C also stops the workers. Returns whether it did. After a second
+    /// one, this does not wait for their last responses.
     pub(super) async fn run_or_interrupt(
         &mut self,
         end: Option<Instant>,
@@ -128,22 +128,22 @@ impl Workers {
         true
     }
 
-    /// Returns whether a client is connected, or was until it ended.
+    /// Returns whether a worker is connected, or was until it ended.
     pub(super) fn is_connected(&self) -> bool {
-        self.counters().any(Counters::is_connected)
+        self.counters().any(|counters| counters.connected > 0)
     }
 
-    /// Ends the run: no client sends a further request.
+    /// Ends the run: no worker sends a further request.
     pub(super) fn stop(&self) {
         self.stop.send_replace(Some(Instant::now()));
     }
 
-    /// Returns when the clients were stopped; `None` if they were not.
+    /// Returns when the workers were stopped; `None` if they were not.
     pub(super) fn stopped(&self) -> Option<Instant> {
         *self.stop.borrow()
     }
 
-    /// Waits until all clients have ended.
+    /// Waits until all workers have ended.
     pub(super) async fn ended(&mut self) {
         while self.running.recv().await.is_some() {}
     }

@@ -27,11 +27,11 @@ use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 use chrono::Utc;
+use etcd_follow::Client;
 use etcd_log::KeyPath;
 use tokio::sync::mpsc;
 
 use crate::tools::keys::KeyError;
-use crate::tools::log::Remote;
 use check::Checker;
 pub use entry::Format;
 use entry::{Entry, SkipReason};
@@ -123,7 +123,7 @@ impl ImportError {
 /// accepts no more writes. [`ImportError::Partial`] if entries are missing in the cluster.
 pub async fn import(
     import: Import,
-    cluster: Option<&Remote>,
+    cluster: Option<&Client>,
     out: &mut dyn Write,
 ) -> Result<(), ImportError> {
     let file = import.file.clone();

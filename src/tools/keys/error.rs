@@ -3,11 +3,10 @@
 
 use std::io;
 
+use etcd_follow::{ClientError, Response, StatusCode};
 use etcd_log::KeyPath;
-use hyper::StatusCode;
 
-use super::session::Reply;
-use crate::tools::client::ClientError;
+use crate::tools::client::RequestError;
 use crate::tools::log::ToolError;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
@@ -60,7 +59,7 @@ pub enum KeyError {
         /// The reason.
         why: String,
     },
-    /// No machine can be reached, or none can answer.
+    /// No machine can be reached, or none can respond.
     #[error("{0}")]
     Unreachable(String),
     /// The cluster rejected the request.
@@ -68,7 +67,7 @@ pub enum KeyError {
     Refused(String),
     /// The response is malformed.
     #[error("cannot read the answer")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
     /// The command cannot be run.
     #[error("cannot run {}", Printable(command))]
     Command {
@@ -136,18 +135,18 @@ impl KeyError {
         }
     }
 
-    /// Returns the error for an answer other than success.
-    pub(super) fn of_reply(reply: &Reply, key: &KeyPath) -> Self {
-        let text = reply.text();
-        match reply.code() {
+    /// Returns the error for a response other than success.
+    pub(super) fn of_response(response: &Response, key: &KeyPath) -> Self {
+        let text = response.message();
+        match response.code() {
             "key-not-found" => Self::NotFound(key.clone()),
             "key-exists" => Self::Condition(format!("{} exists", Printable(key))),
             "test-failed" => Self::Condition(format!("{} has another value", Printable(key))),
             _ if text.starts_with("Unknown Field: ") => Self::Refused(format!(
                 "{text}; {} runs an earlier version, which cannot do this: upgrade it",
-                reply.url
+                response.url
             )),
-            _ => Self::of_status(&reply.url, reply.status, &text),
+            _ => Self::of_status(&response.url, response.status, &text),
         }
     }
 
@@ -174,7 +173,14 @@ impl KeyError {
 
 impl From<ClientError> for KeyError {
     fn from(error: ClientError) -> Self {
+        RequestError::from(error).into()
+    }
+}
+
+impl From<RequestError> for KeyError {
+    fn from(error: RequestError) -> Self {
         let text = ErrorChain(&error).to_string();
+        let RequestError::Client(error) = error else { return Self::Unreachable(text) };
         match error {
             ClientError::Refused { url, status, message } => {
                 Self::of_status(&url, status, &message)

@@ -17,7 +17,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_follow::{Events, Start};
+use etcd_follow::{Client, Events, Lines, Method, Request, Start};
 use etcd_log::{EventNumber, Index, KeyPath, decode_value};
 use etcd_projections::Event;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -29,14 +29,12 @@ use super::changes::{Changes, KeyChange};
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after};
 use super::read::is_hidden;
-use super::session::path_of;
-use crate::tools::client::{self, Lines};
-use crate::tools::log::Remote;
+use crate::tools::client::{follower, lines};
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 
 /// The maximum number of keys, and of bytes in their values, that a command is run for at the start.
-const MOST_AT_START: (usize, usize) = (100_000, 256 << 20);
+const MAX_AT_START: (usize, usize) = (100_000, 256 << 20);
 
 /// The maximum length of a value in the environment. Linux allows 128 KiB.
 const VARIABLE_BYTES: usize = 64 << 10;
@@ -52,7 +50,7 @@ enum Update {
 
 /// All updates of a key and the keys below it, without a gap.
 struct Updates<'a> {
-    machines: &'a Remote,
+    client: &'a mut Client,
     key: &'a KeyPath,
     /// The events after the state that was read; `None` if a state has to be read first.
     events: Option<Events>,
@@ -65,11 +63,11 @@ struct Updates<'a> {
 ///
 /// # Errors
 ///
-/// If no machine answers at the start, if the cluster rejects the request, or if the command cannot
+/// If no machine responds at the start, if the cluster rejects the request, or if the command cannot
 /// be started.
-pub async fn exec(machines: &Remote, key: &KeyPath, words: &[OsString]) -> Result<u8, KeyError> {
+pub async fn exec(client: &mut Client, key: &KeyPath, words: &[OsString]) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
-    let mut updates = Updates { machines, key, events: None, has_begun: false };
+    let mut updates = Updates { client, key, events: None, has_begun: false };
     let mut changes = Changes::default();
     let mut running: Option<Running> = None;
     // How the watch ends, as soon as no command runs.
@@ -177,12 +175,11 @@ impl Updates<'_> {
 
     /// Reads all keys, and starts to follow the events after that.
     async fn read_state(&mut self) -> Result<Update, KeyError> {
-        let fields = [("recursive", "true"), ("stream", "true"), ("timeout", "0")];
-        let path = path_of("/v1/keys", self.key, &fields.map(|(name, value)| (name, Some(value))));
-        let Remote { urls, trust } = self.machines;
-        let mut lines = client::get(urls, trust, &path).await?;
+        let request = Request::for_key(Method::GET, "/v1/keys", self.key).query("recursive", true);
+        let mut lines =
+            lines(self.client, request.query("stream", true).query("timeout", 0)).await?;
         let (state, event, index) = read_all(self.key, &mut lines).await?;
-        let follower = self.machines.follower().prefix(self.key.clone());
+        let follower = follower(self.client).prefix(self.key.clone());
         let follower = follower.start(Start::After(event)).cluster(lines.cluster());
         self.events = Some(follower.events());
         self.has_begun = true;
@@ -219,7 +216,7 @@ async fn read_all(
         let value = value.unwrap_or_default();
         bytes += value.len();
         state.push((key, value));
-        if state.len() > MOST_AT_START.0 || bytes > MOST_AT_START.1 {
+        if state.len() > MAX_AT_START.0 || bytes > MAX_AT_START.1 {
             let why = "there are too many keys for --exec; watch a smaller directory";
             return Err(KeyError::Refused(why.to_owned()));
         }

@@ -28,24 +28,22 @@ use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
+use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
-use hyper::{Method, StatusCode};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use self::acquire::acquire;
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after, status_of};
-use super::session::{Reply, Session, path_of};
-use crate::tools::client::ClientError;
 use crate::util::error_chain::ErrorChain;
 use crate::util::host_name::host_name;
 use crate::util::printable::Printable;
 
-/// The longest TTL that is relied upon, in seconds: a year. A clock cannot count every number.
-const LONGEST_TTL: u64 = 365 * 24 * 3600;
+/// The maximum TTL that is relied upon, in seconds: a year. A clock cannot count every number.
+const MAX_TTL: u64 = 365 * 24 * 3600;
 
-/// The time limit for releasing the lock.
-const RELEASE_LIMIT: Duration = Duration::from_secs(5);
+/// The timeout for releasing the lock.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A lock, and the command that needs it.
 #[derive(Clone, Debug)]
@@ -65,7 +63,7 @@ pub struct Lock {
 impl Lock {
     /// Returns how long the key lasts at least without renewal.
     fn lifetime(&self) -> Duration {
-        Duration::from_secs(self.ttl.min(LONGEST_TTL))
+        Duration::from_secs(self.ttl.min(MAX_TTL))
     }
 
     /// Returns how long before the end of its lifetime the command is asked to end.
@@ -111,41 +109,37 @@ struct Held<'a> {
 ///
 /// # Errors
 ///
-/// If the lock is held by another client, if it is lost, if no machine answers, or if the command
+/// If the lock is held by another client, if it is lost, if no machine responds, or if the command
 /// cannot be started.
-pub async fn lock(session: &mut Session, lock: &Lock) -> Result<u8, KeyError> {
+pub async fn lock(client: &mut Client, lock: &Lock) -> Result<u8, KeyError> {
     let claim = Claim { lock, value: holder(), lease: Cell::new(None) };
     let mut signals = Signals::receive()?;
     let acquired = tokio::select! {
-        acquired = acquire(session, &claim) => Ok(acquired?),
+        acquired = acquire(client, &claim) => Ok(acquired?),
         signal = signals.next() => Err(signal),
     };
     let held = match acquired {
         Ok(held) => held,
         Err(signal) => {
             // The key may have been created already.
-            release(session, &claim).await;
+            release(client, &claim).await;
             return Ok(status_after(signal));
         }
     };
-    let ended = run(session, &held, &mut signals).await;
-    release(session, &claim).await;
+    let ended = run(client, &held, &mut signals).await;
+    release(client, &claim).await;
     ended
 }
 
 /// Runs the command, and renews the lock until it ends.
-async fn run(
-    session: &mut Session,
-    held: &Held<'_>,
-    signals: &mut Signals,
-) -> Result<u8, KeyError> {
+async fn run(client: &mut Client, held: &Held<'_>, signals: &mut Signals) -> Result<u8, KeyError> {
     let lock = held.claim.lock;
     let mut command = command(&lock.command);
     command.env("ETCD_LOCK_KEY", lock.key.as_str());
     command.env("ETCD_LOCK_TOKEN", held.token.to_string());
     let mut running = Running::start(command)?;
     let grace = lock.grace();
-    let mut renewing = pin!(renew(session, held));
+    let mut renewing = pin!(renew(client, held));
     let why = loop {
         let warned = held.until.get() - grace;
         tokio::select! {
@@ -166,49 +160,49 @@ async fn run(
 }
 
 /// Renews the lock for as long as it is held. Returns why it is lost.
-async fn renew(session: &mut Session, held: &Held<'_>) -> String {
+async fn renew(client: &mut Client, held: &Held<'_>) -> String {
     let ttl = held.claim.lock.lifetime();
     // Two machines can be asked before the command has to be ended.
-    let limit = (ttl / 6).min(Duration::from_secs(8));
+    let timeout = (ttl / 6).min(Duration::from_secs(8));
     let mut can_refresh = true;
-    // A third of the TTL after the last renewal was sent, however long its answer took.
+    // A third of the TTL after the last renewal was sent, however long its response took.
     let mut next = held.until.get() - ttl * 2 / 3;
     loop {
         sleep_until(next).await;
         let sent = Instant::now();
         // The lease first, so that it ends before the key.
-        let has_places = keep_places(session, held.claim, limit).await;
+        let has_places = keep_places(client, held.claim, timeout).await;
         if has_places == Some(false) {
             return "its lease has ended".to_owned();
         }
-        let reply = send_renewal(session, held.claim, can_refresh, limit).await;
+        let response = send_renewal(client, held.claim, can_refresh, timeout).await;
         next = Instant::now() + ttl / 20;
-        match reply {
-            Ok(reply) if reply.is_ok() && has_places.is_none() => {}
-            Ok(reply) if reply.is_ok() => {
+        match response {
+            Ok(response) if response.is_ok() && has_places.is_none() => {}
+            Ok(response) if response.is_ok() => {
                 held.until.set(sent + ttl);
                 next = sent + ttl / 3;
             }
-            Ok(reply) if is_taken_away(&reply) => {
+            Ok(response) if is_taken_away(&response) => {
                 return "another client has changed it".to_owned();
             }
             // A machine of an earlier version, or a cluster in the middle of an upgrade.
-            Ok(reply) if can_refresh && is_not_understood(&reply) => {
+            Ok(response) if can_refresh && is_not_understood(&response) => {
                 can_refresh = false;
                 next = Instant::now();
             }
-            Ok(reply) => tracing::warn!("cannot renew the lock: {}", reply.text()),
+            Ok(response) => tracing::warn!("cannot renew the lock: {}", response.message()),
             Err(error) => tracing::warn!("cannot renew the lock: {}", ErrorChain(&error)),
         }
     }
 }
 
 /// Renews the places in the queues. Returns whether they are still held; `None` if that is unknown.
-async fn keep_places(session: &mut Session, claim: &Claim<'_>, limit: Duration) -> Option<bool> {
+async fn keep_places(client: &mut Client, claim: &Claim<'_>, timeout: Duration) -> Option<bool> {
     let Some(lease) = claim.lease.get() else { return Some(true) };
-    let why = match queue::keep_alive(session, lease, limit).await {
+    let why = match queue::keep_alive(client, lease, timeout).await {
         Ok(Ok(is_alive)) => return Some(is_alive),
-        Ok(Err(reply)) => reply.text(),
+        Ok(Err(why)) => why,
         Err(error) => ErrorChain(&error).to_string(),
     };
     tracing::warn!("cannot renew the lease of the lock: {why}");
@@ -216,33 +210,33 @@ async fn keep_places(session: &mut Session, claim: &Claim<'_>, limit: Duration) 
 }
 
 /// Returns whether the key has another value, or none. Its queue may still make it a directory.
-fn is_taken_away(reply: &Reply) -> bool {
-    matches!(reply.code(), "test-failed" | "key-not-found" | "not-a-file")
+fn is_taken_away(response: &Response) -> bool {
+    matches!(response.code(), "test-failed" | "key-not-found" | "not-a-file")
 }
 
 /// Returns whether a machine refuses a renewal that it may accept in another form.
-fn is_not_understood(reply: &Reply) -> bool {
-    reply.status.is_client_error() && reply.status != StatusCode::TOO_MANY_REQUESTS
+fn is_not_understood(response: &Response) -> bool {
+    response.status.is_client_error() && response.status != StatusCode::TOO_MANY_REQUESTS
 }
 
 /// Renews the deadline alone, which wakes no watches, or sets the key again.
 async fn send_renewal(
-    session: &mut Session,
+    client: &mut Client,
     Claim { lock, value, .. }: &Claim<'_>,
     is_refresh: bool,
-    limit: Duration,
-) -> Result<Reply, ClientError> {
-    let ttl = lock.ttl.to_string();
-    let what = if is_refresh { ("refresh", "true") } else { ("value", &**value) };
-    let fields = [what, ("ttl", &ttl), ("prevValue", value)];
-    let path = path_of("/v1/keys", &lock.key, &fields.map(|(name, it)| (name, Some(it))));
-    session.send_within(limit, Method::PUT, &path, "").await
+    timeout: Duration,
+) -> Result<Response, ClientError> {
+    let (name, what) = if is_refresh { ("refresh", "true") } else { ("value", &**value) };
+    let request = Request::for_key(Method::PUT, "/v1/keys", &lock.key).query(name, what);
+    client.send(request.query("ttl", lock.ttl).query("prevValue", value).timeout(timeout)).await
 }
 
 /// Ends the lease of a claim. If that fails, it expires.
-async fn leave_queues(session: &mut Session, claim: &Claim<'_>) {
+async fn leave_queues(client: &mut Client, claim: &Claim<'_>) {
     let Some(lease) = claim.lease.get() else { return };
-    if let Ok(Err(error)) = timeout(RELEASE_LIMIT, queue::revoke(session, lease)).await {
+    if let Ok(Err(error)) =
+        tokio::time::timeout(RELEASE_TIMEOUT, queue::revoke(client, lease)).await
+    {
         tracing::debug!("cannot revoke the lease of the lock: {}", ErrorChain(&error));
     }
     claim.lease.set(None);
@@ -250,17 +244,17 @@ async fn leave_queues(session: &mut Session, claim: &Claim<'_>) {
 
 /// Leaves the queues, and deletes the key if it still belongs to this holder. If that fails, the key
 /// expires.
-async fn release(session: &mut Session, claim: &Claim<'_>) {
-    leave_queues(session, claim).await;
-    delete_key(session, claim).await;
+async fn release(client: &mut Client, claim: &Claim<'_>) {
+    leave_queues(client, claim).await;
+    delete_key(client, claim).await;
 }
 
-async fn delete_key(session: &mut Session, Claim { lock, value, .. }: &Claim<'_>) {
-    let path = path_of("/v1/keys", &lock.key, &[("prevValue", Some(value))]);
-    let failed = match timeout(RELEASE_LIMIT, session.send(Method::DELETE, &path, "")).await {
-        Ok(Ok(reply)) if reply.is_ok() => return,
-        Ok(Ok(reply)) if is_taken_away(&reply) => return,
-        Ok(Ok(reply)) => reply.text(),
+async fn delete_key(client: &mut Client, Claim { lock, value, .. }: &Claim<'_>) {
+    let request = Request::for_key(Method::DELETE, "/v1/keys", &lock.key).query("prevValue", value);
+    let failed = match tokio::time::timeout(RELEASE_TIMEOUT, client.send(request)).await {
+        Ok(Ok(response)) if response.is_ok() => return,
+        Ok(Ok(response)) if is_taken_away(&response) => return,
+        Ok(Ok(response)) => response.message(),
         Ok(Err(error)) => ErrorChain(&error).to_string(),
         Err(late) => late.to_string(),
     };
@@ -284,7 +278,7 @@ mod tests {
     #[test]
     fn clock_can_count_every_ttl() {
         let key = KeyPath::clean("/lock").unwrap();
-        for (ttl, lifetime) in [(1, 1), (LONGEST_TTL, LONGEST_TTL), (u64::MAX, LONGEST_TTL)] {
+        for (ttl, lifetime) in [(1, 1), (MAX_TTL, MAX_TTL), (u64::MAX, MAX_TTL)] {
             let lock = Lock {
                 key: key.clone(),
                 name: String::new(),

@@ -3,18 +3,17 @@
 //! Each question reads one key or one event. An absolute path needs none. What the user may not read
 //! counts as absent.
 
+use etcd_follow::{Client, ClientError, Method, Request, Response, StatusCode};
 use etcd_log::KeyPath;
-use hyper::{Method, StatusCode};
 use serde::Deserialize;
 
 use super::gateway;
-use super::session::{Reply, Session, path_of};
-use crate::tools::client::ClientError;
+use crate::tools::client::lines;
 use crate::tools::key_name::{KeyName, warn_of_keys_outside_root};
 use crate::util::point_in_time::PointInTime;
 
 /// The `timeout=` of a search in the history, in seconds. It must not delay a write for long.
-const HISTORY_SECONDS: &str = "3";
+const HISTORY_SECONDS: u64 = 3;
 
 /// How many keys outside `/`, and how many bytes of them, are read to count those of the past.
 const MAX_COUNTED: (u64, usize) = (10_000, 16 << 20);
@@ -35,23 +34,21 @@ pub enum Reading {
 ///
 /// # Errors
 ///
-/// If no machine answers, or the credentials are wrong.
+/// If no machine responds, or the credentials are wrong.
 pub async fn key_to_read(
-    session: &mut Session,
+    client: &mut Client,
     name: &KeyName,
     reading: Reading,
 ) -> Result<KeyPath, ClientError> {
     let key = name.key();
-    if key.is_top()
-        && is_denied(session, key).await?
-        && !is_denied(session, &KeyPath::root()).await?
+    if key.is_top() && is_denied(client, key).await? && !is_denied(client, &KeyPath::root()).await?
     {
         tracing::warn!("this user may not read all keys; reading those below /");
         return Ok(KeyPath::root());
     }
-    if let Some(literal) = only_literal(session, name, reading).await? {
+    if let Some(literal) = only_literal(client, name, reading).await? {
         // A key that was deleted must not seem to have the value or the history of another.
-        if first_event(session, key).await.is_some_and(|reply| has_lines(&reply)) {
+        if first_event(client, key).await.is_some_and(|response| has_lines(&response)) {
             name.warn_of_other_key(&literal);
             return Ok(key.clone());
         }
@@ -59,7 +56,7 @@ pub async fn key_to_read(
         return Ok(literal);
     }
     if key.is_root() {
-        count_outside_root(session, reading).await;
+        count_outside_root(client, reading).await;
     }
     Ok(key.clone())
 }
@@ -71,15 +68,15 @@ pub async fn key_to_read(
 ///
 /// As [`key_to_read`].
 pub async fn check_write(
-    session: &mut Session,
+    client: &mut Client,
     name: &KeyName,
     at: Option<PointInTime>,
 ) -> Result<(), ClientError> {
-    if let Some(literal) = only_literal(session, name, Reading::Changes(at)).await? {
+    if let Some(literal) = only_literal(client, name, Reading::Changes(at)).await? {
         name.warn_of_other_key(&literal);
     }
     if name.key().is_root() {
-        count_outside_root(session, Reading::Changes(at)).await;
+        count_outside_root(client, Reading::Changes(at)).await;
     }
     Ok(())
 }
@@ -90,16 +87,18 @@ pub async fn check_write(
 /// # Errors
 ///
 /// As [`key_to_read`].
-pub async fn never_existed(session: &mut Session, key: &KeyPath) -> Result<bool, ClientError> {
-    if key.is_top() || key.is_root() || exists(session, key, None).await? {
+pub async fn never_existed(client: &mut Client, key: &KeyPath) -> Result<bool, ClientError> {
+    if key.is_top() || key.is_root() || exists(client, key, None).await? {
         return Ok(false);
     }
-    Ok(first_event(session, key).await.is_some_and(|reply| reply.is_ok() && !has_lines(&reply)))
+    Ok(first_event(client, key)
+        .await
+        .is_some_and(|response| response.is_ok() && !has_lines(&response)))
 }
 
 /// Returns a literal key of a name if that exists and the path does not, or if only that one existed.
 async fn only_literal(
-    session: &mut Session,
+    client: &mut Client,
     name: &KeyName,
     reading: Reading,
 ) -> Result<Option<KeyPath>, ClientError> {
@@ -107,11 +106,11 @@ async fn only_literal(
         Reading::State(at) => at,
         Reading::Changes(_) => None,
     };
-    if name.literals().is_empty() || exists(session, name.key(), at).await? {
+    if name.literals().is_empty() || exists(client, name.key(), at).await? {
         return Ok(None);
     }
     for literal in name.literals() {
-        if exists(session, literal, at).await? {
+        if exists(client, literal, at).await? {
             return Ok(Some(literal.clone()));
         }
     }
@@ -119,8 +118,8 @@ async fn only_literal(
         return Ok(None);
     }
     for literal in name.literals() {
-        if first_event(session, literal).await.is_some_and(|reply| has_lines(&reply)) {
-            let of_path = first_event(session, name.key()).await;
+        if first_event(client, literal).await.is_some_and(|response| has_lines(&response)) {
+            let of_path = first_event(client, name.key()).await;
             let is_new = of_path.is_some_and(|it| !it.status.is_server_error() && !has_lines(&it));
             return Ok(is_new.then(|| literal.clone()));
         }
@@ -130,58 +129,57 @@ async fn only_literal(
 
 /// Returns whether a key, or one below it, has a value. Empty directories do not count.
 async fn exists(
-    session: &mut Session,
+    client: &mut Client,
     key: &KeyPath,
     at: Option<PointInTime>,
 ) -> Result<bool, ClientError> {
-    let at = at.map(|at| at.to_string());
-    let fields = [("recursive", Some("true")), ("limit", Some("1")), ("at", at.as_deref())];
-    Ok(has_lines(&ask(session, &path_of("/v1/keys", key, &fields)).await?))
+    let request = first_below("/v1/keys", key).query_some("at", at);
+    Ok(has_lines(&ask(client, request).await?))
 }
 
 /// Returns whether the user may not read a directory.
-async fn is_denied(session: &mut Session, key: &KeyPath) -> Result<bool, ClientError> {
-    let path = path_of("/v1/list", key, &[("limit", Some("1")), ("stale", Some("true"))]);
-    Ok(ask(session, &path).await?.status == StatusCode::FORBIDDEN)
+async fn is_denied(client: &mut Client, key: &KeyPath) -> Result<bool, ClientError> {
+    let request = Request::for_key(Method::GET, "/v1/list", key).query("limit", 1);
+    Ok(ask(client, request.query("stale", true)).await?.status == StatusCode::FORBIDDEN)
 }
 
-/// Sends a GET request. A response with which the command itself would fail is an error.
-async fn ask(session: &mut Session, path: &str) -> Result<Reply, ClientError> {
-    let reply = session.send(Method::GET, path, "").await?;
-    if reply.status == StatusCode::UNAUTHORIZED && !session.has_credentials() {
+/// Sends a request. A response with which the command itself would fail is an error.
+async fn ask(client: &mut Client, request: Request) -> Result<Response, ClientError> {
+    let mut response = client.send(request).await?;
+    if response.status == StatusCode::UNAUTHORIZED && client.credentials().is_none() {
         // A guest may have permissions for other keys.
-        return Ok(Reply { status: StatusCode::FORBIDDEN, ..reply });
+        response.status = StatusCode::FORBIDDEN;
     }
-    if reply.status == StatusCode::UNAUTHORIZED || reply.status.is_server_error() {
-        let message = reply.text();
-        return Err(ClientError::Refused { url: reply.url, status: reply.status, message });
-    }
-    Ok(reply)
+    let fails = response.status == StatusCode::UNAUTHORIZED || response.status.is_server_error();
+    if fails { response.check() } else { Ok(response) }
 }
 
 /// Requests the first event at or below a key. A machine without its history is not waited for.
-async fn first_event(session: &mut Session, key: &KeyPath) -> Option<Reply> {
-    let fields = [("recursive", "true"), ("limit", "1"), ("timeout", HISTORY_SECONDS)];
-    let path = path_of("/v1/history", key, &fields.map(|(name, value)| (name, Some(value))));
-    session.send_once(Method::GET, &path, "").await
+async fn first_event(client: &mut Client, key: &KeyPath) -> Option<Response> {
+    client.send_once(&first_below("/v1/history", key).query("timeout", HISTORY_SECONDS)).await.ok()
 }
 
-fn has_lines(reply: &Reply) -> bool {
-    reply.is_ok() && !reply.body.trim_ascii().is_empty()
+/// Returns the request for the first line of a route, at or below a key.
+fn first_below(route: &str, key: &KeyPath) -> Request {
+    Request::for_key(Method::GET, route, key).query("recursive", true).query("limit", 1)
+}
+
+fn has_lines(response: &Response) -> bool {
+    response.is_ok() && !response.body.trim_ascii().is_empty()
 }
 
 /// Logs the number of keys outside `/`, as far as the user may read them. If there are none now,
 /// changes since a point in time may have deleted them.
-async fn count_outside_root(session: &mut Session, reading: Reading) {
+async fn count_outside_root(client: &mut Client, reading: Reading) {
     let mut count = 0;
     if !matches!(reading, Reading::State(Some(_))) {
         for (start, end) in OUTSIDE_ROOT {
-            count += gateway::count(session, start, end).await.unwrap_or(0);
+            count += gateway::count(client, start, end).await.unwrap_or(0);
         }
     }
     match reading {
         Reading::State(Some(at)) | Reading::Changes(Some(at)) if count == 0 => {
-            if let Ok((count, is_all)) = count_at(session, at).await {
+            if let Ok((count, is_all)) = count_at(client, at).await {
                 let amount = if is_all { "" } else { "at least " };
                 warn_of_keys_outside_root(amount, count, &format!(" at {at}"));
             }
@@ -192,15 +190,16 @@ async fn count_outside_root(session: &mut Session, reading: Reading) {
 
 /// Counts the keys outside `/` at a point in time, and returns whether these are all. Only a listing
 /// has them, so the effort is limited.
-async fn count_at(session: &Session, at: PointInTime) -> Result<(u64, bool), ClientError> {
+async fn count_at(client: &mut Client, at: PointInTime) -> Result<(u64, bool), ClientError> {
     #[derive(Deserialize)]
     struct Listed {
         key: KeyPath,
     }
-    let (at, mut count, mut bytes) = (at.to_string(), 0, 0);
+    let (mut count, mut bytes) = (0, 0);
     for (start, end) in [(None, Some("/")), (Some("0"), None)] {
-        let fields = [("recursive", Some("true")), ("at", Some(&*at)), ("start", start)];
-        let mut lines = session.lines(&path_of("/v1/keys", &KeyPath::top(), &fields)).await?;
+        let request = Request::for_key(Method::GET, "/v1/keys", &KeyPath::top());
+        let request = request.query("recursive", true).query("at", at).query_some("start", start);
+        let mut lines = lines(client, request).await?;
         while let Some(line) = lines.next().await? {
             let Ok(Listed { key }) = serde_json::from_slice(&line) else {
                 return Ok((count, false));

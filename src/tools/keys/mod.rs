@@ -1,8 +1,8 @@
-//! The client in the program: commands that read, write, watch and lock keys of a running cluster.
+//! The commands that read, write, watch and lock keys of a running cluster.
 //!
 //! ```text
-//! session ─▶ read: get, list      write: set, delete, revert      lock ─┐
-//! etcd-follow ─▶ changes ─▶ exec: watch --exec ─────────────────────────┴─▶ process
+//! Client ─▶ read: get, list      write: set, delete, revert      lock ─┐
+//! Follower ─▶ changes ─▶ exec: watch --exec ───────────────────────────┴─▶ process
 //! ```
 //!
 //! `lookup` finds the key that a user means.
@@ -15,10 +15,8 @@ mod exec;
 pub(super) mod gateway;
 mod lock;
 mod lookup;
-mod machines;
 mod process;
 mod read;
-mod session;
 mod write;
 
 pub use error::{CommandStatus, KeyError};
@@ -26,5 +24,4 @@ pub use exec::exec;
 pub use lock::{Lock, lock};
 pub use lookup::{Reading, check_write, key_to_read, never_existed};
 pub use read::{Format, ListQuery, get, history, list};
-pub use session::{Reply, Session, path_of};
 pub use write::{Condition, Report, delete, revert, set};

@@ -3,17 +3,15 @@
 
 use std::io::{self, Write};
 
-use bytes::Bytes;
+use etcd_follow::{Client, ClientError, Lines, Method, Request, StatusCode};
 use etcd_log::{Index, KeyPath, LogTime, decode_value};
 use etcd_projections::{TreeNode, is_reserved};
-use hyper::StatusCode;
 use serde::Deserialize;
 
 use super::error::KeyError;
-use super::session::{Session, path_of};
 use crate::api::v1::json;
-use crate::tools::client::{ClientError, Lines};
-use crate::tools::log::{HistoryQuery, Remote, write_json_lines};
+use crate::tools::client::lines;
+use crate::tools::log::{HistoryQuery, remote, write_json_lines};
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::{Printable, is_printable};
 
@@ -21,9 +19,9 @@ use crate::util::printable::{Printable, is_printable};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Format {
-    /// The value and a line end. Characters that a terminal interprets are escaped.
+    /// The value and a newline. Characters that a terminal interprets are escaped.
     Terminal,
-    /// The value and a line end.
+    /// The value and a newline.
     Line,
     /// Only the bytes of the value.
     Raw,
@@ -46,7 +44,7 @@ pub struct ListQuery {
     pub at: Option<PointInTime>,
 }
 
-/// A key in an answer of the API.
+/// A key in a response of the API.
 #[derive(Debug, Deserialize)]
 struct ListedKey {
     key: KeyPath,
@@ -59,28 +57,25 @@ struct ListedKey {
 ///
 /// # Errors
 ///
-/// If the key does not exist, if no machine answers, or if the output cannot be written.
+/// If the key does not exist, if no machine responds, or if the output cannot be written.
 pub async fn get(
-    session: &Session,
+    client: &mut Client,
     key: &KeyPath,
     at: Option<PointInTime>,
     format: Format,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let mut nodes = nodes(session, key, at, false).await?;
-    let Some(first) = nodes.next_object().await? else { return Ok(()) };
-    let is_value = first.starts_with(b"{");
-    if !is_value || format == Format::Json {
-        let query = ListQuery {
-            key: key.clone(),
-            recursive: false,
-            values: false,
-            json: format == Format::Json,
-            at,
-        };
-        return write_nodes(first, &mut nodes, &query, out).await;
+    let mut nodes = nodes(client, key, at, false).await?;
+    let json = format == Format::Json;
+    let query = ListQuery { key: key.clone(), recursive: false, values: false, json, at };
+    if nodes.is_array().await? {
+        return write_children(nodes, &query, out).await;
     }
-    let node: ListedKey = serde_json::from_slice(&first)?;
+    let Some(line) = nodes.next().await? else { return Ok(()) };
+    if json {
+        return write_node(&line, &query, out);
+    }
+    let node: ListedKey = serde_json::from_slice(&line)?;
     let value = decode_value(node.value.as_deref().unwrap_or_default()).into_owned();
     match format {
         Format::Raw => out.write_all(&value)?,
@@ -99,23 +94,21 @@ pub async fn get(
 ///
 /// As [`get`].
 pub async fn list(
-    session: &Session,
+    client: &mut Client,
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
     if query.recursive {
-        return list_subtree(session, query, out).await;
+        return list_subtree(client, query, out).await;
     }
     let root = query.key.is_top().then(KeyPath::root);
     for directory in root.iter().chain([&query.key]) {
-        let mut nodes = nodes(session, directory, query.at, false).await?;
-        match nodes.next_object().await? {
-            Some(value) if value.starts_with(b"{") => {
-                write_node(value.trim_ascii_end(), query, out)?;
-                list_below_value(session, query, out).await?;
-            }
-            Some(first) => write_nodes(first, &mut nodes, query, out).await?,
-            None => {}
+        let mut nodes = nodes(client, directory, query.at, false).await?;
+        if nodes.is_array().await? {
+            write_children(nodes, query, out).await?;
+        } else if let Some(value) = nodes.next().await? {
+            write_node(&value, query, out)?;
+            list_below_value(client, query, out).await?;
         }
     }
     Ok(())
@@ -123,11 +116,11 @@ pub async fn list(
 
 /// Prints a key and all keys below it. As JSON, this is the input of an import.
 async fn list_subtree(
-    session: &Session,
+    client: &mut Client,
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let mut nodes = nodes(session, &query.key, query.at, true).await?;
+    let mut nodes = nodes(client, &query.key, query.at, true).await?;
     while let Some(line) = nodes.next().await? {
         write_node(&line, query, out)?;
     }
@@ -136,13 +129,12 @@ async fn list_subtree(
 
 /// Prints the children of a key that has a value, too. The API returns them only with the subtree.
 async fn list_below_value(
-    session: &Session,
+    client: &mut Client,
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let at = query.at.map(|at| at.to_string());
-    let fields = [("recursive", Some("true")), ("at", at.as_deref())];
-    let mut nodes = match session.lines(&path_of("/v1/keys", &query.key, &fields)).await {
+    let request = Request::for_key(Method::GET, "/v1/keys", &query.key).query("recursive", true);
+    let mut nodes = match lines(client, request.query_some("at", query.at)).await {
         // The key was deleted meanwhile, or the user may read only its value.
         Err(ClientError::Refused {
             status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED,
@@ -174,18 +166,18 @@ async fn list_below_value(
 ///
 /// # Errors
 ///
-/// If the key has no history at all, if no machine answers, or if the output cannot be written.
+/// If the key has no history at all, if no machine responds, or if the output cannot be written.
 pub async fn history(
-    machines: &Remote,
+    client: &mut Client,
     query: &HistoryQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    if machines.history(query, out).await? {
+    if remote::history(client, query, out).await? {
         return Ok(());
     }
     // The key may have changed at other times.
     let any = HistoryQuery { from: None, to: None, by: None, limit: Some(1), ..query.clone() };
-    if machines.history(&any, &mut io::sink()).await? {
+    if remote::history(client, &any, &mut io::sink()).await? {
         return Ok(());
     }
     Err(KeyError::NoHistory(query.key.clone()))
@@ -193,38 +185,30 @@ pub async fn history(
 
 /// Requests a key.
 async fn nodes(
-    session: &Session,
+    client: &mut Client,
     key: &KeyPath,
     at: Option<PointInTime>,
     recursive: bool,
 ) -> Result<Lines, KeyError> {
-    let when = at.map(|at| at.to_string());
-    let recursive = recursive.then_some("true");
-    // Without their expirations, a copy would keep locks and registrations for ever.
-    let fields = [("recursive", recursive), ("leases", recursive), ("at", when.as_deref())];
-    let path = path_of("/v1/keys", key, &fields);
-    session.lines(&path).await.map_err(|error| match (KeyError::of_client(error, key), at) {
+    let mut request = Request::for_key(Method::GET, "/v1/keys", key).query_some("at", at);
+    if recursive {
+        // Without their expirations, a copy would keep locks and registrations for ever.
+        request = request.query("recursive", true).query("leases", true);
+    }
+    lines(client, request).await.map_err(|error| match (KeyError::of_client(error, key), at) {
         (KeyError::NotFound(key), Some(at)) => KeyError::NotFoundAt { key, at },
         (error, _) => error,
     })
 }
 
-/// Writes the objects of an answer, of which the first was read already.
-async fn write_nodes(
-    first: Bytes,
-    nodes: &mut Lines,
+/// Writes the children of a directory.
+async fn write_children(
+    mut nodes: Lines,
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let mut object = Some(first);
-    while let Some(part) = object {
-        let part = part.strip_prefix(b"[").unwrap_or(&part[..]).trim_ascii_end();
-        let part = part.strip_suffix(b"]").unwrap_or(part);
-        // An empty directory has no objects.
-        if !part.is_empty() {
-            write_node(part, query, out)?;
-        }
-        object = nodes.next_object().await?;
+    while let Some(child) = nodes.next_element().await? {
+        write_node(&child, query, out)?;
     }
     Ok(())
 }
@@ -270,7 +254,7 @@ fn ending(line: &[u8], error: serde_json::Error) -> KeyError {
     }
 }
 
-/// Escapes what a terminal interprets, except line ends and tabs.
+/// Escapes what a terminal interprets, except newlines and tabs.
 fn for_terminal(value: &[u8]) -> String {
     let mut text = String::new();
     for character in String::from_utf8_lossy(value).chars() {

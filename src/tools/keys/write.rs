@@ -3,16 +3,13 @@
 use std::borrow::Cow;
 use std::io::Write;
 
-use bytes::Bytes;
+use etcd_follow::{Client, Method, Request, Response};
 use etcd_log::{KeyPath, decode_value, encode_value};
-use hyper::Method;
-use percent_encoding::{NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde::Deserialize;
 
 use super::error::KeyError;
 use super::lookup::never_existed;
-use super::session::{Reply, Session, path_of};
-use crate::tools::client::{LIMIT, SERVER_TIMEOUT_SECONDS};
+use crate::tools::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
 use crate::tools::log::{DiffQuery, write_json_lines, write_net_change};
 use crate::util::printable::Printable;
 
@@ -43,7 +40,7 @@ pub enum Report {
     Json,
 }
 
-/// The part of an answer to a write that is reported.
+/// The part of a response to a write that is reported.
 #[derive(Debug, Deserialize)]
 struct Changed {
     index: u64,
@@ -56,57 +53,47 @@ struct Changed {
 ///
 /// # Errors
 ///
-/// If the condition does not hold, if the cluster rejects the write, or if no machine answers.
+/// If the condition does not hold, if the cluster rejects the write, or if no machine responds.
 pub async fn set(
-    session: &mut Session,
+    client: &mut Client,
     key: &KeyPath,
     value: Vec<u8>,
     (ttl, condition): (Option<u64>, &Condition),
     (report, out): (Report, &mut dyn Write),
 ) -> Result<(), KeyError> {
-    let reply = put(session, key, value, ttl, condition).await?;
-    write_report(&reply, key, (report, out), |it| format!("set, index {}", it.index))
+    let response = put(client, key, value, ttl, condition).await?;
+    write_report(&response, key, (report, out), |it| format!("set, index {}", it.index))
 }
 
 /// Sends a value: as a form, which machines of all versions understand, or as it is if a form cannot
 /// contain it.
 pub(super) async fn put(
-    session: &mut Session,
+    client: &mut Client,
     key: &KeyPath,
     value: Vec<u8>,
     ttl: Option<u64>,
     condition: &Condition,
-) -> Result<Reply, KeyError> {
-    let ttl = ttl.map(|ttl| ttl.to_string());
+) -> Result<Response, KeyError> {
     let (exists, previous) = match condition {
         Condition::None => (None, None),
-        Condition::Absent => (Some("false"), None),
+        Condition::Absent => (Some(false), None),
         Condition::Value(value) => (None, Some(&**value)),
     };
+    let put = Request::for_key(Method::PUT, "/v1/keys", key);
     if let Some(text) = as_text(&value).filter(|_| previous != Some("")) {
         // A previous value may be too long for a path.
-        let fields = [
-            ("value", Some(text)),
-            ("ttl", ttl.as_deref()),
-            ("prevExist", exists),
-            ("prevValue", previous),
-        ];
-        let fields = fields.into_iter().filter_map(|(name, value)| {
-            Some(format!("{name}={}", utf8_percent_encode(value?, NON_ALPHANUMERIC)))
-        });
-        let form = fields.collect::<Vec<_>>().join("&");
-        if form.len() <= FORM_BYTES {
-            return Ok(session.send(Method::PUT, &path_of("/v1/keys", key, &[]), form).await?);
+        let form = put.clone().form("value", text).form_some("ttl", ttl);
+        let form = form.form_some("prevExist", exists).form_some("prevValue", previous);
+        if form.body_len() <= FORM_BYTES {
+            return Ok(client.send(form).await?);
         }
     }
-    let fields = [("raw", Some("true")), ("ttl", ttl.as_deref()), ("prevExist", exists)];
-    let mut path = path_of("/v1/keys", key, &fields);
+    let mut raw = put.query("raw", true).query_some("ttl", ttl).query_some("prevExist", exists);
     if let Some(previous) = previous {
         // This field contains the bytes of a value, too.
-        path.push_str("&prevValue=");
-        path.extend(percent_encode(&decode_value(previous), NON_ALPHANUMERIC));
+        raw = raw.query_bytes("prevValue", &decode_value(previous));
     }
-    Ok(session.send(Method::PUT, &path, value).await?)
+    Ok(client.send(raw.body(value)).await?)
 }
 
 /// Returns the text that a form can contain for these bytes; `None` if they are empty, not text, or
@@ -124,25 +111,25 @@ fn as_text(value: &[u8]) -> Option<&str> {
 ///
 /// As [`set`].
 pub async fn delete(
-    session: &mut Session,
+    client: &mut Client,
     key: &KeyPath,
     recursive: bool,
     previous: Option<&str>,
     (report, out): (Report, &mut dyn Write),
 ) -> Result<(), KeyError> {
-    // Only with this field, a form can contain the empty value.
-    let raw = previous.is_some_and(str::is_empty).then_some("true");
-    let fields = [("recursive", recursive.then_some("true")), ("raw", raw)];
-    // A previous value may be too long for a path.
-    let form = previous.map(|value| utf8_percent_encode(value, NON_ALPHANUMERIC));
-    let form = form.map(|value| format!("prevValue={value}")).unwrap_or_default();
-    let reply = session.send(Method::DELETE, &path_of("/v1/keys", key, &fields), form).await?;
-    if !recursive && reply.code() == "not-a-file" {
+    let request = Request::for_key(Method::DELETE, "/v1/keys", key)
+        .query_some("recursive", recursive.then_some(true))
+        // Only with this field, a form can contain the empty value.
+        .query_some("raw", previous.is_some_and(str::is_empty).then_some(true))
+        // A previous value may be too long for a path.
+        .form_some("prevValue", previous);
+    let response = client.send(request).await?;
+    if !recursive && response.code() == "not-a-file" {
         let key = Printable(key);
         let why = format!("{key} is a directory; --recursive deletes it and every key below it");
         return Err(KeyError::Refused(why));
     }
-    write_report(&reply, key, (report, out), |it| format!("deleted, index {}", it.index))
+    write_report(&response, key, (report, out), |it| format!("deleted, index {}", it.index))
 }
 
 /// Restores a key, and every key below it, as they were at a point in time.
@@ -154,54 +141,51 @@ pub async fn delete(
 ///
 /// As [`set`], or if the key never existed.
 pub async fn revert(
-    session: &mut Session,
+    client: &mut Client,
     query: &DiffQuery,
     preview: bool,
     if_index: Option<u64>,
     (report, out): (Report, &mut dyn Write),
 ) -> Result<(), KeyError> {
-    let (at, key) = (query.from.to_string(), &query.key);
-    let (if_index, limit) = (if_index.map(|it| it.to_string()), SERVER_TIMEOUT_SECONDS.to_string());
-    if never_existed(session, key).await? {
+    let key = &query.key;
+    if never_existed(client, key).await? {
         return Err(KeyError::NeverExisted(key.clone()));
     }
-    let fields = [
-        ("all", key.is_top().then_some("true")),
-        ("at", Some(&*at)),
-        ("dry_run", preview.then_some("true")),
-        ("if_index", if_index.as_deref()),
-        ("timeout", Some(&*limit)),
-    ];
-    let path = path_of("/v1/restore", key, &fields);
-    let reply = session.send_within(LIMIT, Method::POST, &path, Bytes::new()).await?;
-    if !preview || !reply.is_ok() {
-        return write_report(&reply, key, (report, out), |it| {
+    let request = Request::for_key(Method::POST, "/v1/restore", key)
+        .query_some("all", key.is_top().then_some(true))
+        .query("at", query.from)
+        .query_some("dry_run", preview.then_some(true))
+        .query_some("if_index", if_index)
+        .query("timeout", SERVER_TIMEOUT_SECONDS);
+    let response = client.send(request.timeout(LONG_TIMEOUT)).await?;
+    if !preview || !response.is_ok() {
+        return write_report(&response, key, (report, out), |it| {
             let keys = if it.changed == 1 { "key" } else { "keys" };
             format!("restored, {} {keys} changed, index {}", it.changed, it.index)
         });
     }
-    let lines = reply.body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    for line in lines {
-        write_net_change(line, query, out)?;
+    let mut lines = response.into_lines();
+    while let Some(line) = lines.next().await? {
+        write_net_change(&line, query, out)?;
     }
     Ok(())
 }
 
-/// Reports the answer to a write.
+/// Reports the response to a write.
 fn write_report(
-    reply: &Reply,
+    response: &Response,
     key: &KeyPath,
     (report, out): (Report, &mut dyn Write),
     text: impl FnOnce(Changed) -> String,
 ) -> Result<(), KeyError> {
-    if !reply.is_ok() {
-        return Err(KeyError::of_reply(reply, key));
+    if !response.is_ok() {
+        return Err(KeyError::of_response(response, key));
     }
     match report {
         Report::Nothing => {}
-        Report::Json => write_json_lines(out, &reply.body)?,
+        Report::Json => write_json_lines(out, &response.body)?,
         Report::Text => {
-            let changed = serde_json::from_slice(&reply.body)?;
+            let changed = serde_json::from_slice(&response.body)?;
             let key = if key.is_top() { "all keys" } else { key.as_str() };
             writeln!(out, "{}: {}", Printable(key), text(changed))?;
         }

@@ -23,7 +23,7 @@ mod opened;
 mod progress;
 mod proposers;
 mod recorded;
-mod remote;
+pub mod remote;
 mod replay;
 mod serve;
 mod show;
@@ -44,7 +44,7 @@ use etcd_projections::Diverged;
 
 use crate::storage::checkpoint::CheckpointError;
 use crate::storage::data_dir::DataDirError;
-use crate::tools::{ClientError, TrustError};
+use crate::tools::{RequestError, TrustError};
 use crate::util::point_in_time::PointInTime;
 
 pub use action::Action;
@@ -58,8 +58,8 @@ pub use history::{HistoryQuery, history};
 pub use import::{Import, import};
 pub use lookup::{key_to_read, never_existed};
 pub(super) use opened::Opened;
+pub use remote::Following;
 pub(super) use remote::write_net_change;
-pub use remote::{Following, Remote};
 pub use replay::{print, replay, write_lines};
 pub use serve::serve;
 pub use show::{Selection, show};
@@ -154,7 +154,7 @@ pub enum ToolError {
     },
     /// The request to a machine failed.
     #[error(transparent)]
-    Client(#[from] ClientError),
+    Client(#[from] RequestError),
     /// The machine ended its response early, for this reason.
     #[error("the machine ended the stream: {0}")]
     Ends(String),

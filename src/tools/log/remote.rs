@@ -6,17 +6,15 @@
 //! diff     /v1/diff/P
 //! ```
 //!
-//! Any machine of the cluster can answer. The API does not return rejected commands or proposers.
+//! Any machine of the cluster can respond. The API does not return rejected commands or proposers.
 //! Event numbers are valid in one cluster only, so all requests of a command must reach the same
 //! cluster.
 
 use std::io::Write;
-use std::path::Path;
 
-use etcd_follow::{FollowError, Follower, Start, read_event};
+use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
 use etcd_log::{ClusterId, EventNumber, KeyPath};
 use etcd_projections::Event;
-use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
 
@@ -26,22 +24,7 @@ use super::diff::{DiffQuery, write_change};
 use super::history::HistoryQuery;
 use super::show::Selection;
 use crate::storage::events::Origin;
-use crate::tools::client::{self, ClientError, Lines, SERVER_TIMEOUT_SECONDS};
-use crate::tools::port::Endpoint;
-use crate::tools::trust::Trust;
-use crate::util::error_chain::ErrorChain;
-use crate::util::path_encoding::ENCODED;
-use crate::util::point_in_time::PointInTime;
-
-/// The machines of a running cluster.
-#[derive(Clone, Debug)]
-pub struct Remote {
-    /// Their client URLs: `http://host:port`, `https://host:port`, or `host:port`; or `unix:PATH`
-    /// for an admin socket.
-    pub urls: Vec<String>,
-    /// The credentials.
-    pub trust: Trust,
-}
+use crate::tools::client::{SERVER_TIMEOUT_SECONDS, follower, lines};
 
 /// Whether to follow new events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,155 +33,138 @@ pub enum Following {
     No,
     /// Show past events, then follow new ones.
     BehindPast,
-    /// Follow new events only. If no machine answers, this waits for one.
+    /// Follow new events only. If no machine responds, this waits for one.
     FromNow,
 }
 
-impl Remote {
-    /// Returns the machine that runs in a directory, through its admin socket.
-    pub fn in_directory(dir: &Path) -> Self {
-        let Endpoint { url, trust } = Endpoint::admin_socket(dir);
-        Self { urls: vec![url], trust }
-    }
-
-    /// Returns a client that follows the events of these machines.
-    pub(in crate::tools) fn follower(&self) -> Follower {
-        let follower = Follower::new(self.urls.iter().cloned());
-        let follower = match &self.trust.tls {
-            Some(tls) => follower.tls(tls.config()),
-            None => follower,
-        };
-        let follower = match &self.trust.authorization {
-            Some(shown) => follower.authorization(shown.value().clone()),
-            None => follower,
-        };
-        follower.on_fault(|url, fault| tracing::warn!("{url}: {}", ErrorChain(fault)))
-    }
-
-    /// Shows past events, new events, or both.
-    ///
-    /// # Errors
-    ///
-    /// If a request fails, if the history is not retained, or if the output cannot be written.
-    pub async fn show(
-        &self,
-        selection: &Selection,
-        following: Following,
-        out: &mut dyn Write,
-    ) -> Result<(), ToolError> {
-        let query = query_of(selection);
-        let follower = self.follower().prefix(query.key.clone());
-        let follower = match following {
-            Following::No => return self.show_past(selection, None, out).await.map(drop),
-            Following::FromNow => follower.start(Start::Now),
-            Following::BehindPast => {
-                // Following starts after the newest event that either request returns, so events
-                // that occur meanwhile are shown once.
-                let newest = self.newest(&query.key).await?;
-                let (last, cluster) = self.show_past(selection, Some(newest), out).await?;
-                follower.start(Start::After(last)).cluster(cluster)
-            }
-        };
-        out.flush()?;
-        let mut events = follower.events();
-        while let Some(event) = events.next().await.transpose()? {
-            if shows(selection, &event) {
-                // Streams do not tell what made a change.
-                query.write(&event, &Origin::default(), out)?;
-                out.flush()?;
-            }
+/// Shows past events, new events, or both.
+///
+/// # Errors
+///
+/// If a request fails, if the history is not retained, or if the output cannot be written.
+pub async fn show(
+    client: &mut Client,
+    selection: &Selection,
+    following: Following,
+    out: &mut dyn Write,
+) -> Result<(), ToolError> {
+    let query = query_of(selection);
+    let follower = follower(client).prefix(query.key.clone());
+    let follower = match following {
+        Following::No => return show_past(client, selection, None, out).await.map(drop),
+        Following::FromNow => follower.start(Start::Now),
+        Following::BehindPast => {
+            // Following starts after the newest event that either request returns, so events
+            // that occur meanwhile are shown once.
+            let newest = newest(client, &query.key).await?;
+            let (last, cluster) = show_past(client, selection, Some(newest), out).await?;
+            follower.start(Start::After(last)).cluster(cluster)
         }
-        Ok(())
-    }
-
-    /// Shows past events. `newest` is the newest event if it is known, with its cluster. Returns
-    /// the last event of both, and the cluster.
-    async fn show_past(
-        &self,
-        selection: &Selection,
-        newest: Option<(EventNumber, ClusterId)>,
-        out: &mut dyn Write,
-    ) -> Result<(EventNumber, ClusterId), ToolError> {
-        let query = query_of(selection);
-        let mut lines = self.get("history", &query.key, &fields_of(&query)).await?;
-        let (mut last, cluster) = newest.unwrap_or((EventNumber(0), lines.cluster()));
-        of_cluster(&lines, cluster)?;
-        while let Some(line) = lines.next().await? {
-            let event = read(&line)?;
-            last = last.max(event.number);
-            if shows(selection, &event) {
-                query.write(&event, &origin(&line)?, out)?;
-            }
+    };
+    out.flush()?;
+    let mut events = follower.events();
+    while let Some(event) = events.next().await.transpose()? {
+        if shows(selection, &event) {
+            // Streams do not tell what made a change.
+            query.write(&event, &Origin::default(), out)?;
+            out.flush()?;
         }
-        Ok((last, cluster))
     }
+    Ok(())
+}
 
-    /// Returns the number of the newest event, and its cluster. This only needs the right to read
-    /// the key: a stream of its events that ends immediately, with a bookmark.
-    async fn newest(&self, key: &KeyPath) -> Result<(EventNumber, ClusterId), ToolError> {
-        let mut lines = self.get("watch", key, "stream=true&bookmarks=true&timeout=0").await?;
-        let mut newest = 0;
-        while let Some(line) = lines.next().await? {
-            let Numbered { event } = serde_json::from_slice(&line).map_err(|_| broken(&line))?;
-            newest = newest.max(event);
+/// Shows past events. `newest` is the newest event if it is known, with its cluster. Returns
+/// the last event of both, and the cluster.
+async fn show_past(
+    client: &mut Client,
+    selection: &Selection,
+    newest: Option<(EventNumber, ClusterId)>,
+    out: &mut dyn Write,
+) -> Result<(EventNumber, ClusterId), ToolError> {
+    let query = query_of(selection);
+    let mut lines = lines(client, history_request(&query)).await?;
+    let (mut last, cluster) = newest.unwrap_or((EventNumber(0), lines.cluster()));
+    of_cluster(&lines, cluster)?;
+    while let Some(line) = lines.next().await? {
+        let event = read(&line)?;
+        last = last.max(event.number);
+        if shows(selection, &event) {
+            query.write(&event, &origin(&line)?, out)?;
         }
-        Ok((EventNumber(newest), lines.cluster()))
     }
+    Ok((last, cluster))
+}
 
-    /// Checks that a machine answers, and that its events at a key can be read.
-    ///
-    /// # Errors
-    ///
-    /// If not.
-    pub async fn check(&self, key: &KeyPath) -> Result<(), ToolError> {
-        self.newest(key).await.map(drop)
+/// Returns the number of the newest event, and its cluster. This only needs the permission to read
+/// the key: a stream of its events that ends immediately, with a bookmark.
+async fn newest(client: &mut Client, key: &KeyPath) -> Result<(EventNumber, ClusterId), ToolError> {
+    let request = Request::for_key(Method::GET, "/v1/watch", key).query("stream", true);
+    let mut lines = lines(client, request.query("bookmarks", true).query("timeout", 0)).await?;
+    let mut newest = 0;
+    while let Some(line) = lines.next().await? {
+        let Numbered { event } = serde_json::from_slice(&line).map_err(|_| broken(&line))?;
+        newest = newest.max(event);
     }
+    Ok((EventNumber(newest), lines.cluster()))
+}
 
-    /// Prints the events at a key. Returns whether there are any.
-    ///
-    /// # Errors
-    ///
-    /// If a request fails, if the history is not retained, or if the output cannot be written.
-    pub async fn history(
-        &self,
-        query: &HistoryQuery,
-        out: &mut dyn Write,
-    ) -> Result<bool, ToolError> {
-        let mut lines = self.get("history", &query.key, &fields_of(query)).await?;
-        let mut count = 0;
-        while query.limit != Some(count)
-            && let Some(line) = lines.next().await?
-        {
-            let event = read(&line)?;
-            if query.matches(&event) {
-                query.write(&event, &origin(&line)?, out)?;
-                count += 1;
-            }
+/// Checks that a machine responds, and that its events at a key can be read.
+///
+/// # Errors
+///
+/// If not.
+pub async fn check(client: &mut Client, key: &KeyPath) -> Result<(), ToolError> {
+    newest(client, key).await.map(drop)
+}
+
+/// Prints the events at a key. Returns whether there are any.
+///
+/// # Errors
+///
+/// If a request fails, if the history is not retained, or if the output cannot be written.
+pub async fn history(
+    client: &mut Client,
+    query: &HistoryQuery,
+    out: &mut dyn Write,
+) -> Result<bool, ToolError> {
+    let mut lines = lines(client, history_request(query)).await?;
+    let mut count = 0;
+    while query.limit != Some(count)
+        && let Some(line) = lines.next().await?
+    {
+        let event = read(&line)?;
+        if query.matches(&event) {
+            query.write(&event, &origin(&line)?, out)?;
+            count += 1;
         }
-        Ok(count > 0)
     }
+    Ok(count > 0)
+}
 
-    /// Prints the keys that differ between two points in time. Returns whether there are any.
-    ///
-    /// # Errors
-    ///
-    /// If a request fails, if the history is not retained, or if the output cannot be written.
-    pub async fn diff(&self, query: &DiffQuery, out: &mut dyn Write) -> Result<bool, ToolError> {
-        let to = query.to.map(|to| format!("&to={}", point(to))).unwrap_or_default();
-        let from = point(query.from);
-        let fields = format!("from={from}{to}&timeout={SERVER_TIMEOUT_SECONDS}");
-        let mut lines = self.get("diff", &query.key, &fields).await?;
-        let mut has_changes = false;
-        while let Some(line) = lines.next().await? {
-            write_net_change(&line, query, out)?;
-            has_changes = true;
-        }
-        Ok(has_changes)
+/// Prints the keys that differ between two points in time. Returns whether there are any.
+///
+/// # Errors
+///
+/// If a request fails, if the history is not retained, or if the output cannot be written.
+pub async fn diff(
+    client: &mut Client,
+    query: &DiffQuery,
+    out: &mut dyn Write,
+) -> Result<bool, ToolError> {
+    let request = Request::for_key(Method::GET, "/v1/diff", &query.key).query("from", query.from);
+    let request = request.query_some("to", query.to).query("timeout", SERVER_TIMEOUT_SECONDS);
+    let mut lines = lines(client, request).await?;
+    let mut has_changes = false;
+    while let Some(line) = lines.next().await? {
+        write_net_change(&line, query, out)?;
+        has_changes = true;
     }
+    Ok(has_changes)
+}
 
-    /// Sends a request about a key.
-    async fn get(&self, route: &str, key: &KeyPath, fields: &str) -> Result<Lines, ClientError> {
-        client::get(&self.urls, &self.trust, &path(route, key, fields)).await
+impl From<ClientError> for ToolError {
+    fn from(error: ClientError) -> Self {
+        Self::Client(error.into())
     }
 }
 
@@ -257,33 +223,17 @@ struct DiffLine {
     to: Option<String>,
 }
 
-fn fields_of(query: &HistoryQuery) -> String {
-    let HistoryQuery { recursive, from, to, by, reverse, limit, .. } = query;
-    let points = [("from", from), ("to", to)].into_iter();
-    let points = points.filter_map(|(name, at)| Some(format!("{name}={}", point((*at)?))));
-    // A machine of an earlier version ignores `by=`, and would count the events of all users.
-    let filter = match by {
-        Some(by) => Some(format!("by={}", utf8_percent_encode(by.as_str(), ENCODED))),
-        None => limit.map(|limit| format!("limit={limit}")),
-    };
-    let ways = [format!("recursive={recursive}"), format!("reverse={reverse}")];
-    let timeout = format!("timeout={SERVER_TIMEOUT_SECONDS}");
-    let fields: Vec<_> = ways.into_iter().chain(points).chain(filter).chain([timeout]).collect();
-    fields.join("&")
-}
-
-/// Returns the path and the query of a request about a key.
-fn path(route: &str, key: &KeyPath, fields: &str) -> String {
-    let text = utf8_percent_encode(key.as_str(), ENCODED);
-    if key.is_clean() {
-        format!("/v1/{route}{text}?{fields}")
-    } else {
-        format!("/v1/{route}/?exact={text}&{fields}")
-    }
-}
-
-fn point(point: PointInTime) -> String {
-    utf8_percent_encode(&point.to_string(), ENCODED).to_string()
+fn history_request(query: &HistoryQuery) -> Request {
+    let HistoryQuery { key, recursive, from, to, by, reverse, limit, .. } = query;
+    Request::for_key(Method::GET, "/v1/history", key)
+        .query("recursive", recursive)
+        .query("reverse", reverse)
+        .query_some("from", *from)
+        .query_some("to", *to)
+        .query_some("by", by.as_ref())
+        // A machine of an earlier version ignores `by=`, and would count the events of all users.
+        .query_some("limit", limit.filter(|_| by.is_none()))
+        .query("timeout", SERVER_TIMEOUT_SECONDS)
 }
 
 fn read(line: &[u8]) -> Result<Event, ToolError> {
@@ -313,11 +263,12 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::tools::client::LIMIT;
+    use crate::tools::client::LONG_TIMEOUT;
     use crate::util::limit;
+    use crate::util::point_in_time::PointInTime;
 
     /// Starts a machine whose responses depend on the path.
-    async fn machine(answer: impl Fn(&str) -> String + Send + 'static) -> String {
+    async fn machine(response: impl Fn(&str) -> String + Send + 'static) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
@@ -326,13 +277,13 @@ mod tests {
                 let length = stream.read(&mut head).await.unwrap();
                 let head = String::from_utf8_lossy(&head[..length]);
                 let path = head.split(' ').nth(1).unwrap_or_default();
-                stream.write_all(answer(path).as_bytes()).await.unwrap();
+                stream.write_all(response(path).as_bytes()).await.unwrap();
             }
         });
         url
     }
 
-    fn answer(status: &str, cluster: &str, body: &str) -> String {
+    fn response(status: &str, cluster: &str, body: &str) -> String {
         let fields = format!("X-Etcd-Cluster-Id: {cluster}\r\nContent-Length: {}", body.len());
         format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n{body}")
     }
@@ -351,17 +302,17 @@ mod tests {
         limit::begin();
         let one = machine(|path| match path {
             _ if path.starts_with("/v1/history") || path.ends_with("timeout=0") => {
-                answer("200 OK", "c1", &line(3))
+                response("200 OK", "c1", &line(3))
             }
-            _ => answer("400 Bad Request", "c1", "No\n"),
+            _ => response("400 Bad Request", "c1", "No\n"),
         });
         let other = machine(|path| match path {
-            "/v1/machines" => answer("200 OK", "c2", ""),
-            _ => answer("200 OK", "c2", &format!("id: 4\ndata: {}\n", line(4))),
+            "/v1/machines" => response("200 OK", "c2", ""),
+            _ => response("200 OK", "c2", &format!("id: 4\ndata: {}\n", line(4))),
         });
-        let remote = Remote { urls: vec![one.await, other.await], trust: Trust::default() };
+        let mut client = Client::new([one.await, other.await]);
         let mut out = Vec::new();
-        let shown = remote.show(&Selection::default(), Following::BehindPast, &mut out).await;
+        let shown = show(&mut client, &Selection::default(), Following::BehindPast, &mut out).await;
         assert!(shown.is_err(), "{shown:?}");
         let out = String::from_utf8(out).unwrap();
         assert_eq!(out.lines().count(), 1, "{out}");
@@ -372,26 +323,26 @@ mod tests {
     async fn history_comes_from_the_cluster_of_the_newest_event() {
         limit::begin();
         let one = machine(|path| match path {
-            _ if path.ends_with("timeout=0") => answer("200 OK", "c1", &line(3)),
-            _ => answer("503 Service Unavailable", "c1", "No Leader\n"),
+            _ if path.ends_with("timeout=0") => response("200 OK", "c1", &line(3)),
+            _ => response("503 Service Unavailable", "c1", "No Leader\n"),
         });
-        let other = machine(|_| answer("200 OK", "c2", &line(1)));
-        let remote = Remote { urls: vec![one.await, other.await], trust: Trust::default() };
+        let other = machine(|_| response("200 OK", "c2", &line(1)));
+        let mut client = Client::new([one.await, other.await]);
         let mut out = Vec::new();
-        let shown = remote.show(&Selection::default(), Following::BehindPast, &mut out).await;
+        let shown = show(&mut client, &Selection::default(), Following::BehindPast, &mut out).await;
         let other = matches!(shown, Err(ToolError::Follow(FollowError::OtherCluster { .. })));
         assert!(other && out.is_empty(), "{shown:?}");
     }
 
-    /// The machine's time limit ends before the client's, so that its error arrives.
+    /// The machine's timeout ends before the client's, so that its error arrives.
     #[test]
     fn requests_contain_a_timeout() {
-        assert!(SERVER_TIMEOUT_SECONDS + 2 < LIMIT.as_secs());
+        assert!(SERVER_TIMEOUT_SECONDS + 2 < LONG_TIMEOUT.as_secs());
         let key = KeyPath::clean("/a b").unwrap();
         let from = Some(PointInTime::Index(Index(3)));
         let query = query_of(&Selection { key: Some(key), from, ..Selection::default() });
-        let path = path("history", &query.key, &fields_of(&query));
+        let request = format!("{:?}", history_request(&query));
         let fields = "recursive=true&reverse=false&from=3&timeout=12";
-        assert_eq!(path, format!("/v1/history/a%20b?{fields}"));
+        assert_eq!(request, format!("Request(GET /v1/history/a%20b?{fields})"));
     }
 }

@@ -4,14 +4,13 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use etcd_follow::{Client, Method, Request, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
-use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::{Claim, Held, Holder, Lock, delete_key, leave_queues, queue, release};
 use crate::tools::keys::error::KeyError;
-use crate::tools::keys::session::{Session, path_of};
 use crate::tools::keys::write::{Condition, put};
 
 /// The longest wait of a single request for the end of another lock. A machine that disappears is
@@ -29,12 +28,12 @@ const MAX_DIRECTORY_RETRIES: u32 = 5;
 
 /// Creates the key, and waits while another client has it.
 pub(super) async fn acquire<'a>(
-    session: &mut Session,
+    client: &mut Client,
     claim: &'a Claim<'a>,
 ) -> Result<Held<'a>, KeyError> {
     let lock = claim.lock;
     let deadline = lock.wait.map(|wait| Instant::now() + wait);
-    let mut held_by = match try_acquire(session, claim).await? {
+    let mut held_by = match try_acquire(client, claim).await? {
         Ok(held) => return Ok(held),
         Err(holder) => holder,
     };
@@ -43,7 +42,7 @@ pub(super) async fn acquire<'a>(
         if left.is_some_and(|left| left.is_zero()) {
             return Err(KeyError::Locked { key: lock.key.clone(), holder: held_by.name });
         }
-        match next_attempt(session, claim, left).await {
+        match next_attempt(client, claim, left).await {
             Ok(Ok(held)) => return Ok(held),
             Ok(Err(holder)) => held_by = holder,
             // The machines may be restarting.
@@ -59,81 +58,80 @@ pub(super) async fn acquire<'a>(
 /// Tries to take the lock. If it is held, waits for an event that removes the holder's key. The events
 /// are counted from before the attempt, so that none is missed.
 async fn next_attempt<'a>(
-    session: &mut Session,
+    client: &mut Client,
     claim: &'a Claim<'a>,
     left: Option<Duration>,
 ) -> Result<Result<Held<'a>, Holder>, KeyError> {
-    let watch = path_of("/v1/watch", &claim.lock.key, &[]);
-    let now = session.send(Method::HEAD, &watch, "").await?;
+    let now = client.send(Request::for_key(Method::HEAD, "/v1/watch", &claim.lock.key)).await?;
     let after = now.header("x-etcd-event").to_owned();
-    let held_by = match try_acquire(session, claim).await? {
+    let held_by = match try_acquire(client, claim).await? {
         Ok(held) => return Ok(Ok(held)),
         Err(holder) => holder,
     };
     let wait = left.map_or(ATTEMPT_INTERVAL, |left| left.min(ATTEMPT_INTERVAL));
-    wait_for_removal(session, &held_by.key, after, Instant::now() + wait).await?;
+    wait_for_removal(client, &held_by.key, after, Instant::now() + wait).await?;
     Ok(Err(held_by))
 }
 
 /// Waits for an event that removes the key, after an event number.
 async fn wait_for_removal(
-    session: &mut Session,
+    client: &mut Client,
     key: &KeyPath,
     mut after: String,
     by: Instant,
 ) -> Result<(), KeyError> {
     loop {
         let wait = by.saturating_duration_since(Instant::now()).min(POLL);
-        let seconds = format!("{:.3}", wait.as_secs_f64());
-        let fields = [("after", &*after), ("action", "delete,expire"), ("timeout", &seconds)];
-        let path = path_of("/v1/watch", key, &fields.map(|(name, it)| (name, Some(it))));
-        let limit = wait + Duration::from_secs(5);
-        let reply = session.send_within(limit, Method::GET, &path, "").await?;
-        let is_over = wait.is_zero() || reply.status == StatusCode::OK;
+        let request = Request::for_key(Method::GET, "/v1/watch", key)
+            .query("after", &after)
+            .query("action", "delete,expire")
+            .query("timeout", format!("{:.3}", wait.as_secs_f64()));
+        let response = client.send(request.timeout(wait + Duration::from_secs(5))).await?;
+        let is_over = wait.is_zero() || response.status == StatusCode::OK;
         if is_over {
             return Ok(());
         }
-        if reply.status != StatusCode::NO_CONTENT {
+        if response.status != StatusCode::NO_CONTENT {
             // For example if the cluster was restored, and has other event numbers.
             sleep(PAUSE).await;
             return Ok(());
         }
-        reply.header("x-etcd-event").clone_into(&mut after);
+        response.header("x-etcd-event").clone_into(&mut after);
     }
 }
 
 /// Takes the lock, or returns the client that holds it. Unless it succeeds, nothing of the claim stays.
 async fn try_acquire<'a>(
-    session: &mut Session,
+    client: &mut Client,
     claim: &'a Claim<'a>,
 ) -> Result<Result<Held<'a>, Holder>, KeyError> {
     let (lock, sent, lease) = (claim.lock, Instant::now(), LeaseId::random_positive());
     claim.lease.set(Some(lease));
-    if !queue::grant(session, lease, lock.lifetime(), &lock.key).await? {
+    if !queue::grant(client, lease, lock.lifetime(), &lock.key).await? {
         claim.lease.set(None);
     }
-    let token = match create_key(session, claim).await {
+    let token = match create_key(client, claim).await {
         Ok(Ok(token)) => token,
         Ok(Err(holder)) => {
-            leave_queues(session, claim).await;
+            leave_queues(client, claim).await;
             return Ok(Err(holder));
         }
         Err(error) => {
-            leave_queues(session, claim).await;
+            leave_queues(client, claim).await;
             return Err(error);
         }
     };
     let held = Held { claim, token, until: Cell::new(sent + lock.lifetime()) };
-    let holder = enter_queues(session, &held).await;
+    let holder = enter_queues(client, &held).await;
     if !matches!(holder, Ok(None)) {
-        release(session, claim).await;
+        release(client, claim).await;
     }
     Ok(holder?.map_or(Ok(held), Err))
 }
 
 /// Creates the key, and returns the index of that. Returns the holder if the key exists, or has a queue.
 async fn create_key(
-    session: &mut Session,
+    client: &mut Client,
     claim: &Claim<'_>,
 ) -> Result<Result<u64, Holder>, KeyError> {
     #[derive(Deserialize)]
@@ -143,38 +141,38 @@ async fn create_key(
     let (Lock { key, ttl, .. }, mut retries) = (claim.lock, 0);
     loop {
         let value = claim.value.as_bytes().to_vec();
-        let reply = put(session, key, value, Some(*ttl), &Condition::Absent).await?;
-        match reply.code() {
-            _ if reply.is_ok() => {
-                return Ok(Ok(serde_json::from_slice::<Created>(&reply.body)?.index));
+        let response = put(client, key, value, Some(*ttl), &Condition::Absent).await?;
+        match response.code() {
+            _ if response.is_ok() => {
+                return Ok(Ok(serde_json::from_slice::<Created>(&response.body)?.index));
             }
-            "key-exists" => match read_holder(session, key).await? {
-                // An earlier attempt, whose answer was lost, has created it. Its index is unknown.
-                Some(name) if name == claim.value => delete_key(session, claim).await,
+            "key-exists" => match read_holder(client, key).await? {
+                // An earlier attempt, whose response was lost, has created it. Its index is unknown.
+                Some(name) if name == claim.value => delete_key(client, claim).await,
                 Some(name) => return Ok(Err(Holder { key: key.clone(), name })),
                 // It has expired meanwhile.
                 None => {}
             },
             "not-a-file" if retries < MAX_DIRECTORY_RETRIES => {
                 for name in claim.lock.queues() {
-                    if let Some(holder) = queue::holder(session, name).await? {
+                    if let Some(holder) = queue::holder(client, name).await? {
                         return Ok(Err(holder));
                     }
                 }
                 retries += 1;
             }
-            _ => return Err(KeyError::of_reply(&reply, key)),
+            _ => return Err(KeyError::of_response(&response, key)),
         }
     }
 }
 
 /// Takes the places in the queues, once the key is created. Returns the holder if one was not empty.
-async fn enter_queues(session: &mut Session, held: &Held<'_>) -> Result<Option<Holder>, KeyError> {
+async fn enter_queues(client: &mut Client, held: &Held<'_>) -> Result<Option<Holder>, KeyError> {
     let lock = held.claim.lock;
     let is_late = || held.until.get() - lock.grace() <= Instant::now();
     if let Some(lease) = held.claim.lease.get() {
         for name in lock.queues() {
-            match queue::enter(session, (name, lease), &lock.key).await {
+            match queue::enter(client, (name, lease), &lock.key).await {
                 Ok(None) => {}
                 Err(_) if is_late() => break,
                 entered => return entered,
@@ -183,9 +181,9 @@ async fn enter_queues(session: &mut Session, held: &Held<'_>) -> Result<Option<H
     }
     // Without another machine, the lock would be lost with the one in use. This takes time from the
     // lock, so it comes before the check.
-    session.learn_machines().await;
+    client.learn_machines().await;
     if is_late() {
-        // The key may have expired before its answer came, as in an election.
+        // The key may have expired before its response arrived, as in an election.
         let why = format!("the answer took too long for a lock of {} s", lock.ttl);
         return Err(KeyError::Unreachable(why));
     }
@@ -193,16 +191,16 @@ async fn enter_queues(session: &mut Session, held: &Held<'_>) -> Result<Option<H
 }
 
 /// Returns the value of the key; `None` if it does not exist.
-async fn read_holder(session: &mut Session, key: &KeyPath) -> Result<Option<String>, KeyError> {
+async fn read_holder(client: &mut Client, key: &KeyPath) -> Result<Option<String>, KeyError> {
     #[derive(Deserialize)]
     struct Holder {
         #[serde(default)]
         value: String,
     }
-    let reply = session.send(Method::GET, &path_of("/v1/keys", key, &[]), "").await?;
-    match reply.code() {
-        _ if reply.is_ok() => Ok(Some(serde_json::from_slice::<Holder>(&reply.body)?.value)),
+    let response = client.send(Request::for_key(Method::GET, "/v1/keys", key)).await?;
+    match response.code() {
+        _ if response.is_ok() => Ok(Some(serde_json::from_slice::<Holder>(&response.body)?.value)),
         "key-not-found" => Ok(None),
-        _ => Err(KeyError::of_reply(&reply, key)),
+        _ => Err(KeyError::of_response(&response, key)),
     }
 }

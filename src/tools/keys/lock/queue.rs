@@ -13,77 +13,83 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use etcd_follow::{Client, ClientError, StatusCode};
 use etcd_log::{KeyPath, LeaseId};
-use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::Holder;
-use crate::tools::client::ClientError;
 use crate::tools::keys::error::KeyError;
-use crate::tools::keys::session::{Reply, Session};
+use crate::tools::keys::gateway::{call, request};
 use crate::util::printable::Printable;
 
 /// Creates a lease. Returns `false` if the cluster is too old to have clients of etcd v3.
 pub(super) async fn grant(
-    session: &mut Session,
+    client: &mut Client,
     lease: LeaseId,
     ttl: Duration,
     key: &KeyPath,
 ) -> Result<bool, KeyError> {
-    let request = json!({"ID": lease.0, "TTL": ttl.as_secs()});
-    let reply = call(session, "lease/grant", &request).await?;
-    match body_of(&reply)["error"].as_str() {
-        _ if reply.is_ok() => Ok(true),
-        _ if reply.status == StatusCode::NOT_FOUND => Ok(false),
-        Some("etcdserver: not capable") => Ok(false),
+    let grant = request("lease/grant", &json!({"ID": lease.0, "TTL": ttl.as_secs()}));
+    let Err(refusal) = call(client, grant).await? else { return Ok(true) };
+    match &*refusal.message() {
+        _ if refusal.status == StatusCode::NOT_FOUND => Ok(false),
+        "etcdserver: not capable" => Ok(false),
         // An earlier attempt, whose response was lost, has created it.
-        Some("etcdserver: lease already exists") => Ok(true),
-        _ => Err(error_of(&reply, key)),
+        "etcdserver: lease already exists" => Ok(true),
+        _ => Err(KeyError::of_response(&refusal, key)),
     }
 }
 
-/// Extends a lease. Returns whether it still exists, or the response if that does not say.
+/// Extends a lease. Returns whether it still exists, or the reason why that is unknown.
 pub(super) async fn keep_alive(
-    session: &mut Session,
+    client: &mut Client,
     lease: LeaseId,
     timeout: Duration,
-) -> Result<Result<bool, Reply>, ClientError> {
-    let request = json!({"ID": lease.0}).to_string();
-    let reply = session.send_within(timeout, Method::POST, "/v3/lease/keepalive", request).await?;
-    Ok(body_of(&reply).get("result").map(|result| result.get("TTL").is_some()).ok_or(reply))
+) -> Result<Result<bool, String>, ClientError> {
+    let keep_alive = request("lease/keepalive", &json!({"ID": lease.0})).timeout(timeout);
+    Ok(match call(client, keep_alive).await? {
+        Ok(json) => json.get("result").map(|it| it.get("TTL").is_some()).ok_or(json.to_string()),
+        Err(refusal) => Err(refusal.message()),
+    })
 }
 
 /// Ends a lease, and with it all its places.
-pub(super) async fn revoke(session: &mut Session, lease: LeaseId) -> Result<Reply, ClientError> {
-    call(session, "lease/revoke", &json!({"ID": lease.0})).await
+pub(super) async fn revoke(client: &mut Client, lease: LeaseId) -> Result<(), ClientError> {
+    call(client, request("lease/revoke", &json!({"ID": lease.0}))).await.map(drop)
 }
 
 /// Takes a place in the queue of a name. Returns the holder if another client is before it.
 pub(super) async fn enter(
-    session: &mut Session,
+    client: &mut Client,
     (name, lease): (&str, LeaseId),
     key: &KeyPath,
 ) -> Result<Option<Holder>, KeyError> {
     let place = format!("{name}/{:x}", lease.0);
     let put = json!({"key": STANDARD.encode(&place), "lease": lease.0});
     let txn = json!({"success": [{"request_put": put}, {"request_range": range_of(name)}]});
-    let reply = call(session, "kv/txn", &txn).await?;
-    if reply.is_ok() {
-        let first = first_in(&body_of(&reply)["responses"][1]["response_range"], name);
-        return Ok(first.filter(|first| first.key.as_str() != place));
+    match call(client, request("kv/txn", &txn)).await? {
+        Ok(txn) => {
+            let first = first_in(&txn["responses"][1]["response_range"], name);
+            Ok(first.filter(|first| first.key.as_str() != place))
+        }
+        // The user may have a permission on the key alone, or the name may be too long for a lease.
+        Err(refusal)
+            if matches!(refusal.status, StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST) =>
+        {
+            let (name, why) = (Printable(name), refusal.message());
+            tracing::warn!(
+                "the lock does not exclude etcdctl lock {name}: cannot use {name}/: {why}"
+            );
+            Ok(None)
+        }
+        Err(refusal) => Err(KeyError::of_response(&refusal, key)),
     }
-    // The user may have a permission on the key alone, or the name may be too long for a lease.
-    if matches!(reply.status, StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST) {
-        let (name, why) = (Printable(name), message_of(&reply));
-        tracing::warn!("the lock does not exclude etcdctl lock {name}: cannot use {name}/: {why}");
-        return Ok(None);
-    }
-    Err(error_of(&reply, key))
 }
 
 /// Returns the holder of the queue of a name; `None` if it is empty, or cannot be read.
-pub(super) async fn holder(session: &mut Session, name: &str) -> Result<Option<Holder>, KeyError> {
-    Ok(first_in(&body_of(&call(session, "kv/range", &range_of(name)).await?), name))
+pub(super) async fn holder(client: &mut Client, name: &str) -> Result<Option<Holder>, KeyError> {
+    let range = call(client, request("kv/range", &range_of(name))).await?;
+    Ok(range.ok().and_then(|range| first_in(&range, name)))
 }
 
 /// Returns the request for the keys whose names may be those of places.
@@ -109,23 +115,4 @@ fn first_in(range: &Value, name: &str) -> Option<Holder> {
     };
     let places = range["kvs"].as_array()?.iter().filter_map(place);
     places.min_by_key(|(created, _)| *created).map(|(_, holder)| holder)
-}
-
-async fn call(session: &mut Session, method: &str, request: &Value) -> Result<Reply, ClientError> {
-    session.send(Method::POST, &format!("/v3/{method}"), request.to_string()).await
-}
-
-/// Returns the JSON of a response; `null` if it has none.
-fn body_of(reply: &Reply) -> Value {
-    serde_json::from_slice(&reply.body).unwrap_or_default()
-}
-
-fn message_of(reply: &Reply) -> String {
-    let body = body_of(reply);
-    body["error"].as_str().map_or_else(|| reply.text(), |text| Printable(text).to_string())
-}
-
-/// Returns the error for a response, with the text of the gateway instead of its JSON.
-fn error_of(reply: &Reply, key: &KeyPath) -> KeyError {
-    KeyError::of_reply(&Reply { body: message_of(reply).into(), ..reply.clone() }, key)
 }
