@@ -18,6 +18,7 @@ mod support;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use etcd_follow::{Client, Method, Request};
 use support::Machine;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -146,7 +147,7 @@ impl Clients {
             // After this time, all of them wait.
             tokio::time::sleep(Duration::from_millis(500)).await;
             let started = Instant::now();
-            put(&mut TcpStream::connect(address).await.unwrap(), "w/key").await;
+            put(&mut Client::new([address.to_string()]), "w/key").await;
             let watchers = tokio::time::timeout(EVENT_TIMEOUT, watchers.join_all()).await.unwrap();
             // After this time, the next long polls have arrived.
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -171,10 +172,10 @@ impl Clients {
             let mut writers = JoinSet::new();
             for writer in 0..WRITERS {
                 writers.spawn(async move {
-                    let mut stream = TcpStream::connect(address).await.unwrap();
+                    let mut client = Client::new([address.to_string()]);
                     let mut written = 0_u32;
                     while Instant::now() < end {
-                        put(&mut stream, &format!("elsewhere/{writer}/{}", written % 100)).await;
+                        put(&mut client, &format!("elsewhere/{writer}/{}", written % 100)).await;
                         written += 1;
                     }
                     written
@@ -186,23 +187,15 @@ impl Clients {
 }
 
 /// Sets a key to a value of 256 bytes.
-async fn put(stream: &mut TcpStream, key: &str) {
-    let body = format!("value={}", "v".repeat(256));
-    let head = format!(
-        "PUT /v1/keys/{key} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    stream.write_all((head + &body).as_bytes()).await.unwrap();
-    read_until(stream, b"}\n").await;
+async fn put(client: &mut Client, key: &str) {
+    let request = Request::new(Method::PUT, format!("/v1/keys/{key}")).timeout(EVENT_TIMEOUT);
+    let response = client.send_once(&request.form("value", "v".repeat(256))).await;
+    response.unwrap().check().unwrap();
 }
 
 /// Reads until the key of the watched event has arrived.
 async fn read_event(stream: &mut TcpStream) {
-    read_until(stream, b"\"SET\",\"key\":\"/w/key\"").await;
-}
-
-/// Reads until these bytes have arrived.
-async fn read_until(stream: &mut TcpStream, end: &[u8]) {
+    let end = br#""SET","key":"/w/key""#;
     let mut received = Vec::new();
     let mut buffer = [0; 2048];
     while !received.windows(end.len()).any(|found| found == end) {

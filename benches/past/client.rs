@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// The time limit of a read.
+use crate::support::sockets::Connections;
+
+/// The timeout of a read.
 const READ_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A request on its own connection, and the state of its response.
@@ -70,19 +72,11 @@ impl Writers {
         let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (stopped, count) = (Arc::clone(&stop), Arc::clone(&written));
         let thread = std::thread::spawn(move || {
-            let mut streams: Vec<_> =
-                (0..connections).map(|_| TcpStream::connect(address).unwrap()).collect();
-            let mut buffer = [0; 4096];
-            let mut round = 0;
-            // All connections send before the first response is read, so that the machine can batch
-            // the writes.
+            let mut clients = Connections::open(&format!("http://{address}"), connections);
+            let (value, mut round) = ("v".repeat(64), 0);
             while !stopped.load(Ordering::Relaxed) {
-                for (number, stream) in streams.iter_mut().enumerate() {
-                    put(stream, &format!("elsewhere/{number}/{}", round % 100));
-                }
-                for stream in &mut streams {
-                    read_response(stream, &mut buffer);
-                }
+                let path = |number| format!("/v1/keys/elsewhere/{number}/{}", round % 100);
+                clients.send((0..connections).map(path), Some(&value));
                 count.fetch_add(connections as u64, Ordering::Relaxed);
                 round += 1;
             }
@@ -102,21 +96,5 @@ impl Writers {
     pub(crate) fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap();
-    }
-}
-
-fn put(stream: &mut TcpStream, key: &str) {
-    let value = "v".repeat(64);
-    let head =
-        format!("PUT /v1/keys/{key} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 70\r\n\r\n");
-    stream.write_all(format!("{head}value={value}").as_bytes()).unwrap();
-}
-
-fn read_response(stream: &mut TcpStream, buffer: &mut [u8]) {
-    let mut length = 0;
-    while !buffer[..length].ends_with(b"}\n") {
-        let more = stream.read(&mut buffer[length..]).unwrap();
-        assert!(more > 0, "the machine closed a connection");
-        length += more;
     }
 }
