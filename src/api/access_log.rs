@@ -19,7 +19,6 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, StatusCode};
 use prometheus::Histogram;
 
-use super::http::headers::Headers;
 use super::http::idempotency::X_REQUEST_ID;
 use super::v1::below;
 use crate::metrics::Metrics;
@@ -114,8 +113,8 @@ struct Ids {
 }
 
 impl AccessLogEntry {
-    pub(super) fn of<B>(request: &Request<B>, headers: Headers<'_>) -> Self {
-        let path = request.uri().path();
+    pub(super) fn of<B>(request: &Request<B>) -> Self {
+        let (path, headers) = (request.uri().path(), request.headers());
         let route = ROUTES.iter().position(|route| below(path, route).is_some());
         let method = METHODS.iter().position(|(method, _)| method == request.method());
         let (id, trace) = (headers.get(&X_REQUEST_ID), headers.get(&TRACEPARENT));
@@ -224,16 +223,12 @@ fn shown(id: &HeaderValue) -> String {
 mod tests {
     use super::*;
 
-    fn noted(request: &Request<()>) -> AccessLogEntry {
-        AccessLogEntry::of(request, Headers::of(request.headers()))
-    }
-
     #[test]
     fn line_shows_durations_and_no_value() {
         let request = Request::put("/v1/keys/a%20b?value=secret")
             .header("x-request-id", "0f8f")
             .header("traceparent", "00-4bf9-00f0-01");
-        let mut entry = noted(&request.body(()).unwrap());
+        let mut entry = AccessLogEntry::of(&request.body(()).unwrap());
         let [queued, dequeued] = [2, 252].map(|after| entry.at + Duration::from_millis(after));
         entry.proposed_at = Some((queued, dequeued));
         let line =
@@ -245,13 +240,17 @@ mod tests {
         // An id may contain any bytes and have any length.
         let id = HeaderValue::from_bytes(&[b"\xff\t", &b"x".repeat(10_000)[..]].concat()).unwrap();
         let request = Request::get("/leader").header("x-request-id", id).body(()).unwrap();
-        let line = SlowRequestLine { entry: &noted(&request), took: Duration::ZERO, suppressed: 0 };
+        let line = SlowRequestLine {
+            entry: &AccessLogEntry::of(&request),
+            took: Duration::ZERO,
+            suppressed: 0,
+        };
         let id = format!("\u{fffd}\\t{}...", "x".repeat(ID_CHARS - 2));
         assert_eq!(
             line.to_string(),
             format!("slow request: GET /leader took 0 ms; request id {id}")
         );
-        let entry = noted(&Request::get("/leader").body(()).unwrap());
+        let entry = AccessLogEntry::of(&Request::get("/leader").body(()).unwrap());
         let line =
             SlowRequestLine { entry: &entry, took: Duration::from_millis(312), suppressed: 7 };
         let line = line.to_string();
@@ -268,7 +267,10 @@ mod tests {
             ("/v3/kv/put", "/v3"),
             ("/canary", "other"),
         ] {
-            assert_eq!(ROUTES[noted(&Request::get(path).body(()).unwrap()).route], route);
+            assert_eq!(
+                ROUTES[AccessLogEntry::of(&Request::get(path).body(()).unwrap()).route],
+                route
+            );
         }
     }
 }

@@ -13,7 +13,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 
-use super::clients::Clients;
+use super::clients::{Clients, Service};
+use super::dispatch::respond;
 use super::http::idempotency::RequestIdUse;
 use crate::node::Node;
 use crate::util::accept::accept_next;
@@ -34,8 +35,12 @@ pub async fn serve_admin_socket(listener: UnixListener, node: Node, request_id_u
         };
         let clients = clients.clone();
         let answer = move |request: Request<Incoming>| {
-            let answer = clients.clone().answer(request);
-            async move { Ok::<_, Infallible>(answer.await) }
+            let clients = clients.clone();
+            async move {
+                let result =
+                    respond(&clients, Service::Full, &clients.new_connection(), request).await;
+                Ok::<_, Infallible>(result.response().await)
+            }
         };
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new());

@@ -4,24 +4,20 @@
 //! limits, and permissions.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::sync::Arc;
 
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use tokio::sync::Notify;
 
 use super::access_log::AccessLogEntry;
 use super::clients::Clients;
-use super::http::body::read_message;
-use super::http::call_counter::CallCounter;
+use super::http::body;
+use super::http::connection_state::ConnectionState;
 use super::http::grpc::{self, Code, Failure, GrpcBody};
-use super::http::headers::Headers;
 use super::http::http2::serve_http2;
-use super::http::http2_stream::Http2Stream;
-use super::http::unsent::{AbortableConnection, Transport};
+use super::http::socket::Socket;
 use super::v3::{self, Call, Protobuf, StreamSettings};
 use crate::node::Shutdown;
 
@@ -41,31 +37,28 @@ const CROSS_SITE: Failure = Failure(
 /// Serves an HTTP/2 connection until it ends.
 pub(super) async fn serve_calls(
     clients: Clients,
-    stream: Http2Stream,
+    socket: Socket,
     shutdown: Shutdown,
     expired: impl Future<Output = ()>,
 ) {
-    let aborted = Arc::<Notify>::default();
-    let connection = AbortableConnection::new(Transport::Http2(Arc::clone(&aborted)));
-    let calls = CallCounter::default();
-    let full_flag = clients.full_flag();
-    let idle = calls.clone().until_idle(move || full_flag.is_full());
+    let (state, full_flag) = (clients.new_connection(), clients.port.full_flag.clone());
+    let connection = Arc::clone(&state);
     let answer = move |request: Request<Incoming>| {
-        let (clients, connection) = (clients.clone(), connection.clone());
-        let call = calls.begin();
+        let (clients, connection) = (clients.clone(), Arc::clone(&connection));
+        let call = connection.begin_request();
         // Boxed, since hyper and tokio would copy its few KiB five times to start its task.
         Box::pin(async move {
             let response = answer(clients, connection, request).await;
             Ok::<_, Infallible>(response.map(|body| body.of_call(call)))
         })
     };
-    serve_http2(stream, service_fn(answer), shutdown, idle, expired, aborted).await;
+    serve_http2(socket, &state, &full_flag, service_fn(answer), shutdown, expired).await;
 }
 
 /// Answers a call.
 async fn answer(
     clients: Clients,
-    connection: AbortableConnection,
+    connection: Arc<ConnectionState>,
     mut request: Request<Incoming>,
 ) -> Response<GrpcBody> {
     // HTTP/2 has the host in the URI, maybe after a user name (`http::scheme_in_host`).
@@ -73,18 +66,18 @@ async fn answer(
     if let Some(Ok(host)) = authority.map(HeaderValue::try_from) {
         request.headers_mut().entry(header::HOST).or_insert(host);
     }
-    let mut entry = AccessLogEntry::of(&request, Headers::of(request.headers()));
+    let mut entry = AccessLogEntry::of(&request);
     let response = match call(&clients, connection, request, &mut entry).await {
         Ok(response) => response,
         Err(failure) => grpc::failed(failure),
     };
-    clients.note_answer(&entry, grpc::http_status(&response));
+    clients.port.access_log.note(&entry, grpc::http_status(&response));
     response
 }
 
 async fn call(
     clients: &Clients,
-    connection: AbortableConnection,
+    connection: Arc<ConnectionState>,
     request: Request<Incoming>,
     entry: &mut AccessLogEntry,
 ) -> Result<Response<GrpcBody>, Failure> {
@@ -93,8 +86,7 @@ async fn call(
     if !content_type.is_some_and(|it| it.starts_with(grpc::GRPC.as_bytes())) {
         return Ok(grpc::not_grpc());
     }
-    let checked = clients.check_origin(request.method(), Headers::of(headers));
-    checked.map_err(|_| CROSS_SITE)?;
+    clients.port.config.same_origin.check(&request).map_err(|_| CROSS_SITE)?;
     let limit = grpc::time_limit(headers);
     let shown = v3::credentials(request.uri().path(), headers);
     let client = clients.admit(shown.as_deref(), false, true).await?;
@@ -108,8 +100,8 @@ async fn call(
         Ok(response) => return Ok(response),
         Err(body) => body,
     };
-    let body = read_message(&mut body, MESSAGE_BYTES).await;
-    let (body, _memory) = body.ok_or(TOO_LARGE)?;
+    let body = body::read(&mut body, MESSAGE_BYTES, &connection).await;
+    let (body, _memory) = body.map_err(|_| TOO_LARGE)?;
     entry.may_wait = v3::may_wait(path);
     let call = Call { client: &client, body, limit, form: Protobuf { connection } };
     let response = v3::route(path, call).await;

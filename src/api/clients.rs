@@ -18,33 +18,27 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::Either;
-use hyper::body::Incoming;
+use hyper::Request;
 use hyper::header::HeaderValue;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::access_log::{AccessLog, AccessLogEntry};
+use super::access_log::AccessLog;
 use super::calls::serve_calls;
 use super::dispatch::{is_monitoring, respond};
-use super::http::answer::Body;
-use super::http::connection::connection;
 use super::http::connection_budget::ConnectionBudget;
+use super::http::connection_state::ConnectionState;
 use super::http::error_code::ErrorCode;
 use super::http::full_flag::FullFlag;
 use super::http::grpc::Failure;
-use super::http::handler_allocation::{HandlerAllocation, HandlerResult};
-use super::http::headers::Headers;
-use super::http::http2_stream::Http2Stream;
+use super::http::http1::Http1;
 use super::http::idempotency::RequestIdUse;
+use super::http::memory_budget::MemoryBudget;
 use super::http::problem::Problem;
-use super::http::protocol_detection::{HANDSHAKE, USE_TLS, first_byte, refuse};
-use super::http::request_guard::RequestGuard;
-use super::http::same_origin::{AllowedHost, AllowedOrigin, SameOrigin};
-use super::http::socket::Socket;
+use super::http::protocol_detection::{HANDSHAKE, close_with, first_byte, raw_error};
+use super::http::same_origin::SameOrigin;
+use super::http::socket::{Socket, Wire};
 use super::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
 use super::reserve_slots::ReserveSlots;
 use super::v3;
@@ -170,7 +164,8 @@ pub(super) struct Port {
     /// The port whose clients ask for the version of etcd.
     for_etcd: Option<u16>,
     pub(super) cluster: HeaderValue,
-    full_flag: FullFlag,
+    /// Set while all regular slots are taken.
+    pub(super) full_flag: FullFlag,
     address_limits: AddressLimits,
     rates: Option<RequestRates>,
     pub(super) access_log: AccessLog,
@@ -193,6 +188,8 @@ pub struct ClientPort {
     pub has_page: bool,
     /// The use of `X-Request-Id` in writes.
     pub request_id_use: RequestIdUse,
+    /// The memory for requests and responses, which the clones of this configuration share.
+    pub memory: MemoryBudget,
 }
 
 impl Default for ClientPort {
@@ -205,6 +202,7 @@ impl Default for ClientPort {
             watch_progress_interval: Duration::from_mins(10),
             has_page: false,
             request_id_use: RequestIdUse::default(),
+            memory: MemoryBudget::default(),
         }
     }
 }
@@ -251,12 +249,9 @@ impl Clients {
         Self { visitor, ..self }
     }
 
-    /// Answers one request.
-    pub(super) async fn answer(self, request: Request<Incoming>) -> Response<Body> {
-        match respond(self, Service::Full, Arc::default(), request).await {
-            HandlerResult::Ready(answer) => answer,
-            HandlerResult::Deferred(answer) => answer.await,
-        }
+    /// Returns the state for a new connection.
+    pub(super) fn new_connection(&self) -> Arc<ConnectionState> {
+        ConnectionState::new(self.port.config.memory.clone())
     }
 
     /// Serves a connection until it ends, or until `evicted` completes before a request has
@@ -282,7 +277,7 @@ impl Clients {
         match self.port.config.tls.clone() {
             None => Either::Left(self.serve_http(
                 service,
-                Socket::Plain(stream),
+                Socket::new(Wire::Plain(stream)),
                 shutdown,
                 evicted,
                 pending(),
@@ -317,9 +312,8 @@ impl Clients {
                 }
                 let expired = until_expired(session);
                 if socket.has_http2() {
-                    let stream = Http2Stream::new(socket, Vec::new());
                     if service == Service::Full {
-                        Box::pin(serve_calls(self, stream, shutdown, expired)).await;
+                        Box::pin(serve_calls(self, socket, shutdown, expired)).await;
                     }
                     return;
                 }
@@ -330,32 +324,22 @@ impl Clients {
         }
     }
 
-    fn serve_http<G: Future<Output = ()>, V: Future<Output = ()>>(
+    async fn serve_http(
         self,
         service: Service,
         socket: Socket,
         shutdown: Shutdown,
-        evicted: G,
-        expired: V,
-    ) -> impl Future<Output = ()> + use<G, V> {
-        let address_flag = self.counted.as_ref().map(|counted| counted.full_flag.clone());
-        let guard = RequestGuard::new(socket, self.port.full_flag.clone())
-            .with_address_flag(address_flag)
-            .with_http2(service == Service::Full);
-        let (state, allocation) = (guard.state(), HandlerAllocation::default());
-        let for_calls = (service == Service::Full).then(|| (self.clone(), shutdown.clone()));
-        let respond = move |request: Request<Incoming>| {
-            allocation.answer(|| respond(self.clone(), service, Arc::clone(&state), request))
-        };
-        let served = connection(guard, service_fn(respond), shutdown, evicted, expired);
-        // An async block that awaits `served` would have space for it twice.
-        served.then(async move |stream| {
-            if let Some(stream) = stream
-                && let Some((clients, shutdown)) = for_calls
-            {
-                Box::pin(serve_calls(clients, stream, shutdown, pending())).await;
-            }
-        })
+        evicted: impl Future<Output = ()>,
+        expired: impl Future<Output = ()>,
+    ) {
+        let of_address = self.counted.as_ref().map(|counted| counted.full_flag.clone());
+        let full_flags = of_address.into_iter().chain([self.port.full_flag.clone()]).collect();
+        let (state, accepts_http2) = (self.new_connection(), service == Service::Full);
+        let http1 = Http1 { socket, state: Arc::clone(&state), full_flags, accepts_http2 };
+        let handler = |request| respond(&self, service, &state, request);
+        if let Some(socket) = http1.serve(handler, shutdown.clone(), evicted, expired).await {
+            Box::pin(serve_calls(self, socket, shutdown, pending())).await;
+        }
     }
 
     /// Authenticates a client by the credentials that it shows, and counts its request. Without valid
@@ -388,25 +372,6 @@ impl Clients {
             }
         }
         Ok(node.client(principal).at_address(visitor.address))
-    }
-
-    /// Returns whether other clients wait for a slot.
-    pub(super) fn full_flag(&self) -> FullFlag {
-        self.port.full_flag.clone()
-    }
-
-    /// Checks the host and the origin of a request.
-    pub(super) fn check_origin(
-        &self,
-        method: &Method,
-        headers: Headers<'_>,
-    ) -> Result<Option<AllowedOrigin>, Problem> {
-        self.port.config.same_origin.check(method, headers, &AllowedHost::new())
-    }
-
-    /// Records an answer in the access log.
-    pub(super) fn note_answer(&self, entry: &AccessLogEntry, status: StatusCode) {
-        self.port.access_log.note(entry, status);
     }
 }
 
@@ -443,16 +408,18 @@ impl From<NotAdmitted> for Problem {
 /// `https://`, and the result is `None`.
 pub(super) async fn accept_tls(
     tls: &ReloadableTls,
-    mut stream: TcpStream,
+    stream: TcpStream,
 ) -> io::Result<Option<(Socket, Option<Session>)>> {
     match first_byte(&stream).await {
         Some(HANDSHAKE) => {
             let (stream, session) = tls.accept(stream).await?;
-            Ok(Some((Socket::Tls(stream), session)))
+            Ok(Some((Socket::new(Wire::Tls(stream)), session)))
         }
         Some(_) => {
             tracing::debug!("plain HTTP request on a port with TLS");
-            refuse(&mut stream, USE_TLS).await.map(|()| None)
+            let refusal = raw_error(ErrorCode::TlsRequired, "This Port Speaks TLS: Use https://");
+            close_with(stream, &refusal).await;
+            Ok(None)
         }
         None => Ok(None),
     }

@@ -1,10 +1,11 @@
 //! Answers a request of a client: its checks, the API that it is for, and the common headers.
 
-use std::future::{pending, ready};
+use std::future::ready;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response};
 
 use super::access_log::AccessLogEntry;
@@ -13,10 +14,9 @@ use super::http::answer::{Answer, Body};
 use super::http::api_request::ApiRequest;
 use super::http::body::skip_rest;
 use super::http::connection_state::ConnectionState;
-use super::http::handler_allocation::HandlerResult;
-use super::http::parked::can_park;
+use super::http::http1::HandlerResult;
 use super::http::problem::Problem;
-use super::http::same_origin::{AllowedOrigin, is_preflight};
+use super::http::same_origin::is_preflight;
 use super::page;
 use super::v1::{self, Reply};
 use super::v3;
@@ -25,66 +25,39 @@ use super::v3;
 const METRICS: &str = "/metrics";
 
 /// Answers a request.
-#[inline(always)]
-#[expect(
-    clippy::inline_always,
-    reason = "otherwise the whole future is copied, with its unused part"
-)]
-pub(super) fn respond(
-    clients: Clients,
-    service: Service,
-    state: Arc<ConnectionState>,
-    request: Request<Incoming>,
-) -> impl Future<Output = HandlerResult> {
-    // Outside the future, which would otherwise have space for the request twice, and copy it.
-    let mut request = ApiRequest::new(request, state, clients.port.config.request_id_use);
-    async move { respond_to(&clients, service, &mut request).await }
-}
-
-async fn respond_to(
+pub(super) async fn respond(
     clients: &Clients,
     service: Service,
-    request: &mut ApiRequest,
+    connection: &Arc<ConnectionState>,
+    http: Request<Incoming>,
 ) -> HandlerResult {
-    let is_limited = service == Service::HealthOnly;
-    let config = &clients.port.config;
-    let headers = request.rare_headers();
-    // The request guard cannot find the end of a chunked body, so no request may follow one.
-    let is_last = is_limited || headers.get(&header::TRANSFER_ENCODING).is_some();
-    let entry = AccessLogEntry::of(request, headers);
-    // With `Expect`, hyper may write `100 Continue` first, so no header lines can be inserted.
-    let connection =
-        headers.get(&header::EXPECT).is_none().then(|| Arc::clone(&request.connection));
-    let port = Arc::clone(&clients.port);
-    let mut framing = Framing { port, connection, is_last, allowed_origin: None, entry };
-    let check_origin =
-        |()| config.same_origin.check(request.method(), headers, &request.connection.allowed_host);
-    let answer = match request.connection.begin_request() {
-        Some(refusal) => Err(refusal.into()),
-        None => match service.permit(request).and_then(check_origin) {
+    let (port, connection) = (&clients.port, Arc::clone(connection));
+    let mut request = ApiRequest { http, connection, request_id_use: port.config.request_id_use };
+    let (is_last, entry) = (service == Service::HealthOnly, AccessLogEntry::of(&request));
+    let mut framing = Framing { is_last, allowed_origin: None, entry };
+    let reply =
+        match service.permit(&request).and_then(|()| port.config.same_origin.check(&request)) {
             Ok(allowed_origin) => {
                 framing.allowed_origin = allowed_origin;
-                route(clients, request, &mut framing).await
+                route(clients, &mut request, &mut framing).await
             }
             Err(problem) => Err(problem),
-        },
-    };
+        };
     if !framing.is_last && !request.body().is_end_stream() {
         // Boxed, since few requests are answered before their body is read.
-        framing.is_last = !Box::pin(skip_rest(request)).await;
+        framing.is_last = !Box::pin(skip_rest(&mut request.http)).await;
     }
-    let answer = match answer {
-        Ok(Reply::Answer(answer)) if answer.lasts() => {
-            return framing.defer(Box::pin(ready(Ok(answer))), request);
-        }
-        Ok(Reply::Answer(answer)) => Ok(answer),
+    let deferred: v1::Deferred = match reply {
+        Ok(Reply::Answer(answer)) if answer.lasts() => Box::pin(ready(Ok(answer))),
         Ok(Reply::Deferred(answer)) => {
             framing.entry.note_watch();
-            return framing.defer(answer, request);
+            answer
         }
-        Err(problem) => Err(problem),
+        Ok(Reply::Answer(answer)) => return HandlerResult::Ready(framing.finish(port, Ok(answer))),
+        Err(problem) => return HandlerResult::Ready(framing.finish(port, Err(problem))),
     };
-    HandlerResult::Ready(framing.respond(answer, request.take_header_map()))
+    let port = Arc::clone(port);
+    HandlerResult::Deferred(Box::pin(deferred.map(move |answer| framing.finish(&port, answer))))
 }
 
 /// Routes an accepted request: CORS preflights, the web page, then the API. Authenticates its user
@@ -106,7 +79,7 @@ async fn route(
         let answer = Box::pin(call_gateway(clients, method, request, &mut framing.entry));
         return answer.await.map(Reply::Answer);
     }
-    let shown = request.rare_headers().get(&header::AUTHORIZATION).map(HeaderValue::as_bytes);
+    let shown = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     let is_health_check = is_health_check(path);
     let is_counted = !is_health_check && path != METRICS;
     let client = clients.admit(shown, is_health_check, is_counted).await?;
@@ -140,42 +113,25 @@ async fn call_gateway(
 
 /// The parts of a response that do not depend on the route.
 struct Framing {
-    port: Arc<Port>,
-    /// The connection, if the response is the next thing that is written to it.
-    connection: Option<Arc<ConnectionState>>,
     /// Whether the connection is closed after the response.
     is_last: bool,
     /// The origin of the web page that may read the response, if it is another one.
-    allowed_origin: Option<AllowedOrigin>,
+    allowed_origin: Option<HeaderValue>,
     entry: AccessLogEntry,
 }
 
 impl Framing {
-    /// Builds a response that may take long, and parks the connection for it if possible.
-    fn defer(mut self, answer: v1::Deferred, request: &ApiRequest) -> HandlerResult {
-        let is_plain = !self.is_last && self.connection.is_some() && can_park(request);
-        let response = Box::pin(async move { self.respond(answer.await, HeaderMap::new()) });
-        if is_plain && request.connection.may_park() {
-            request.connection.park(response);
-            return HandlerResult::Deferred(Box::pin(pending()));
-        }
-        HandlerResult::Deferred(response)
-    }
-
-    /// Builds the response. `headers` is an empty map, which is reused.
-    fn respond(&mut self, answer: Result<Answer, Problem>, headers: HeaderMap) -> Response<Body> {
-        let Port { node, cluster, access_log, .. } = &*self.port;
+    /// Builds the HTTP message, and records it in the access log.
+    fn finish(self, port: &Port, answer: Result<Answer, Problem>) -> Response<Body> {
+        let Port { node, cluster, access_log, .. } = port;
         let mut answer = answer.unwrap_or_else(|problem| problem.explained(node).into_answer());
         if self.is_last {
             answer = answer.closing();
         }
-        if let Some(origin) = self.allowed_origin.take() {
+        if let Some(origin) = self.allowed_origin {
             answer = answer.allow_origin(origin);
         }
-        let response = match &self.connection {
-            Some(connection) => answer.into_response_on(connection, headers, (node, cluster)),
-            None => answer.into_response(node, cluster),
-        };
+        let response = answer.into_http(node, cluster);
         access_log.note(&self.entry, response.status());
         response
     }

@@ -1,9 +1,9 @@
 //! The HTTP API and the ports of a machine.
 //!
 //! ```text
-//! connection ─▶ request guard ─▶ route ─▶ fields, key ─▶ node: propose, read, watch
-//!                   │                         │                    │
-//!                   └─ malformed ─────────────┴─ invalid ──────────┴─▶ answer
+//! socket ─▶ hyper ─▶ request guard ─▶ route ─▶ fields, key ─▶ node: propose, read, watch
+//!             │           │                        │                    │
+//!             └ malformed ┴─ ambiguous ────────────┴─ invalid ──────────┴─▶ answer
 //! ```
 //!
 //! Invalid input is answered here and never reaches the log. An error is a status and one line of
@@ -29,8 +29,8 @@ mod v3;
 
 pub use admin_socket::serve_admin_socket;
 pub use clients::{ClientPort, serve_client_ports, serve_clients};
-pub use http::head::Refusal;
 pub use http::idempotency::RequestIdUse;
+pub use http::memory_budget::MemoryBudget;
 pub use http::same_origin::{Origin, SameOrigin};
 pub use limits::Limits;
 pub use monitoring::{serve_monitoring, serve_page};

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use etcd_log::{ClusterId, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::http::connection::prepare;
-use super::http::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE, first_byte, refuse};
+use super::http::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte};
+use super::http::socket::prepare;
 use super::peer_port::PeerPort;
 use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, Handler, Incoming, Refusal, Request, Response, Stream,
@@ -75,14 +75,17 @@ impl NewMachine {
         self,
         port: &PeerPort,
         slot: &ConnectionSlot,
-        mut stream: TcpStream,
+        stream: TcpStream,
     ) -> io::Result<()> {
         prepare(&stream)?;
         let first = first_byte(&stream).await;
         let lacks_tls = !port.accepts_plain() && first != Some(HANDSHAKE);
         let stream: Box<dyn Stream> = match (first, port.tls()) {
             (None, _) => return Ok(()),
-            (Some(HANDSHAKE), None) => return refuse(&mut stream, &HANDSHAKE_FAILURE).await,
+            (Some(HANDSHAKE), None) => {
+                close_with(stream, &HANDSHAKE_FAILURE).await;
+                return Ok(());
+            }
             (Some(HANDSHAKE), Some(tls)) => tls.accept(stream).await?.0,
             (Some(_), _) => Box::new(stream),
         };

@@ -6,28 +6,25 @@
 //! | machine with TLS | TLS alert | served as the machine that its certificate names | same |
 //! | HTTP client | gets the version | refused, with an explanation | gets the version |
 
-use std::convert::Infallible;
-use std::future::pending;
+use std::future::{pending, ready};
 use std::io;
 use std::sync::Arc;
 
 use etcd_log::{ClusterId, Machine, NodeId};
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming as RequestBody};
-use hyper::service::service_fn;
-use hyper::{Request as HttpRequest, Response as HttpResponse};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::http::connection::{connection, prepare};
+use super::http::answer::Answer;
 use super::http::connection_budget::ConnectionBudget;
-use super::http::error_code::{ErrorCode, X_ETCD_ERROR};
-use super::http::full_flag::FullFlag;
+use super::http::connection_state::ConnectionState;
+use super::http::error_code::ErrorCode;
+use super::http::http1::{HandlerResult, Http1};
+use super::http::memory_budget::MemoryBudget;
+use super::http::problem::Problem;
 use super::http::protocol_detection::{
-    HANDSHAKE, HANDSHAKE_FAILURE, PEERS_ONLY, first_byte, refuse,
+    HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte, raw_error,
 };
-use super::http::request_guard::RequestGuard;
-use super::http::socket::Socket;
+use super::http::socket::{Socket, Wire, prepare};
 use crate::node::{Node, Shutdown};
 use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, Refusal, Request,
@@ -107,7 +104,7 @@ async fn serve_connection(
     port: PeerPort,
     node: Node,
     slot: ConnectionSlot,
-    mut stream: TcpStream,
+    stream: TcpStream,
     mut shutdown: Shutdown,
 ) -> io::Result<()> {
     let first = tokio::select! {
@@ -118,7 +115,10 @@ async fn serve_connection(
     match (first, port.tls()) {
         (None, _) => Ok(()),
         (Some(HANDSHAKE), Some(tls)) => serve_with_tls(tls, &slot, stream, node, shutdown).await,
-        (Some(HANDSHAKE), None) => refuse(&mut stream, &HANDSHAKE_FAILURE).await,
+        (Some(HANDSHAKE), None) => {
+            close_with(stream, &HANDSHAKE_FAILURE).await;
+            Ok(())
+        }
         // Frames begin with `e`, as no HTTP method does.
         (Some(b'e'), _) if port.accepts_plain() => {
             serve_machine(&slot, stream, node, shutdown).await
@@ -128,28 +128,34 @@ async fn serve_connection(
             serve_machine(&slot, stream, handler, shutdown).await
         }
         (Some(_), _) if port.accepts_plain() => {
-            let guard = RequestGuard::new(Socket::Plain(stream), FullFlag::default());
-            let service = service_fn(answer_version);
-            connection(guard, service, shutdown, slot.evicted(), pending()).await;
+            let (socket, state) =
+                (Socket::new(Wire::Plain(stream)), ConnectionState::new(MemoryBudget::of(0)));
+            let http1 = Http1 { socket, state, full_flags: vec![], accepts_http2: false };
+            http1
+                .serve(
+                    |request| ready(answer_version(&request)),
+                    shutdown,
+                    slot.evicted(),
+                    pending(),
+                )
+                .await;
             Ok(())
         }
-        (Some(_), _) => refuse(&mut stream, PEERS_ONLY).await,
+        (Some(_), _) => {
+            let text = "This Port Is For Machines Of The Cluster";
+            close_with(stream, &raw_error(ErrorCode::InvalidRequest, text)).await;
+            Ok(())
+        }
     }
 }
 
 /// Answers HTTP requests with the version.
-async fn answer_version(
-    request: HttpRequest<RequestBody>,
-) -> Result<HttpResponse<Full<Bytes>>, Infallible> {
-    let version = request.uri().path() == "/version";
-    let text = concat!("etcd ", env!("CARGO_PKG_VERSION"), "\n");
-    let body = if version { text } else { "404 page not found\n" };
-    let mut response = HttpResponse::new(Full::from(body));
-    if !version {
-        *response.status_mut() = ErrorCode::UnknownPath.status();
-        response.headers_mut().insert(X_ETCD_ERROR, ErrorCode::UnknownPath.into());
-    }
-    Ok(response)
+fn answer_version<B>(request: &hyper::Request<B>) -> HandlerResult {
+    let answer = match request.uri().path() {
+        "/version" => Answer::text(concat!("etcd ", env!("CARGO_PKG_VERSION"))),
+        _ => Problem::unknown_path().into_answer(),
+    };
+    HandlerResult::Ready(answer.into_http_of(None))
 }
 
 /// Serves a machine with TLS, until its certificate expires or is revoked.

@@ -9,32 +9,28 @@
 //! normally or answered 503. Each connection carries one request, so that the next one reaches the
 //! regular port.
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::Request;
+use futures_util::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
-use hyper::service::service_fn;
+use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::clients::{ClientPort, Clients, Service, accept_tls, certificate_user, until_expired};
 use super::dispatch::respond;
-use super::http::answer::Answer;
-use super::http::connection::connection;
+use super::http::answer::{Answer, Body};
 use super::http::connection_state::ConnectionState;
 use super::http::error_code::ErrorCode;
-use super::http::full_flag::FullFlag;
-use super::http::handler_allocation::HandlerResult;
+use super::http::http1::{HandlerResult, Http1};
+use super::http::memory_budget::MemoryBudget;
 use super::http::problem::Problem;
 use super::http::request::REQUEST_LIMIT;
-use super::http::request_guard::RequestGuard;
-use super::http::socket::Socket;
+use super::http::socket::{Socket, Wire};
 use super::v1;
 use crate::metrics::{Metrics, Readings};
 use crate::node::{Node, Shutdown, Visitor};
@@ -50,7 +46,7 @@ const SLOTS: usize = 64;
 const WAITING: usize = SLOTS / 2;
 
 /// How long a connection may take to send its request.
-const HEAD_LIMIT: Duration = Duration::from_secs(2);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a request waits while the machine joins, which can take hours if the cluster is down.
 const JOINING_LIMIT: Duration = Duration::from_secs(1);
@@ -174,7 +170,7 @@ impl EarlyPort {
         let address = stream.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
         let tls = self.port.as_ref().and_then(|port| port.tls.clone());
         let accepted = match tls {
-            None => Ok(Some((Socket::Plain(stream), None))),
+            None => Ok(Some((Socket::new(Wire::Plain(stream)), None))),
             Some(tls) => accept_tls(&tls, stream).await,
         };
         let (socket, session) = match accepted {
@@ -184,52 +180,39 @@ impl EarlyPort {
         };
         let principal = certificate_user(session.as_ref()).unwrap_or(Principal::Anonymous);
         let visitor = Arc::new(Visitor { address: address.to_canonical(), principal });
-        let guard = RequestGuard::new(socket, FullFlag::default());
-        let (state, observed) = (guard.state(), guard.state());
-        state.forbid_parking();
-        let shutdown = self.startup.shutdown();
-        let answer = service_fn(move |request| {
-            let (early, state, visitor) =
-                (Arc::clone(&self), Arc::clone(&state), Arc::clone(&visitor));
-            async move {
-                let mut response = match early.answer(state, visitor, request).await {
-                    HandlerResult::Ready(response) => response,
-                    HandlerResult::Deferred(response) => response.await,
-                };
+        let memory = self.port.as_ref().map_or_else(|| MemoryBudget::of(0), |it| it.memory.clone());
+        let state = ConnectionState::new(memory);
+        let handler = |request| {
+            self.answer(&state, &visitor, request).map(|mut response| {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
-                Ok::<_, Infallible>(response)
-            }
-        });
-        let evicted = async {
-            tokio::time::sleep(HEAD_LIMIT).await;
-            if observed.has_request() {
-                pending::<()>().await;
-            }
+                HandlerResult::Ready(response)
+            })
         };
-        connection(guard, answer, shutdown, evicted, until_expired(session)).await;
+        let http1 =
+            Http1 { socket, state: Arc::clone(&state), full_flags: vec![], accepts_http2: false };
+        let evicted = tokio::time::sleep(HEADER_TIMEOUT);
+        http1.serve(handler, self.startup.shutdown(), evicted, until_expired(session)).await;
     }
 
     async fn answer(
         &self,
-        state: Arc<ConnectionState>,
-        visitor: Arc<Visitor>,
+        state: &Arc<ConnectionState>,
+        visitor: &Arc<Visitor>,
         request: Request<Incoming>,
-    ) -> HandlerResult {
-        let answer = if let Some(refusal) = state.begin_request() {
-            Problem::from(refusal).into_answer()
-        } else if let Some(answer) = self.health(request.uri().path()) {
+    ) -> Response<Body> {
+        let answer = if let Some(answer) = self.health(request.uri().path()) {
             answer
         } else if let Some(port) = &self.port {
             if let Some(node) = self.node().await {
-                let clients = Clients::new(node, port.clone()).with_visitor(visitor);
-                return respond(clients, Service::Full, state, request).await;
+                let clients = Clients::new(node, port.clone()).with_visitor(Arc::clone(visitor));
+                return respond(&clients, Service::Full, state, request).await.response().await;
             }
             self.unready()
         } else {
             Problem::unknown_path().into_answer()
         };
-        HandlerResult::Ready(answer.into_stateless_response())
+        answer.into_http_of(None)
     }
 
     /// Answers health checks and requests for metrics or the version.

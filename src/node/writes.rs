@@ -82,7 +82,7 @@ impl Client {
     /// # Errors
     ///
     /// If the cluster is overloaded.
-    pub fn admit(&self, bytes: usize, limit: Duration) -> Result<(), Unavailable> {
+    fn admit(&self, bytes: usize, limit: Duration) -> Result<(), Unavailable> {
         if self.principal == Principal::Owner {
             return Ok(());
         }

@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use super::error::{ServeError, system};
 use super::options::Options;
 use super::security::Security;
-use crate::api::{ClientPort, PeerPort, SameOrigin};
+use crate::api::{ClientPort, MemoryBudget, PeerPort, SameOrigin};
 use crate::storage::data_dir::Identity;
 use crate::tls::ReloadableTls;
 use crate::util::error_chain::ErrorChain;
@@ -72,6 +72,7 @@ impl Ports {
             watch_progress_interval,
             has_page,
             request_id_use,
+            memory: MemoryBudget::default(),
         })
     }
 }

@@ -23,5 +23,3 @@ pub(crate) mod rate_limit;
 pub(crate) mod scripts_are_tests;
 pub(crate) mod task;
 pub(crate) mod text_file;
-pub(crate) mod timers;
-pub(crate) mod when_woken;

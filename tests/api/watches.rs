@@ -360,6 +360,9 @@ fn connection_serves_other_requests_between_watches() {
     let put = |value| head("PUT /v1/keys/a") + &format!("Content-Length: 7\r\n\r\nvalue={value}");
     let stream = format!("GET /v1/watch/w?stream=true&index={index}&timeout=0.05");
     let steps = [
+        // These two are parked, since no other request comes before them.
+        (head("GET /v1/watch/w?timeout=0.05") + "\r\n", "204", "x-etcd-event", "\r\n\r\n"),
+        (head(&stream) + "\r\n", "200 OK", "old", "\r\n0\r\n\r\n"),
         (put(1), "200 OK", r#""value":"1""#, "}\n"),
         (head(&format!("GET /v1/watch/w?index={index}")) + "\r\n", "200 OK", "old", "}\n"),
         (put(2), "200 OK", r#""value":"2""#, "}\n"),

@@ -9,18 +9,15 @@ use etcd_log::{EventNumber, Index, LogId, decode_value};
 use etcd_projections::Position;
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
-use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use tokio_stream::Stream;
 
-use super::connection_state::ConnectionState;
 use super::error_code::{ErrorCode, X_ETCD_ERROR};
-use super::same_origin::AllowedOrigin;
-use super::state_headers::{DescribedState, STATE_HEADERS, StateHeaders};
+use super::state_headers::{DescribedState, stateless};
 use crate::node::Node;
 use crate::state::published::Published;
 use crate::util::blocking::{LONG_BYTES, busy};
-use crate::util::lock::lock;
 use crate::util::printable::Printable;
 
 /// A stream of the pieces of a body.
@@ -53,6 +50,7 @@ const FOR_PAGES: HeaderValue = HeaderValue::from_static(
     "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-replayed, x-etcd-ignored, x-etcd-error, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
+const X_ETCD_EVENT: HeaderName = HeaderName::from_static("x-etcd-event");
 const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");
 const X_ETCD_NEXT: HeaderName = HeaderName::from_static("x-etcd-next");
 const X_ETCD_REPLAYED: HeaderName = HeaderName::from_static("x-etcd-replayed");
@@ -66,38 +64,29 @@ pub struct Answer {
     event: Option<EventNumber>,
     /// The state that was read; `None` for the current state.
     read_at: Option<DescribedState>,
-    /// Boxed, because an answer is moved many times on its way.
-    rare: Option<Box<RareHeaders>>,
-}
-
-/// The headers that few answers have.
-#[derive(Default)]
-struct RareHeaders {
-    /// The kind of the error, if it is one.
-    error: Option<ErrorCode>,
     /// The index to report instead of that of the state.
     index: Option<Index>,
-    /// The `start=` of the next part of a listing.
-    next: Option<HeaderValue>,
-    /// The fields of a read that had no effect.
-    ignored: Option<HeaderValue>,
-    extra: Option<(HeaderName, HeaderValue)>,
-    /// The allowed origin that may read the answer.
-    allowed_origin: Option<AllowedOrigin>,
-    closes_connection: bool,
+    /// The headers that few answers have.
+    headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether the body is a stream that may wait long between its pieces.
     lasts: bool,
 }
 
 impl Answer {
     fn new(status: StatusCode, content_type: Option<&'static str>, body: Body) -> Self {
-        Self { status, content_type, body, event: None, read_at: None, rare: None }
+        let (event, read_at, index, headers) = (None, None, None, Vec::new());
+        Self { status, content_type, body, event, read_at, index, headers, lasts: false }
+    }
+
+    /// Creates an answer with status 200 and a complete body.
+    pub(in crate::api) fn whole(content_type: &'static str, body: impl Into<Bytes>) -> Self {
+        Self::new(StatusCode::OK, Some(content_type), Either::Left(Full::new(body.into())))
     }
 
     /// Creates an answer of one line of JSON, and appends the newline.
     pub fn json(mut line: Vec<u8>) -> Self {
         line.push(b'\n');
-        Self::new(StatusCode::OK, Some(JSON), Either::Left(Full::from(line)))
+        Self::whole(JSON, line)
     }
 
     /// Creates an answer of one line of JSON with another status, and appends the newline.
@@ -112,7 +101,7 @@ impl Answer {
 
     /// Creates a text answer without a newline, for programs that use the body as it is.
     pub fn raw_text(text: impl Into<Bytes>) -> Self {
-        Self::new(StatusCode::OK, Some(TEXT), Either::Left(Full::new(text.into())))
+        Self::whole(TEXT, text)
     }
 
     /// Creates an answer of a stored value alone, byte for byte. Browsers show text and save other
@@ -122,33 +111,28 @@ impl Answer {
             Cow::Borrowed(text) => (TEXT, text.to_vec()),
             Cow::Owned(bytes) => (BYTES, bytes),
         });
-        Self::new(StatusCode::OK, Some(kind), Either::Left(Full::from(value)))
+        Self::whole(kind, value)
     }
 
     /// Creates an answer in the Prometheus text format.
     pub fn metrics(text: String) -> Self {
-        Self::new(StatusCode::OK, Some(METRICS), Either::Left(Full::from(text)))
-    }
-
-    /// Creates an answer from a file that is compiled in.
-    pub(in crate::api) fn file(kind: &'static str, text: &'static str) -> Self {
-        Self::new(StatusCode::OK, Some(kind), Either::Left(Full::from(text)))
+        Self::whole(METRICS, text)
     }
 
     /// Creates an answer of several lines, without escaping.
     pub fn lines(lines: String) -> Self {
-        Self::new(StatusCode::OK, Some(TEXT), Either::Left(Full::from(lines)))
+        Self::whole(TEXT, lines)
     }
 
     /// Creates the answer to a request that fails, and appends the newline.
-    pub(super) fn error(code: ErrorCode, line: impl fmt::Display) -> Self {
+    pub(in crate::api) fn error(code: ErrorCode, line: impl fmt::Display) -> Self {
         Self::error_lines(code, one_line(line))
     }
 
     /// Creates the answer of several lines to a request that fails, without escaping.
     pub fn error_lines(code: ErrorCode, lines: String) -> Self {
         Self { status: code.status(), ..Self::lines(lines) }
-            .with_rare(|rare| rare.error = Some(code))
+            .with(X_ETCD_ERROR, HeaderValue::from(code))
     }
 
     /// Creates an empty answer with status 204.
@@ -158,7 +142,7 @@ impl Answer {
 
     /// Creates an answer from JSON that already has its newlines.
     pub fn json_lines(body: Vec<u8>) -> Self {
-        Self::new(StatusCode::OK, Some(JSON), Either::Left(Full::from(body)))
+        Self::whole(JSON, body)
     }
 
     /// Creates an answer of streamed JSON.
@@ -171,23 +155,23 @@ impl Answer {
         let content_type = if server_sent_events { EVENT_STREAM } else { JSON };
         let body = Either::Right(StreamBody::new(pieces));
         let answer = Self::new(StatusCode::OK, Some(content_type), body);
-        let answer = answer.with_rare(|rare| rare.lasts = true);
-        answer.with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
+        Self { lasts: true, ..answer }
+            .with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
     }
 
     /// Returns whether the status is 200.
-    pub(super) fn is_ok(&self) -> bool {
+    pub(in crate::api) fn is_ok(&self) -> bool {
         self.status == StatusCode::OK
     }
 
     /// Replaces the answer by one with status 304 about the same state.
-    pub(super) fn not_modified(self) -> Self {
+    pub(in crate::api) fn not_modified(self) -> Self {
         Self { status: StatusCode::NOT_MODIFIED, read_at: self.read_at, ..Self::empty() }
     }
 
     /// Returns whether the answer is a stream that may wait long between its pieces.
     pub(in crate::api) fn lasts(&self) -> bool {
-        self.rare.as_ref().is_some_and(|rare| rare.lasts)
+        self.lasts
     }
 
     /// Adds the number of the event in the answer, or up to which a watch has read.
@@ -197,7 +181,7 @@ impl Answer {
 
     /// Replaces the reported index. A watch continues after it.
     pub fn with_index(self, index: Index) -> Self {
-        self.with_rare(|rare| rare.index = Some(index))
+        Self { index: Some(index), ..self }
     }
 
     /// Records that the answer was read from `state`.
@@ -207,7 +191,8 @@ impl Answer {
 
     /// Records the position and entry of the state from which the answer was read.
     pub fn read_at(self, position: Position, applied: Option<LogId>) -> Self {
-        Self { read_at: Some(DescribedState::new(position, applied.unwrap_or_default())), ..self }
+        let (Position { index, time, .. }, applied) = (position, applied.unwrap_or_default());
+        Self { read_at: Some(DescribedState { index, time, applied }), ..self }
     }
 
     /// Adds the `start=` of the next part of a listing.
@@ -217,12 +202,12 @@ impl Answer {
     /// If it is not a valid header value.
     pub fn with_next(self, next: Option<&str>) -> Self {
         let next = next.map(|next| HeaderValue::try_from(next).expect("the value is encoded"));
-        self.with_rare(|rare| rare.next = next)
+        self.with(X_ETCD_NEXT, next)
     }
 
     /// Adds the fields of a read that had no effect, if there are any.
     pub(in crate::api) fn with_ignored(self, ignored: Option<HeaderValue>) -> Self {
-        if ignored.is_some() { self.with_rare(|rare| rare.ignored = ignored) } else { self }
+        self.with(X_ETCD_IGNORED, ignored)
     }
 
     /// Marks the answer as that of an earlier request with the same idempotency key.
@@ -230,9 +215,14 @@ impl Answer {
         self.with(X_ETCD_REPLAYED, HeaderValue::from_static("true"))
     }
 
-    /// Adds a header. Only the last one added is kept.
-    pub(in crate::api) fn with(self, name: HeaderName, value: HeaderValue) -> Self {
-        self.with_rare(|rare| rare.extra = Some((name, value)))
+    /// Adds a header, unless its value is `None`.
+    pub(in crate::api) fn with(
+        mut self,
+        name: HeaderName,
+        value: impl Into<Option<HeaderValue>>,
+    ) -> Self {
+        self.headers.extend(value.into().map(|value| (name, value)));
+        self
     }
 
     /// Creates the answer to a CORS preflight request.
@@ -241,124 +231,42 @@ impl Answer {
     }
 
     /// Allows a page of another origin to read the answer.
-    pub(in crate::api) fn allow_origin(self, origin: AllowedOrigin) -> Self {
-        self.with_rare(|rare| rare.allowed_origin = Some(origin))
+    pub(in crate::api) fn allow_origin(self, origin: HeaderValue) -> Self {
+        self.with(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)
+            .with(header::ACCESS_CONTROL_ALLOW_HEADERS, FOR_REQUESTS)
+            .with(header::ACCESS_CONTROL_EXPOSE_HEADERS, FOR_PAGES)
+            .with(header::VARY, HeaderValue::from_static("origin"))
     }
 
     /// Closes the connection after the answer.
     pub fn closing(self) -> Self {
-        self.with_rare(|rare| rare.closes_connection = true)
+        self.with(header::CONNECTION, HeaderValue::from_static("close"))
     }
 
-    /// Builds the response, with headers that describe the state.
-    pub fn into_response(self, node: &Node, cluster: &HeaderValue) -> Response<Body> {
-        let state = self.described_state(node);
-        self.into_response_at(state, cluster)
-    }
-
-    /// Builds the response that hyper writes to a connection next. The headers that describe the state
-    /// may go to the connection as lines instead. `headers` is an empty map, which is reused.
-    pub(in crate::api) fn into_response_on(
-        self,
-        connection: &ConnectionState,
-        mut headers: HeaderMap,
-        (node, cluster): (&Node, &HeaderValue),
-    ) -> Response<Body> {
-        let state_headers = self.state_headers(self.described_state(node), cluster);
-        match lock(&connection.header_lines).begin_response() {
-            Some(lines) => state_headers.write(lines),
-            None => state_headers.insert_into(&mut headers),
+    /// Builds the HTTP message. Its headers describe the state that was read, or else the current one.
+    pub fn into_http(mut self, node: &Node, cluster: &HeaderValue) -> Response<Body> {
+        if self.read_at.is_none() {
+            self = self.read_from(&node.current());
         }
-        if matches!(self.body, Either::Left(_)) {
-            connection.note_answered();
-        }
-        self.into_response_with(headers)
+        self.into_http_of(Some(cluster))
     }
 
-    /// Builds the response of a machine without a state, and omits the headers that describe it.
-    pub(in crate::api) fn into_stateless_response(self) -> Response<Body> {
-        let none = HeaderValue::from_static("");
-        let mut response = self.into_response_of(Position::default(), LogId::default(), &none);
-        for name in STATE_HEADERS {
-            response.headers_mut().remove(name);
-        }
-        response
-    }
-
-    /// Builds the response, with headers for this position and entry.
-    pub fn into_response_of(
-        self,
-        position: Position,
-        applied: LogId,
-        cluster: &HeaderValue,
-    ) -> Response<Body> {
-        self.into_response_at(DescribedState::new(position, applied), cluster)
-    }
-
-    fn into_response_at(self, state: DescribedState, cluster: &HeaderValue) -> Response<Body> {
-        let mut headers = HeaderMap::new();
-        self.state_headers(state, cluster).insert_into(&mut headers);
-        self.into_response_with(headers)
-    }
-
-    /// Returns the state from which the answer was read, or else the current one.
-    fn described_state(&self, node: &Node) -> DescribedState {
-        self.read_at.unwrap_or_else(|| {
-            let now = node.current();
-            DescribedState::new(now.state.position(), now.applied.unwrap_or_default())
-        })
-    }
-
-    fn state_headers<'c>(
-        &self,
-        mut state: DescribedState,
-        cluster: &'c HeaderValue,
-    ) -> StateHeaders<'c> {
-        state.index = self.rare.as_ref().and_then(|rare| rare.index).unwrap_or(state.index);
-        StateHeaders { content_type: self.content_type, state, cluster, event: self.event }
-    }
-
-    /// Builds the response, and adds the headers that only some answers have.
-    fn into_response_with(self, mut headers: HeaderMap) -> Response<Body> {
-        if let Some(rare) = self.rare {
-            rare.insert_into(&mut headers);
-        }
-        let mut response = Response::new(self.body);
-        *response.status_mut() = self.status;
-        *response.headers_mut() = headers;
-        response
-    }
-
-    /// Changes the parts that few answers have.
-    fn with_rare(mut self, change: impl FnOnce(&mut RareHeaders)) -> Self {
-        change(self.rare.get_or_insert_default());
-        self
-    }
-}
-
-impl RareHeaders {
-    fn insert_into(self, headers: &mut HeaderMap) {
-        if let Some(next) = self.next {
-            headers.insert(X_ETCD_NEXT, next);
-        }
-        if let Some(ignored) = self.ignored {
-            headers.insert(X_ETCD_IGNORED, ignored);
-        }
-        if let Some((name, value)) = self.extra {
+    /// Builds the HTTP message. Without a cluster, its headers describe no state.
+    pub fn into_http_of(self, cluster: Option<&HeaderValue>) -> Response<Body> {
+        let mut headers = match self.read_at.zip(cluster) {
+            Some((state, cluster)) => {
+                let index = self.index.unwrap_or(state.index);
+                DescribedState { index, ..state }.headers(self.content_type, cluster)
+            }
+            None => stateless(self.content_type),
+        };
+        let event = self.event.map(|event| (X_ETCD_EVENT, event.0.into()));
+        for (name, value) in event.into_iter().chain(self.headers) {
             headers.insert(name, value);
         }
-        if let Some(code) = self.error {
-            headers.insert(X_ETCD_ERROR, code.into());
-        }
-        if let Some(allowed_origin) = self.allowed_origin {
-            headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, *allowed_origin);
-            headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, FOR_REQUESTS);
-            headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, FOR_PAGES);
-            headers.insert(header::VARY, HeaderValue::from_static("origin"));
-        }
-        if self.closes_connection {
-            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
+        let mut response = Response::new(self.body);
+        (*response.status_mut(), *response.headers_mut()) = (self.status, headers);
+        response
     }
 }
 

@@ -100,8 +100,6 @@ codes! {
     TooManyTries = "too-many-tries", TOO_MANY_REQUESTS;
     /// The client exceeds its rate of requests.
     TooManyRequests = "too-many-requests", TOO_MANY_REQUESTS;
-    /// The head of the request exceeds the limit.
-    HeadTooLarge = "head-too-large", REQUEST_HEADER_FIELDS_TOO_LARGE;
     /// The machine cannot read or write its files.
     Internal = "internal", INTERNAL_SERVER_ERROR;
     /// There is no leader.
@@ -118,8 +116,6 @@ codes! {
     NotReady = "not-ready", SERVICE_UNAVAILABLE;
     /// The write may or may not have happened.
     OutcomeUnknown = "outcome-unknown", GATEWAY_TIMEOUT;
-    /// The version of HTTP is not supported.
-    UnsupportedVersion = "unsupported-version", HTTP_VERSION_NOT_SUPPORTED;
     /// The disk is nearly full.
     DiskFull = "disk-full", INSUFFICIENT_STORAGE;
     /// The write would exceed a quota.

@@ -12,8 +12,8 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::call_counter::CountedCall;
-use super::unsent::{AbortableConnection, Unsent};
+use super::connection_state::{ConnectionState, InProgress};
+use super::slow_readers::{PIECE_BYTES, PIECE_TIMEOUT, Unsent};
 use crate::node::ReadPermit;
 use crate::util::task;
 
@@ -53,8 +53,11 @@ const MOST_READS: usize = 200_000;
 /// The longest time limit of a call.
 const LONGEST: Duration = Duration::from_hours(24);
 
-/// The size of the pieces in which an answer is sent. Only a few wait to be read.
-const PIECE_BYTES: usize = 64 << 10;
+/// How long a message of a stream may wait to be read. A client may be busy with the last one.
+const MESSAGE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// How long the only message of an answer may wait for memory.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest piece that h2 copies into its buffer. After a larger one, the trailers need a system
 /// call and a packet of their own.
@@ -111,7 +114,7 @@ pub(in crate::api) type SentAnswers<M> = ReceiverStream<Result<(M, Option<Unsent
 /// Takes the answers of a stream. It holds only one, so that a slow client delays those that follow.
 pub(in crate::api) struct Answers<M> {
     sender: mpsc::Sender<Result<(M, Option<Unsent>), Failure>>,
-    connection: AbortableConnection,
+    connection: Arc<ConnectionState>,
 }
 
 impl<M> Answers<M> {
@@ -123,7 +126,7 @@ impl<M> Answers<M> {
     /// Makes an answer of about this size when there is memory for it, and sends it.
     pub(in crate::api) async fn send_large(&self, bytes: usize, make: impl FnOnce() -> M) -> bool {
         let unsent = tokio::select! {
-            unsent = Unsent::reserve_message(bytes, &self.connection) => unsent,
+            unsent = Unsent::reserve(bytes, None, &self.connection, MESSAGE_TIMEOUT) => unsent,
             () = self.closed() => return false,
         };
         self.sender.send(Ok((make(), unsent))).await.is_ok()
@@ -240,7 +243,7 @@ pub(in crate::api) fn answer_stream<M: Message + 'static>(
 
 /// Returns the messages that a task sends, until it ends. Its failure is the last one.
 pub(in crate::api) fn answers<M, F>(
-    connection: AbortableConnection,
+    connection: Arc<ConnectionState>,
     serve: impl FnOnce(Answers<M>) -> F,
 ) -> SentAnswers<M>
 where
@@ -280,9 +283,10 @@ pub(in crate::api) fn time_limit(headers: &HeaderMap) -> Option<Duration> {
 pub(in crate::api) async fn answer(
     message: &impl Message,
     permit: Option<ReadPermit>,
-    connection: &AbortableConnection,
+    connection: &Arc<ConnectionState>,
 ) -> Response<GrpcBody> {
-    let Ok(unsent) = Unsent::reserve(message.encoded_len(), permit, connection).await else {
+    let unsent = Unsent::reserve(message.encoded_len(), permit, connection, PIECE_TIMEOUT);
+    let Ok(unsent) = tokio::time::timeout(MEMORY_TIMEOUT, unsent).await else {
         return failed(BUSY);
     };
     let Some(rest) = framed(message) else { return failed(TOO_LARGE) };
@@ -349,7 +353,7 @@ pub(in crate::api) struct GrpcBody {
     unsent: Option<Unsent>,
     messages: Option<Messages>,
     /// Counts the call until its answer was sent.
-    _call: Option<CountedCall>,
+    _call: Option<InProgress>,
 }
 
 /// The messages of a stream, with their frames.
@@ -357,7 +361,7 @@ type Messages = Pin<Box<dyn Stream<Item = Result<(Bytes, Option<Unsent>), Failur
 
 impl GrpcBody {
     /// Counts a call until this was sent.
-    pub(in crate::api) fn of_call(self, call: CountedCall) -> Self {
+    pub(in crate::api) fn of_call(self, call: InProgress) -> Self {
         Self { _call: Some(call), ..self }
     }
 }

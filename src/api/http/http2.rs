@@ -3,21 +3,21 @@
 //! Its limits are those of a client that multiplexes everything: a single connection can have
 //! thousands of watches, and cancels calls all the time.
 
-use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::HttpService;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::sync::Notify;
 
-use super::connection::prepare;
+use super::connection_state::ConnectionState;
+use super::full_flag::FullFlag;
 use super::grpc::GrpcBody;
-use super::head::HEAD_BYTES;
-use super::http2_stream::Http2Stream;
+use super::monitor::CHECK_INTERVAL;
+use super::request_guard::MAX_HEADER_BYTES;
+use super::scheme_in_host::FirstRequest;
+use super::socket::Socket;
 use crate::node::Shutdown;
 
 /// The maximum number of concurrent calls on one connection.
@@ -41,23 +41,25 @@ const CONNECTION_WINDOW: u32 = CALL_WINDOW / 8 * 512;
 /// The interval of pings, which detect a client that has disappeared.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Serves a connection until it ends, the machine closes, it is `idle`, `expired` completes, or
-/// `aborted` is notified.
+/// How many checks in a row a connection may have no calls before it has had one, or while other clients
+/// wait for its slot.
+const IDLE_CHECKS: u32 = 3;
+
+/// Serves a connection until it ends, is idle or aborted, the machine closes, or the credentials of the
+/// client have `expired`.
 pub(in crate::api) async fn serve_http2<S>(
-    stream: Http2Stream,
+    socket: Socket,
+    state: &ConnectionState,
+    full_flag: &FullFlag,
     service: S,
     mut shutdown: Shutdown,
-    idle: impl Future<Output = ()>,
     expired: impl Future<Output = ()>,
-    aborted: Arc<Notify>,
 ) where
     S: HttpService<Incoming, ResBody = GrpcBody> + 'static,
     S::Future: Send + 'static,
     S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    if let Err(error) = prepare(stream.tcp()) {
-        return tracing::debug!("connection lost: {error}");
-    }
+    socket.state().http2 = Some(FirstRequest::default());
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -67,23 +69,33 @@ pub(in crate::api) async fn serve_http2<S>(
         .max_concurrent_streams(MAX_CALLS)
         .max_pending_accept_reset_streams(MAX_CANCELLED)
         .max_local_error_reset_streams(MAX_RESET)
-        .max_header_list_size(u32::try_from(HEAD_BYTES).unwrap_or(u32::MAX))
+        .max_header_list_size(u32::try_from(MAX_HEADER_BYTES).unwrap_or(u32::MAX))
         .keep_alive_interval(PING_INTERVAL);
-    let mut served = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut served = pin!(builder.serve_connection(TokioIo::new(socket), service));
     let ended = tokio::select! {
         ended = served.as_mut() => ended,
         () = shutdown.begun() => {
             served.as_mut().graceful_shutdown();
             served.await
         }
-        () = idle => {
+        () = until_idle(state, full_flag) => {
             served.as_mut().graceful_shutdown();
             served.await
         }
         () = expired => return tracing::debug!("closing connection: the client's certificate is no longer accepted"),
-        () = aborted.notified() => return tracing::debug!("closing connection: the client does not read its answers"),
+        () = state.aborted() => return tracing::debug!("closing connection: the client does not read its answers"),
     };
     if let Err(error) = ended {
         tracing::debug!("connection closed: {error}");
+    }
+}
+
+/// Waits until the connection has had no calls for a while, and its slot is needed.
+async fn until_idle(state: &ConnectionState, full_flag: &FullFlag) {
+    let (mut calls, mut checks) = (0, 0);
+    while checks < IDLE_CHECKS || (calls > 0 && !full_flag.is_full()) {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        checks = if state.is_idle() && state.requests() == calls { checks + 1 } else { 0 };
+        calls = state.requests();
     }
 }

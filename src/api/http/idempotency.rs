@@ -40,14 +40,11 @@ pub enum RequestIdUse {
 ///
 /// If there are several, or it is malformed.
 pub(in crate::api) fn idempotency_key(request: &ApiRequest) -> Result<Option<RequestId>, Problem> {
-    let is_in_use = request.request_id_use == RequestIdUse::Idempotency;
-    if !is_in_use && request.rare_headers().get(&IDEMPOTENCY_KEY).is_none() {
-        return Ok(None);
-    }
     let mut keys = request.headers().get_all(IDEMPOTENCY_KEY).iter();
     match (keys.next(), keys.next()) {
         (Some(key), None) => parse(key.as_bytes().trim_ascii()).map(Some),
         (Some(_), Some(_)) => Err(Problem::invalid("Idempotency-Key Must Be Sent Once")),
+        (None, _) if request.request_id_use == RequestIdUse::Logs => Ok(None),
         (None, _) => request_id(request.headers()),
     }
 }

@@ -1,7 +1,7 @@
 //! Writes the response to a watch while its connection is parked (`http1`).
 //!
-//! Only plain cases are parked: HTTP/1.1, any method but HEAD, and a client that wants to keep the
-//! connection. So a response needs little framing: its length, or chunks.
+//! Only plain cases are parked: HTTP/1.1, any method but HEAD, no `Expect`, and a client that wants to keep
+//! the connection. So a response needs little framing: its length, or chunks.
 
 use std::fmt::{self, Write as _};
 use std::io::{self, IoSlice};
@@ -18,7 +18,10 @@ use hyper::{Method, Request, Response, StatusCode, Version};
 use tokio::io::AsyncWrite;
 
 use super::answer::Body;
-use super::handler_allocation::Deferred;
+use super::connection_state::InProgress;
+
+/// A response that is not ready yet. It does not borrow from the request handler.
+pub(in crate::api) type Deferred = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 /// From this size on, no further pieces are added to a write.
 const WRITE_BYTES: usize = 16 << 10;
@@ -26,31 +29,33 @@ const WRITE_BYTES: usize = 16 << 10;
 /// The size of the largest piece that is copied into a write.
 const COPIED_BYTES: usize = 4 << 10;
 
-/// Enough memory for most heads, and for what surrounds a chunk.
+/// Enough memory for most headers, and for what surrounds a chunk.
 const FRAME_BYTES: usize = 512;
 
-const LINE_END: &[u8] = b"\r\n";
+const CRLF: &[u8] = b"\r\n";
 
 /// Returns whether the response to a request can be written here.
-pub(in crate::api) fn can_park<B>(request: &Request<B>) -> bool {
+pub(super) fn can_park<B>(request: &Request<B>) -> bool {
     let mut connection = request.headers().get_all(header::CONNECTION).iter();
     request.version() == Version::HTTP_11
         && request.method() != Method::HEAD
+        && !request.headers().contains_key(header::EXPECT)
         && connection.all(|value| value.as_bytes().eq_ignore_ascii_case(b"keep-alive"))
 }
 
 /// A response that is awaited or being written.
 pub(super) struct ParkedResponse {
     /// The current write. It has no memory while the response waits.
-    unsent: Unsent,
+    unsent: PendingWrite,
     rest: Rest,
     /// Whether the connection is closed after the response.
     pub(super) is_last: bool,
+    _request: InProgress,
 }
 
 /// The parts of a write, in their order.
 #[derive(Default)]
-struct Unsent {
+struct PendingWrite {
     text: BytesMut,
     /// A piece that is not copied, since thousands of watches may share it.
     large: Bytes,
@@ -65,8 +70,13 @@ enum Rest {
 }
 
 impl ParkedResponse {
-    pub(super) fn new(response: Deferred) -> Self {
-        Self { unsent: Unsent::default(), rest: Rest::Response(response), is_last: false }
+    pub(super) fn new(response: Deferred, request: InProgress, is_last: bool) -> Self {
+        Self {
+            unsent: PendingWrite::default(),
+            rest: Rest::Response(response),
+            is_last,
+            _request: request,
+        }
     }
 
     /// Writes the response. The next piece of a stream is only requested when the socket has taken the
@@ -81,7 +91,6 @@ impl ParkedResponse {
                 !self.unsent.bytes().has_remaining() && self.poll_fill(cx)?.is_pending();
             ready!(self.unsent.poll_write(socket.as_mut(), cx))?;
             if is_waiting || matches!(self.rest, Rest::Nothing) {
-                // The guard also detects here that the client has disconnected.
                 ready!(socket.poll_flush(cx))?;
                 return if is_waiting { Poll::Pending } else { Poll::Ready(Ok(())) };
             }
@@ -100,7 +109,7 @@ impl ParkedResponse {
                     }
                     // The API sends this header only to close a connection.
                     self.is_last = headers.contains_key(header::CONNECTION);
-                    self.unsent.add_head(&response);
+                    self.unsent.add_headers(&response);
                     self.rest = Rest::Body(response.into_body());
                 }
                 Rest::Body(body) => {
@@ -120,17 +129,17 @@ impl ParkedResponse {
     }
 }
 
-impl Unsent {
+impl PendingWrite {
     fn bytes(&mut self) -> impl Buf {
         (&mut self.text).chain(&mut self.large).chain(&mut self.after_large)
     }
 
-    fn add_head(&mut self, response: &Response<Body>) {
+    fn add_headers(&mut self, response: &Response<Body>) {
         let status = response.status();
         self.text.reserve(FRAME_BYTES);
         self.add_line(format_args!("HTTP/1.1 {status}"));
         for (name, value) in response.headers() {
-            for part in [name.as_ref(), &b": "[..], value.as_bytes(), LINE_END] {
+            for part in [name.as_ref(), &b": "[..], value.as_bytes(), CRLF] {
                 self.text.put_slice(part);
             }
         }
@@ -142,7 +151,7 @@ impl Unsent {
             Either::Right(_) => self.text.put_slice(b"transfer-encoding: chunked\r\n"),
         }
         self.add_line(format_args!("date: {}", HttpDate::from(SystemTime::now())));
-        self.text.put_slice(LINE_END);
+        self.text.put_slice(CRLF);
     }
 
     fn add_piece(&mut self, piece: Bytes, is_chunked: bool) {
@@ -151,7 +160,7 @@ impl Unsent {
         let end = if is_chunked && !piece.is_empty() {
             self.text.reserve(if is_large { 0 } else { piece.len() } + FRAME_BYTES);
             self.add_line(format_args!("{:X}", piece.len()));
-            LINE_END
+            CRLF
         } else {
             &[]
         };
@@ -164,7 +173,7 @@ impl Unsent {
 
     fn add_line(&mut self, line: fmt::Arguments<'_>) {
         self.text.write_fmt(line).expect("writing to memory cannot fail");
-        self.text.put_slice(LINE_END);
+        self.text.put_slice(CRLF);
     }
 
     /// Writes everything, and frees its memory.
@@ -200,7 +209,14 @@ mod tests {
 
     use super::*;
     use crate::api::http::answer::{Pieces, TruncatedBody};
+    use crate::api::http::connection_state::ConnectionState;
+    use crate::api::http::memory_budget::MemoryBudget;
     use crate::util::limit;
+
+    fn park(response: Response<Body>) -> ParkedResponse {
+        let request = ConnectionState::new(MemoryBudget::of(0)).begin_request();
+        ParkedResponse::new(Box::pin(async { response }), request, false)
+    }
 
     fn whole(status: StatusCode, text: &'static str) -> Response<Body> {
         let response = Response::builder().status(status).header("retry-after", "1");
@@ -228,7 +244,7 @@ mod tests {
     /// Writes a response to a socket that takes a few bytes at a time.
     async fn parked(response: Response<Body>) -> (io::Result<()>, String) {
         let (client, mut server) = duplex(7);
-        let mut response = ParkedResponse::new(Box::pin(async { response }));
+        let mut response = park(response);
         let writing =
             std::future::poll_fn(move |cx| response.poll_write(Pin::new(&mut server), cx));
         let writing = tokio::spawn(writing);
@@ -276,7 +292,7 @@ mod tests {
         limit::begin();
         let ((_client, mut server), piece) = (duplex(1024), Bytes::from(vec![0; 1 << 20]));
         let whole = Response::new(Either::Left(Full::new(piece.clone())));
-        let mut response = ParkedResponse::new(Box::pin(async { whole }));
+        let mut response = park(whole);
         let mut cx = Context::from_waker(Waker::noop());
         assert!(response.poll_write(Pin::new(&mut server), &mut cx).is_pending());
         assert!(!piece.is_unique() && response.unsent.text.capacity() <= FRAME_BYTES);
@@ -290,5 +306,6 @@ mod tests {
         assert!(!parks(Request::get("/").header("connection", "keep-alive, close")));
         assert!(!parks(Request::get("/").version(Version::HTTP_10)));
         assert!(!parks(Request::head("/")));
+        assert!(!parks(Request::post("/").header("expect", "100-continue")));
     }
 }

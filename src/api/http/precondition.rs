@@ -48,12 +48,8 @@ impl Precondition {
     /// # Errors
     ///
     /// If the body is only a part of a value, or if a condition could be misunderstood.
-    #[inline]
     pub(in crate::api) fn of_write(request: &ApiRequest) -> Result<Option<Self>, Problem> {
-        if request.has_rare_headers() { Self::parse(request.headers()) } else { Ok(None) }
-    }
-
-    fn parse(headers: &HeaderMap) -> Result<Option<Self>, Problem> {
+        let headers = request.headers();
         if headers.contains_key(header::CONTENT_RANGE) {
             return Err(Problem::invalid(PARTIAL));
         }

@@ -12,8 +12,8 @@ use etcd_projections::{Denied, Permission, Rejection, later};
 use hyper::header::{self, HeaderName, HeaderValue};
 
 use super::answer::Answer;
+use super::body::BodyError;
 use super::error_code::ErrorCode;
-use super::head::Refusal;
 use crate::node::{Cursor, Node, PastError, PointInTime, ReadError, Unavailable, WriteError};
 use crate::security::LoginError;
 
@@ -253,27 +253,16 @@ pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
     }
 }
 
-impl From<Refusal> for Problem {
-    fn from(refusal: Refusal) -> Self {
-        let bad = ErrorCode::InvalidRequest;
-        let (code, text) = match refusal {
-            Refusal::Malformed => (bad, "Malformed Request"),
-            Refusal::Host => (bad, "One Host Header Required"),
-            Refusal::BareLineFeed => (bad, "Header Lines Must End With CR LF"),
-            Refusal::Length => (bad, "Content-Length Must Be One Number"),
-            Refusal::Coding => (bad, "Transfer-Encoding Must Be chunked, And Requires HTTP/1.1"),
-            Refusal::LengthAndCoding => {
-                (bad, "Content-Length And Transfer-Encoding Cannot Be Combined")
+impl From<BodyError> for Problem {
+    fn from(error: BodyError) -> Self {
+        match error {
+            BodyError::TooLarge => {
+                Self::new(ErrorCode::TooLarge, "Body Too Large: The Limit Is 1 MiB").closing()
             }
-            Refusal::Version => {
-                (ErrorCode::UnsupportedVersion, "HTTP Version Not Supported: Use HTTP/1.1")
-            }
-            Refusal::TooLarge => {
-                (ErrorCode::HeadTooLarge, "Head Too Large: The Limit Is 16 KiB And 100 Fields")
-            }
-            Refusal::Slow => (ErrorCode::RequestTimeout, "Head Timed Out"),
-        };
-        Self::new(code, text).closing()
+            BodyError::TimedOut => Self::new(ErrorCode::RequestTimeout, "Body Timed Out").closing(),
+            BodyError::Incomplete => Self::invalid("Body Incomplete"),
+            BodyError::NoMemory => Unavailable::Overloaded.into(),
+        }
     }
 }
 

@@ -14,12 +14,11 @@ use etcd_log::{EventNumber, Index, KeyRange, Right, Ttl, UserName, encode_value}
 use hyper::Request;
 
 use super::api_request::ApiRequest;
-use super::body::{self, BodyMemory};
 use super::form::{check_form, check_raw};
-use super::head::number;
+use super::memory_budget::Reserved;
 use super::problem::Problem;
 use crate::backup::{BackupUrl, InvalidUrl};
-use crate::node::{Client, Freshness, PointInTime, TtlPolicy};
+use crate::node::{Freshness, PointInTime, TtlPolicy};
 use crate::security::PASSWORD_BYTES;
 use crate::state::filter::Actions;
 use crate::util::blocking::{LONG_BYTES, busy, busy_limited};
@@ -31,6 +30,9 @@ pub(in crate::api) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// The maximum time limit of a request, in seconds: a year.
 const LONGEST_LIMIT: f64 = 365.0 * 24.0 * 3600.0;
+
+/// The maximum size of a body.
+const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// The maximum time to live, in seconds: a thousand years.
 const LONGEST_TTL: u64 = 1000 * 365 * 24 * 3600;
@@ -90,19 +92,12 @@ pub(in crate::api) struct Fields {
     text: Vec<u8>,
     /// The values of the fields, as parts of the text.
     known: Vec<(&'static str, Range<usize>)>,
-    /// Boxed, because few requests have any.
-    surplus: Option<Box<Surplus>>,
-    /// The memory that is reserved for the body.
-    _memory: Option<BodyMemory>,
-}
-
-/// The names of the fields whose values are not stored, each once.
-#[derive(Debug, Default)]
-struct Surplus {
-    /// The first unknown names.
+    /// The first unknown names, each once.
     unknown: Vec<String>,
     /// The fields that occur twice in the body or twice in the query.
     repeated: Vec<&'static str>,
+    /// The memory that is reserved for the body.
+    _memory: Option<Reserved>,
 }
 
 impl Fields {
@@ -113,23 +108,9 @@ impl Fields {
         fields
     }
 
-    /// Parses the fields of a write, unless the write queue is full. The time limit may be in the
-    /// body, so this does not wait.
-    pub(in crate::api) async fn of_write(
-        client: &Client,
-        request: &mut ApiRequest,
-    ) -> Result<Self, Problem> {
-        client.admit(0, Duration::MAX)?;
-        Self::of_request(request).await
-    }
-
     /// Parses the fields of a write that stores a value. With `raw=true` in the query, the body is
     /// the value, and all other fields are in the query.
-    pub(in crate::api) async fn of_set(
-        client: &Client,
-        request: &mut ApiRequest,
-    ) -> Result<Self, Problem> {
-        client.admit(0, Duration::MAX)?;
+    pub(in crate::api) async fn of_set(request: &mut ApiRequest) -> Result<Self, Problem> {
         if request.uri().query().is_some() && Self::of_query(request).raw()? {
             return Box::pin(Self::of_raw_set(request)).await;
         }
@@ -147,7 +128,7 @@ impl Fields {
             ));
         }
         check_raw(request.headers())?;
-        let (text, memory) = body::read(request).await?;
+        let (text, memory) = request.read_body(MAX_BODY_BYTES).await?;
         let known = vec![("value", 0..text.len())];
         let mut fields = Self { text, known, _memory: memory, ..Self::default() };
         fields.add_query(request);
@@ -156,7 +137,7 @@ impl Fields {
 
     /// Parses the body and the query of a request. Refuses a body that is not a form.
     pub(in crate::api) async fn of_request(request: &mut ApiRequest) -> Result<Self, Problem> {
-        let (text, memory) = body::read(request).await?;
+        let (text, memory) = request.read_body(MAX_BODY_BYTES).await?;
         let is_known = |name: &[u8]| NAMES.iter().any(|known| known.as_bytes() == name);
         let mut fields = Self { text, _memory: memory, ..Self::default() };
         let is_long = fields.text.len() > LONG_BYTES;
@@ -196,16 +177,12 @@ impl Fields {
     }
 
     /// Returns a field that is true or false.
-    #[inline(always)]
-    #[expect(
-        clippy::inline_always,
-        reason = "a read checks several flags, which are mostly absent"
-    )]
+    #[inline]
     pub(in crate::api) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None | Some(b"false" | b"0") => Ok(false),
             Some(b"true" | b"1") => Ok(true),
-            Some(_) => Err(not_a_flag(name)),
+            Some(_) => Err(Problem::invalid(format!("{name} Must Be true Or false"))),
         }
     }
 
@@ -402,9 +379,9 @@ impl Fields {
     }
 }
 
-#[cold]
-fn not_a_flag(name: &str) -> Problem {
-    Problem::invalid(format!("{name} Must Be true Or false"))
+/// Parses a number of digits only; `parse` would also accept a plus sign.
+fn number(bytes: &[u8]) -> Option<u64> {
+    str::from_utf8(bytes).ok().filter(|text| !text.starts_with('+'))?.parse().ok()
 }
 
 /// Parses the number of the event after which a watch starts.

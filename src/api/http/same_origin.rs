@@ -22,13 +22,12 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 
 use super::error_code::ErrorCode;
-use super::headers::Headers;
 use super::problem::Problem;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -62,14 +61,6 @@ impl FromStr for Origin {
     }
 }
 
-/// The allowed origin that may read an answer, as the browser sent it. Boxed, because it is rare,
-/// and every waiting request would reserve memory for it.
-pub(in crate::api) type AllowedOrigin = Box<HeaderValue>;
-
-/// A `Host` that was allowed on a connection. Its later requests have the same one, and comparing is
-/// faster than parsing an address.
-pub(in crate::api) type AllowedHost = OnceLock<Box<[u8]>>;
-
 /// The rules for web pages that use a port.
 #[derive(Clone, Debug, Default)]
 pub struct SameOrigin {
@@ -93,20 +84,16 @@ impl SameOrigin {
     /// # Errors
     ///
     /// If the host is not allowed, or a page of another origin tries to write.
-    pub(in crate::api) fn check(
+    pub(in crate::api) fn check<B>(
         &self,
-        method: &Method,
-        headers: Headers<'_>,
-        allowed: &AllowedHost,
-    ) -> Result<Option<AllowedOrigin>, Problem> {
-        let host = headers.host();
-        if allowed.get().is_none_or(|allowed| **allowed != *host) {
-            if !self.allows_host(host) {
-                return Err(wrong_host(&String::from_utf8_lossy(host)));
-            }
-            allowed.get_or_init(|| host.into());
+        request: &Request<B>,
+    ) -> Result<Option<HeaderValue>, Problem> {
+        let headers = request.headers();
+        let host = headers.get(header::HOST).map_or(&b""[..], HeaderValue::as_bytes);
+        if !self.allows_host(host) {
+            return Err(wrong_host(&String::from_utf8_lossy(host)));
         }
-        let (origin, site) = (headers.get(&header::ORIGIN), headers.get(&SEC_FETCH_SITE));
+        let (origin, site) = (headers.get(header::ORIGIN), headers.get(&SEC_FETCH_SITE));
         let is_own = match site.map(HeaderValue::as_bytes) {
             Some(b"same-origin") => true,
             Some(b"none") | None => {
@@ -119,8 +106,8 @@ impl SameOrigin {
         }
         match origin.filter(|origin| self.allows_origin(origin.as_bytes())) {
             // A clone would keep hyper's whole buffer in memory while a watch waits.
-            Some(origin) => Ok(HeaderValue::from_bytes(origin.as_bytes()).ok().map(Box::new)),
-            None if is_read(method) => Ok(None),
+            Some(origin) => Ok(HeaderValue::from_bytes(origin.as_bytes()).ok()),
+            None if is_read(request.method()) => Ok(None),
             None => Err(cross_site()),
         }
     }
@@ -199,27 +186,13 @@ mod tests {
         headers.iter().fold(request, with).body(()).unwrap()
     }
 
-    fn check(rules: &SameOrigin, request: &Request<()>) -> Result<Option<AllowedOrigin>, Problem> {
-        rules.check(request.method(), Headers::of(request.headers()), &AllowedHost::new())
-    }
-
-    #[test]
-    fn allowed_host_does_not_allow_others_on_its_connection() {
-        let (rules, allowed) = (SameOrigin::new(vec![], vec![], true), AllowedHost::new());
-        for host in ["evil.example", "localhost", "evil.example", "127.0.0.1", "localhost"] {
-            let request = request(Method::GET, &[("host", host)]);
-            let checked = rules.check(request.method(), Headers::of(request.headers()), &allowed);
-            assert_eq!(checked.is_ok(), host != "evil.example", "{host}");
-        }
-    }
-
     #[test]
     fn write_of_another_page_is_refused() {
         let rules = SameOrigin::new(vec!["http://UI.example:8080".parse().unwrap()], vec![], true);
         let host = ("host", "127.0.0.1:4001");
         let checked = |headers: &[(&str, &str)]| {
             let headers: Vec<_> = std::iter::once(host).chain(headers.iter().copied()).collect();
-            check(&rules, &request(Method::POST, &headers))
+            rules.check(&request(Method::POST, &headers))
         };
         for own in [
             &[][..],
@@ -244,10 +217,7 @@ mod tests {
             assert_eq!(checked(foreign), Err(cross_site()), "{foreign:?}");
         }
         let ui = [("origin", "http://ui.example:8080"), ("sec-fetch-site", "cross-site")];
-        assert_eq!(
-            checked(&ui),
-            Ok(Some(Box::new(HeaderValue::from_static("http://ui.example:8080"))))
-        );
+        assert_eq!(checked(&ui), Ok(Some(HeaderValue::from_static("http://ui.example:8080"))));
     }
 
     /// After DNS rebinding, browsers report the same origin.
@@ -262,7 +232,7 @@ mod tests {
             SameOrigin::new(vec![], names, false),
         ] {
             for method in [Method::GET, Method::POST] {
-                let refused = check(&rules, &request(method, &page));
+                let refused = rules.check(&request(method, &page));
                 assert_eq!(refused, Err(wrong_host(host)));
             }
         }
@@ -273,11 +243,11 @@ mod tests {
         let evil = [("host", "localhost:4001"), ("origin", "http://evil.example")];
         let rules = SameOrigin::new(vec![], vec![], true);
         for method in [Method::GET, Method::HEAD, Method::OPTIONS] {
-            assert_eq!(check(&rules, &request(method, &evil)), Ok(None));
+            assert_eq!(rules.check(&request(method, &evil)), Ok(None));
         }
         let rules = SameOrigin::new(vec![Origin::Any], vec![], true);
-        let allowed_origin = Some(Box::new(HeaderValue::from_static("http://evil.example")));
-        assert_eq!(check(&rules, &request(Method::GET, &evil)), Ok(allowed_origin));
+        let allowed_origin = Some(HeaderValue::from_static("http://evil.example"));
+        assert_eq!(rules.check(&request(Method::GET, &evil)), Ok(allowed_origin));
     }
 
     #[test]
@@ -287,14 +257,14 @@ mod tests {
             SameOrigin::new(vec![], named.clone(), is_loopback)
         });
         let is_let_in = |rules: &SameOrigin, host| {
-            check(rules, &request(Method::GET, &[("host", host)])).is_ok()
+            rules.check(&request(Method::GET, &[("host", host)])).is_ok()
         };
         for host in ["127.0.0.1:4001", "10.0.0.1", "[::1]:4001", "[::1]", "LOCALHOST:1", ""] {
             assert!(is_let_in(&loopback, host) && is_let_in(&known(false), host), "{host}");
         }
         for host in ["evil.example:4001", "localhost.evil.example", "127.0.0.1.evil", "::1", "[x]"]
         {
-            let refused = check(&loopback, &request(Method::GET, &[("host", host)]));
+            let refused = loopback.check(&request(Method::GET, &[("host", host)]));
             assert_eq!(refused, Err(wrong_host(host)));
             assert!(!is_let_in(&known(true), host) && !is_let_in(&known(false), host), "{host}");
             assert!(is_let_in(&SameOrigin::default(), host), "{host}");

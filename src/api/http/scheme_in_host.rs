@@ -1,6 +1,6 @@
 //! Accepts the calls of etcd 3.4's Go client that name a whole URL as their host, such as those of
-//! `etcdctl endpoint status --cluster`. hyper resets them before a handler sees them, so the received bytes
-//! are changed:
+//! `etcdctl endpoint status --cluster`. hyper resets them before a handler sees them, so the socket changes
+//! the received bytes before hyper reads them:
 //!
 //! ```text
 //! :authority  http://10.0.0.1:2379   ─▶   http-@10.0.0.1:2379      a user name, which is ignored

@@ -1,47 +1,125 @@
 //! The socket of a client, with or without TLS.
+//!
+//! hyper shares it with the connection, which reads ahead: to recognise the protocol, and to notice a
+//! client that leaves while its request is handled. hyper then gets those bytes first.
 
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
+use super::request_guard::RequestGuard;
+use super::scheme_in_host::FirstRequest;
 use crate::peers::Stream;
+use crate::util::lock::lock;
 
-/// The socket of a client.
+/// TCP keepalive: the idle time before the first probe, the interval, and the number of probes. It
+/// also detects a client that has closed its sending side and then disappeared: its system forgets
+/// the connection after a minute, and then resets it.
+const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(30), Duration::from_secs(15), 4);
+
+/// How long sent data may stay unacknowledged before the connection breaks.
+const SEND_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The socket of a client. Clones share it, and belong to one task.
+#[derive(Clone, Debug)]
+pub(in crate::api) struct Socket(Arc<Mutex<SocketState>>);
+
 #[derive(Debug)]
-pub(in crate::api) enum Socket {
-    /// Without TLS.
+pub(super) struct SocketState {
+    wire: Wire,
+    /// What was read ahead.
+    pub(super) unread: Vec<u8>,
+    pub(super) guard: RequestGuard,
+    /// Takes the place of the guard in HTTP/2.
+    pub(super) http2: Option<FirstRequest>,
+}
+
+#[derive(Debug)]
+pub(in crate::api) enum Wire {
     Plain(TcpStream),
-    /// With TLS. Boxed, because it is much larger.
     Tls(Box<TlsStream<TcpStream>>),
 }
 
 impl Socket {
-    /// Returns the TCP stream.
-    pub(in crate::api) fn tcp(&self) -> &TcpStream {
-        match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(stream) => stream.get_ref().0,
-        }
+    pub(in crate::api) fn new(wire: Wire) -> Self {
+        let state =
+            SocketState { wire, unread: vec![], guard: RequestGuard::default(), http2: None };
+        // If the connection is already closed, the first read fails as well.
+        let _prepared = prepare(state.tcp());
+        Self(Arc::new(Mutex::new(state)))
     }
 
     /// Returns whether the client has chosen HTTP/2 during the TLS handshake.
     pub(in crate::api) fn has_http2(&self) -> bool {
-        match self {
-            Self::Plain(_) => false,
-            Self::Tls(stream) => stream.get_ref().1.alpn_protocol() == Some(b"h2"),
+        matches!(&self.state().wire, Wire::Tls(it) if it.get_ref().1.alpn_protocol() == Some(b"h2"))
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, SocketState> {
+        lock(&self.0)
+    }
+}
+
+impl SocketState {
+    pub(super) fn tcp(&self) -> &TcpStream {
+        match &self.wire {
+            Wire::Plain(stream) => stream,
+            Wire::Tls(stream) => stream.get_ref().0,
         }
     }
 
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(self.wire, Wire::Plain(_))
+    }
+
+    /// Reads ahead. Returns `false` if the client has closed its sending side.
+    pub(super) fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let mut bytes = [MaybeUninit::uninit(); 4 << 10];
+        let mut bytes = ReadBuf::uninit(&mut bytes);
+        match ready!(self.stream().poll_read(cx, &mut bytes)) {
+            // Many clients end TLS without its closing message.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+            read => read?,
+        }
+        self.unread.extend_from_slice(bytes.filled());
+        Poll::Ready(Ok(!bytes.filled().is_empty()))
+    }
+
+    /// Makes everything after the last checked request unread again.
+    pub(super) fn rewind(&mut self) {
+        self.unread.splice(..0, std::mem::take(&mut self.guard.copy));
+    }
+
     fn stream(&mut self) -> Pin<&mut dyn Stream> {
-        match self {
-            Self::Plain(stream) => Pin::new(stream),
-            Self::Tls(stream) => Pin::new(stream),
+        match &mut self.wire {
+            Wire::Plain(stream) => Pin::new(stream),
+            Wire::Tls(stream) => Pin::new(stream),
         }
     }
+}
+
+/// Configures the socket of a connection.
+///
+/// # Errors
+///
+/// If the connection is already closed.
+pub(in crate::api) fn prepare(stream: &TcpStream) -> io::Result<()> {
+    // Responses are written whole, so waiting for more data would only delay them.
+    stream.set_nodelay(true)?;
+    // A watch may be silent for days, so only keepalive detects a client that has disappeared.
+    let (idle, interval, retries) = KEEPALIVE;
+    let keepalive =
+        TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(retries);
+    let socket = SockRef::from(stream);
+    socket.set_tcp_keepalive(&keepalive)?;
+    socket.set_tcp_user_timeout(Some(SEND_TIMEOUT))
 }
 
 impl AsyncRead for Socket {
@@ -50,7 +128,18 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.get_mut().stream().poll_read(cx, buffer)
+        let (socket, before) = (&mut *self.state(), buffer.filled().len());
+        if socket.unread.is_empty() {
+            ready!(socket.stream().poll_read(cx, buffer))?;
+        } else {
+            let rest = socket.unread.split_off(socket.unread.len().min(buffer.remaining()));
+            buffer.put_slice(&std::mem::replace(&mut socket.unread, rest));
+        }
+        match &mut socket.http2 {
+            Some(first_request) => first_request.correct(&mut buffer.filled_mut()[before..]),
+            None => socket.guard.record(&buffer.filled()[before..]),
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -60,7 +149,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().stream().poll_write(cx, bytes)
+        self.state().stream().poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -68,21 +157,18 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().stream().poll_write_vectored(cx, slices)
+        self.state().stream().poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Plain(stream) => stream.is_write_vectored(),
-            Self::Tls(stream) => stream.is_write_vectored(),
-        }
+        self.state().stream().is_write_vectored()
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().stream().poll_flush(cx)
+        self.state().stream().poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().stream().poll_shutdown(cx)
+        self.state().stream().poll_shutdown(cx)
     }
 }

@@ -1,147 +1,67 @@
-//! The headers of every answer: the protection against browsers, the type of the body, and the
-//! state from which the answer was read.
-//!
-//! They exist in two forms: lines of text (`header_lines`), and a map for hyper. Most answers
-//! describe the same state as the one before, so each thread keeps the lines of its last answer.
+//! The headers of every response: the protection against browsers, the type of the body, and the
+//! state from which the response was read.
 
 use std::cell::RefCell;
-use std::io::Write as _;
 
-use etcd_log::{EventNumber, Index, LogId, LogTime, RaftIndex, Term};
-use etcd_projections::Position;
+use etcd_log::{Index, LogId, LogTime};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 const X_ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
-const X_ETCD_EVENT: HeaderName = HeaderName::from_static("x-etcd-event");
 const X_ETCD_TIME: HeaderName = HeaderName::from_static("x-etcd-time");
 const X_ETCD_CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 const X_RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const X_RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
-/// The headers that a machine without a state omits.
-pub(super) const STATE_HEADERS: [HeaderName; 5] =
-    [X_ETCD_INDEX, X_ETCD_TIME, X_RAFT_INDEX, X_RAFT_TERM, X_ETCD_CLUSTER_ID];
+/// Room for these headers and a few others.
+const CAPACITY: usize = 12;
 
-/// The number of headers.
-const COUNT: usize = 9;
-
-/// The size of the longest line with the number of an event.
-const EVENT_BYTES: usize = 36;
-
-/// The state that the headers of an answer describe.
+/// The state that the headers of a response describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DescribedState {
     pub(super) index: Index,
-    time: LogTime,
-    /// The last entry applied, and its term.
-    entry: RaftIndex,
-    term: Term,
+    pub(super) time: LogTime,
+    /// The last entry applied.
+    pub(super) applied: LogId,
+}
+
+/// Returns the headers that do not describe a state.
+pub(super) fn stateless(content_type: Option<&'static str>) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(CAPACITY);
+    // Browsers must neither interpret a value as a page nor load it into pages of other origins.
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
+    if let Some(content_type) = content_type {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    }
+    headers
 }
 
 impl DescribedState {
-    pub(super) fn new(position: Position, applied: LogId) -> Self {
-        let Position { index, time, .. } = position;
-        Self { index, time, entry: applied.index, term: applied.term }
-    }
-}
-
-/// The lines of an answer without that of its event, and what they say.
-struct CachedLines {
-    content_type: Option<&'static str>,
-    state: DescribedState,
-    cluster: HeaderValue,
-    text: Vec<u8>,
-}
-
-thread_local! {
-    /// The lines of the last answer.
-    static LAST: RefCell<Option<CachedLines>> = const { RefCell::new(None) };
-}
-
-/// The headers of an answer.
-pub(super) struct StateHeaders<'a> {
-    pub(super) content_type: Option<&'static str>,
-    pub(super) state: DescribedState,
-    pub(super) cluster: &'a HeaderValue,
-    /// The number of the event in the answer, or up to which a watch has read.
-    pub(super) event: Option<EventNumber>,
-}
-
-impl StateHeaders<'_> {
-    /// Adds the headers to a map.
-    pub(super) fn insert_into(&self, headers: &mut HeaderMap) {
-        let DescribedState { index, time, entry, term } = self.state;
-        let time = HeaderValue::try_from(time.to_string());
-        headers.reserve(COUNT);
-        // Browsers must neither interpret a value as a page nor load it into pages of other origins.
-        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        headers.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
-        if let Some(content_type) = self.content_type {
-            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    /// Returns all headers. Most responses have the same as the one before, and a clone costs less than
+    /// formatting and hashing them again.
+    pub(super) fn headers(self, kind: Option<&'static str>, cluster: &HeaderValue) -> HeaderMap {
+        type Key = (DescribedState, Option<&'static str>, HeaderValue);
+        thread_local! {
+            static LAST: RefCell<Option<(Key, HeaderMap)>> = const { RefCell::new(None) };
         }
-        headers.insert(X_ETCD_INDEX, HeaderValue::from(index.0));
-        headers.insert(X_ETCD_TIME, time.expect("a time contains only ASCII characters"));
-        headers.insert(X_RAFT_INDEX, HeaderValue::from(entry.0));
-        headers.insert(X_RAFT_TERM, HeaderValue::from(term.0));
-        headers.insert(X_ETCD_CLUSTER_ID, self.cluster.clone());
-        if let Some(event) = self.event {
-            headers.insert(X_ETCD_EVENT, HeaderValue::from(event.0));
-        }
-    }
-
-    /// Appends the same headers as lines.
-    pub(super) fn write(&self, lines: &mut Vec<u8>) {
         LAST.with_borrow_mut(|last| {
-            let last = match last {
-                Some(last) if self.matches_cached(last) => last,
-                _ => {
-                    let text = last.take().map(|last| last.text).unwrap_or_default();
-                    last.insert(self.to_lines(text))
-                }
-            };
-            lines.reserve(last.text.len() + EVENT_BYTES);
-            lines.extend_from_slice(&last.text);
-        });
-        if let Some(event) = self.event {
-            write_number(lines, b"x-etcd-event: ", event.0);
-        }
+            last.take_if(|(key, _)| (key.0, key.1, &key.2) != (self, kind, cluster));
+            let build = || ((self, kind, cluster.clone()), self.build(kind, cluster));
+            last.get_or_insert_with(build).1.clone()
+        })
     }
 
-    fn matches_cached(&self, lines: &CachedLines) -> bool {
-        self.state == lines.state
-            && self.content_type == lines.content_type
-            && *self.cluster == lines.cluster
+    fn build(self, content_type: Option<&'static str>, cluster: &HeaderValue) -> HeaderMap {
+        let time = HeaderValue::try_from(self.time.to_string());
+        let mut headers = stateless(content_type);
+        headers.insert(X_ETCD_INDEX, self.index.0.into());
+        headers.insert(X_ETCD_TIME, time.expect("a time contains only ASCII characters"));
+        headers.insert(X_RAFT_INDEX, self.applied.index.0.into());
+        headers.insert(X_RAFT_TERM, self.applied.term.0.into());
+        headers.insert(X_ETCD_CLUSTER_ID, cluster.clone());
+        headers
     }
-
-    /// Writes the lines into a buffer that is reused.
-    #[cold]
-    fn to_lines(&self, mut text: Vec<u8>) -> CachedLines {
-        let Self { content_type, state, cluster, .. } = *self;
-        text.clear();
-        text.extend_from_slice(b"x-content-type-options: nosniff\r\n");
-        text.extend_from_slice(b"cross-origin-resource-policy: same-origin\r\n");
-        if let Some(content_type) = content_type {
-            write_line(&mut text, b"content-type: ", content_type.as_bytes());
-        }
-        write_number(&mut text, b"x-etcd-index: ", state.index.0);
-        write!(text, "x-etcd-time: {}\r\n", state.time).expect("writing to memory cannot fail");
-        write_number(&mut text, b"x-raft-index: ", state.entry.0);
-        write_number(&mut text, b"x-raft-term: ", state.term.0);
-        write_line(&mut text, b"x-etcd-cluster-id: ", cluster.as_bytes());
-        CachedLines { content_type, state, cluster: cluster.clone(), text }
-    }
-}
-
-fn write_number<const N: usize>(lines: &mut Vec<u8>, start: &[u8; N], number: u64) {
-    write_line(lines, start, itoa::Buffer::new().format(number).as_bytes());
-}
-
-/// The length of the start is a constant, so that it is copied without a call.
-fn write_line<const N: usize>(lines: &mut Vec<u8>, start: &[u8; N], value: &[u8]) {
-    lines.extend_from_slice(start);
-    lines.extend_from_slice(value);
-    lines.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]
@@ -149,26 +69,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_the_headers_of_the_map_whatever_was_answered_before() {
-        for content_type in [Some("application/json"), Some("text/plain"), None] {
+    fn headers_do_not_depend_on_the_response_before() {
+        for kind in [Some("application/json"), Some("text/plain"), None] {
             for (index, cluster) in [(1, "a"), (1, "a"), (2, "a"), (3, "a"), (3, "b"), (1, "a")] {
-                for event in [None, Some(7), Some(8), None].map(|event| event.map(EventNumber)) {
-                    let state = DescribedState {
-                        index: Index(index),
-                        time: LogTime(index + 10),
-                        entry: RaftIndex(index + 20),
-                        term: Term(index / 3),
-                    };
-                    let cluster = &HeaderValue::from_static(cluster);
-                    let headers = StateHeaders { content_type, state, cluster, event };
-                    let (mut map, mut lines) = (HeaderMap::new(), Vec::new());
-                    headers.insert_into(&mut map);
-                    headers.write(&mut lines);
-                    let expected = map.iter().flat_map(|(name, value)| {
-                        [name.as_ref(), b": ".as_slice(), value.as_bytes(), b"\r\n"].concat()
-                    });
-                    assert_eq!(String::from_utf8(lines), String::from_utf8(expected.collect()));
-                }
+                let (time, applied) = (LogTime(index + 10), LogId::default());
+                let state = DescribedState { index: Index(index), time, applied };
+                let cluster = &HeaderValue::from_static(cluster);
+                assert_eq!(state.headers(kind, cluster), state.build(kind, cluster));
             }
         }
     }

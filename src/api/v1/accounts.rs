@@ -69,7 +69,7 @@ pub(super) async fn route(
                 Method::DELETE => RoleChange::Remove,
                 _ => return Err(Problem::method("PUT, POST, DELETE")),
             };
-            let fields = fields(client, request, &[]).await?;
+            let fields = fields(request, &[]).await?;
             propose(client, Command::Role { name: name(role)?, change }, &fields).await
         }
         ["roles", role, "grants"] => match method {
@@ -79,12 +79,12 @@ pub(super) async fn route(
         },
         ["tokens"] if method == Method::POST => add_token(client, request).await,
         ["tokens", id] if method == Method::DELETE => {
-            let fields = fields(client, request, &[]).await?;
+            let fields = fields(request, &[]).await?;
             let id = id.parse::<TokenId>().map_err(|_| Problem::unknown_name())?;
             propose(client, Command::Token { id, change: TokenChange::Remove }, &fields).await
         }
         ["authority"] if method == Method::POST => {
-            fields(client, request, &[]).await?;
+            fields(request, &[]).await?;
             rotate(client).await
         }
         [] => Err(Problem::method("PUT, POST")),
@@ -106,21 +106,17 @@ fn name<N: FromStr>(text: &str) -> Result<N, Problem> {
 
 /// Parses a request with these fields and a time limit. A password in the query is refused, because
 /// proxies and servers log it.
-async fn fields(
-    client: &Client,
-    request: &mut ApiRequest,
-    known: &[&str],
-) -> Result<Fields, Problem> {
+async fn fields(request: &mut ApiRequest, known: &[&str]) -> Result<Fields, Problem> {
     if Fields::of_query(request).password()?.is_some() {
         return Err(Problem::invalid("Password Must Be In The Body"));
     }
-    let fields = Fields::of_write(client, request).await?;
+    let fields = Fields::of_request(request).await?;
     fields.allow_only(&[known, &["timeout"]].concat())?;
     Ok(fields)
 }
 
 async fn auth(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["enabled"]).await?;
+    let fields = fields(request, &["enabled"]).await?;
     let enabled = fields.enabled()?.ok_or(Problem::invalid("Auth: Enabled Required"))?;
     propose(client, Command::Auth { enabled }, &fields).await
 }
@@ -130,7 +126,7 @@ async fn add_user(
     name: UserName,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["password"]).await?;
+    let fields = fields(request, &["password"]).await?;
     let add = |password| Command::User { name: name.clone(), change: UserChange::Add { password } };
     // Check the permission first: hashing is expensive.
     client.precheck(&add(None), limit(&fields)?).await?;
@@ -146,7 +142,7 @@ async fn set_password(
     name: UserName,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["password"]).await?;
+    let fields = fields(request, &["password"]).await?;
     let change = |hash| Command::User { name: name.clone(), change: UserChange::Password(hash) };
     client.precheck(&change(SecretHash::locked()), limit(&fields)?).await?;
     let password = fields.password()?.ok_or(Problem::invalid("User: Password Required"))?;
@@ -163,7 +159,7 @@ async fn change_user(
     change: UserChange,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &[]).await?;
+    let fields = fields(request, &[]).await?;
     propose(client, Command::User { name, change }, &fields).await
 }
 
@@ -172,7 +168,7 @@ async fn grant(
     name: RoleName,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["right", "key", "exact", "all", "range"]).await?;
+    let fields = fields(request, &["right", "key", "exact", "all", "range"]).await?;
     let right = fields.right()?.ok_or(Problem::invalid("Grant: Right Required"))?;
     let change = RoleChange::Grant(Grant { right, ranges: ranges(&fields)? });
     propose(client, Command::Role { name, change }, &fields).await
@@ -183,7 +179,7 @@ async fn revoke(
     name: RoleName,
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["key", "exact", "all", "range"]).await?;
+    let fields = fields(request, &["key", "exact", "all", "range"]).await?;
     let change = RoleChange::Revoke(ranges(&fields)?);
     propose(client, Command::Role { name, change }, &fields).await
 }
@@ -206,7 +202,7 @@ fn ranges(fields: &Fields) -> Result<Vec<KeyRange>, Problem> {
 
 /// Adds a token, and returns it. Only its hash is stored, so it cannot be returned again.
 async fn add_token(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
-    let fields = fields(client, request, &["user", "newcomer", "ttl"]).await?;
+    let fields = fields(request, &["user", "newcomer", "ttl"]).await?;
     let of = match (fields.text("user")?, fields.flag("newcomer")?) {
         (Some(user), false) => TokenOf::User(name(&user)?),
         (None, true) => TokenOf::Newcomer,

@@ -5,7 +5,7 @@
 //! other methods than GET and HEAD                        405
 //! ```
 
-use etcd_log::{KeyPath, LogId};
+use etcd_log::KeyPath;
 use etcd_projections::State;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response};
@@ -14,11 +14,10 @@ use super::listing::{Listing, ListingKind, Selection};
 use super::stream::StreamFormat;
 use super::{admin, below, ignored};
 use crate::api::http::answer::{Answer, Body};
-use crate::api::http::headers::Headers;
 use crate::api::http::precondition::conditional_answer;
 use crate::api::http::problem::Problem;
 use crate::api::http::request::{self, Fields};
-use crate::api::http::same_origin::{AllowedHost, SameOrigin};
+use crate::api::http::same_origin::SameOrigin;
 use crate::node::{PointInTime, View};
 
 /// Answers a request from a fixed state.
@@ -26,7 +25,7 @@ pub async fn respond<B>(state: &State, request: &Request<B>) -> Response<Body> {
     let answer = answer(state, request).await.map_or_else(Problem::into_answer, |answer| {
         conditional_answer(answer, request.headers()).with_ignored(ignored::of_read(request, false))
     });
-    answer.into_response_of(state.position(), LogId::default(), &cluster(state))
+    answer.read_at(state.position(), None).into_http_of(Some(&cluster(state)))
 }
 
 /// Returns the cluster id of a state, or an empty header value if it has none yet.
@@ -38,7 +37,7 @@ fn cluster(state: &State) -> HeaderValue {
 async fn answer<B>(state: &State, request: &Request<B>) -> Result<Answer, Problem> {
     // This is a local tool: only loopback host names, and no web pages of other origins.
     let rules = SameOrigin::new(Vec::new(), Vec::new(), true);
-    rules.check(request.method(), Headers::of(request.headers()), &AllowedHost::new())?;
+    rules.check(request)?;
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(Problem::method("GET, HEAD"));
     }

@@ -95,8 +95,8 @@ pub(super) async fn write(
 ) -> Result<Answer, Problem> {
     let (id, precondition) = (idempotency_key(request)?, Precondition::of_write(request)?);
     let mut fields = match kind {
-        WriteKind::Set | WriteKind::TestAndSet => Fields::of_set(client, request).await?,
-        WriteKind::Delete => Fields::of_write(client, request).await?,
+        WriteKind::Set | WriteKind::TestAndSet => Fields::of_set(request).await?,
+        WriteKind::Delete => Fields::of_request(request).await?,
     };
     // An unknown field may be a misspelled condition, or the rest of a value with an unescaped `&`.
     fields.allow_only(kind.fields())?;

@@ -25,9 +25,9 @@ use super::stream::StreamFormat;
 use crate::api::http::answer::{Answer, Pieces, TruncatedBody};
 use crate::api::http::api_request::ApiRequest;
 use crate::api::http::connection_state::ConnectionState;
-use crate::api::http::large::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::api::http::problem::Problem;
 use crate::api::http::request::{Fields, start_field};
+use crate::api::http::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::node::{Client, View};
 use crate::util::path_encoding::ENCODED;
 
@@ -202,7 +202,9 @@ impl Listing {
 
     /// Returns the listing of a lasting view in pieces.
     pub(super) fn pieces(self, view: View, connection: Arc<ConnectionState>) -> Pieces {
-        large::spawn_writer(connection, Some(LONGEST), |output| self.write_pieces(view, output))
+        slow_readers::spawn_writer(connection, Some(LONGEST), |output| {
+            self.write_pieces(view, output)
+        })
     }
 
     async fn write_pieces(self, view: View, output: PieceSender) -> Result<(), TruncatedBody> {

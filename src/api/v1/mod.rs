@@ -21,6 +21,7 @@ mod write;
 use std::pin::Pin;
 
 use hyper::Method;
+use hyper::body::Body as _;
 
 use super::http::answer::Answer;
 use super::http::api_request::ApiRequest;
@@ -48,8 +49,8 @@ pub(super) type Deferred = Pin<Box<dyn Future<Output = Result<Answer, Problem>> 
 pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Reply, Problem> {
     let Some(path) = below(request.uri().path(), "/v1/watch") else {
         let answer = answer(client, request).await?;
-        let is_finished = !is_read(request) || !has_options(request);
-        return Ok(Reply::Answer(if is_finished { answer } else { finish_read(answer, request) }));
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        return Ok(Reply::Answer(if is_read { finish_read(answer, request) } else { answer }));
     };
     let prefix = request::key(path)?;
     match *request.method() {
@@ -60,21 +61,10 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
     }
 }
 
-fn is_read(request: &ApiRequest) -> bool {
-    matches!(*request.method(), Method::GET | Method::HEAD)
-}
-
-/// Returns whether a read has more than a path and ordinary headers.
-fn has_options(request: &ApiRequest) -> bool {
-    request.uri().query().is_some() || request.has_rare_headers() || request.has_unread_body()
-}
-
 /// Applies the preconditions of a read, and names the fields that had no effect.
-fn finish_read(mut answer: Answer, request: &ApiRequest) -> Answer {
-    if request.has_rare_headers() {
-        answer = conditional_answer(answer, request.headers());
-    }
-    answer.with_ignored(ignored::of_read(request, request.has_unread_body()))
+fn finish_read(answer: Answer, request: &ApiRequest) -> Answer {
+    let ignored = ignored::of_read(request, !request.body().is_end_stream());
+    conditional_answer(answer, request.headers()).with_ignored(ignored)
 }
 
 /// Answers requests that do not wait for events. Rare routes are boxed, because all others would

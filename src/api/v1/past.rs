@@ -21,9 +21,9 @@ use crate::api::http::answer::{Answer, TruncatedBody};
 use crate::api::http::api_request::ApiRequest;
 use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::idempotency::idempotency_key;
-use crate::api::http::large::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::api::http::problem::Problem;
 use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use crate::api::http::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::node::{
     Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RestoreQuery,
     Restored, Unavailable,
@@ -85,7 +85,7 @@ pub(super) async fn history(
         Some(first) => {
             // It holds no view, so it has no time limit.
             let write = |output| lines.write_pieces(first, output);
-            Answer::pieces(large::spawn_writer(Arc::clone(&request.connection), None, write))
+            Answer::pieces(slow_readers::spawn_writer(Arc::clone(&request.connection), None, write))
         }
     };
     Ok(answer.read_at(newest, applied))
@@ -204,7 +204,7 @@ pub(super) async fn restore(
     request: &mut ApiRequest,
 ) -> Result<Answer, Problem> {
     let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
-    let fields = Fields::of_write(client, request).await?;
+    let fields = Fields::of_request(request).await?;
     fields.allow_only(&RESTORE)?;
     let key = fields.subtree_or_all(key, "Restore")?;
     if is_reserved(&key) {
@@ -237,7 +237,7 @@ pub(super) async fn restore(
 fn changed(diff: Diff, connection: Arc<ConnectionState>) -> Answer {
     let (position, applied) = (diff.position, diff.applied);
     let pieces =
-        large::spawn_writer(connection, Some(LONGEST), |output| write_changes(diff, output));
+        slow_readers::spawn_writer(connection, Some(LONGEST), |output| write_changes(diff, output));
     Answer::pieces(pieces).read_at(position, applied)
 }
 

@@ -21,7 +21,7 @@ pub(super) async fn route(
     match *request.method() {
         Method::GET | Method::HEAD => list(client, &prefix, request).await,
         Method::POST | Method::PUT => {
-            let fields = Fields::of_write(client, request).await?;
+            let fields = Fields::of_request(request).await?;
             fields.allow_only(&["bytes", "timeout"])?;
             let bytes = fields.bytes()?.ok_or(Problem::invalid("Quota: Bytes Required"))?;
             // The quota is stored in a key whose name contains the prefix, which may become too
@@ -30,7 +30,7 @@ pub(super) async fn route(
             propose(client, Command::Quota { prefix, bytes: Some(bytes) }, &fields).await
         }
         Method::DELETE => {
-            let fields = Fields::of_write(client, request).await?;
+            let fields = Fields::of_request(request).await?;
             fields.allow_only(&["timeout"])?;
             propose(client, Command::Quota { prefix, bytes: None }, &fields).await
         }

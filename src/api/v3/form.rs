@@ -14,8 +14,7 @@ use super::Reply;
 use crate::api::http::answer::Answer;
 use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::grpc::{self, Code, Failure, GrpcBody, TOO_MANY_FIELDS};
-use crate::api::http::large::{LONGEST, PIECE_BYTES, spawn_writer};
-use crate::api::http::unsent::AbortableConnection;
+use crate::api::http::slow_readers::{LONGEST, PIECE_BYTES, spawn_writer};
 use crate::util::text_file::without_mark;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred
@@ -43,7 +42,7 @@ pub(in crate::api) trait Encoding {
 
 /// Protobuf over gRPC.
 pub(in crate::api) struct Protobuf {
-    pub(in crate::api) connection: AbortableConnection,
+    pub(in crate::api) connection: Arc<ConnectionState>,
 }
 
 impl Encoding for Protobuf {

@@ -9,7 +9,9 @@ use super::form::{Encoding as _, Json, check, line};
 use super::range::{directory_of, range_of};
 use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
 use super::{auth, election, gateway_method, roles, txn, users};
+use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::grpc;
+use crate::api::http::memory_budget::MemoryBudget;
 use crate::util::fuzz::fuzz;
 
 const WORDS: [&str; 12] =
@@ -24,7 +26,7 @@ fn fuzz_request<M>(valid: &str, next: impl Fn(&M))
 where
     M: Message + Default + DeserializeOwned + Serialize + PartialEq,
 {
-    let json = Json { connection: std::sync::Arc::default() };
+    let json = Json { connection: ConnectionState::new(MemoryBudget::of(0)) };
     let from_json = |bytes: &[u8]| json.decode::<M>(check(bytes.to_vec()).ok()?).ok();
     let protobuf = from_json(valid.as_bytes()).unwrap().encode_to_vec();
     fuzz(&[valid.as_bytes(), &protobuf, &framed(&protobuf)], &WORDS, |bytes| {

@@ -17,9 +17,7 @@ use super::streams::{StreamSettings, route_stream};
 use super::{Call, ETCD_VERSION, may_wait, route};
 use crate::api::http::answer::Answer;
 use crate::api::http::api_request::ApiRequest;
-use crate::api::http::body::read_message;
 use crate::api::http::problem::Problem;
-use crate::api::http::unsent::{AbortableConnection, Transport};
 use crate::node::Client;
 
 /// The paths of the methods below `/v3`.
@@ -102,20 +100,15 @@ pub(in crate::api) async fn gateway(
         return Err(Problem::method("POST"));
     }
     let connection = Arc::clone(&request.connection);
-    let body = match request.small_body.take() {
-        Some(body) => Some((body, None)),
-        None => read_message(request.body_mut(), BODY_BYTES).await,
-    };
-    let Some((body, _memory)) = body else {
+    let Ok((body, _memory)) = request.read_body(BODY_BYTES).await else {
         return Err(Problem::invalid("Body Incomplete, Or Larger Than 2 MiB").closing());
     };
     let body = match check(body) {
         Ok(body) => body,
         Err(error) => return Ok(invalid(&error)),
     };
-    let stream = AbortableConnection::new(Transport::Http1(Arc::clone(&connection)));
     let settings = StreamSettings { notify_interval, requires_leader: false };
-    Ok(match route_stream(client, method, body, &stream, settings) {
+    Ok(match route_stream(client, method, body, &connection, settings) {
         Ok(answer) => answer,
         Err(body) => {
             // A client that has stopped waiting must not get the lock.

@@ -6,6 +6,7 @@
 //! ```
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,8 +22,8 @@ use super::form::{in_snake_case, invalid, last_line, line};
 use super::watch::watch;
 use super::{election, error, lease, snapshot};
 use crate::api::http::answer::Answer;
+use crate::api::http::connection_state::ConnectionState;
 use crate::api::http::grpc::{self, Answers, Failure, GrpcBody, Requests};
-use crate::api::http::unsent::AbortableConnection;
 use crate::node::Client;
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
@@ -43,7 +44,7 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
     client: &Client,
     method: &str,
     body: B,
-    connection: &AbortableConnection,
+    connection: &Arc<ConnectionState>,
     settings: StreamSettings,
 ) -> Result<B::Answer, B> {
     let stream = Stream { client, connection, settings };
@@ -65,7 +66,7 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
 #[derive(Clone, Copy)]
 struct Stream<'c> {
     client: &'c Client,
-    connection: &'c AbortableConnection,
+    connection: &'c Arc<ConnectionState>,
     settings: StreamSettings,
 }
 
@@ -86,7 +87,7 @@ where
         Err(answer) => return answer,
     };
     let mut shutdown = client.shutdown();
-    B::answer(grpc::answers(connection.clone(), |answers| {
+    B::answer(grpc::answers(Arc::clone(connection), |answers| {
         let serving = method(client.clone(), requests, answers);
         let client = client.clone();
         async move {

@@ -30,7 +30,6 @@ mod rebase;
 mod recipient;
 mod ticket;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,7 +47,6 @@ use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
 use crate::state::recent_outcomes::CommandResult;
 use crate::util::task;
-use crate::util::timers::Timers;
 use check::Checks;
 use expiry::{batch_time, extend_ttls, wait_until_due};
 use gather::AppliedBatch;
@@ -120,7 +118,6 @@ pub(in crate::node) struct ProposerContext {
 pub(crate) struct Proposer {
     queue: Queue,
     load: Load,
-    timers: Timers,
     consensus: Consensus,
 }
 
@@ -145,7 +142,7 @@ impl Proposer {
             leases,
         };
         task::spawn(task.run());
-        Self { queue, load, timers: Timers::default(), consensus }
+        Self { queue, load, consensus }
     }
 
     /// Proposes a command, and waits for its outcome up to `limit` after `begun`. Retries while there
@@ -175,7 +172,7 @@ impl Proposer {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        let tried = self.timers.until(begun + limit, pin!(trying)).await;
+        let tried = tokio::time::timeout_at(begun + limit, trying).await.ok();
         if let Some(at) = ticket.as_ref().and_then(QueueTicket::taken_at) {
             proposed.note(begun, at);
         }

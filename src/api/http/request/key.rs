@@ -1,5 +1,7 @@
 //! Keys in the paths and fields of requests.
 
+use std::borrow::Cow;
+
 use etcd_log::KeyPath;
 use percent_encoding::percent_decode_str;
 
@@ -107,10 +109,6 @@ fn clean_key(text: &str) -> Result<KeyPath, Problem> {
 }
 
 /// Parses a key in a path.
-#[expect(clippy::needless_bitwise_bool, reason = "without an early exit, the loop is vectorized")]
 pub(in crate::api) fn key(path: &str) -> Result<KeyPath, Problem> {
-    if !path.bytes().fold(false, |found, byte| found | (byte == b'%')) {
-        return clean_key(path);
-    }
-    key_in(&percent_decode_str(path).collect::<Vec<_>>())
+    if path.contains('%') { key_in(&Cow::from(percent_decode_str(path))) } else { clean_key(path) }
 }

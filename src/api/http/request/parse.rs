@@ -5,7 +5,7 @@ use std::ops::Range;
 use hyper::Request;
 
 use super::unused::MAX_REPORTED;
-use super::{Fields, NAMES, Surplus};
+use super::{Fields, NAMES};
 use crate::api::http::form::{decode, decode_in_place};
 
 /// How much of an unknown name is stored: more than is ever shown.
@@ -48,7 +48,8 @@ impl Fields {
         let name_end = separator.map_or(field.end, |at| field.start + at);
         let name = decode(&text[field.start..name_end]);
         match NAMES.iter().position(|known| known.as_bytes() == &*name) {
-            Some(at) if seen[at] => self.surplus.get_or_insert_default().repeat(NAMES[at]),
+            Some(at) if self.repeated.contains(&NAMES[at]) => {}
+            Some(at) if seen[at] => self.repeated.push(NAMES[at]),
             Some(at) => {
                 seen[at] = true;
                 if self.known.iter().all(|(found, _)| *found != NAMES[at]) {
@@ -57,16 +58,7 @@ impl Fields {
                     self.known.push((NAMES[at], start..start + length));
                 }
             }
-            None => self.surplus.get_or_insert_default().add_unknown(&name),
-        }
-    }
-}
-
-impl Surplus {
-    #[cold]
-    fn repeat(&mut self, name: &'static str) {
-        if !self.repeated.contains(&name) {
-            self.repeated.push(name);
+            None => self.add_unknown(&name),
         }
     }
 

@@ -17,7 +17,7 @@ const MAX_NAME_BYTES: usize = 32;
 impl Fields {
     /// Refuses a write with a repeated field or any field that is not in `names`.
     pub(in crate::api) fn allow_only(&self, names: &[&str]) -> Result<(), Problem> {
-        match self.surplus.as_ref().and_then(|surplus| surplus.repeated.first()) {
+        match self.repeated.first() {
             Some(name) => Err(Problem::invalid(format!(
                 "Repeated Field: {name}; Write & In A Value As %26 (curl --data-urlencode)"
             ))),
@@ -27,9 +27,8 @@ impl Fields {
 
     /// Refuses a request with any field that is not in `names`.
     pub(in crate::api) fn allow_names(&self, names: &[&str]) -> Result<(), Problem> {
-        let unknown = self.surplus.as_ref().and_then(|surplus| surplus.unknown.first());
         let other = self.known.iter().map(|(name, _)| *name).find(|name| !names.contains(name));
-        match unknown.map(String::as_str).or(other) {
+        match self.unknown.first().map(String::as_str).or(other) {
             Some(name) => Err(Problem::unknown("Unknown Field", name)),
             None => Ok(()),
         }
@@ -42,11 +41,9 @@ impl Fields {
         has_effect: impl Fn(&str) -> bool,
         ignores_body: bool,
     ) -> Option<HeaderValue> {
-        let surplus = self.surplus.as_deref();
-        let is_repeated = |name| surplus.is_some_and(|surplus| surplus.repeated.contains(name));
         let known = self.known.iter().map(|(name, _)| name);
-        let known = known.filter(|name| !has_effect(name) || is_repeated(name)).copied();
-        let unknown = surplus.into_iter().flat_map(|surplus| &surplus.unknown).map(String::as_str);
+        let known = known.filter(|name| !has_effect(name) || self.repeated.contains(name)).copied();
+        let unknown = self.unknown.iter().map(String::as_str);
         let mut names: Vec<_> = known.chain(unknown).map(reported).collect();
         if names.len() > MAX_REPORTED {
             names.truncate(MAX_REPORTED);

@@ -1,0 +1,53 @@
+//! The memory that the bodies of all requests, and all unsent responses, may take together.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::util::memory;
+
+/// The memory for the clients of a machine. Clones share it.
+#[derive(Clone, Debug)]
+pub struct MemoryBudget {
+    pub(super) requests: MemoryPool,
+    pub(super) responses: MemoryPool,
+}
+
+/// An amount of memory, counted in KiB.
+#[derive(Clone, Debug)]
+pub(super) struct MemoryPool {
+    free: Arc<Semaphore>,
+    kib: u32,
+}
+
+/// Memory that is reserved until this is dropped.
+pub(in crate::api) type Reserved = OwnedSemaphorePermit;
+
+impl MemoryBudget {
+    /// Divides the memory of a process: a quarter is for requests, but at least enough for a few of the
+    /// largest; a sixteenth is for responses, and no more than clients that read need.
+    pub(in crate::api) fn of(bytes: u64) -> Self {
+        let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);
+        let pool = |kib| MemoryPool { free: Arc::new(Semaphore::new(kib as usize)), kib };
+        Self {
+            requests: pool((kib / 4).clamp(8 << 10, 1 << 28)),
+            responses: pool((kib / 16).clamp(64 << 10, 1 << 20)),
+        }
+    }
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self::of(memory::limit())
+    }
+}
+
+impl MemoryPool {
+    /// Waits for memory. One reservation counts as a quarter of the pool at most, so that it never
+    /// needs the memory of all others.
+    pub(super) async fn reserve(&self, bytes: usize) -> Reserved {
+        let kib = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.kib / 4);
+        let reserved = Arc::clone(&self.free).acquire_many_owned(kib).await;
+        reserved.expect("the semaphore is never closed")
+    }
+}
