@@ -4,6 +4,8 @@
 //! hold any text, the content security policy allows only these scripts, and no text is inserted as
 //! markup.
 
+use std::sync::LazyLock;
+
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 
@@ -52,6 +54,22 @@ static FILES: [(&str, &str, &str); 22] = files! {
     "chart.js": SCRIPT,
 };
 
+/// The contents of [`FILES`] as they are served.
+static SERVED: LazyLock<[String; FILES.len()]> = LazyLock::new(|| {
+    FILES.map(|(_, kind, text)| if kind == SCRIPT { compact(text) } else { text.to_owned() })
+});
+
+/// Removes the indentation of a script, and comments that fill a line. Line numbers stay. No string may span
+/// lines.
+fn compact(script: &str) -> String {
+    let is_comment = |line: &str| {
+        line.starts_with("//")
+            || (line.starts_with("/*") && line.find("*/") == Some(line.len() - 2))
+    };
+    let lines = script.lines().map(str::trim_start);
+    lines.flat_map(|line| [if is_comment(line) { "" } else { line }, "\n"]).collect()
+}
+
 /// Answers requests for the files of the page; at `/`, other clients than browsers get the help
 /// text.
 pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
@@ -64,9 +82,9 @@ pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
         path if path.starts_with("/page/") => path,
         _ => return None,
     };
-    let (_, kind, text) = FILES.iter().find(|(name, ..)| *name == path)?;
+    let ((_, kind, _), text) = FILES.iter().zip(&*SERVED).find(|((name, ..), _)| *name == path)?;
     let policy: HeaderName = header::CONTENT_SECURITY_POLICY;
-    Some(Answer::file(kind, text).with(policy, POLICY))
+    Some(Answer::whole(kind, text.as_str()).with(policy, POLICY))
 }
 
 fn wants_page<B>(request: &Request<B>) -> bool {
@@ -99,7 +117,16 @@ mod tests {
     /// The page must load quickly, and stay small enough to be read by those who audit it.
     #[test]
     fn page_is_small() {
-        let bytes: usize = FILES.iter().map(|(_, _, text)| text.len()).sum();
-        assert!(bytes <= 110_000, "{bytes} bytes");
+        let bytes: usize = SERVED.iter().map(String::len).sum();
+        assert!(bytes <= 100_000, "{bytes} bytes");
+    }
+
+    /// Otherwise [`compact`] would change it.
+    #[test]
+    fn no_string_spans_lines() {
+        for (name, _, text) in FILES {
+            let is_open = |line: &&str| line.matches('`').count() % 2 == 1 || line.ends_with('\\');
+            assert_eq!(text.lines().find(is_open), None, "{name}");
+        }
     }
 }
