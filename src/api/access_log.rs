@@ -19,8 +19,8 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, StatusCode};
 use prometheus::Histogram;
 
-use super::http::idempotency::X_REQUEST_ID;
 use super::v1::below;
+use super::v1::idempotency::X_REQUEST_ID;
 use crate::metrics::Metrics;
 use crate::node::Client;
 use crate::util::printable::Printable;

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::clients::{Clients, Service};
 use super::dispatch::respond;
-use super::http::idempotency::RequestIdUse;
+use super::v1::idempotency::RequestIdUse;
 use crate::node::Node;
 use crate::util::accept::accept_next;
 use crate::util::rate_limit::RateLimit;

@@ -13,11 +13,11 @@ use hyper::{Request, Response};
 
 use super::access_log::AccessLogEntry;
 use super::clients::Clients;
-use super::http::body;
-use super::http::connection_state::ConnectionState;
-use super::http::grpc::{self, Code, Failure, GrpcBody};
-use super::http::http2::serve_http2;
-use super::http::socket::Socket;
+use super::transport::body;
+use super::transport::connection_state::ConnectionState;
+use super::transport::grpc::{self, Code, Failure, GrpcBody};
+use super::transport::http2::serve_http2;
+use super::transport::socket::Socket;
 use super::v3::{self, Call, Protobuf, StreamSettings};
 use crate::node::Shutdown;
 
@@ -61,7 +61,7 @@ async fn answer(
     connection: Arc<ConnectionState>,
     mut request: Request<Incoming>,
 ) -> Response<GrpcBody> {
-    // HTTP/2 has the host in the URI, maybe after a user name (`http::scheme_in_host`).
+    // HTTP/2 has the host in the URI, maybe after a user name (`transport::scheme_in_host`).
     let authority = request.uri().authority().and_then(|it| it.as_str().rsplit('@').next());
     if let Some(Ok(host)) = authority.map(HeaderValue::try_from) {
         request.headers_mut().entry(header::HOST).or_insert(host);

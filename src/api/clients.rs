@@ -10,7 +10,7 @@
 //! that has not sent its request.
 //!
 //! The number of slots follows from the limit on open files, minus those that the machine itself
-//! needs (`http::connection_budget`).
+//! needs (`transport::connection_budget`).
 
 use std::future::pending;
 use std::io;
@@ -27,20 +27,20 @@ use tokio::task::JoinSet;
 use super::access_log::AccessLog;
 use super::calls::serve_calls;
 use super::dispatch::{is_monitoring, respond};
-use super::http::connection_budget::ConnectionBudget;
-use super::http::connection_state::ConnectionState;
-use super::http::error_code::ErrorCode;
-use super::http::full_flag::FullFlag;
-use super::http::grpc::Failure;
-use super::http::http1::Http1;
-use super::http::idempotency::RequestIdUse;
-use super::http::memory_budget::MemoryBudget;
-use super::http::problem::Problem;
-use super::http::protocol_detection::{HANDSHAKE, close_with, first_byte, raw_error};
-use super::http::same_origin::SameOrigin;
-use super::http::socket::{Socket, Wire};
-use super::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
 use super::reserve_slots::ReserveSlots;
+use super::same_origin::SameOrigin;
+use super::transport::connection_budget::ConnectionBudget;
+use super::transport::connection_state::ConnectionState;
+use super::transport::error_code::ErrorCode;
+use super::transport::full_flag::FullFlag;
+use super::transport::grpc::Failure;
+use super::transport::http1::Http1;
+use super::transport::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
+use super::transport::memory_budget::MemoryBudget;
+use super::transport::protocol_detection::{HANDSHAKE, close_with, first_byte, raw_error};
+use super::transport::socket::{Socket, Wire};
+use super::v1::idempotency::RequestIdUse;
+use super::v1::problem::Problem;
 use super::v3;
 use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};

@@ -10,14 +10,14 @@ use hyper::{Request, Response};
 
 use super::access_log::AccessLogEntry;
 use super::clients::{Clients, Port, Service};
-use super::http::answer::{Answer, Body};
-use super::http::api_request::ApiRequest;
-use super::http::body::skip_rest;
-use super::http::connection_state::ConnectionState;
-use super::http::http1::HandlerResult;
-use super::http::problem::Problem;
-use super::http::same_origin::is_preflight;
 use super::page;
+use super::same_origin::is_preflight;
+use super::transport::answer::{Answer, Body};
+use super::transport::body::skip_rest;
+use super::transport::connection_state::ConnectionState;
+use super::transport::http1::HandlerResult;
+use super::v1::api_request::ApiRequest;
+use super::v1::problem::Problem;
 use super::v1::{self, Reply};
 use super::v3;
 

@@ -7,33 +7,33 @@
 //! ```
 //!
 //! Invalid input is answered here and never reaches the log. An error is a status and one line of
-//! text ([`http::problem`]).
+//! text ([`v1::problem`]).
 //!
-//! [`http`] holds what does not depend on the version of the API; [`v1`] holds its routes.
+//! [`transport`] holds what does not depend on the version of the API; [`v1`] holds its routes.
 
 mod access_log;
 mod admin_socket;
 mod calls;
 mod clients;
 mod dispatch;
-pub mod http;
-mod limits;
 mod monitoring;
 mod new_machine;
 mod page;
 mod peer_port;
 mod reserve_slots;
+pub mod same_origin;
 mod starting;
+pub mod transport;
 pub mod v1;
 mod v3;
 
 pub use admin_socket::serve_admin_socket;
 pub use clients::{ClientPort, serve_client_ports, serve_clients};
-pub use http::idempotency::RequestIdUse;
-pub use http::memory_budget::MemoryBudget;
-pub use http::same_origin::{Origin, SameOrigin};
-pub use limits::Limits;
 pub use monitoring::{serve_monitoring, serve_page};
 pub(crate) use new_machine::NewMachine;
 pub use peer_port::{PeerPort, serve_peers};
+pub use same_origin::{Origin, SameOrigin};
 pub use starting::{Stage, Startup};
+pub use transport::limits::Limits;
+pub use transport::memory_budget::MemoryBudget;
+pub use v1::idempotency::RequestIdUse;

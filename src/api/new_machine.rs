@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use etcd_log::{ClusterId, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::http::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte};
-use super::http::socket::prepare;
 use super::peer_port::PeerPort;
+use super::transport::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte};
+use super::transport::socket::prepare;
 use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, Handler, Incoming, Refusal, Request, Response, Stream,
 };

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 
-use super::http::answer::Answer;
+use super::transport::answer::Answer;
 use crate::util::printable::Printable;
 
 /// The content security policy: load these files, and send requests to this port.

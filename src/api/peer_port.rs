@@ -14,17 +14,17 @@ use etcd_log::{ClusterId, Machine, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::http::answer::Answer;
-use super::http::connection_budget::ConnectionBudget;
-use super::http::connection_state::ConnectionState;
-use super::http::error_code::ErrorCode;
-use super::http::http1::{HandlerResult, Http1};
-use super::http::memory_budget::MemoryBudget;
-use super::http::problem::Problem;
-use super::http::protocol_detection::{
+use super::transport::answer::Answer;
+use super::transport::connection_budget::ConnectionBudget;
+use super::transport::connection_state::ConnectionState;
+use super::transport::error_code::ErrorCode;
+use super::transport::http1::{HandlerResult, Http1};
+use super::transport::memory_budget::MemoryBudget;
+use super::transport::protocol_detection::{
     HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte, raw_error,
 };
-use super::http::socket::{Socket, Wire, prepare};
+use super::transport::socket::{Socket, Wire, prepare};
+use super::v1::problem::Problem;
 use crate::node::{Node, Shutdown};
 use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, Refusal, Request,

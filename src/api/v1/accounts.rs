@@ -24,14 +24,14 @@ use etcd_log::{
 use hyper::Method;
 use percent_encoding::percent_decode_str;
 
+use super::api_request::ApiRequest;
+use super::escapes::to_vec;
 use super::json;
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
 use super::write::changed;
-use crate::api::http::answer::Answer;
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::error_code::ErrorCode;
-use crate::api::http::escapes::to_vec;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::Answer;
+use crate::api::transport::error_code::ErrorCode;
 use crate::node::{Client, RotateError};
 use crate::security::{LoginError, hash_password};
 use crate::util::error_chain::ErrorChain;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use hyper::{Method, Request};
 use percent_encoding::percent_decode_str;
 
+use super::api_request::ApiRequest;
+use super::escapes::to_vec;
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
 use super::{health, json, past, pulse};
-use crate::api::http::answer::Answer;
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::error_code::ErrorCode;
-use crate::api::http::escapes::to_vec;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::Answer;
+use crate::api::transport::error_code::ErrorCode;
 use crate::node::{BackUpError, Client, LeaveError, Unavailable};
 use crate::util::error_chain::ErrorChain;
 

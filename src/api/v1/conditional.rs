@@ -16,11 +16,11 @@ use etcd_log::{Command, IdempotentCommand, KeyPath, RequestHash, RequestId, Test
 use etcd_projections::{Rejection, TreeNode};
 use tokio::time::Instant;
 
+use super::precondition::Precondition;
+use super::problem::Problem;
 use super::write::{Write, Written};
-use crate::api::http::answer::Answer;
-use crate::api::http::error_code::ErrorCode;
-use crate::api::http::precondition::Precondition;
-use crate::api::http::problem::Problem;
+use crate::api::transport::answer::Answer;
+use crate::api::transport::error_code::ErrorCode;
 use crate::node::{Client, Freshness};
 
 /// How often a set is proposed while other clients change the value.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use etcd_log::{Index, KeyPath};
 
-use crate::api::http::json_object::JsonObject;
+use super::json_object::JsonObject;
 
 /// The size of a line without its key and values: more than the names of the fields, the numbers
 /// and a line end take in the answers to most requests.

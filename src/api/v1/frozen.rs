@@ -11,13 +11,13 @@ use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response};
 
 use super::listing::{Listing, ListingKind, Selection};
+use super::precondition::conditional_answer;
+use super::problem::Problem;
+use super::request::{self, Fields};
 use super::stream::StreamFormat;
 use super::{admin, below, ignored};
-use crate::api::http::answer::{Answer, Body};
-use crate::api::http::precondition::conditional_answer;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{self, Fields};
-use crate::api::http::same_origin::SameOrigin;
+use crate::api::same_origin::SameOrigin;
+use crate::api::transport::answer::{Answer, Body};
 use crate::node::{PointInTime, View};
 
 /// Answers a request from a fixed state.

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use hyper::Request;
 
-use crate::api::http::answer::Answer;
-use crate::api::http::error_code::ErrorCode;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::Answer;
+use crate::api::transport::error_code::ErrorCode;
 use crate::node::Client;
 
 /// The checks of `/readyz`.

@@ -10,9 +10,9 @@
 use hyper::Request;
 use hyper::header::HeaderValue;
 
+use super::request::Fields;
 use super::split;
 use super::stream::StreamFormat;
-use crate::api::http::request::Fields;
 
 /// Returns the ignored fields of a GET or HEAD, other than a watch. These do not read a body.
 pub(super) fn of_read<B>(request: &Request<B>, has_body: bool) -> Option<HeaderValue> {

@@ -11,7 +11,7 @@ use etcd_log::{Index, KeyPath, LogTime, UserName};
 use etcd_projections::{Change, Event, Position, Quota, TreeNode, later};
 use serde::Serialize;
 
-use crate::api::http::escapes::to_vec;
+use super::escapes::to_vec;
 use crate::node::{Client, MemberStatus, Seen, is_removed};
 use crate::storage::events::Origin;
 use crate::util::blocking::{LONG_BYTES, busy};

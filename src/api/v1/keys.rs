@@ -3,17 +3,17 @@
 use etcd_log::{Command, KeyPath, TestAndSet};
 use etcd_projections::{Rejection, is_reserved};
 
+use super::api_request::ApiRequest;
+use super::idempotency::idempotency_key;
 use super::listing::{Listing, ListingKind, Selection};
+use super::precondition::Precondition;
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
 use super::subtree::subtree;
 use super::write::Write;
 use super::{conditional, past};
-use crate::api::http::answer::Answer;
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::error_code::ErrorCode;
-use crate::api::http::idempotency::idempotency_key;
-use crate::api::http::precondition::Precondition;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::Answer;
+use crate::api::transport::error_code::ErrorCode;
 use crate::node::Client;
 
 /// The fields of a set, with or without a condition.

@@ -20,14 +20,14 @@ use etcd_log::{Index, KeyPath, LogId, LogTime};
 use etcd_projections::{Child, KeyTree, Position, Rejection, TreeNode, lease};
 use percent_encoding::utf8_percent_encode;
 
+use super::api_request::ApiRequest;
 use super::json;
+use super::problem::Problem;
+use super::request::{Fields, start_field};
 use super::stream::StreamFormat;
-use crate::api::http::answer::{Answer, Pieces, TruncatedBody};
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::connection_state::ConnectionState;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, start_field};
-use crate::api::http::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
+use crate::api::transport::answer::{Answer, Pieces, TruncatedBody};
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::node::{Client, View};
 use crate::util::path_encoding::ENCODED;
 

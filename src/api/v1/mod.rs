@@ -2,17 +2,25 @@
 
 mod accounts;
 mod admin;
+pub(super) mod api_request;
 mod conditional;
+mod escapes;
 mod event_line;
+mod form;
 pub mod frozen;
 mod health;
+pub(super) mod idempotency;
 mod ignored;
 pub mod json;
+mod json_object;
 mod keys;
 mod listing;
 mod past;
+mod precondition;
+pub mod problem;
 mod pulse;
 mod quotas;
+pub(super) mod request;
 mod stream;
 mod subtree;
 mod watch;
@@ -23,13 +31,12 @@ use std::pin::Pin;
 use hyper::Method;
 use hyper::body::Body as _;
 
-use super::http::answer::Answer;
-use super::http::api_request::ApiRequest;
-use super::http::precondition::{conditional_answer, refuse_precondition};
-use super::http::problem::Problem;
-use super::http::request;
+use super::transport::answer::Answer;
 use crate::node::Client;
+use api_request::ApiRequest;
 use keys::WriteKind;
+use precondition::{conditional_answer, refuse_precondition};
+use problem::Problem;
 
 pub(super) use admin::version;
 pub(super) use health::{NEW_CLUSTER, live};

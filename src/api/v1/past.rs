@@ -15,15 +15,15 @@ use etcd_projections::{Event, Rejection, is_reserved};
 use hyper::Request;
 use tokio::time::Instant;
 
+use super::api_request::ApiRequest;
+use super::idempotency::idempotency_key;
 use super::json;
 use super::listing::{Listing, ListingKind, Selection};
-use crate::api::http::answer::{Answer, TruncatedBody};
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::connection_state::ConnectionState;
-use crate::api::http::idempotency::idempotency_key;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
-use crate::api::http::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::{Answer, TruncatedBody};
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
 use crate::node::{
     Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RestoreQuery,
     Restored, Unavailable,

@@ -20,10 +20,10 @@ use hyper::body::Frame;
 use tokio::time::{Instant, timeout_at};
 
 use super::json;
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
 use super::stream::{StreamFormat, end_reason};
-use crate::api::http::answer::{Answer, Pieces};
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::{Answer, Pieces};
 use crate::node::{Client, Start, Watch};
 use crate::state::filter::{Actions, Filter};
 

@@ -5,11 +5,11 @@ use etcd_projections::quota_key;
 use hyper::{Method, Request};
 
 use super::accounts::propose;
+use super::api_request::ApiRequest;
 use super::json;
-use crate::api::http::answer::Answer;
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::Answer;
 use crate::node::Client;
 
 /// Routes requests for one quota or all of them.

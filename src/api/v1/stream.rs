@@ -22,9 +22,9 @@ use hyper::{Request, header};
 use tokio::time::Instant;
 
 use super::json;
+use super::problem::{Problem, before_restore, history_expired, not_permitted};
 use super::watch::problem;
-use crate::api::http::answer::Pieces;
-use crate::api::http::problem::{Problem, before_restore, history_expired, not_permitted};
+use crate::api::transport::answer::Pieces;
 use crate::node::{Seen, Watch, WatchError};
 use crate::util::error_chain::ErrorChain;
 

@@ -22,14 +22,14 @@ use hyper::Method;
 use hyper::body::Frame;
 use tokio::time::Instant;
 
+use super::api_request::ApiRequest;
 use super::listing::{Listing, ListingKind, Selection};
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_LIMIT};
 use super::stream::{EventStream, StreamFormat};
 use super::watch::{filter, format, last_event_id};
 use super::{json, past};
-use crate::api::http::answer::{Answer, Pieces};
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::problem::Problem;
-use crate::api::http::request::{Fields, REQUEST_LIMIT};
+use crate::api::transport::answer::{Answer, Pieces};
 use crate::node::{Client, Start, View};
 use crate::state::filter::Filter;
 

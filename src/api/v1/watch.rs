@@ -13,13 +13,13 @@ use etcd_projections::Position;
 use hyper::{Method, Request};
 use tokio::time::Instant;
 
+use super::api_request::ApiRequest;
+use super::problem::{Problem, before_restore, history_expired};
+use super::request::{Fields, REQUEST_LIMIT, event_number};
 use super::stream::{EventStream, StreamFormat};
 use super::{Reply, ignored, json};
-use crate::api::http::answer::Answer;
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::error_code::ErrorCode;
-use crate::api::http::problem::{Problem, before_restore, history_expired};
-use crate::api::http::request::{Fields, REQUEST_LIMIT, event_number};
+use crate::api::transport::answer::Answer;
+use crate::api::transport::error_code::ErrorCode;
 use crate::node::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError};
 use crate::state::filter::Filter;
 use crate::util::error_chain::ErrorChain;

@@ -8,8 +8,8 @@ use etcd_log::{Command, KeyPath, NodeId, RequestId};
 use etcd_projections::{Change, Event, FirstAnswer, RecordedOutcome, Rejection};
 
 use super::json;
-use crate::api::http::answer::Answer;
-use crate::api::http::problem::Problem;
+use super::problem::Problem;
+use crate::api::transport::answer::Answer;
 use crate::node::Client;
 
 /// A parsed write.

@@ -13,8 +13,8 @@ use super::Reply;
 use super::kv::{header, header_only};
 use super::message::{self, messages};
 use super::wire::{Empty, HeaderResponse, ResponseHeader};
-use crate::api::http::grpc::Code::{FailedPrecondition, InvalidArgument};
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client, Freshness};
 use crate::security::{LoginError, PASSWORD_BYTES};
 

@@ -6,7 +6,7 @@ use super::Reply;
 use super::kv::header;
 use super::message::{self, messages};
 use super::wire::ResponseHeader;
-use crate::api::http::grpc::{Code, Failure};
+use crate::api::transport::grpc::{Code, Failure};
 use crate::node::{Client, Freshness, LeaveError};
 
 pub(super) const JOINS_BY_ITSELF: Failure =

@@ -16,7 +16,7 @@ use super::range::{key_value, signed};
 use super::watch::count_watch;
 use super::wire::{HeaderResponse, KeyValue, ResponseHeader};
 use super::{DEFAULT_TIMEOUT, Reply};
-use crate::api::http::grpc::{Answers, Code, Failure, Requests};
+use crate::api::transport::grpc::{Answers, Code, Failure, Requests};
 use crate::node::Client;
 
 const NO_LEADER: Failure = Failure(Code::Unknown, "election: no leader");

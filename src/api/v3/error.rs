@@ -2,11 +2,11 @@
 
 use etcd_projections::{Denied, Rejection};
 
-use crate::api::http::grpc::Code::{
+use crate::api::transport::grpc::Code::{
     DeadlineExceeded, FailedPrecondition, InvalidArgument, NotFound, OutOfRange, PermissionDenied,
     ResourceExhausted, Unauthenticated, Unavailable as IsUnavailable, Unimplemented,
 };
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 use crate::node::{PastError, ReadError, TxnError, Unavailable, WatchError, WriteError};
 use crate::security::LoginError;
 

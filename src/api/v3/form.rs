@@ -11,10 +11,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::Reply;
-use crate::api::http::answer::Answer;
-use crate::api::http::connection_state::ConnectionState;
-use crate::api::http::grpc::{self, Code, Failure, GrpcBody, TOO_MANY_FIELDS};
-use crate::api::http::slow_readers::{LONGEST, PIECE_BYTES, spawn_writer};
+use crate::api::transport::answer::Answer;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::grpc::{self, Code, Failure, GrpcBody, TOO_MANY_FIELDS};
+use crate::api::transport::slow_readers::{LONGEST, PIECE_BYTES, spawn_writer};
 use crate::util::text_file::without_mark;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred

@@ -9,9 +9,9 @@ use super::form::{Encoding as _, Json, check, line};
 use super::range::{directory_of, range_of};
 use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
 use super::{auth, election, gateway_method, roles, txn, users};
-use crate::api::http::connection_state::ConnectionState;
-use crate::api::http::grpc;
-use crate::api::http::memory_budget::MemoryBudget;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::grpc;
+use crate::api::transport::memory_budget::MemoryBudget;
 use crate::util::fuzz::fuzz;
 
 const WORDS: [&str; 12] =

@@ -15,9 +15,9 @@ use serde_json::json;
 use super::form::{Json, check, invalid, line};
 use super::streams::{StreamSettings, route_stream};
 use super::{Call, ETCD_VERSION, may_wait, route};
-use crate::api::http::answer::Answer;
-use crate::api::http::api_request::ApiRequest;
-use crate::api::http::problem::Problem;
+use crate::api::transport::answer::Answer;
+use crate::api::v1::api_request::ApiRequest;
+use crate::api::v1::problem::Problem;
 use crate::node::Client;
 
 /// The paths of the methods below `/v3`.

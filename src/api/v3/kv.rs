@@ -16,7 +16,7 @@ use super::wire::{
     PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
 use super::{cap_timeout, error};
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 use crate::node::{Client, Freshness, ReadPermit};
 use crate::util::blocking::busy;
 

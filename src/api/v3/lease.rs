@@ -14,7 +14,7 @@ use super::wire::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
-use crate::api::http::grpc::{Answers, Failure, Requests};
+use crate::api::transport::grpc::{Answers, Failure, Requests};
 use crate::node::Client;
 
 /// The shortest lifetime, in seconds: a client must be able to extend it in time.

@@ -9,7 +9,7 @@ use super::kv::{header, header_only, key_of};
 use super::message::{self, messages};
 use super::queue::{QueueHead, WaitQueue};
 use super::wire::{HeaderResponse, ResponseHeader};
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 use crate::node::Client;
 
 messages! {

@@ -12,7 +12,7 @@ use super::message::{self, enumerations, messages};
 use super::range::signed;
 use super::wire::{Empty, ResponseHeader};
 use super::{ETCD_VERSION, Reply};
-use crate::api::http::grpc::{Code, Failure};
+use crate::api::transport::grpc::{Code, Failure};
 use crate::node::{Client, Freshness};
 use crate::util::blocking::busy;
 

@@ -41,7 +41,7 @@ use serde::de::DeserializeOwned;
 use self::error::REQUEST_TOO_LARGE;
 use self::form::Encoding;
 use self::wire::Empty;
-use super::http::grpc::Failure;
+use super::transport::grpc::Failure;
 use crate::node::{Client, ReadPermit};
 
 pub(super) use auth::credentials;

@@ -23,7 +23,7 @@ use super::range::{AnswerLimits, directory_of, range_of, signed};
 use super::watch::count_watch;
 use super::wire::LeaseGrantRequest;
 use super::{DEFAULT_TIMEOUT, error};
-use crate::api::http::grpc::{Code, Failure};
+use crate::api::transport::grpc::{Code, Failure};
 use crate::node::{Client, Freshness, RangeWatch, TxnError, TxnResult};
 use crate::util::blocking::busy;
 use crate::util::task;

@@ -10,7 +10,7 @@ use etcd_projections::{self as projections, KeyTree};
 
 use super::error;
 use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 
 /// The keys from `key` up to `range_end`, as requests give them: without an end, only the key; with a
 /// zero byte as the end, all from the key on. Returns `None` if the range is empty.

@@ -15,8 +15,8 @@ use super::kv::{header, header_only};
 use super::message::{self, enumerations, messages};
 use super::range::range_of;
 use super::wire::{Empty, HeaderResponse, ResponseHeader};
-use crate::api::http::grpc::Code::{FailedPrecondition, InvalidArgument};
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client};
 
 const ROOT: &str = UserName::ROOT;

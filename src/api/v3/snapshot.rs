@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use super::message::{self, messages};
 use super::wire::Empty;
 use super::{DEFAULT_TIMEOUT, ETCD_VERSION};
-use crate::api::http::grpc::{Answers, Code, Failure, Requests};
+use crate::api::transport::grpc::{Answers, Code, Failure, Requests};
 use crate::node::{Client, Freshness};
 use crate::storage::etcd_snapshot::SnapshotWriter;
 use crate::util::blocking::blocking;

@@ -21,9 +21,9 @@ use serde_json::json;
 use super::form::{in_snake_case, invalid, last_line, line};
 use super::watch::watch;
 use super::{election, error, lease, snapshot};
-use crate::api::http::answer::Answer;
-use crate::api::http::connection_state::ConnectionState;
-use crate::api::http::grpc::{self, Answers, Failure, GrpcBody, Requests};
+use crate::api::transport::answer::Answer;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::grpc::{self, Answers, Failure, GrpcBody, Requests};
 use crate::node::Client;
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.

@@ -25,7 +25,7 @@ use super::wire::{
     TxnRequest, TxnResponse,
 };
 use super::{Reply, error};
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Failure;
 use crate::node::{Client, ReadPermit, TxnResult};
 use crate::util::blocking::busy;
 

@@ -11,8 +11,8 @@ use super::kv::header;
 use super::message::{self, messages};
 use super::roles::{ROLE_NOT_FOUND, RolesResponse};
 use super::wire::{Empty, HeaderResponse, ResponseHeader};
-use crate::api::http::grpc::Code::{FailedPrecondition, InvalidArgument};
-use crate::api::http::grpc::Failure;
+use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
+use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client};
 use crate::security::{LoginError, PASSWORD_BYTES, hash_password};
 

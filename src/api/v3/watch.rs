@@ -27,7 +27,7 @@ use super::events::{Fragment, Options};
 use super::kv::header;
 use super::range::{directory_of, range_of, signed};
 use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
-use crate::api::http::grpc::{Answers, Failure, Requests};
+use crate::api::transport::grpc::{Answers, Failure, Requests};
 use crate::node::{Client, RangeChange, RangeWatch, WatchError};
 use crate::util::{memory, task};
 

@@ -15,8 +15,8 @@ use hyper::Request;
 
 use super::api_request::ApiRequest;
 use super::form::{check_form, check_raw};
-use super::memory_budget::Reserved;
 use super::problem::Problem;
+use crate::api::transport::memory_budget::Reserved;
 use crate::backup::{BackupUrl, InvalidUrl};
 use crate::node::{Freshness, PointInTime, TtlPolicy};
 use crate::security::PASSWORD_BYTES;

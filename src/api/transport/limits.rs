@@ -1,8 +1,8 @@
 //! Optional limits on the connections and requests of each client.
 //!
 //! There are no defaults, since reasonable values depend on the deployment. The limits that protect
-//! the machine under any load are elsewhere: connections (`http::connection_budget`), memory for
-//! bodies (`http::body`), and the queue of writes (`node::proposer`).
+//! the machine under any load are elsewhere: connections (`transport::connection_budget`), memory for
+//! bodies (`transport::body`), and the queue of writes (`node::proposer`).
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use etcd_log::UserName;
 use tokio::net::TcpStream;
 
-use super::http::full_flag::FullFlag;
+use super::full_flag::FullFlag;
 use crate::util::lock::lock;
 use crate::util::network::network;
 use crate::util::rate_limit::RateLimit;
@@ -34,7 +34,7 @@ pub struct Limits {
 
 /// Counts the connections from each address. Clones share the counts.
 #[derive(Clone, Debug)]
-pub(super) struct AddressLimits {
+pub(in crate::api) struct AddressLimits {
     most: Option<NonZeroUsize>,
     from: Arc<Mutex<HashMap<IpAddr, AddressConnections>>>,
 }
@@ -49,19 +49,19 @@ struct AddressConnections {
 
 /// An address has reached its limit of connections.
 #[derive(Debug)]
-pub(super) struct TooMany;
+pub(in crate::api) struct TooMany;
 
 /// Counts a connection until it is dropped.
 #[derive(Debug)]
-pub(super) struct CountedConnection {
+pub(in crate::api) struct CountedConnection {
     address: IpAddr,
     all: AddressLimits,
     /// Set while the address is at its limit.
-    pub(super) full_flag: FullFlag,
+    pub(in crate::api) full_flag: FullFlag,
 }
 
 impl AddressLimits {
-    pub(super) fn new(most: Option<NonZeroUsize>) -> Self {
+    pub(in crate::api) fn new(most: Option<NonZeroUsize>) -> Self {
         Self { most, from: Arc::default() }
     }
 
@@ -70,7 +70,7 @@ impl AddressLimits {
     /// # Errors
     ///
     /// If the address has reached its limit.
-    pub(super) fn admit(
+    pub(in crate::api) fn admit(
         &self,
         stream: &TcpStream,
     ) -> Result<Option<Arc<CountedConnection>>, TooMany> {
@@ -110,7 +110,7 @@ impl Drop for CountedConnection {
 
 /// The unit to which a rate limit applies.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum RateKey {
+pub(in crate::api) enum RateKey {
     /// A user, from any address.
     User(UserName),
     /// An address, for requests without a user.
@@ -119,7 +119,7 @@ pub(super) enum RateKey {
 
 /// A rate limit for each client: a token bucket that holds the requests of one second.
 #[derive(Debug)]
-pub(super) struct RequestRates {
+pub(in crate::api) struct RequestRates {
     /// The time in which one token is refilled.
     interval: Duration,
     /// When the bucket of each client is full again. One that is missing is full.
@@ -129,7 +129,7 @@ pub(super) struct RequestRates {
 
 impl RequestRates {
     /// Allows this many requests per second, and as many in a burst.
-    pub(super) fn new(most: NonZeroU32) -> Self {
+    pub(in crate::api) fn new(most: NonZeroU32) -> Self {
         let last_cleanup = RateLimit::every(SECOND);
         Self { interval: SECOND / most.get(), full: Mutex::default(), last_cleanup }
     }
@@ -139,7 +139,7 @@ impl RequestRates {
     /// # Errors
     ///
     /// With the time to wait, if the limit is exceeded.
-    pub(super) fn count(&self, key: &RateKey) -> Result<(), Duration> {
+    pub(in crate::api) fn count(&self, key: &RateKey) -> Result<(), Duration> {
         let now = Instant::now();
         let mut all = lock(&self.full);
         // This visits all entries, so it is done at most once a second.

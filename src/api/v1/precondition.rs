@@ -14,10 +14,10 @@
 
 use hyper::header::{self, HeaderMap, HeaderName};
 
-use super::answer::Answer;
 use super::api_request::ApiRequest;
-use super::error_code::ErrorCode;
 use super::problem::Problem;
+use crate::api::transport::answer::Answer;
+use crate::api::transport::error_code::ErrorCode;
 
 const PARTIAL: &str = "Content-Range Is Not Supported: Send The Whole Value (curl Without -C)";
 

@@ -4,7 +4,7 @@ use hyper::header::HeaderValue;
 use percent_encoding::utf8_percent_encode;
 
 use super::Fields;
-use crate::api::http::problem::Problem;
+use crate::api::v1::problem::Problem;
 use crate::util::path_encoding::ENCODED;
 
 /// The maximum number of reported names. With their length, it keeps the header below the 4 KiB that

@@ -208,9 +208,9 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
     use super::*;
-    use crate::api::http::answer::{Pieces, TruncatedBody};
-    use crate::api::http::connection_state::ConnectionState;
-    use crate::api::http::memory_budget::MemoryBudget;
+    use crate::api::transport::answer::{Pieces, TruncatedBody};
+    use crate::api::transport::connection_state::ConnectionState;
+    use crate::api::transport::memory_budget::MemoryBudget;
     use crate::util::limit;
 
     fn park(response: Response<Body>) -> ParkedResponse {

@@ -16,8 +16,8 @@ use std::borrow::Cow;
 
 use hyper::header::{self, HeaderMap, HeaderValue};
 
-use super::error_code::ErrorCode;
 use super::problem::Problem;
+use crate::api::transport::error_code::ErrorCode;
 
 /// Refuses a body that is not a form.
 pub(super) fn check_form(body: &[u8], is_known: impl Fn(&[u8]) -> bool) -> Result<(), Problem> {

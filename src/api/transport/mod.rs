@@ -1,29 +1,21 @@
-//! HTTP, independent of the version of the API.
+//! Connections and their limits: TLS, HTTP/1, HTTP/2 and the frames of gRPC, for every version of the API.
 
 pub mod answer;
-pub(super) mod api_request;
 pub(super) mod body;
 mod body_timeout;
 pub(super) mod connection_budget;
 pub(super) mod connection_state;
 pub mod error_code;
-pub(super) mod escapes;
-mod form;
 pub(super) mod full_flag;
 pub(super) mod grpc;
 pub(super) mod http1;
 pub(super) mod http2;
-pub(super) mod idempotency;
-pub(super) mod json_object;
+pub(super) mod limits;
 pub(super) mod memory_budget;
 mod monitor;
 mod parked;
-pub(super) mod precondition;
-pub mod problem;
 pub(super) mod protocol_detection;
-pub(super) mod request;
 mod request_guard;
-pub mod same_origin;
 mod scheme_in_host;
 pub(super) mod slow_readers;
 pub(super) mod socket;

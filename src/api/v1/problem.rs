@@ -11,9 +11,9 @@ use etcd_log::{Index, Restore};
 use etcd_projections::{Denied, Permission, Rejection, later};
 use hyper::header::{self, HeaderName, HeaderValue};
 
-use super::answer::Answer;
-use super::body::BodyError;
-use super::error_code::ErrorCode;
+use crate::api::transport::answer::Answer;
+use crate::api::transport::body::BodyError;
+use crate::api::transport::error_code::ErrorCode;
 use crate::node::{Cursor, Node, PastError, PointInTime, ReadError, Unavailable, WriteError};
 use crate::security::LoginError;
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use hyper::Request;
 use hyper::body::Incoming;
 
-use super::body::{self, BodyError, ReadBody};
-use super::connection_state::ConnectionState;
 use super::idempotency::RequestIdUse;
+use crate::api::transport::body::{self, BodyError, ReadBody};
+use crate::api::transport::connection_state::ConnectionState;
 
 /// A request to the API. It is passed by reference: each function that took it by value would make
 /// the future of the request larger by its size.

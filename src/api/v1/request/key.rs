@@ -6,7 +6,7 @@ use etcd_log::KeyPath;
 use percent_encoding::percent_decode_str;
 
 use super::Fields;
-use crate::api::http::problem::Problem;
+use crate::api::v1::problem::Problem;
 
 /// The beginning of a `start=` whose rest is not normalized.
 const AS_WRITTEN: &str = "./";

@@ -6,7 +6,7 @@ use hyper::Request;
 
 use super::unused::MAX_REPORTED;
 use super::{Fields, NAMES};
-use crate::api::http::form::{decode, decode_in_place};
+use crate::api::v1::form::{decode, decode_in_place};
 
 /// How much of an unknown name is stored: more than is ever shown.
 const NOTED_BYTES: usize = 512;

@@ -27,8 +27,8 @@ use std::sync::Arc;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 
-use super::error_code::ErrorCode;
-use super::problem::Problem;
+use super::transport::error_code::ErrorCode;
+use super::v1::problem::Problem;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
