@@ -86,7 +86,7 @@ const ID_CHARS: usize = 128;
 pub(super) struct AccessLog {
     metrics: Metrics,
     /// The counters for responses with status 200, which are nearly all.
-    ok_answers: [[OnceLock<Histogram>; METHOD_COUNT]; ROUTES.len()],
+    ok_responses: [[OnceLock<Histogram>; METHOD_COUNT]; ROUTES.len()],
     /// The duration from which a request is slow.
     slow: Duration,
     last_line: RateLimit,
@@ -146,7 +146,7 @@ impl AccessLogEntry {
 impl AccessLog {
     pub(super) fn new(metrics: Metrics, slow: Duration) -> Self {
         let (last_line, suppressed) = (RateLimit::every(INTERVAL), AtomicU64::default());
-        Self { metrics, ok_answers: Default::default(), slow, last_line, suppressed }
+        Self { metrics, ok_responses: Default::default(), slow, last_line, suppressed }
     }
 
     /// Records that the response to a request begins.
@@ -155,8 +155,8 @@ impl AccessLog {
         let (route, method) = (ROUTES[entry.route], METHODS[entry.method].1);
         let answers = |status: StatusCode| self.metrics.answers(route, method, status.as_str());
         if status == StatusCode::OK {
-            let ok_answers = &self.ok_answers[entry.route][entry.method];
-            ok_answers.get_or_init(|| answers(status)).observe(took.as_secs_f64());
+            let ok_responses = &self.ok_responses[entry.route][entry.method];
+            ok_responses.get_or_init(|| answers(status)).observe(took.as_secs_f64());
         } else {
             answers(status).observe(took.as_secs_f64());
         }

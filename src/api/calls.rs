@@ -87,7 +87,7 @@ async fn call(
         return Ok(grpc::not_grpc());
     }
     clients.port.config.same_origin.check(&request).map_err(|_| CROSS_SITE)?;
-    let limit = grpc::time_limit(headers);
+    let limit = grpc::timeout(headers);
     let shown = v3::credentials(request.uri().path(), headers);
     let client = clients.admit(shown.as_deref(), false, true).await?;
     let settings = StreamSettings {

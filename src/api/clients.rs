@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A client that cannot be served is answered 503 instead of being left waiting. The reserve slots
-//! are few and have a short time limit; when all are taken, a new connection evicts the oldest one
+//! are few and have a short timeout; when all are taken, a new connection evicts the oldest one
 //! that has not sent its request.
 //!
 //! The number of slots follows from the limit on open files, minus those that the machine itself
@@ -404,7 +404,7 @@ impl From<NotAdmitted> for Problem {
     }
 }
 
-/// Performs the TLS handshake. A client that speaks plain HTTP gets an answer that names
+/// Performs the TLS handshake. A client that speaks plain HTTP gets a response that names
 /// `https://`, and the result is `None`.
 pub(super) async fn accept_tls(
     tls: &ReloadableTls,

@@ -4,18 +4,18 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
+use hyper::Request;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
-use hyper::{Request, Response};
 
 use super::access_log::AccessLogEntry;
 use super::clients::{Clients, Port, Service};
 use super::page;
 use super::same_origin::is_preflight;
-use super::transport::answer::{Answer, Body};
 use super::transport::body::skip_rest;
 use super::transport::connection_state::ConnectionState;
 use super::transport::http1::HandlerResult;
+use super::transport::response::{Body, Response};
 use super::v1::api_request::ApiRequest;
 use super::v1::problem::Problem;
 use super::v1::{self, Reply};
@@ -48,16 +48,18 @@ pub(super) async fn respond(
         framing.is_last = !Box::pin(skip_rest(&mut request.http)).await;
     }
     let deferred: v1::Deferred = match reply {
-        Ok(Reply::Answer(answer)) if answer.lasts() => Box::pin(ready(Ok(answer))),
-        Ok(Reply::Deferred(answer)) => {
+        Ok(Reply::Response(response)) if response.lasts() => Box::pin(ready(Ok(response))),
+        Ok(Reply::Deferred(response)) => {
             framing.entry.note_watch();
-            answer
+            response
         }
-        Ok(Reply::Answer(answer)) => return HandlerResult::Ready(framing.finish(port, Ok(answer))),
+        Ok(Reply::Response(response)) => {
+            return HandlerResult::Ready(framing.finish(port, Ok(response)));
+        }
         Err(problem) => return HandlerResult::Ready(framing.finish(port, Err(problem))),
     };
     let port = Arc::clone(port);
-    HandlerResult::Deferred(Box::pin(deferred.map(move |answer| framing.finish(&port, answer))))
+    HandlerResult::Deferred(Box::pin(deferred.map(move |response| framing.finish(&port, response))))
 }
 
 /// Routes an accepted request: CORS preflights, the web page, then the API. Authenticates its user
@@ -68,23 +70,23 @@ async fn route(
     framing: &mut Framing,
 ) -> Result<Reply, Problem> {
     if framing.allowed_origin.is_some() && is_preflight(request) {
-        return Ok(Reply::Answer(Answer::preflight()));
+        return Ok(Reply::Response(Response::preflight()));
     }
     let path = request.uri().path();
     let has_page = clients.port.config.has_page && !path.starts_with("/v1/");
-    if has_page && let Some(answer) = page::answer(request) {
-        return Ok(Reply::Answer(answer));
+    if has_page && let Some(response) = page::answer(request) {
+        return Ok(Reply::Response(response));
     }
     if let Some(method) = v3::gateway_method(path) {
-        let answer = Box::pin(call_gateway(clients, method, request, &mut framing.entry));
-        return answer.await.map(Reply::Answer);
+        let response = Box::pin(call_gateway(clients, method, request, &mut framing.entry));
+        return response.await.map(Reply::Response);
     }
     let shown = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     let is_health_check = is_health_check(path);
     let is_counted = !is_health_check && path != METRICS;
     let client = clients.admit(shown, is_health_check, is_counted).await?;
     let reply = if clients.is_etcd_port && path == "/version" {
-        Ok(Reply::Answer(v3::version()))
+        Ok(Reply::Response(v3::version()))
     } else {
         v1::route(&client, request).await
     };
@@ -98,17 +100,17 @@ async fn call_gateway(
     method: &str,
     request: &mut ApiRequest,
     entry: &mut AccessLogEntry,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let shown = v3::credentials(method, request.headers());
     let client = match clients.admit(shown.as_deref(), false, true).await {
         Ok(client) => client,
         Err(error) => return Ok(v3::failed(error.into())),
     };
     entry.may_wait = v3::may_wait(method);
-    let answer =
+    let response =
         v3::gateway(&client, method, request, clients.port.config.watch_progress_interval).await;
     entry.note_proposal(&client);
-    answer
+    response
 }
 
 /// The parts of a response that do not depend on the route.
@@ -122,16 +124,17 @@ struct Framing {
 
 impl Framing {
     /// Builds the HTTP message, and records it in the access log.
-    fn finish(self, port: &Port, answer: Result<Answer, Problem>) -> Response<Body> {
+    fn finish(self, port: &Port, response: Result<Response, Problem>) -> hyper::Response<Body> {
         let Port { node, cluster, access_log, .. } = port;
-        let mut answer = answer.unwrap_or_else(|problem| problem.explained(node).into_answer());
+        let mut response =
+            response.unwrap_or_else(|problem| problem.explained(node).into_response());
         if self.is_last {
-            answer = answer.closing();
+            response = response.closing();
         }
         if let Some(origin) = self.allowed_origin {
-            answer = answer.allow_origin(origin);
+            response = response.allow_origin(origin);
         }
-        let response = answer.into_http(node, cluster);
+        let response = response.into_http(node, cluster);
         access_log.note(&self.entry, response.status());
         response
     }

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 
-use super::transport::answer::Answer;
+use super::transport::response::Response;
 use crate::util::printable::Printable;
 
 /// The content security policy: load these files, and send requests to this port.
@@ -72,19 +72,19 @@ fn compact(script: &str) -> String {
 
 /// Answers requests for the files of the page; at `/`, other clients than browsers get the help
 /// text.
-pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
+pub(super) fn answer<B>(request: &Request<B>) -> Option<Response> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return None;
     }
     let path = match request.uri().path() {
         "/" if wants_page(request) => "/page/index.html",
-        "/" => return Some(Answer::lines(help(request))),
+        "/" => return Some(Response::lines(help(request))),
         path if path.starts_with("/page/") => path,
         _ => return None,
     };
     let ((_, kind, _), text) = FILES.iter().zip(&*SERVED).find(|((name, ..), _)| *name == path)?;
     let policy: HeaderName = header::CONTENT_SECURITY_POLICY;
-    Some(Answer::whole(kind, text.as_str()).with(policy, POLICY))
+    Some(Response::whole(kind, text.as_str()).with(policy, POLICY))
 }
 
 fn wants_page<B>(request: &Request<B>) -> bool {

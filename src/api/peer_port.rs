@@ -14,7 +14,6 @@ use etcd_log::{ClusterId, Machine, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::transport::answer::Answer;
 use super::transport::connection_budget::ConnectionBudget;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
@@ -23,6 +22,7 @@ use super::transport::memory_budget::MemoryBudget;
 use super::transport::protocol_detection::{
     HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte, raw_error,
 };
+use super::transport::response;
 use super::transport::socket::{Socket, Wire, prepare};
 use super::v1::problem::Problem;
 use crate::node::{Node, Shutdown};
@@ -152,8 +152,8 @@ async fn serve_connection(
 /// Answers HTTP requests with the version.
 fn answer_version<B>(request: &hyper::Request<B>) -> HandlerResult {
     let answer = match request.uri().path() {
-        "/version" => Answer::text(concat!("etcd ", env!("CARGO_PKG_VERSION"))),
-        _ => Problem::unknown_path().into_answer(),
+        "/version" => response::Response::text(concat!("etcd ", env!("CARGO_PKG_VERSION"))),
+        _ => Problem::unknown_path().into_response(),
     };
     HandlerResult::Ready(answer.into_http_of(None))
 }

@@ -12,7 +12,7 @@ use crate::node::Shutdown;
 use crate::util::task;
 
 /// How long a connection on a reserve slot may take to send its request.
-const RESERVE_LIMIT: Duration = Duration::from_secs(2);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The connections on reserve slots.
 pub(super) struct ReserveSlots {
@@ -46,8 +46,8 @@ impl ReserveSlots {
         let (replace, replaced) = oneshot::channel();
         self.waiting.push_back(replace);
         let evicted = async {
-            // The connection loses its slot after the time limit, or when it is evicted.
-            let _why = tokio::time::timeout(RESERVE_LIMIT, replaced).await;
+            // The connection loses its slot after the timeout, or when it is evicted.
+            let _why = tokio::time::timeout(RESERVE_TIMEOUT, replaced).await;
         };
         let client = clients.clone();
         let served = client.serve(Service::HealthOnly, stream, shutdown, evicted);

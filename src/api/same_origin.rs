@@ -78,7 +78,7 @@ impl SameOrigin {
         Self { origins: origins.into(), hosts }
     }
 
-    /// Checks the headers of a request. Returns the allowed origin that may read the answer, if
+    /// Checks the headers of a request. Returns the allowed origin that may read the response, if
     /// there is one.
     ///
     /// # Errors
@@ -147,7 +147,7 @@ pub(in crate::api) fn is_preflight<B>(request: &Request<B>) -> bool {
         && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
-/// Returns whether the method only reads. Without permission, a page cannot read the answer.
+/// Returns whether the method only reads. Without permission, a page cannot read the response.
 fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }

@@ -14,24 +14,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
-use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::clients::{ClientPort, Clients, Service, accept_tls, certificate_user, until_expired};
 use super::dispatch::respond;
-use super::transport::answer::{Answer, Body};
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
 use super::transport::http1::{HandlerResult, Http1};
 use super::transport::memory_budget::MemoryBudget;
+use super::transport::response::{Body, Response};
 use super::transport::socket::{Socket, Wire};
 use super::v1;
 use super::v1::problem::Problem;
-use super::v1::request::REQUEST_LIMIT;
+use super::v1::request::REQUEST_TIMEOUT;
 use crate::metrics::{Metrics, Readings};
 use crate::node::{Node, Shutdown, Visitor};
 use crate::security::Principal;
@@ -49,7 +49,7 @@ const WAITING: usize = SLOTS / 2;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a request waits while the machine joins, which can take hours if the cluster is down.
-const JOINING_LIMIT: Duration = Duration::from_secs(1);
+const JOINING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The stage of the start.
 #[derive(Clone, Debug, Default)]
@@ -200,9 +200,9 @@ impl EarlyPort {
         state: &Arc<ConnectionState>,
         visitor: &Arc<Visitor>,
         request: Request<Incoming>,
-    ) -> Response<Body> {
-        let answer = if let Some(answer) = self.health(request.uri().path()) {
-            answer
+    ) -> hyper::Response<Body> {
+        let response = if let Some(response) = self.health(request.uri().path()) {
+            response
         } else if let Some(port) = &self.port {
             if let Some(node) = self.node().await {
                 let clients = Clients::new(node, port.clone()).with_visitor(Arc::clone(visitor));
@@ -210,37 +210,37 @@ impl EarlyPort {
             }
             self.unready()
         } else {
-            Problem::unknown_path().into_answer()
+            Problem::unknown_path().into_response()
         };
-        answer.into_http_of(None)
+        response.into_http_of(None)
     }
 
     /// Answers health checks and requests for metrics or the version.
-    fn health(&self, path: &str) -> Option<Answer> {
-        let answer = match path {
+    fn health(&self, path: &str) -> Option<Response> {
+        let response = match path {
             "/livez" => v1::live(),
             "/version" => v1::version(),
             "/health" => self.unready(),
             "/readyz" => {
                 let why = self.startup.stage().reason();
                 let lines = format!("[-]started failed: {why}\nnot ready\n");
-                Answer::error_lines(ErrorCode::NotReady, lines)
+                Response::error_lines(ErrorCode::NotReady, lines)
             }
-            "/metrics" => Answer::metrics(self.metrics.text(Readings::new(false))),
+            "/metrics" => Response::metrics(self.metrics.text(Readings::new(false))),
             _ => return None,
         };
-        Some(answer)
+        Some(response)
     }
 
-    fn unready(&self) -> Answer {
-        Problem::unavailable(ErrorCode::NotReady, self.startup.stage().reason()).into_answer()
+    fn unready(&self) -> Response {
+        Problem::unavailable(ErrorCode::NotReady, self.startup.stage().reason()).into_response()
     }
 
-    /// Waits for the machine to serve, up to the time limit.
+    /// Waits for the machine to serve, up to the timeout.
     async fn node(&self) -> Option<Node> {
         let _place = self.waiting.try_acquire().ok()?;
         let is_joining = matches!(self.startup.stage(), Stage::Joining);
-        let limit = if is_joining { JOINING_LIMIT } else { REQUEST_LIMIT };
+        let limit = if is_joining { JOINING_TIMEOUT } else { REQUEST_TIMEOUT };
         let mut stage = self.startup.stage.subscribe();
         let serving = stage.wait_for(|stage| matches!(stage, Stage::Serving(_)));
         let stage = tokio::time::timeout(limit, serving).await.ok()?.ok()?;
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
     use crate::util::limit;
 
-    /// Otherwise a client that connects once the machine is ready could get only one answer.
+    /// Otherwise a client that connects once the machine is ready could get only one response.
     #[tokio::test]
     async fn connection_after_the_start_is_left_to_the_machine() {
         limit::begin();

@@ -1,4 +1,4 @@
-//! The time limit of a request body: it counts how long the client keeps the server waiting, and
+//! The timeout of a request body: it counts how long the client keeps the server waiting, and
 //! leaves out the time in which the server itself is too busy to read.
 //!
 //! The server waits in short slices. A slice that ends late, because the server was busy, counts

@@ -9,20 +9,20 @@
 //! able to connect.
 
 /// The minimum for the log: a few segments, and the files that every process has open.
-const LEAST_LOG: u64 = 48;
+const MIN_LOG: u64 = 48;
 
 /// The maximum for the log: 32 GiB of segments, which accumulate while none can be sealed.
-const MOST_LOG: u64 = 4096;
+const MAX_LOG: u64 = 4096;
 
 /// The maximum number of connections from other machines; each needs a few.
-const MOST_PEERS: u64 = 256;
+const MAX_PEERS: u64 = 256;
 
 /// The maximum number of reserve slots.
-const MOST_RESERVE: u64 = 16;
+const MAX_RESERVE: u64 = 16;
 
 /// The maximum number of client connections, whatever the operating system allows. Each uses about
 /// 13 KiB.
-const MOST_CLIENTS: u64 = 50_000;
+const MAX_CLIENTS: u64 = 50_000;
 
 /// The assumed limit on open files if the system does not report one.
 const UNKNOWN: u64 = 1024;
@@ -45,12 +45,12 @@ impl ConnectionBudget {
     }
 
     fn of(files: u64) -> Self {
-        let log = (files / 4).clamp(LEAST_LOG, MOST_LOG);
-        let peers = (files / 16).min(MOST_PEERS);
-        let reserve = (files / 32).clamp(2, MOST_RESERVE);
+        let log = (files / 4).clamp(MIN_LOG, MAX_LOG);
+        let peers = (files / 16).min(MAX_PEERS);
+        let reserve = (files / 32).clamp(2, MAX_RESERVE);
         // An evicted connection keeps its file until it is closed.
         let kept = log + peers + 2 * reserve;
-        let regular = files.saturating_sub(kept).clamp(1, MOST_CLIENTS);
+        let regular = files.saturating_sub(kept).clamp(1, MAX_CLIENTS);
         let count = |number| usize::try_from(number).unwrap_or(usize::MAX);
         Self { peers: count(peers), regular: count(regular), reserve: count(reserve) }
     }
@@ -72,7 +72,7 @@ mod tests {
         for files in (128..70_000).step_by(61) {
             let ConnectionBudget { peers, regular, reserve } = ConnectionBudget::of(files);
             let given = (peers + regular + 2 * reserve) as u64;
-            assert!(reserve > 1 && given + LEAST_LOG <= files, "{files}: {regular}, {reserve}");
+            assert!(reserve > 1 && given + MIN_LOG <= files, "{files}: {regular}, {reserve}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Error codes: what kind of error an answer reports, for programs.
+//! Error codes: what kind of error a response reports, for programs.
 //!
 //! ```text
 //! HTTP/1.1 400 Bad Request
@@ -14,7 +14,7 @@
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue};
 
-/// The header of every error answer that holds its code.
+/// The header of every error response that holds its code.
 pub(in crate::api) const X_ETCD_ERROR: HeaderName = HeaderName::from_static("x-etcd-error");
 
 macro_rules! codes {
@@ -37,7 +37,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Returns the status of answers with this code.
+            /// Returns the status of responses with this code.
             pub const fn status(self) -> StatusCode {
                 match self {
                     $(Self::$code => StatusCode::$status,)*
@@ -62,7 +62,7 @@ codes! {
     NotEmpty = "not-empty", BAD_REQUEST;
     /// The requested point in time is in the future.
     NotReached = "not-reached", BAD_REQUEST;
-    /// The request covers more changes than one answer or one command may have.
+    /// The request covers more changes than one response or one command may have.
     TooMuch = "too-much", BAD_REQUEST;
     /// The port supports only TLS.
     TlsRequired = "tls-required", BAD_REQUEST;

@@ -1,4 +1,4 @@
-//! gRPC over HTTP/2: the frame around a message, and the status of an answer.
+//! gRPC over HTTP/2: the frame around a message, and the status of a response.
 //!
 //! ```text
 //! request   headers │ 0 │ length │ message │ end
@@ -48,23 +48,23 @@ const STREAMED_BYTES: usize = 16 << 10;
 
 /// How many times the bytes of one message are read, about thrice for a field. An empty field needs two
 /// bytes, but a hundred times as much memory once it is decoded.
-const MOST_READS: usize = 200_000;
+const MAX_READS: usize = 200_000;
 
-/// The longest time limit of a call.
-const LONGEST: Duration = Duration::from_hours(24);
+/// The longest timeout of a call.
+const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// How long a message of a stream may wait to be read. A client may be busy with the last one.
 const MESSAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long the only message of an answer may wait for memory.
+/// How long the only message of a response may wait for memory.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The largest piece that h2 copies into its buffer. After a larger one, the trailers need a system
 /// call and a packet of their own.
 const BUFFERED_PIECE_BYTES: usize = 255;
 
-/// Up to this size of an answer, small pieces cost less than that.
-const SMALL_ANSWER_BYTES: usize = 1 << 10;
+/// Up to this size of a response, small pieces cost less than that.
+const SMALL_RESPONSE_BYTES: usize = 1 << 10;
 
 /// Encoded in the text of a failure.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
@@ -111,19 +111,19 @@ pub(in crate::api) type Requests<M> = Pin<Box<dyn Stream<Item = Result<M, Failur
 /// The other end of [`Answers`].
 pub(in crate::api) type SentAnswers<M> = ReceiverStream<Result<(M, Option<Unsent>), Failure>>;
 
-/// Takes the answers of a stream. It holds only one, so that a slow client delays those that follow.
+/// Takes the responses of a stream. It holds only one, so that a slow client delays those that follow.
 pub(in crate::api) struct Answers<M> {
     sender: mpsc::Sender<Result<(M, Option<Unsent>), Failure>>,
     connection: Arc<ConnectionState>,
 }
 
 impl<M> Answers<M> {
-    /// Sends a small answer. Returns whether the client is still there.
+    /// Sends a small response. Returns whether the client is still there.
     pub(in crate::api) async fn send(&self, message: M) -> bool {
         self.sender.send(Ok((message, None))).await.is_ok()
     }
 
-    /// Makes an answer of about this size when there is memory for it, and sends it.
+    /// Makes a response of about this size when there is memory for it, and sends it.
     pub(in crate::api) async fn send_large(&self, bytes: usize, make: impl FnOnce() -> M) -> bool {
         let unsent = tokio::select! {
             unsent = Unsent::reserve(bytes, None, &self.connection, MESSAGE_TIMEOUT) => unsent,
@@ -171,7 +171,7 @@ pub(in crate::api) fn decode<M: Message + Default>(body: Vec<u8>) -> Result<M, F
     if body.len() != length as usize {
         return Err(MALFORMED);
     }
-    let mut body = CountedReads { body, left: MOST_READS };
+    let mut body = CountedReads { body, left: MAX_READS };
     let message = M::decode(&mut body);
     if body.left == 0 {
         return Err(TOO_MANY_FIELDS);
@@ -230,7 +230,7 @@ where
     }))
 }
 
-/// Returns the answer with the messages that a task sends, until it ends.
+/// Returns the response with the messages that a task sends, until it ends.
 pub(in crate::api) fn answer_stream<M: Message + 'static>(
     messages: SentAnswers<M>,
 ) -> Response<GrpcBody> {
@@ -261,8 +261,8 @@ where
     ReceiverStream::new(messages)
 }
 
-/// Returns the time limit that a client has set.
-pub(in crate::api) fn time_limit(headers: &HeaderMap) -> Option<Duration> {
+/// Returns the timeout that a client has set.
+pub(in crate::api) fn timeout(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(TIMEOUT)?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     // The protocol permits no longer number.
@@ -276,10 +276,10 @@ pub(in crate::api) fn time_limit(headers: &HeaderMap) -> Option<Duration> {
         "n" => Duration::from_nanos(count),
         _ => return None,
     })
-    .map(|limit| limit.min(LONGEST))
+    .map(|limit| limit.min(MAX_TIMEOUT))
 }
 
-/// Returns the answer with a message. A large one has a permit until it is sent.
+/// Returns the response with a message. A large one has a permit until it is sent.
 pub(in crate::api) async fn answer(
     message: &impl Message,
     permit: Option<ReadPermit>,
@@ -309,7 +309,7 @@ fn succeeded() -> HeaderMap {
     HeaderMap::from_iter([(STATUS, HeaderValue::from_static("0"))])
 }
 
-/// Returns the answer to a call that failed.
+/// Returns the response to a call that failed.
 pub(in crate::api) fn failed(failure: Failure) -> Response<GrpcBody> {
     let mut response = response(GrpcBody::default());
     response.headers_mut().extend(status(failure));
@@ -324,13 +324,13 @@ fn status(Failure(code, text): Failure) -> HeaderMap {
     HeaderMap::from_iter([(STATUS, HeaderValue::from(code as u16)), (MESSAGE, text)])
 }
 
-/// Returns the HTTP status that stands for the status of an answer, for metrics.
+/// Returns the HTTP status that stands for the status of a response, for metrics.
 pub(in crate::api) fn http_status(response: &Response<GrpcBody>) -> StatusCode {
     let code = response.extensions().get::<Code>();
     code.map_or_else(|| response.status(), |code| code.http_status())
 }
 
-/// Returns the answer to a request that is no gRPC call.
+/// Returns the response to a request that is no gRPC call.
 pub(in crate::api) fn not_grpc() -> Response<GrpcBody> {
     let rest = Bytes::from_static(b"HTTP/2 Is For gRPC Only: Use HTTP/1.1\n");
     let mut response = Response::new(GrpcBody { rest, ..GrpcBody::default() });
@@ -344,15 +344,15 @@ fn response(body: GrpcBody) -> Response<GrpcBody> {
     response
 }
 
-/// The body of an answer: a message or several, then the trailers.
+/// The body of a response: a message or several, then the trailers.
 #[derive(Default)]
 pub(in crate::api) struct GrpcBody {
     rest: Bytes,
     trailers: Option<HeaderMap>,
-    /// Counts the answer until it is sent.
+    /// Counts the response until it is sent.
     unsent: Option<Unsent>,
     messages: Option<Messages>,
-    /// Counts the call until its answer was sent.
+    /// Counts the call until its response was sent.
     _call: Option<InProgress>,
 }
 
@@ -396,7 +396,7 @@ impl Body for GrpcBody {
         if let Some(unsent) = &self.unsent {
             unsent.progress();
         }
-        let is_small = self.trailers.is_some() && self.rest.len() <= SMALL_ANSWER_BYTES;
+        let is_small = self.trailers.is_some() && self.rest.len() <= SMALL_RESPONSE_BYTES;
         let length = self.rest.len().min(if is_small { BUFFERED_PIECE_BYTES } else { PIECE_BYTES });
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(length)))))
     }
@@ -413,7 +413,7 @@ mod tests {
     fn limit(text: &str) -> Option<Duration> {
         let mut headers = HeaderMap::new();
         headers.insert(TIMEOUT, HeaderValue::from_str(text).unwrap());
-        time_limit(&headers)
+        timeout(&headers)
     }
 
     #[test]
@@ -421,7 +421,7 @@ mod tests {
         assert_eq!(limit("7S"), Some(Duration::from_secs(7)));
         assert_eq!(limit("1500m"), Some(Duration::from_millis(1500)));
         assert_eq!(limit("99999999u"), Some(Duration::from_micros(99_999_999)));
-        assert_eq!(limit("99999999H"), Some(LONGEST));
+        assert_eq!(limit("99999999H"), Some(MAX_TIMEOUT));
         for wrong in ["", "S", "7", "7s", "-1S", "7.5S", "100000000S", "18446744073709551615S"] {
             assert_eq!(limit(wrong), None, "{wrong}");
         }

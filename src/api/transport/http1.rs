@@ -23,16 +23,15 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
 use http_body_util::{Either, StreamBody};
+use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use socket2::SockRef;
 use tokio::sync::oneshot;
 
-use super::answer::{Answer, Body};
 use super::connection_state::{ConnectionState, InProgress};
 use super::error_code::ErrorCode;
 use super::full_flag::FullFlag;
@@ -42,6 +41,7 @@ use super::protocol_detection::{
     HANDSHAKE, HANDSHAKE_FAILURE, close_at_once, close_with, raw_error,
 };
 use super::request_guard::MAX_HEADER_BYTES;
+use super::response::{Body, Response};
 use super::socket::Socket;
 use crate::node::Shutdown;
 
@@ -51,14 +51,14 @@ const HTTP2: &[u8] = b"PRI * HTTP/2.0";
 /// The result of a request handler.
 pub(in crate::api) enum HandlerResult {
     /// A response, which may be streamed.
-    Ready(Response<Body>),
+    Ready(hyper::Response<Body>),
     /// A response that may take long.
     Deferred(Deferred),
 }
 
 impl HandlerResult {
     /// Waits for the response.
-    pub(in crate::api) async fn response(self) -> Response<Body> {
+    pub(in crate::api) async fn response(self) -> hyper::Response<Body> {
         match self {
             Self::Ready(response) => response,
             Self::Deferred(response) => response.await,
@@ -251,7 +251,7 @@ impl Http1 {
         handler: &'a H,
         request: Request<Incoming>,
         park: Option<oneshot::Sender<(Deferred, InProgress)>>,
-    ) -> impl Future<Output = Result<Response<Body>, Infallible>> + use<'a, F, H> {
+    ) -> impl Future<Output = Result<hyper::Response<Body>, Infallible>> + use<'a, F, H> {
         let in_progress = self.state.begin_request();
         let (checked, is_last) = {
             let guard = &mut self.socket.state().guard;
@@ -262,7 +262,7 @@ impl Http1 {
             let result = match checked {
                 Ok(()) => handler(request).await,
                 Err(text) => HandlerResult::Ready(
-                    Answer::error(ErrorCode::InvalidRequest, text).into_http_of(None),
+                    Response::error(ErrorCode::InvalidRequest, text).into_http_of(None),
                 ),
             };
             let mut response = match (result, park) {

@@ -35,7 +35,7 @@ pub struct Limits {
 /// Counts the connections from each address. Clones share the counts.
 #[derive(Clone, Debug)]
 pub(in crate::api) struct AddressLimits {
-    most: Option<NonZeroUsize>,
+    max: Option<NonZeroUsize>,
     from: Arc<Mutex<HashMap<IpAddr, AddressConnections>>>,
 }
 
@@ -61,8 +61,8 @@ pub(in crate::api) struct CountedConnection {
 }
 
 impl AddressLimits {
-    pub(in crate::api) fn new(most: Option<NonZeroUsize>) -> Self {
-        Self { most, from: Arc::default() }
+    pub(in crate::api) fn new(max: Option<NonZeroUsize>) -> Self {
+        Self { max, from: Arc::default() }
     }
 
     /// Counts a connection. Returns `None` if there is no limit.
@@ -75,22 +75,18 @@ impl AddressLimits {
         stream: &TcpStream,
     ) -> Result<Option<Arc<CountedConnection>>, TooMany> {
         // A client that has already disconnected has no address.
-        let (Some(most), Ok(address)) = (self.most, stream.peer_addr()) else { return Ok(None) };
-        self.count(most, network(address.ip().to_canonical())).map(Some)
+        let (Some(max), Ok(address)) = (self.max, stream.peer_addr()) else { return Ok(None) };
+        self.count(max, network(address.ip().to_canonical())).map(Some)
     }
 
-    fn count(
-        &self,
-        most: NonZeroUsize,
-        address: IpAddr,
-    ) -> Result<Arc<CountedConnection>, TooMany> {
+    fn count(&self, max: NonZeroUsize, address: IpAddr) -> Result<Arc<CountedConnection>, TooMany> {
         let mut from = lock(&self.from);
         let AddressConnections { count, full_flag } = from.entry(address).or_default();
-        if *count >= most.get() {
+        if *count >= max.get() {
             return Err(TooMany);
         }
         *count += 1;
-        full_flag.set(*count == most.get());
+        full_flag.set(*count == max.get());
         Ok(Arc::new(CountedConnection { address, all: self.clone(), full_flag: full_flag.clone() }))
     }
 }
@@ -129,9 +125,9 @@ pub(in crate::api) struct RequestRates {
 
 impl RequestRates {
     /// Allows this many requests per second, and as many in a burst.
-    pub(in crate::api) fn new(most: NonZeroU32) -> Self {
+    pub(in crate::api) fn new(max: NonZeroU32) -> Self {
         let last_cleanup = RateLimit::every(SECOND);
-        Self { interval: SECOND / most.get(), full: Mutex::default(), last_cleanup }
+        Self { interval: SECOND / max.get(), full: Mutex::default(), last_cleanup }
     }
 
     /// Counts a request.

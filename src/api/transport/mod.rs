@@ -1,6 +1,5 @@
 //! Connections and their limits: TLS, HTTP/1, HTTP/2 and the frames of gRPC, for every version of the API.
 
-pub mod answer;
 pub(super) mod body;
 mod body_timeout;
 pub(super) mod connection_budget;
@@ -16,6 +15,7 @@ mod monitor;
 mod parked;
 pub(super) mod protocol_detection;
 mod request_guard;
+pub mod response;
 mod scheme_in_host;
 pub(super) mod slow_readers;
 pub(super) mod socket;

@@ -17,8 +17,8 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use tokio::io::AsyncWrite;
 
-use super::answer::Body;
 use super::connection_state::InProgress;
+use super::response::Body;
 
 /// A response that is not ready yet. It does not borrow from the request handler.
 pub(in crate::api) type Deferred = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
@@ -208,9 +208,9 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
     use super::*;
-    use crate::api::transport::answer::{Pieces, TruncatedBody};
     use crate::api::transport::connection_state::ConnectionState;
     use crate::api::transport::memory_budget::MemoryBudget;
+    use crate::api::transport::response::{Pieces, TruncatedBody};
     use crate::util::limit;
 
     fn park(response: Response<Body>) -> ParkedResponse {

@@ -1,6 +1,6 @@
 //! Responses that hold memory or a view until the client has read them.
 //!
-//! If the client reads nothing for [`PIECE_TIMEOUT`], or a response is not complete after [`LONGEST`], the
+//! If the client reads nothing for [`PIECE_TIMEOUT`], or a response is not complete after [`RESPONSE_TIMEOUT`], the
 //! connection is aborted ([`until_read`]). That frees what the response holds, and the client cannot take a
 //! part of it for the whole.
 //!
@@ -18,8 +18,8 @@ use hyper::body::Frame;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{Pieces, TruncatedBody};
 use super::connection_state::ConnectionState;
+use super::response::{Pieces, TruncatedBody};
 use crate::node::ReadPermit;
 use crate::util::lock::lock;
 use crate::util::task;
@@ -31,7 +31,7 @@ pub(in crate::api) const PIECE_BYTES: usize = 64 << 10;
 pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a response that holds memory or a view may take in all.
-pub(in crate::api) const LONGEST: Duration = Duration::from_mins(5);
+pub(in crate::api) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Smaller messages are not counted, since a call takes more memory than that anyway.
 const SMALL_BYTES: usize = 4 << 10;
@@ -136,7 +136,9 @@ impl Unsent {
         let ((sent, is_sent), watched) = (oneshot::channel(), Arc::clone(connection));
         task::spawn(async move {
             let _held = (memory, permit);
-            until_read(&watched, is_sent, timeout, Some(Instant::now() + LONGEST)).await.is_ok()
+            until_read(&watched, is_sent, timeout, Some(Instant::now() + RESPONSE_TIMEOUT))
+                .await
+                .is_ok()
         });
         Some(Self { connection: Arc::clone(connection), _sent: sent })
     }

@@ -28,10 +28,10 @@ use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::json;
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
+use super::request::{Fields, REQUEST_TIMEOUT};
 use super::write::changed;
-use crate::api::transport::answer::Answer;
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 use crate::node::{Client, RotateError};
 use crate::security::{LoginError, hash_password};
 use crate::util::error_chain::ErrorChain;
@@ -41,7 +41,7 @@ pub(super) async fn route(
     client: &Client,
     path: &str,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let parts = path.split('/').filter(|part| !part.is_empty());
     let parts: Vec<_> = parts.map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
     let parts: Vec<&str> = parts.iter().map(|part| &**part).collect();
@@ -115,7 +115,7 @@ async fn fields(request: &mut ApiRequest, known: &[&str]) -> Result<Fields, Prob
     Ok(fields)
 }
 
-async fn auth(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
+async fn auth(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = fields(request, &["enabled"]).await?;
     let enabled = fields.enabled()?.ok_or(Problem::invalid("Auth: Enabled Required"))?;
     propose(client, Command::Auth { enabled }, &fields).await
@@ -125,7 +125,7 @@ async fn add_user(
     client: &Client,
     name: UserName,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = fields(request, &["password"]).await?;
     let add = |password| Command::User { name: name.clone(), change: UserChange::Add { password } };
     // Check the permission first: hashing is expensive.
@@ -141,7 +141,7 @@ async fn set_password(
     client: &Client,
     name: UserName,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = fields(request, &["password"]).await?;
     let change = |hash| Command::User { name: name.clone(), change: UserChange::Password(hash) };
     client.precheck(&change(SecretHash::locked()), limit(&fields)?).await?;
@@ -158,7 +158,7 @@ async fn change_user(
     name: UserName,
     change: UserChange,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = fields(request, &[]).await?;
     propose(client, Command::User { name, change }, &fields).await
 }
@@ -167,7 +167,7 @@ async fn grant(
     client: &Client,
     name: RoleName,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = fields(request, &["right", "key", "exact", "all", "range"]).await?;
     let right = fields.right()?.ok_or(Problem::invalid("Grant: Right Required"))?;
     let change = RoleChange::Grant(Grant { right, ranges: ranges(&fields)? });
@@ -178,7 +178,7 @@ async fn revoke(
     client: &Client,
     name: RoleName,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = fields(request, &["key", "exact", "all", "range"]).await?;
     let change = RoleChange::Revoke(ranges(&fields)?);
     propose(client, Command::Role { name, change }, &fields).await
@@ -201,7 +201,7 @@ fn ranges(fields: &Fields) -> Result<Vec<KeyRange>, Problem> {
 }
 
 /// Adds a token, and returns it. Only its hash is stored, so it cannot be returned again.
-async fn add_token(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
+async fn add_token(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = fields(request, &["user", "newcomer", "ttl"]).await?;
     let of = match (fields.text("user")?, fields.flag("newcomer")?) {
         (Some(user), false) => TokenOf::User(name(&user)?),
@@ -210,13 +210,13 @@ async fn add_token(client: &Client, request: &mut ApiRequest) -> Result<Answer, 
         (Some(_), true) => return Err(Problem::invalid("User And Newcomer Cannot Be Combined")),
     };
     let (token, outcome) = client.add_token(of, fields.ttl()?, limit(&fields)?).await?;
-    Ok(Answer::json(json::token(&token, &*outcome.into_event()?)))
+    Ok(Response::json(json::token(&token, &*outcome.into_event()?)))
 }
 
 /// Rotates the certificate authority of all machines.
-async fn rotate(client: &Client) -> Result<Answer, Problem> {
+async fn rotate(client: &Client) -> Result<Response, Problem> {
     match client.rotate_authority().await {
-        Ok(machines) => Ok(Answer::json(to_vec(&machines))),
+        Ok(machines) => Ok(Response::json(to_vec(&machines))),
         Err(RotateError::NotOwner) => Err(Problem::owner_only()),
         Err(error) => Err(Problem::new(ErrorCode::Conflict, ErrorChain(&error).to_string())),
     }
@@ -226,11 +226,11 @@ pub(super) async fn propose(
     client: &Client,
     command: Command,
     fields: &Fields,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let outcome = client.propose(command, limit(fields)?).await?;
     Ok(changed(&*outcome.into_event()?))
 }
 
 fn limit(fields: &Fields) -> Result<Duration, Problem> {
-    Ok(fields.limit()?.unwrap_or(REQUEST_LIMIT))
+    Ok(fields.timeout()?.unwrap_or(REQUEST_TIMEOUT))
 }

@@ -8,10 +8,10 @@ use percent_encoding::percent_decode_str;
 use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
+use super::request::{Fields, REQUEST_TIMEOUT};
 use super::{health, json, past, pulse};
-use crate::api::transport::answer::Answer;
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 use crate::node::{BackUpError, Client, LeaveError, Unavailable};
 use crate::util::error_chain::ErrorChain;
 
@@ -31,7 +31,7 @@ const PATHS: [&str; 11] = [
 ];
 
 /// Routes requests that are not about keys.
-pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
+pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let path = request.uri().path();
     if let Some(name) = path.strip_prefix("/v1/machines/").filter(|name| !name.is_empty()) {
         return match *request.method() {
@@ -60,8 +60,8 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<A
         "/v1/timeline" => past::timeline(client, request).await,
         "/v1/pulse" => pulse::pulse(client, request).await,
         "/version" => Ok(version()),
-        "/metrics" => Ok(Answer::metrics(client.metrics()?)),
-        "/debug" => client.debug().map(Answer::lines).ok_or(Problem::owner_only()),
+        "/metrics" => Ok(Response::metrics(client.metrics()?)),
+        "/debug" => client.debug().map(Response::lines).ok_or(Problem::owner_only()),
         "/livez" => Ok(health::live()),
         "/readyz" => health::ready(client, request).await,
         _ => health::health(client, request).await,
@@ -69,14 +69,18 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<A
 }
 
 /// Removes a machine from the cluster.
-async fn remove(client: &Client, name: &str, request: &mut ApiRequest) -> Result<Answer, Problem> {
+async fn remove(
+    client: &Client,
+    name: &str,
+    request: &mut ApiRequest,
+) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&["timeout"])?;
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let name = percent_decode_str(name).decode_utf8();
     let name = name.map_err(|_| Problem::invalid("Key Must Be UTF-8"))?;
     match client.leave(&Arc::from(name), limit).await {
-        Ok(()) => Ok(Answer::empty()),
+        Ok(()) => Ok(Response::empty()),
         Err(LeaveError::NotFound(_)) => Err(Problem::unknown_name()),
         Err(LeaveError::Write(error)) => Err(error.into()),
         Err(LeaveError::Denied(denied)) => Err(denied.into()),
@@ -86,12 +90,12 @@ async fn remove(client: &Client, name: &str, request: &mut ApiRequest) -> Result
 
 /// Copies as much of the log of this machine as the time limit allows, for the owner of its data
 /// directory. Returns how far the copy reaches.
-async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
+async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&["to", "timeout"])?;
     let to = fields.backup_url()?.ok_or(Problem::invalid("Backup: To Required"))?;
-    match client.back_up(to, fields.limit()?.unwrap_or(REQUEST_LIMIT)).await {
-        Ok(status) => Ok(Answer::json(to_vec(&status))),
+    match client.back_up(to, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT)).await {
+        Ok(status) => Ok(Response::json(to_vec(&status))),
         Err(BackUpError::NotOwner) => Err(Problem::owner_only()),
         Err(error) => {
             let why = ErrorChain(&error).to_string();
@@ -101,30 +105,30 @@ async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Answer, Pr
 }
 
 /// Returns all machines with their status.
-async fn list(client: &Client) -> Result<Answer, Problem> {
+async fn list(client: &Client) -> Result<Response, Problem> {
     let listed = client.list_machines().await?;
     let newest = listed.iter().filter_map(|listed| Some(listed.standing.as_ref()?.applied)).max();
     let lines = listed.iter().map(|listed| json::machine(listed, newest.unwrap_or_default()));
-    Ok(Answer::json([b"[", &lines.collect::<Vec<_>>().join(&b","[..])[..], b"]"].concat()))
+    Ok(Response::json([b"[", &lines.collect::<Vec<_>>().join(&b","[..])[..], b"]"].concat()))
 }
 
 /// Returns the name and version of this program.
-pub(in crate::api) fn version() -> Answer {
-    Answer::text(format_args!("etcd {}", env!("CARGO_PKG_VERSION")))
+pub(in crate::api) fn version() -> Response {
+    Response::text(format_args!("etcd {}", env!("CARGO_PKG_VERSION")))
 }
 
-fn leader(client: &Client) -> Result<Answer, Problem> {
+fn leader(client: &Client) -> Result<Response, Problem> {
     let leader = client.leader()?.ok_or(Unavailable::NoLeader)?;
-    Ok(Answer::raw_text(leader.peer_url.as_bytes().to_vec()))
+    Ok(Response::raw_text(leader.peer_url.as_bytes().to_vec()))
 }
 
-async fn machines<B>(client: &Client, request: &Request<B>) -> Result<Answer, Problem> {
+async fn machines<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let machines = client.machines(limit).await?;
     if fields.flag("detail")? {
         return list(client).await;
     }
     let urls: Vec<_> = machines.iter().map(|machine| &*machine.client_url).collect();
-    Ok(Answer::raw_text(urls.join(", ")))
+    Ok(Response::raw_text(urls.join(", ")))
 }

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use super::precondition::Precondition;
 use super::problem::Problem;
 use super::write::{Write, Written};
-use crate::api::transport::answer::Answer;
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 use crate::node::{Client, Freshness};
 
 /// How often a set is proposed while other clients change the value.
@@ -34,7 +34,7 @@ pub(super) async fn execute(
     key: &KeyPath,
     write: Write,
     precondition: Precondition,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let Write { command, id, limit } = write;
     client.precheck(&command, limit).await?;
     let written = match (precondition, command) {

@@ -8,22 +8,23 @@
 use etcd_log::KeyPath;
 use etcd_projections::State;
 use hyper::header::HeaderValue;
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request};
 
 use super::listing::{Listing, ListingKind, Selection};
-use super::precondition::conditional_answer;
+use super::precondition::conditional_response;
 use super::problem::Problem;
 use super::request::{self, Fields};
 use super::stream::StreamFormat;
 use super::{admin, below, ignored};
 use crate::api::same_origin::SameOrigin;
-use crate::api::transport::answer::{Answer, Body};
+use crate::api::transport::response::{Body, Response};
 use crate::node::{PointInTime, View};
 
 /// Answers a request from a fixed state.
-pub async fn respond<B>(state: &State, request: &Request<B>) -> Response<Body> {
-    let answer = answer(state, request).await.map_or_else(Problem::into_answer, |answer| {
-        conditional_answer(answer, request.headers()).with_ignored(ignored::of_read(request, false))
+pub async fn respond<B>(state: &State, request: &Request<B>) -> hyper::Response<Body> {
+    let answer = answer(state, request).await.map_or_else(Problem::into_response, |answer| {
+        conditional_response(answer, request.headers())
+            .with_ignored(ignored::of_read(request, false))
     });
     answer.read_at(state.position(), None).into_http_of(Some(&cluster(state)))
 }
@@ -34,7 +35,7 @@ fn cluster(state: &State) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }
 
-async fn answer<B>(state: &State, request: &Request<B>) -> Result<Answer, Problem> {
+async fn answer<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
     // This is a local tool: only loopback host names, and no web pages of other origins.
     let rules = SameOrigin::new(Vec::new(), Vec::new(), true);
     rules.check(request)?;
@@ -64,7 +65,7 @@ async fn answer<B>(state: &State, request: &Request<B>) -> Result<Answer, Proble
     match path {
         "/v1/machines" => {
             let urls: Vec<_> = state.machines().iter().map(|it| &*it.client_url).collect();
-            Ok(Answer::raw_text(urls.join(", ")))
+            Ok(Response::raw_text(urls.join(", ")))
         }
         "/version" => Ok(admin::version()),
         _ => Err(Problem::unknown_path()),
@@ -76,7 +77,7 @@ async fn read(
     key: KeyPath,
     kind: ListingKind,
     fields: &Fields,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let key = fields.exact_or(key)?;
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
     match kind.unlisted(&view.tree, &key, view.position.index, || view.time) {

@@ -13,9 +13,9 @@ use std::time::Duration;
 use hyper::Request;
 
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
-use crate::api::transport::answer::Answer;
+use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 use crate::node::Client;
 
 /// The checks of `/readyz`.
@@ -36,7 +36,7 @@ pub(in crate::api) const NEW_CLUSTER: &str =
 const PROBE_LIMIT: Duration = Duration::from_millis(900);
 
 /// Answers whether clients can rely on the machine.
-pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<Answer, Problem> {
+pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let limit = limit(&Fields::of_query(request))?;
     if !client.has_working_disk() {
         return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
@@ -51,7 +51,7 @@ pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<A
     if client.is_founding() {
         return Err(not_ready(NEW_CLUSTER));
     }
-    Ok(Answer::json(br#"{"health":"true"}"#.to_vec()))
+    Ok(Response::json(br#"{"health":"true"}"#.to_vec()))
 }
 
 fn not_ready(why: &'static str) -> Problem {
@@ -60,12 +60,12 @@ fn not_ready(why: &'static str) -> Problem {
 
 /// Answers as long as the process responds. A missing majority, a full disk or an exceeded quota is
 /// no reason for a restart, which would not help.
-pub(in crate::api) fn live() -> Answer {
-    Answer::text("ok")
+pub(in crate::api) fn live() -> Response {
+    Response::text("ok")
 }
 
 /// Answers which checks pass. Excluded ones do not count.
-pub(super) async fn ready<B>(client: &Client, request: &Request<B>) -> Result<Answer, Problem> {
+pub(super) async fn ready<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     fields.allow_names(&["exclude", "verbose", "timeout"])?;
     let (excluded, limit) = (fields.text("exclude")?.unwrap_or_default(), limit(&fields)?);
@@ -88,9 +88,9 @@ pub(super) async fn ready<B>(client: &Client, request: &Request<B>) -> Result<An
         written.expect("writing to a string cannot fail");
     }
     Ok(match (is_ready, fields.verbose()?) {
-        (true, false) => Answer::text("ok"),
-        (true, true) => Answer::lines(lines + "ok\n"),
-        (false, _) => Answer::error_lines(ErrorCode::NotReady, lines + "not ready\n"),
+        (true, false) => Response::text("ok"),
+        (true, true) => Response::lines(lines + "ok\n"),
+        (false, _) => Response::error_lines(ErrorCode::NotReady, lines + "not ready\n"),
     })
 }
 
@@ -118,5 +118,5 @@ async fn check(client: &Client, name: &str, limit: Duration) -> Option<Cow<'stat
 
 /// Returns the time limit. It is bounded, since the request may occupy a reserve slot.
 fn limit(fields: &Fields) -> Result<Duration, Problem> {
-    Ok(fields.limit()?.unwrap_or(PROBE_LIMIT).min(REQUEST_LIMIT))
+    Ok(fields.timeout()?.unwrap_or(PROBE_LIMIT).min(REQUEST_TIMEOUT))
 }

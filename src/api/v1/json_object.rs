@@ -1,6 +1,6 @@
 //! Writes a JSON object field by field.
 //!
-//! The answers to most requests are such objects. serde takes ten times as many instructions for
+//! The responses to most requests are such objects. serde takes ten times as many instructions for
 //! them, mostly because it examines each byte of a value on its own.
 
 use serde::Serialize as _;

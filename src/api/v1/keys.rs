@@ -8,12 +8,12 @@ use super::idempotency::idempotency_key;
 use super::listing::{Listing, ListingKind, Selection};
 use super::precondition::Precondition;
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
+use super::request::{Fields, REQUEST_TIMEOUT};
 use super::subtree::subtree;
 use super::write::Write;
 use super::{conditional, past};
-use crate::api::transport::answer::Answer;
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 use crate::node::Client;
 
 /// The fields of a set, with or without a condition.
@@ -43,7 +43,7 @@ pub(super) async fn get(
     client: &Client,
     key: KeyPath,
     request: &ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let key = fields.exact_or(key)?;
     if fields.flag("recursive")? {
@@ -58,7 +58,7 @@ pub(super) async fn list(
     client: &Client,
     key: KeyPath,
     request: &ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     read(client, fields.exact_or(key)?, request, &fields, ListingKind::Names).await
 }
@@ -69,12 +69,12 @@ async fn read(
     request: &ApiRequest,
     fields: &Fields,
     kind: ListingKind,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     if let Some(at) = fields.point_in_time("at", "At")? {
         return Box::pin(past::get(client, key, at, request, fields, kind)).await;
     }
     let selection = Selection::of(fields, false)?;
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let brief = {
         let now = client.read_current(&key, fields.freshness()?, limit).await?;
         let (tree, index) = (now.state.tree(), now.state.position().index);
@@ -92,7 +92,7 @@ pub(super) async fn write(
     path: KeyPath,
     request: &mut ApiRequest,
     kind: WriteKind,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let (id, precondition) = (idempotency_key(request)?, Precondition::of_write(request)?);
     let mut fields = match kind {
         WriteKind::Set | WriteKind::TestAndSet => Fields::of_set(request).await?,
@@ -103,7 +103,7 @@ pub(super) async fn write(
     let key = written_key(path, &fields)?;
     let condition = precondition.map(|precondition| Box::new((key.clone(), precondition)));
     let command = kind.command(key, &fields)?;
-    let write = Write { command, id, limit: fields.limit()?.unwrap_or(REQUEST_LIMIT) };
+    let write = Write { command, id, limit: fields.timeout()?.unwrap_or(REQUEST_TIMEOUT) };
     fields.clear();
     match condition {
         None => write.execute(client).await,

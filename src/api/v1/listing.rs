@@ -25,9 +25,9 @@ use super::json;
 use super::problem::Problem;
 use super::request::{Fields, start_field};
 use super::stream::StreamFormat;
-use crate::api::transport::answer::{Answer, Pieces, TruncatedBody};
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
+use crate::api::transport::response::{Pieces, Response, TruncatedBody};
+use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 use crate::node::{Client, View};
 use crate::util::path_encoding::ENCODED;
 
@@ -83,22 +83,22 @@ impl ListingKind {
         key: &KeyPath,
         index: Index,
         time: impl FnOnce() -> LogTime,
-    ) -> Option<Answer> {
+    ) -> Option<Response> {
         match (tree.get(key), self) {
-            (None, _) => Some(Problem::not_found().into_answer()),
+            (None, _) => Some(Problem::not_found().into_response()),
             (Some(TreeNode::File { value, .. }), Self::Children { raw: true }) => {
-                Some(Answer::value(value))
+                Some(Response::value(value))
             }
             (Some(TreeNode::Directory), Self::Children { raw: true }) => {
-                Some(Problem::from(Rejection::NotAFile(key.clone())).into_answer())
+                Some(Problem::from(Rejection::NotAFile(key.clone())).into_response())
             }
             (Some(file @ TreeNode::File { deadline, .. }), Self::Children { raw: false }) => {
                 // Reading the clock takes longer than looking up the key.
                 let time = deadline.map_or(LogTime(0), |_| time());
-                Some(Answer::json(json::node(key, file, index, time)))
+                Some(Response::json(json::node(key, file, index, time)))
             }
             (Some(TreeNode::File { .. }), Self::Names) if !tree.is_directory(key) => {
-                Some(Problem::from(Rejection::NotADirectory(key.clone())).into_answer())
+                Some(Problem::from(Rejection::NotADirectory(key.clone())).into_response())
             }
             (Some(_), _) => None,
         }
@@ -107,11 +107,11 @@ impl ListingKind {
     /// Adds the position of the state, and the start of the next part.
     fn described(
         self,
-        answer: Answer,
+        answer: Response,
         position: Position,
         applied: Option<LogId>,
         next: Option<&str>,
-    ) -> Answer {
+    ) -> Response {
         let is_subtree = matches!(self, Self::Subtree { .. });
         let event = is_subtree.then_some(position.event);
         answer.read_at(position, applied).with_event(event).with_next(next)
@@ -139,7 +139,7 @@ impl Selection {
         if is_deep && fields.raw()? {
             return Err(Problem::invalid("Raw And Recursive Cannot Be Combined"));
         }
-        let (limit, start) = (fields.lines()?, fields.start(is_deep)?);
+        let (limit, start) = (fields.limit()?, fields.start(is_deep)?);
         let search = if is_deep { fields.text("match")? } else { None };
         let shows_leases = is_deep && fields.flag("leases")?;
         Ok(Self { limit, start, has_exact: fields.has("exact"), search, shows_leases })
@@ -159,12 +159,12 @@ impl Listing {
         brief: View,
         request: &ApiRequest,
         limit: Duration,
-    ) -> Result<Answer, Problem> {
+    ) -> Result<Response, Problem> {
         client.permit_listing(&brief.tree, &self.key)?;
         if let Some((complete, next)) = self.short(&brief) {
             let View { position, applied, .. } = brief;
             return Ok(self.kind.described(
-                Answer::json_lines(complete),
+                Response::json_lines(complete),
                 position,
                 applied,
                 next.as_deref(),
@@ -181,28 +181,28 @@ impl Listing {
     }
 
     /// Streams the listing of an existing directory from a lasting view.
-    pub(super) async fn streamed(self, view: View, request: &ApiRequest) -> Answer {
+    pub(super) async fn streamed(self, view: View, request: &ApiRequest) -> Response {
         let next = self.next(&view.tree).await;
         let (kind, View { position, applied, .. }) = (self.kind, &view);
         let (position, applied) = (*position, *applied);
-        let answer = Answer::pieces(self.pieces(view, Arc::clone(&request.connection)));
+        let answer = Response::pieces(self.pieces(view, Arc::clone(&request.connection)));
         kind.described(answer, position, applied, next.as_deref())
     }
 
     /// Answers with the complete listing, from a view that may be held for any time.
-    pub(super) async fn complete(self, view: &View) -> Answer {
+    pub(super) async fn complete(self, view: &View) -> Response {
         let next = self.next(&view.tree).await;
         let (mut out, mut writer) = (Vec::new(), self.writer());
         for (key, node) in self.entries(&view.tree) {
             writer.write(&mut out, &key, node, view);
         }
         writer.end(&mut out);
-        self.kind.described(Answer::json_lines(out), view.position, view.applied, next.as_deref())
+        self.kind.described(Response::json_lines(out), view.position, view.applied, next.as_deref())
     }
 
     /// Returns the listing of a lasting view in pieces.
     pub(super) fn pieces(self, view: View, connection: Arc<ConnectionState>) -> Pieces {
-        slow_readers::spawn_writer(connection, Some(LONGEST), |output| {
+        slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), |output| {
             self.write_pieces(view, output)
         })
     }

@@ -31,11 +31,11 @@ use std::pin::Pin;
 use hyper::Method;
 use hyper::body::Body as _;
 
-use super::transport::answer::Answer;
+use super::transport::response::Response;
 use crate::node::Client;
 use api_request::ApiRequest;
 use keys::WriteKind;
-use precondition::{conditional_answer, refuse_precondition};
+use precondition::{conditional_response, refuse_precondition};
 use problem::Problem;
 
 pub(super) use admin::version;
@@ -44,20 +44,20 @@ pub(super) use health::{NEW_CLUSTER, live};
 /// The result of a route.
 pub(super) enum Reply {
     /// An answer, which may be streamed.
-    Answer(Answer),
+    Response(Response),
     /// An answer that may take long. It does not borrow from the route.
     Deferred(Deferred),
 }
 
 /// An answer that is not ready yet.
-pub(super) type Deferred = Pin<Box<dyn Future<Output = Result<Answer, Problem>> + Send>>;
+pub(super) type Deferred = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
 
 /// Routes a request by its path.
 pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Reply, Problem> {
     let Some(path) = below(request.uri().path(), "/v1/watch") else {
         let answer = answer(client, request).await?;
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        return Ok(Reply::Answer(if is_read { finish_read(answer, request) } else { answer }));
+        return Ok(Reply::Response(if is_read { finish_read(answer, request) } else { answer }));
     };
     let prefix = request::key(path)?;
     match *request.method() {
@@ -69,14 +69,14 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 }
 
 /// Applies the preconditions of a read, and names the fields that had no effect.
-fn finish_read(answer: Answer, request: &ApiRequest) -> Answer {
+fn finish_read(answer: Response, request: &ApiRequest) -> Response {
     let ignored = ignored::of_read(request, !request.body().is_end_stream());
-    conditional_answer(answer, request.headers()).with_ignored(ignored)
+    conditional_response(answer, request.headers()).with_ignored(ignored)
 }
 
 /// Answers requests that do not wait for events. Rare routes are boxed, because all others would
 /// reserve memory for them.
-async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Answer, Problem> {
+async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let (route, rest) = split(request.uri().path());
     let key = request::key(rest);
     match (route, request.method()) {

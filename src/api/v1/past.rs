@@ -20,10 +20,10 @@ use super::idempotency::idempotency_key;
 use super::json;
 use super::listing::{Listing, ListingKind, Selection};
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
-use crate::api::transport::answer::{Answer, TruncatedBody};
+use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::slow_readers::{self, LONGEST, PIECE_BYTES, PieceSender};
+use crate::api::transport::response::{Response, TruncatedBody};
+use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 use crate::node::{
     Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RestoreQuery,
     Restored, Unavailable,
@@ -43,9 +43,9 @@ pub(super) async fn get(
     request: &ApiRequest,
     fields: &Fields,
     kind: ListingKind,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let view = client.view_at(at, &key, fields.freshness()?, limit).await;
     let view = view.map_err(|error| Problem::past("At", error))?;
     let (position, applied) = (view.position, view.applied);
@@ -61,7 +61,7 @@ pub(super) async fn history(
     client: &Client,
     key: KeyPath,
     request: &ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let query = HistoryQuery {
         key: fields.exact_or(key)?,
@@ -70,8 +70,8 @@ pub(super) async fn history(
         to: fields.point_in_time("to", "To")?,
         reverse: fields.flag("reverse")?,
     };
-    let (from, limit) = (query.from, fields.limit()?.unwrap_or(REQUEST_LIMIT));
-    let (by, left) = (fields.by()?, fields.lines()?.unwrap_or(usize::MAX));
+    let (from, limit) = (query.from, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
+    let (by, left) = (fields.by()?, fields.limit()?.unwrap_or(usize::MAX));
     let first_by = Instant::now() + limit;
     let events = client.history(query, fields.freshness()?, limit).await;
     let events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
@@ -81,11 +81,15 @@ pub(super) async fn history(
     // An error before the first event becomes the status, so it must be known before the body
     // begins.
     let answer = match lines.next().await.map_err(|error| Problem::past("History", error))? {
-        None => Answer::json_lines(Vec::new()),
+        None => Response::json_lines(Vec::new()),
         Some(first) => {
             // It holds no view, so it has no time limit.
             let write = |output| lines.write_pieces(first, output);
-            Answer::pieces(slow_readers::spawn_writer(Arc::clone(&request.connection), None, write))
+            Response::pieces(slow_readers::spawn_writer(
+                Arc::clone(&request.connection),
+                None,
+                write,
+            ))
         }
     };
     Ok(answer.read_at(newest, applied))
@@ -169,11 +173,12 @@ pub(super) async fn diff(
     client: &Client,
     key: KeyPath,
     request: &ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let from =
         fields.point_in_time("from", "From")?.ok_or(Problem::invalid("Diff: From Required"))?;
-    let (to, limit) = (fields.point_in_time("to", "To")?, fields.limit()?.unwrap_or(REQUEST_LIMIT));
+    let (to, limit) =
+        (fields.point_in_time("to", "To")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
     let compared = client.diff(fields.exact_or(key)?, (from, to), fields.freshness()?, limit).await;
     let diff = compared.map_err(|error| {
         let is_too_much = matches!(error, PastError::TooMuch { .. });
@@ -185,16 +190,19 @@ pub(super) async fn diff(
 /// Returns the kept history in parts, each with its end and its number of changes in a subtree.
 /// Parts have equally many commands rather than equal durations, so that a quiet year takes no
 /// space; the times show the rate.
-pub(super) async fn timeline<B>(client: &Client, request: &Request<B>) -> Result<Answer, Problem> {
+pub(super) async fn timeline<B>(
+    client: &Client,
+    request: &Request<B>,
+) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let prefix = fields.prefix()?;
-    let parts = fields.lines()?.unwrap_or(PARTS.0).min(PARTS.1);
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let parts = fields.limit()?.unwrap_or(PARTS.0).min(PARTS.1);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let parts = client.timeline(prefix, parts, fields.freshness()?, limit).await;
     let parts = parts.map_err(|error| Problem::past("Timeline", error))?;
     let lines: Vec<_> =
         parts.iter().map(|(end, changes)| json::timeline_part(*end, *changes)).collect();
-    Ok(Answer::json(lines.join(&b"\n"[..])))
+    Ok(Response::json(lines.join(&b"\n"[..])))
 }
 
 /// Restores a subtree to a point in time.
@@ -202,7 +210,7 @@ pub(super) async fn restore(
     client: &Client,
     key: KeyPath,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&RESTORE)?;
@@ -213,7 +221,7 @@ pub(super) async fn restore(
     let at = fields.point_in_time("at", "At")?.ok_or(Problem::invalid("Restore: At Required"))?;
     let (if_index, ttl) = (fields.if_index()?, fields.ttl_policy()?);
     let query = RestoreQuery { key: key.clone(), at, if_index, ttl };
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let problem = |error| {
         let problem_in = match error {
             PastError::NotReached { .. } | PastError::BeforeFirst { .. } => "At",
@@ -229,16 +237,17 @@ pub(super) async fn restore(
     let restored = client.restore(query, id, limit).await.map_err(problem)?;
     let Restored { at, changed, index, is_repeated } = restored;
     let index = index.unwrap_or_else(|| client.position().index);
-    let answer = Answer::json(json::restored(&key, at, changed, index));
+    let answer = Response::json(json::restored(&key, at, changed, index));
     Ok(if is_repeated { answer.replayed() } else { answer })
 }
 
 /// Streams differences, one line for each key.
-fn changed(diff: Diff, connection: Arc<ConnectionState>) -> Answer {
+fn changed(diff: Diff, connection: Arc<ConnectionState>) -> Response {
     let (position, applied) = (diff.position, diff.applied);
-    let pieces =
-        slow_readers::spawn_writer(connection, Some(LONGEST), |output| write_changes(diff, output));
-    Answer::pieces(pieces).read_at(position, applied)
+    let pieces = slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), |output| {
+        write_changes(diff, output)
+    });
+    Response::pieces(pieces).read_at(position, applied)
 }
 
 async fn write_changes(diff: Diff, output: PieceSender) -> Result<(), TruncatedBody> {

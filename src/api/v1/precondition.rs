@@ -3,11 +3,11 @@
 //! ```text
 //! If-Match: *           holds if the key exists
 //! If-None-Match: *      holds if it does not
-//! If-Match: "x"         never holds: no answer has an entity tag
+//! If-Match: "x"         never holds: no response has an entity tag
 //! If-None-Match: "x"    always holds
 //! ```
 //!
-//! No answer has a modification date either, so `If-Modified-Since` and `If-Unmodified-Since` must
+//! No response has a modification date either, so `If-Modified-Since` and `If-Unmodified-Since` must
 //! be ignored (13.1.3, 13.1.4). `Range` and `If-Range` may be (14.2).
 //!
 //! Not here: how the log decides a precondition (`v1::conditional`).
@@ -16,8 +16,8 @@ use hyper::header::{self, HeaderMap, HeaderName};
 
 use super::api_request::ApiRequest;
 use super::problem::Problem;
-use crate::api::transport::answer::Answer;
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 
 const PARTIAL: &str = "Content-Range Is Not Supported: Send The Whole Value (curl Without -C)";
 
@@ -99,16 +99,16 @@ pub(in crate::api) fn refuse_precondition(request: &ApiRequest) -> Result<(), Pr
     }
 }
 
-/// Applies the preconditions of a read to its answer. They do not change an error (13.2.1).
-pub(in crate::api) fn conditional_answer(answer: Answer, headers: &HeaderMap) -> Answer {
-    if !answer.is_ok() {
-        return answer;
+/// Applies the preconditions of a read to its response. They do not change an error (13.2.1).
+pub(in crate::api) fn conditional_response(response: Response, headers: &HeaderMap) -> Response {
+    if !response.is_ok() {
+        return response;
     }
     match (Match::of(headers, header::IF_MATCH), Match::of(headers, header::IF_NONE_MATCH)) {
         (Some(Match::Tags | Match::Malformed), _) => {
-            Precondition::Unsatisfiable.failed().into_answer()
+            Precondition::Unsatisfiable.failed().into_response()
         }
-        (_, Some(Match::Any)) => answer.not_modified(),
-        _ => answer,
+        (_, Some(Match::Any)) => response.not_modified(),
+        _ => response,
     }
 }

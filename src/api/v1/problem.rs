@@ -1,4 +1,4 @@
-//! Problems: every answer with a status of 400 or more, its code and its line of text.
+//! Problems: every response with a status of 400 or more, its code and its line of text.
 //!
 //! The texts for invalid requests are beside the checks. Here are those for the errors of other
 //! folders.
@@ -11,9 +11,9 @@ use etcd_log::{Index, Restore};
 use etcd_projections::{Denied, Permission, Rejection, later};
 use hyper::header::{self, HeaderName, HeaderValue};
 
-use crate::api::transport::answer::Answer;
 use crate::api::transport::body::BodyError;
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 use crate::node::{Cursor, Node, PastError, PointInTime, ReadError, Unavailable, WriteError};
 use crate::security::LoginError;
 
@@ -157,7 +157,7 @@ impl Problem {
         Self { header: Some(Box::new((name, value))), ..self }
     }
 
-    /// Closes the connection after the answer.
+    /// Closes the connection after the response.
     pub fn closing(self) -> Self {
         Self { closes_connection: true, ..self }
     }
@@ -173,13 +173,13 @@ impl Problem {
         Self { text: text.into(), ..self }
     }
 
-    /// Returns the answer: a status, a code and a line of text.
-    pub fn into_answer(self) -> Answer {
-        let mut answer = Answer::error(self.code, self.text);
+    /// Returns the response: a status, a code and a line of text.
+    pub fn into_response(self) -> Response {
+        let mut response = Response::error(self.code, self.text);
         if let Some(header) = self.header {
-            answer = answer.with(header.0, header.1);
+            response = response.with(header.0, header.1);
         }
-        if self.closes_connection { answer.closing() } else { answer }
+        if self.closes_connection { response.closing() } else { response }
     }
 }
 

@@ -21,9 +21,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::json;
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
+use super::request::{Fields, REQUEST_TIMEOUT};
 use super::stream::{StreamFormat, end_reason};
-use crate::api::transport::answer::{Answer, Pieces};
+use crate::api::transport::response::{Pieces, Response};
 use crate::node::{Client, Start, Watch};
 use crate::state::filter::{Actions, Filter};
 
@@ -68,11 +68,11 @@ struct SummaryStream {
 }
 
 /// Streams summaries of the changes in a subtree.
-pub(super) async fn pulse<B>(client: &Client, request: &Request<B>) -> Result<Answer, Problem> {
+pub(super) async fn pulse<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     let prefix = fields.prefix()?;
     let filter = Filter { prefix, children: false, actions: Actions::ALL };
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let watch = client.watch(filter, Start::Now, limit).await?;
     let is_sse = StreamFormat::is_requested_by(request);
     let format = if is_sse {
@@ -87,7 +87,7 @@ pub(super) async fn pulse<B>(client: &Client, request: &Request<B>) -> Result<An
         let line = pulse.line().await?;
         Some((Ok(Frame::data(Bytes::from(line))), pulse))
     }));
-    Ok(Answer::stream(pieces, is_sse))
+    Ok(Response::stream(pieces, is_sse))
 }
 
 impl SummaryStream {

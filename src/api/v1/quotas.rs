@@ -8,8 +8,8 @@ use super::accounts::propose;
 use super::api_request::ApiRequest;
 use super::json;
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
-use crate::api::transport::answer::Answer;
+use super::request::{Fields, REQUEST_TIMEOUT};
+use crate::api::transport::response::Response;
 use crate::node::Client;
 
 /// Routes requests for one quota or all of them.
@@ -17,7 +17,7 @@ pub(super) async fn route(
     client: &Client,
     prefix: KeyPath,
     request: &mut ApiRequest,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     match *request.method() {
         Method::GET | Method::HEAD => list(client, &prefix, request).await,
         Method::POST | Method::PUT => {
@@ -43,11 +43,11 @@ async fn list<B>(
     client: &Client,
     prefix: &KeyPath,
     request: &Request<B>,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let limit = fields.limit()?.unwrap_or(REQUEST_LIMIT);
+    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let now = client.read_current(prefix, fields.freshness()?, limit).await?;
     let covered = now.state.quotas().iter().filter(|quota| prefix.covers(&quota.prefix));
     let lines: Vec<_> = covered.map(json::quota).collect();
-    Ok(Answer::json(lines.join(&b"\n"[..])).read_from(&now))
+    Ok(Response::json(lines.join(&b"\n"[..])).read_from(&now))
 }

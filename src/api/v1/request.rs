@@ -25,17 +25,17 @@ use crate::util::blocking::{LONG_BYTES, busy, busy_limited};
 
 pub(in crate::api) use key::{key, start_field};
 
-/// The default time limit of a request.
-pub(in crate::api) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+/// The default timeout of a request.
+pub(in crate::api) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum time limit of a request, in seconds: a year.
-const LONGEST_LIMIT: f64 = 365.0 * 24.0 * 3600.0;
+/// The maximum timeout of a request, in seconds: a year.
+const MAX_TIMEOUT: f64 = 365.0 * 24.0 * 3600.0;
 
 /// The maximum size of a body.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// The maximum time to live, in seconds: a thousand years.
-const LONGEST_TTL: u64 = 1000 * 365 * 24 * 3600;
+const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
 const NAMES: [&str; 42] = [
@@ -223,7 +223,7 @@ impl Fields {
     pub(in crate::api) fn ttl(&self) -> Result<Option<Ttl>, Problem> {
         let bad = "Set: TTL Must Be A Whole Number Of Seconds, 1 Or More";
         let ttl = self.number_or_none("ttl", bad)?;
-        ttl.map(|ttl| Ttl::new(ttl.min(LONGEST_TTL)).ok_or(Problem::invalid(bad))).transpose()
+        ttl.map(|ttl| Ttl::new(ttl.min(MAX_TTL)).ok_or(Problem::invalid(bad))).transpose()
     }
 
     /// Returns the index from which a watch starts; `None` for 0, which clients of the first etcd
@@ -247,7 +247,7 @@ impl Fields {
     }
 
     /// Returns the maximum number of results.
-    pub(in crate::api) fn lines(&self) -> Result<Option<usize>, Problem> {
+    pub(in crate::api) fn limit(&self) -> Result<Option<usize>, Problem> {
         let bad = "Limit Must Be A Whole Number, 1 Or More";
         match self.number("limit", bad)? {
             Some(0) => Err(Problem::invalid(bad)),
@@ -337,7 +337,7 @@ impl Fields {
         self.flag_or_name("verbose")
     }
 
-    /// Returns whether the body of the request or its answer is a value alone.
+    /// Returns whether the body of the request or its response is a value alone.
     pub(in crate::api) fn raw(&self) -> Result<bool, Problem> {
         self.flag_or_name("raw")
     }
@@ -347,13 +347,13 @@ impl Fields {
         if self.get(name) == Some(b"") { Ok(true) } else { self.flag(name) }
     }
 
-    /// Returns the time limit of the request.
-    pub(in crate::api) fn limit(&self) -> Result<Option<Duration>, Problem> {
+    /// Returns the timeout of the request.
+    pub(in crate::api) fn timeout(&self) -> Result<Option<Duration>, Problem> {
         let Some(bytes) = self.get("timeout") else { return Ok(None) };
         let seconds = std::str::from_utf8(bytes).ok().and_then(|text| text.parse::<f64>().ok());
         let seconds = seconds.filter(|seconds| *seconds >= 0.0);
         let seconds = seconds.ok_or(Problem::invalid("Timeout Must Be A Number Of Seconds"))?;
-        Ok(Some(Duration::from_secs_f64(seconds.min(LONGEST_LIMIT))))
+        Ok(Some(Duration::from_secs_f64(seconds.min(MAX_TIMEOUT))))
     }
 
     /// Returns how fresh the read must be.

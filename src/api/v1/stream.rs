@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::json;
 use super::problem::{Problem, before_restore, history_expired, not_permitted};
 use super::watch::problem;
-use crate::api::transport::answer::Pieces;
+use crate::api::transport::response::Pieces;
 use crate::node::{Seen, Watch, WatchError};
 use crate::util::error_chain::ErrorChain;
 

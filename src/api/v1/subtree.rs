@@ -25,11 +25,11 @@ use tokio::time::Instant;
 use super::api_request::ApiRequest;
 use super::listing::{Listing, ListingKind, Selection};
 use super::problem::Problem;
-use super::request::{Fields, REQUEST_LIMIT};
+use super::request::{Fields, REQUEST_TIMEOUT};
 use super::stream::{EventStream, StreamFormat};
 use super::watch::{filter, format, last_event_id};
 use super::{json, past};
-use crate::api::transport::answer::{Answer, Pieces};
+use crate::api::transport::response::{Pieces, Response};
 use crate::node::{Client, Start, View};
 use crate::state::filter::Filter;
 
@@ -39,10 +39,10 @@ pub(super) async fn subtree(
     key: KeyPath,
     request: &ApiRequest,
     fields: &Fields,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     let format = format(fields, StreamFormat::is_requested_by(request))?;
     let filter = filter(fields, key.clone())?;
-    let (time, selection) = (fields.limit()?, Selection::of(fields, true)?);
+    let (time, selection) = (fields.timeout()?, Selection::of(fields, true)?);
     let kind = ListingKind::Subtree { children: filter.children, format };
     let listing = Listing { key, kind, selection };
     if let Some(at) = fields.point_in_time("at", "At")? {
@@ -54,11 +54,11 @@ pub(super) async fn subtree(
     if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
         return follow(client, listing, filter, format, request, fields).await;
     }
-    let limit = time.unwrap_or(REQUEST_LIMIT);
+    let limit = time.unwrap_or(REQUEST_TIMEOUT);
     let brief = {
         let now = client.read_current(&listing.key, fields.freshness()?, limit).await?;
         if now.state.tree().get(&listing.key).is_none() {
-            return Ok(Problem::not_found().into_answer().read_from(&now));
+            return Ok(Problem::not_found().into_response().read_from(&now));
         }
         client.brief_view(&now)
     };
@@ -73,20 +73,20 @@ async fn follow(
     format: StreamFormat,
     request: &ApiRequest,
     fields: &Fields,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     if !listing.selection.is_all() {
         return Err(Problem::invalid("Stream Cannot Be Combined With Limit Or Start"));
     }
-    let limit = fields.limit()?;
+    let limit = fields.timeout()?;
     let waits = request.method() != Method::HEAD;
     let deadline = if waits { limit } else { Some(Duration::ZERO) };
     let deadline = deadline.map(|limit| Instant::now() + limit);
-    let limit = limit.unwrap_or(REQUEST_LIMIT);
+    let limit = limit.unwrap_or(REQUEST_TIMEOUT);
     let is_sse = format == StreamFormat::ServerSentEvents;
     if let Some(number) = last_event_id(request)?.or(fields.after()?) {
         let watch = client.watch(filter, Start::After(number), limit).await?;
         let events = EventStream::begin(watch, deadline, format).await?;
-        return Ok(Answer::stream(events.into_pieces(), is_sse));
+        return Ok(Response::stream(events.into_pieces(), is_sse));
     }
     let brief = {
         let now = client.read_current(&listing.key, fields.freshness()?, limit).await?;
@@ -104,7 +104,7 @@ async fn follow(
     let state = format.line_at(position.event, &json::state(&listing.key, position));
     let events = EventStream::new(watch, deadline, format).into_pieces();
     let pieces = lines.chain(once(state)).chain(events);
-    let answer = Answer::stream(Box::pin(pieces), is_sse);
+    let answer = Response::stream(Box::pin(pieces), is_sse);
     Ok(answer.read_at(position, applied).with_event(Some(position.event)))
 }
 

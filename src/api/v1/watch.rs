@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
 use super::problem::{Problem, before_restore, history_expired};
-use super::request::{Fields, REQUEST_LIMIT, event_number};
+use super::request::{Fields, REQUEST_TIMEOUT, event_number};
 use super::stream::{EventStream, StreamFormat};
 use super::{Reply, ignored, json};
-use crate::api::transport::answer::Answer;
 use crate::api::transport::error_code::ErrorCode;
+use crate::api::transport::response::Response;
 use crate::node::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError};
 use crate::state::filter::Filter;
 use crate::util::error_chain::ErrorChain;
@@ -40,17 +40,17 @@ pub(super) async fn watch(
         (None, Some(index)) => Start::Index(index),
         (None, None) => Start::Now,
     };
-    let limit = if waits { fields.limit()? } else { Some(Duration::ZERO) };
+    let limit = if waits { fields.timeout()? } else { Some(Duration::ZERO) };
     let deadline = limit.map(|limit| Instant::now() + limit);
     let streams = server_sent_events || fields.flag("stream")?;
     let format = format(&fields, server_sent_events)?;
     let filter = filter(&fields, fields.exact_or(prefix)?)?;
     let ignored = ignored::of_watch(request, &fields);
-    let mut watch = client.watch(filter, start, limit.unwrap_or(REQUEST_LIMIT)).await?;
+    let mut watch = client.watch(filter, start, limit.unwrap_or(REQUEST_TIMEOUT)).await?;
     if streams {
         let stream = EventStream::begin(watch, deadline, format).await?;
-        let answer = Answer::stream(stream.into_pieces(), server_sent_events);
-        return Ok(Reply::Answer(answer.with_ignored(ignored)));
+        let answer = Response::stream(stream.into_pieces(), server_sent_events);
+        return Ok(Reply::Response(answer.with_ignored(ignored)));
     }
     let answer = async move { Ok(one(&mut watch, deadline).await?.with_ignored(ignored)) };
     Ok(Reply::Deferred(Box::pin(answer)))
@@ -58,7 +58,7 @@ pub(super) async fn watch(
 
 /// Waits for one event. After the time limit, or if the machine closes, the answer states where to
 /// continue.
-async fn one(watch: &mut Watch, deadline: Option<Instant>) -> Result<Answer, Problem> {
+async fn one(watch: &mut Watch, deadline: Option<Instant>) -> Result<Response, Problem> {
     let event = match deadline {
         Some(deadline) => match tokio::time::timeout_at(deadline, watch.next()).await {
             Ok(event) => event,
@@ -67,7 +67,7 @@ async fn one(watch: &mut Watch, deadline: Option<Instant>) -> Result<Answer, Pro
         None => watch.next().await,
     };
     match event {
-        Ok(event) => Ok(Answer::json(json::event(&event)).with_event(Some(event.number))),
+        Ok(event) => Ok(Response::json(json::event(&event)).with_event(Some(event.number))),
         Err(WatchError::Shutdown) => Ok(empty(watch)),
         Err(error) => Err(problem(error)),
     }
@@ -94,12 +94,14 @@ pub(super) fn problem(error: WatchError) -> Problem {
 
 /// Creates an empty answer that states where to continue: after the last event read, or from the
 /// requested index if it is not reached yet.
-fn empty(watch: &mut Watch) -> Answer {
+fn empty(watch: &mut Watch) -> Response {
     match watch.seen() {
         Seen::Upto(Position { event, index, .. }) => {
-            Answer::empty().with_event(Some(event)).with_index(index)
+            Response::empty().with_event(Some(event)).with_index(index)
         }
-        Seen::NothingBefore(index) => Answer::empty().with_index(Index(index.0.saturating_sub(1))),
+        Seen::NothingBefore(index) => {
+            Response::empty().with_index(Index(index.0.saturating_sub(1)))
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use etcd_projections::{Change, Event, FirstAnswer, RecordedOutcome, Rejection};
 
 use super::json;
 use super::problem::Problem;
-use crate::api::transport::answer::Answer;
+use crate::api::transport::response::Response;
 use crate::node::Client;
 
 /// A parsed write.
@@ -30,7 +30,7 @@ pub(super) struct Written {
 
 impl Write {
     /// Proposes the command, and answers with its outcome.
-    pub(super) async fn execute(self, client: &Client) -> Result<Answer, Problem> {
+    pub(super) async fn execute(self, client: &Client) -> Result<Response, Problem> {
         if let Command::DeleteTree { key } = &self.command {
             let key = key.clone();
             return Box::pin(self.delete_tree(client, key)).await;
@@ -54,7 +54,7 @@ impl Write {
     }
 
     /// Deletes a key, or a directory with everything below it, and answers with the number of keys.
-    async fn delete_tree(self, client: &Client, key: KeyPath) -> Result<Answer, Problem> {
+    async fn delete_tree(self, client: &Client, key: KeyPath) -> Result<Response, Problem> {
         // The number of deleted keys is recorded with the request id.
         let random = || NodeId::random().to_string().parse().expect("it is hexadecimal");
         let id = self.id.clone().unwrap_or_else(random);
@@ -69,7 +69,7 @@ impl Write {
         };
         Ok(match &written.result {
             Ok(event) if !is_one_key(event) => {
-                let answer = Answer::json(json::deleted_tree(&key, count, event.index));
+                let answer = Response::json(json::deleted_tree(&key, count, event.index));
                 if first.is_some() { answer.replayed() } else { answer }
             }
             Ok(_) | Err(_) => written.answer(Problem::from),
@@ -79,10 +79,10 @@ impl Write {
 
 impl Written {
     /// Returns the answer. `problem` describes a rejection.
-    pub(super) fn answer(self, problem: impl FnOnce(Rejection) -> Problem) -> Answer {
+    pub(super) fn answer(self, problem: impl FnOnce(Rejection) -> Problem) -> Response {
         let answer = match self.result {
             Ok(event) => changed(&event),
-            Err(rejection) => problem(rejection).into_answer(),
+            Err(rejection) => problem(rejection).into_response(),
         };
         if self.first.is_some() { answer.replayed() } else { answer }
     }
@@ -109,6 +109,6 @@ async fn repeated(
 }
 
 /// Returns the answer for an event.
-pub(super) fn changed(event: &Event) -> Answer {
-    Answer::json(json::event(event)).with_event(Some(event.number))
+pub(super) fn changed(event: &Event) -> Response {
+    Response::json(json::event(event)).with_event(Some(event.number))
 }

@@ -4,17 +4,17 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
-use hyper::{Response, StatusCode};
+use hyper::StatusCode;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::Reply;
-use crate::api::transport::answer::Answer;
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Code, Failure, GrpcBody, TOO_MANY_FIELDS};
-use crate::api::transport::slow_readers::{LONGEST, PIECE_BYTES, spawn_writer};
+use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::{PIECE_BYTES, RESPONSE_TIMEOUT, spawn_writer};
 use crate::util::text_file::without_mark;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred
@@ -26,18 +26,18 @@ const IN_CAMEL_CASE: [&str; 3] = ["memberID", "permType", "targetID"];
 
 /// How a request is read and an answer written.
 pub(in crate::api) trait Encoding {
-    type Answer;
+    type Response;
 
     /// Decodes a request, or returns the answer to an invalid one.
     fn decode<M: Message + Default + DeserializeOwned>(
         &self,
         body: Vec<u8>,
-    ) -> Result<M, Self::Answer>;
+    ) -> Result<M, Self::Response>;
 
     async fn answer<M: Message + Serialize>(
         self,
         answer: Result<Reply<M>, Failure>,
-    ) -> Self::Answer;
+    ) -> Self::Response;
 }
 
 /// Protobuf over gRPC.
@@ -46,13 +46,13 @@ pub(in crate::api) struct Protobuf {
 }
 
 impl Encoding for Protobuf {
-    type Answer = Response<GrpcBody>;
+    type Response = hyper::Response<GrpcBody>;
 
-    fn decode<M: Message + Default>(&self, body: Vec<u8>) -> Result<M, Self::Answer> {
+    fn decode<M: Message + Default>(&self, body: Vec<u8>) -> Result<M, Self::Response> {
         grpc::decode(body).map_err(grpc::failed)
     }
 
-    async fn answer<M: Message>(self, answer: Result<Reply<M>, Failure>) -> Self::Answer {
+    async fn answer<M: Message>(self, answer: Result<Reply<M>, Failure>) -> Self::Response {
         match answer {
             Ok(Reply { message, permit }) => grpc::answer(&message, permit, &self.connection).await,
             Err(failure) => grpc::failed(failure),
@@ -66,30 +66,34 @@ pub(super) struct Json {
 }
 
 impl Encoding for Json {
-    type Answer = Answer;
+    type Response = Response;
 
-    fn decode<M: DeserializeOwned>(&self, body: Vec<u8>) -> Result<M, Self::Answer> {
+    fn decode<M: DeserializeOwned>(&self, body: Vec<u8>) -> Result<M, Self::Response> {
         // An empty body stands for a request without fields.
         let body = if body.trim_ascii().is_empty() { b"{}".to_vec() } else { body };
         let value = serde_json::from_slice(&body).map(in_snake_case);
         value.and_then(serde_json::from_value).map_err(|error| invalid(&error))
     }
 
-    async fn answer<M: Serialize>(self, answer: Result<Reply<M>, Failure>) -> Self::Answer {
+    async fn answer<M: Serialize>(self, answer: Result<Reply<M>, Failure>) -> Self::Response {
         let Reply { message, permit } = match answer {
             Ok(reply) => reply,
             Err(failure) => return failed(failure),
         };
         let mut body = line(&message);
-        let Some(permit) = permit else { return Answer::json(body) };
+        let Some(permit) = permit else { return Response::json(body) };
         body.push(b'\n');
-        Answer::pieces(spawn_writer(self.connection, Some(LONGEST), move |pieces| async move {
-            let _permit = permit;
-            for piece in body.chunks(PIECE_BYTES) {
-                pieces.piece(piece.to_vec()).await?;
-            }
-            Ok(())
-        }))
+        Response::pieces(spawn_writer(
+            self.connection,
+            Some(RESPONSE_TIMEOUT),
+            move |pieces| async move {
+                let _permit = permit;
+                for piece in body.chunks(PIECE_BYTES) {
+                    pieces.piece(piece.to_vec()).await?;
+                }
+                Ok(())
+            },
+        ))
     }
 }
 
@@ -107,14 +111,14 @@ pub(super) fn check(body: Vec<u8>) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the answer to a request that is not valid JSON for its method.
-pub(super) fn invalid(error: &impl Display) -> Answer {
+pub(super) fn invalid(error: &impl Display) -> Response {
     let text = format!("invalid request: {error}");
-    Answer::json_with(StatusCode::BAD_REQUEST, described(Code::InvalidArgument, &text))
+    Response::json_with(StatusCode::BAD_REQUEST, described(Code::InvalidArgument, &text))
 }
 
 /// Returns the answer to a call that failed.
-pub(in crate::api) fn failed(Failure(code, text): Failure) -> Answer {
-    Answer::json_with(code.http_status(), described(code, text))
+pub(in crate::api) fn failed(Failure(code, text): Failure) -> Response {
+    Response::json_with(code.http_status(), described(code, text))
 }
 
 /// Describes a failure in the last line of a stream.

@@ -84,6 +84,6 @@ fn paths_and_headers() {
         let names = [header::AUTHORIZATION, "grpc-timeout".parse().unwrap()];
         let headers = HeaderMap::from_iter(names.map(|name| (name, value.clone())));
         assert!(auth::credentials(method, &headers).is_none_or(|shown| shown.ends_with(bytes)));
-        assert!(grpc::time_limit(&headers).is_none_or(|limit| limit.as_secs() <= 86_400));
+        assert!(grpc::timeout(&headers).is_none_or(|limit| limit.as_secs() <= 86_400));
     });
 }

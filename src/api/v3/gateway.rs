@@ -15,7 +15,7 @@ use serde_json::json;
 use super::form::{Json, check, invalid, line};
 use super::streams::{StreamSettings, route_stream};
 use super::{Call, ETCD_VERSION, may_wait, route};
-use crate::api::transport::answer::Answer;
+use crate::api::transport::response::Response;
 use crate::api::v1::api_request::ApiRequest;
 use crate::api::v1::problem::Problem;
 use crate::node::Client;
@@ -85,8 +85,8 @@ pub(in crate::api) fn gateway_method(path: &str) -> Option<&'static str> {
 }
 
 /// Returns the version of etcd whose API this is, in the form in which its clients ask for it.
-pub(in crate::api) fn version() -> Answer {
-    Answer::json(line(&json!({"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION})))
+pub(in crate::api) fn version() -> Response {
+    Response::json(line(&json!({"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION})))
 }
 
 /// Answers a request to the gateway.
@@ -95,7 +95,7 @@ pub(in crate::api) async fn gateway(
     method: &str,
     request: &mut ApiRequest,
     notify_interval: Duration,
-) -> Result<Answer, Problem> {
+) -> Result<Response, Problem> {
     if request.method() != Method::POST {
         return Err(Problem::method("POST"));
     }

@@ -76,7 +76,7 @@ pub(super) struct Call<'c, F> {
 
 impl<'c, F: Encoding> Call<'c, F> {
     /// Decodes the request, and answers it with a method of the API.
-    async fn answer<Q, A, R>(self, method: impl FnOnce(&'c Client, Q, Duration) -> R) -> F::Answer
+    async fn answer<Q, A, R>(self, method: impl FnOnce(&'c Client, Q, Duration) -> R) -> F::Response
     where
         Q: Message + Default + DeserializeOwned,
         A: Message + Serialize,
@@ -108,7 +108,7 @@ pub(super) fn may_wait(method: &str) -> bool {
 }
 
 /// Answers a call of a method, whose path is `/SERVICE/METHOD`.
-pub(super) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Answer {
+pub(super) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response {
     match method {
         "/etcdserverpb.KV/Range" => call.answer(kv::range).await,
         "/etcdserverpb.KV/Put" => call.answer(kv::put).await,
@@ -119,7 +119,7 @@ pub(super) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::An
     }
 }
 
-async fn route_rare<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Answer {
+async fn route_rare<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response {
     match method {
         "/etcdserverpb.KV/Compact" => call.answer(kv::compact).await,
         "/etcdserverpb.Lease/LeaseGrant" => call.answer(lease::grant).await,

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use hyper::Response;
 use hyper::body::{Frame, Incoming};
 use prost::Message;
 use serde::Serialize;
@@ -21,9 +20,9 @@ use serde_json::json;
 use super::form::{in_snake_case, invalid, last_line, line};
 use super::watch::watch;
 use super::{election, error, lease, snapshot};
-use crate::api::transport::answer::Answer;
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Answers, Failure, GrpcBody, Requests};
+use crate::api::transport::response::Response;
 use crate::node::Client;
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
@@ -46,7 +45,7 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
     body: B,
     connection: &Arc<ConnectionState>,
     settings: StreamSettings,
-) -> Result<B::Answer, B> {
+) -> Result<B::Response, B> {
     let stream = Stream { client, connection, settings };
     Ok(match method {
         "/etcdserverpb.Watch/Watch" => {
@@ -75,7 +74,7 @@ fn serve<B, Q, A, F>(
     Stream { client, connection, settings }: Stream<'_>,
     body: B,
     method: impl FnOnce(Client, Requests<Q>, Answers<A>) -> F,
-) -> B::Answer
+) -> B::Response
 where
     B: StreamBody,
     Q: Message + Default + DeserializeOwned + 'static,
@@ -115,41 +114,41 @@ async fn until_leaderless(client: &Client) {
 
 /// The body of a request, which determines the form of the call.
 pub(in crate::api) trait StreamBody {
-    type Answer;
+    type Response;
 
     /// Decodes the requests, or returns the answer to invalid ones.
     fn requests<Q: Message + Default + DeserializeOwned + 'static>(
         self,
-    ) -> Result<Requests<Q>, Self::Answer>;
+    ) -> Result<Requests<Q>, Self::Response>;
 
-    fn answer<A: Message + Serialize + 'static>(answers: grpc::SentAnswers<A>) -> Self::Answer;
+    fn answer<A: Message + Serialize + 'static>(answers: grpc::SentAnswers<A>) -> Self::Response;
 }
 
 /// Protobuf, as it arrives.
 impl StreamBody for Incoming {
-    type Answer = Response<GrpcBody>;
+    type Response = hyper::Response<GrpcBody>;
 
-    fn requests<Q: Message + Default + 'static>(self) -> Result<Requests<Q>, Self::Answer> {
+    fn requests<Q: Message + Default + 'static>(self) -> Result<Requests<Q>, Self::Response> {
         Ok(grpc::requests(self))
     }
 
-    fn answer<A: Message + 'static>(answers: grpc::SentAnswers<A>) -> Self::Answer {
+    fn answer<A: Message + 'static>(answers: grpc::SentAnswers<A>) -> Self::Response {
         grpc::answer_stream(answers)
     }
 }
 
 /// JSON, read to its end.
 impl StreamBody for Vec<u8> {
-    type Answer = Answer;
+    type Response = Response;
 
-    fn requests<Q: Message + DeserializeOwned + 'static>(self) -> Result<Requests<Q>, Answer> {
+    fn requests<Q: Message + DeserializeOwned + 'static>(self) -> Result<Requests<Q>, Response> {
         let requests = serde_json::Deserializer::from_slice(&self).into_iter();
         let requests = requests.map(|request| serde_json::from_value(in_snake_case(request?)));
         let requests = requests.collect::<Result<Vec<Q>, _>>().map_err(|error| invalid(&error))?;
         Ok(Box::pin(stream::iter(requests.into_iter().map(Ok))))
     }
 
-    fn answer<A: Message + Serialize + 'static>(answers: grpc::SentAnswers<A>) -> Answer {
+    fn answer<A: Message + Serialize + 'static>(answers: grpc::SentAnswers<A>) -> Response {
         let lines = answers.map(|answer| {
             let mut line = match answer {
                 Ok((answer, _unsent)) => line(&json!({"result": answer})),
@@ -158,6 +157,6 @@ impl StreamBody for Vec<u8> {
             line.push(b'\n');
             Ok(Frame::data(Bytes::from(line)))
         });
-        Answer::stream(Box::pin(lines), false)
+        Response::stream(Box::pin(lines), false)
     }
 }

@@ -36,7 +36,7 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
         let _cursor = (fields.index(), fields.after(), fields.freshness(), fields.if_index());
         let _part = (
             fields.exact_or(KeyPath::root()),
-            fields.lines(),
+            fields.limit(),
             fields.start(true),
             fields.actions(),
             fields.ttl_policy(),
@@ -44,8 +44,8 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
         let ignored = fields.ignored(|_| false, true).expect("it names the body");
         assert!(ignored.to_str().is_ok_and(|text| text.len() < 2000), "{ignored:?}");
         let _moments = ["at", "from", "to"].map(|field| fields.point_in_time(field, "At"));
-        if let Ok(Some(limit)) = fields.limit() {
-            assert!(limit <= Duration::from_secs_f64(LONGEST_LIMIT));
+        if let Ok(Some(limit)) = fields.timeout() {
+            assert!(limit <= Duration::from_secs_f64(MAX_TIMEOUT));
         }
         if let Ok(key) = key(&String::from_utf8_lossy(bytes)) {
             assert_eq!(KeyPath::clean(key.as_str()).as_ref(), Ok(&key));
@@ -85,7 +85,7 @@ fn malformed_numbers_are_refused() {
     assert_eq!(fields("prevValue=").prev_value("Required"), refused("Required"));
     let timeout = refused("Timeout Must Be A Number Of Seconds");
     for text in ["timeout=x", "timeout=-1", "timeout=NaN", "timeout="] {
-        assert_eq!(fields(text).limit(), timeout, "{text}");
+        assert_eq!(fields(text).timeout(), timeout, "{text}");
     }
     let flag = refused("stream Must Be true Or false");
     assert_eq!(fields("stream=maybe").flag("stream"), flag);
@@ -107,10 +107,10 @@ fn actions_are_a_list_of_names() {
 
 #[test]
 fn listing_part_has_limit_and_start() {
-    assert_eq!(fields("limit=5").lines(), Ok(Some(5)));
+    assert_eq!(fields("limit=5").limit(), Ok(Some(5)));
     let lines = refused("Limit Must Be A Whole Number, 1 Or More");
     for text in ["limit=0", "limit=x", "limit=-1", "limit=", "limit=1.5"] {
-        assert_eq!(fields(text).lines(), lines, "{text}");
+        assert_eq!(fields(text).limit(), lines, "{text}");
     }
     let start = |text| fields(text).start(true);
     assert_eq!(start("start=a%20b/c"), Ok("a b/c".to_owned()));

@@ -1,4 +1,4 @@
-//! Answers: a status, a body, and headers that describe the state from which they were read.
+//! Responses: a status, a body, and headers that describe the state from which they were read.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,9 +8,9 @@ use bytes::Bytes;
 use etcd_log::{EventNumber, Index, LogId, decode_value};
 use etcd_projections::Position;
 use http_body_util::{Either, Full, StreamBody};
+use hyper::StatusCode;
 use hyper::body::Frame;
 use hyper::header::{self, HeaderName, HeaderValue};
-use hyper::{Response, StatusCode};
 use tokio_stream::Stream;
 
 use super::error_code::{ErrorCode, X_ETCD_ERROR};
@@ -28,7 +28,7 @@ pub type Pieces = Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, TruncatedBody>>
 #[error("the client did not read the answer in time")]
 pub struct TruncatedBody;
 
-/// The body of an answer: complete, or streamed.
+/// The body of a response: complete, or streamed.
 pub type Body = Either<Full<Bytes>, StreamBody<Pieces>>;
 
 const JSON: &str = "application/json";
@@ -55,57 +55,57 @@ const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");
 const X_ETCD_NEXT: HeaderName = HeaderName::from_static("x-etcd-next");
 const X_ETCD_REPLAYED: HeaderName = HeaderName::from_static("x-etcd-replayed");
 
-/// An answer without the common headers.
-pub struct Answer {
+/// A response without the common headers.
+pub struct Response {
     status: StatusCode,
     content_type: Option<&'static str>,
     body: Body,
-    /// The number of the event in the answer, or up to which a watch has read.
+    /// The number of the event in the response, or up to which a watch has read.
     event: Option<EventNumber>,
     /// The state that was read; `None` for the current state.
     read_at: Option<DescribedState>,
     /// The index to report instead of that of the state.
     index: Option<Index>,
-    /// The headers that few answers have.
+    /// The headers that few responses have.
     headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether the body is a stream that may wait long between its pieces.
     lasts: bool,
 }
 
-impl Answer {
+impl Response {
     fn new(status: StatusCode, content_type: Option<&'static str>, body: Body) -> Self {
         let (event, read_at, index, headers) = (None, None, None, Vec::new());
         Self { status, content_type, body, event, read_at, index, headers, lasts: false }
     }
 
-    /// Creates an answer with status 200 and a complete body.
+    /// Creates a response with status 200 and a complete body.
     pub(in crate::api) fn whole(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self::new(StatusCode::OK, Some(content_type), Either::Left(Full::new(body.into())))
     }
 
-    /// Creates an answer of one line of JSON, and appends the newline.
+    /// Creates a response of one line of JSON, and appends the newline.
     pub fn json(mut line: Vec<u8>) -> Self {
         line.push(b'\n');
         Self::whole(JSON, line)
     }
 
-    /// Creates an answer of one line of JSON with another status, and appends the newline.
+    /// Creates a response of one line of JSON with another status, and appends the newline.
     pub(in crate::api) fn json_with(status: StatusCode, line: Vec<u8>) -> Self {
         Self { status, ..Self::json(line) }
     }
 
-    /// Creates an answer of one line of text, and appends the newline.
+    /// Creates a response of one line of text, and appends the newline.
     pub fn text(line: impl fmt::Display) -> Self {
         Self::lines(one_line(line))
     }
 
-    /// Creates a text answer without a newline, for programs that use the body as it is.
+    /// Creates a text response without a newline, for programs that use the body as it is.
     pub fn raw_text(text: impl Into<Bytes>) -> Self {
         Self::whole(TEXT, text)
     }
 
-    /// Creates an answer of a stored value alone, byte for byte. Browsers show text and save other
-    /// bytes; they run neither, since all answers forbid them to guess the type.
+    /// Creates a response of a stored value alone, byte for byte. Browsers show text and save other
+    /// bytes; they run neither, since all responses forbid them to guess the type.
     pub(in crate::api) fn value(stored: &str) -> Self {
         let (kind, value) = busy(stored.len() > LONG_BYTES, || match decode_value(stored) {
             Cow::Borrowed(text) => (TEXT, text.to_vec()),
@@ -114,48 +114,48 @@ impl Answer {
         Self::whole(kind, value)
     }
 
-    /// Creates an answer in the Prometheus text format.
+    /// Creates a response in the Prometheus text format.
     pub fn metrics(text: String) -> Self {
         Self::whole(METRICS, text)
     }
 
-    /// Creates an answer of several lines, without escaping.
+    /// Creates a response of several lines, without escaping.
     pub fn lines(lines: String) -> Self {
         Self::whole(TEXT, lines)
     }
 
-    /// Creates the answer to a request that fails, and appends the newline.
+    /// Creates the response to a request that fails, and appends the newline.
     pub(in crate::api) fn error(code: ErrorCode, line: impl fmt::Display) -> Self {
         Self::error_lines(code, one_line(line))
     }
 
-    /// Creates the answer of several lines to a request that fails, without escaping.
+    /// Creates the response of several lines to a request that fails, without escaping.
     pub fn error_lines(code: ErrorCode, lines: String) -> Self {
         Self { status: code.status(), ..Self::lines(lines) }
             .with(X_ETCD_ERROR, HeaderValue::from(code))
     }
 
-    /// Creates an empty answer with status 204.
+    /// Creates an empty response with status 204.
     pub fn empty() -> Self {
         Self::new(StatusCode::NO_CONTENT, None, Either::Left(Full::default()))
     }
 
-    /// Creates an answer from JSON that already has its newlines.
+    /// Creates a response from JSON that already has its newlines.
     pub fn json_lines(body: Vec<u8>) -> Self {
         Self::whole(JSON, body)
     }
 
-    /// Creates an answer of streamed JSON.
+    /// Creates a response of streamed JSON.
     pub fn pieces(pieces: Pieces) -> Self {
         Self::new(StatusCode::OK, Some(JSON), Either::Right(StreamBody::new(pieces)))
     }
 
-    /// Creates an answer that lasts until one side closes it: lines of JSON, or server-sent events.
+    /// Creates a response that lasts until one side closes it: lines of JSON, or server-sent events.
     pub fn stream(pieces: Pieces, server_sent_events: bool) -> Self {
         let content_type = if server_sent_events { EVENT_STREAM } else { JSON };
         let body = Either::Right(StreamBody::new(pieces));
-        let answer = Self::new(StatusCode::OK, Some(content_type), body);
-        Self { lasts: true, ..answer }
+        let response = Self::new(StatusCode::OK, Some(content_type), body);
+        Self { lasts: true, ..response }
             .with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
     }
 
@@ -164,17 +164,17 @@ impl Answer {
         self.status == StatusCode::OK
     }
 
-    /// Replaces the answer by one with status 304 about the same state.
+    /// Replaces the response by one with status 304 about the same state.
     pub(in crate::api) fn not_modified(self) -> Self {
         Self { status: StatusCode::NOT_MODIFIED, read_at: self.read_at, ..Self::empty() }
     }
 
-    /// Returns whether the answer is a stream that may wait long between its pieces.
+    /// Returns whether the response is a stream that may wait long between its pieces.
     pub(in crate::api) fn lasts(&self) -> bool {
         self.lasts
     }
 
-    /// Adds the number of the event in the answer, or up to which a watch has read.
+    /// Adds the number of the event in the response, or up to which a watch has read.
     pub fn with_event(self, event: Option<EventNumber>) -> Self {
         Self { event, ..self }
     }
@@ -184,12 +184,12 @@ impl Answer {
         Self { index: Some(index), ..self }
     }
 
-    /// Records that the answer was read from `state`.
+    /// Records that the response was read from `state`.
     pub fn read_from(self, state: &Published) -> Self {
         self.read_at(state.state.position(), state.applied)
     }
 
-    /// Records the position and entry of the state from which the answer was read.
+    /// Records the position and entry of the state from which the response was read.
     pub fn read_at(self, position: Position, applied: Option<LogId>) -> Self {
         let (Position { index, time, .. }, applied) = (position, applied.unwrap_or_default());
         Self { read_at: Some(DescribedState { index, time, applied }), ..self }
@@ -210,7 +210,7 @@ impl Answer {
         self.with(X_ETCD_IGNORED, ignored)
     }
 
-    /// Marks the answer as that of an earlier request with the same idempotency key.
+    /// Marks the response as that of an earlier request with the same idempotency key.
     pub(in crate::api) fn replayed(self) -> Self {
         self.with(X_ETCD_REPLAYED, HeaderValue::from_static("true"))
     }
@@ -225,12 +225,12 @@ impl Answer {
         self
     }
 
-    /// Creates the answer to a CORS preflight request.
+    /// Creates the response to a CORS preflight request.
     pub(in crate::api) fn preflight() -> Self {
         Self::empty().with(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS)
     }
 
-    /// Allows a page of another origin to read the answer.
+    /// Allows a page of another origin to read the response.
     pub(in crate::api) fn allow_origin(self, origin: HeaderValue) -> Self {
         self.with(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)
             .with(header::ACCESS_CONTROL_ALLOW_HEADERS, FOR_REQUESTS)
@@ -238,13 +238,13 @@ impl Answer {
             .with(header::VARY, HeaderValue::from_static("origin"))
     }
 
-    /// Closes the connection after the answer.
+    /// Closes the connection after the response.
     pub fn closing(self) -> Self {
         self.with(header::CONNECTION, HeaderValue::from_static("close"))
     }
 
     /// Builds the HTTP message. Its headers describe the state that was read, or else the current one.
-    pub fn into_http(mut self, node: &Node, cluster: &HeaderValue) -> Response<Body> {
+    pub fn into_http(mut self, node: &Node, cluster: &HeaderValue) -> hyper::Response<Body> {
         if self.read_at.is_none() {
             self = self.read_from(&node.current());
         }
@@ -252,7 +252,7 @@ impl Answer {
     }
 
     /// Builds the HTTP message. Without a cluster, its headers describe no state.
-    pub fn into_http_of(self, cluster: Option<&HeaderValue>) -> Response<Body> {
+    pub fn into_http_of(self, cluster: Option<&HeaderValue>) -> hyper::Response<Body> {
         let mut headers = match self.read_at.zip(cluster) {
             Some((state, cluster)) => {
                 let index = self.index.unwrap_or(state.index);
@@ -264,7 +264,7 @@ impl Answer {
         for (name, value) in event.into_iter().chain(self.headers) {
             headers.insert(name, value);
         }
-        let mut response = Response::new(self.body);
+        let mut response = hyper::Response::new(self.body);
         (*response.status_mut(), *response.headers_mut()) = (self.status, headers);
         response
     }
