@@ -391,7 +391,7 @@ pub(crate) fn decode_entry(payload: &[u8]) -> Result<Entry, Undecodable> {
     let head = EntryHead::read(payload).map_err(Undecodable::Damaged)?;
     let id = head.id;
     let json = &payload[ENTRY_HEAD..];
-    let payload = Payload::decode(json)
+    let payload = serde_json::from_slice::<Payload>(json)
         .map_err(|error| Undecodable::json(&format!("entry {id}"), json, &error))?;
     let entry = Entry { id, payload };
     if EntryHead::of(&entry) != head {

@@ -67,7 +67,7 @@ fn batch_round_trips_through_json() {
     // The log does not use serde for each of them.
     let (payload, mut encoded) = (Payload::Batch(Arc::new(batch)), Vec::new());
     payload.encode(&mut encoded);
-    assert_eq!(Payload::decode(&encoded).unwrap(), payload);
+    assert_eq!(serde_json::from_slice::<Payload>(&encoded).unwrap(), payload);
     assert_eq!(String::from_utf8(encoded).unwrap(), format!(r#"{{"batch":{text}}}"#));
 }
 

@@ -5,7 +5,6 @@ mod addressed;
 mod alarm;
 mod batch;
 mod command;
-mod decode;
 mod encode;
 mod entry;
 mod format;
