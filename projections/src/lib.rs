@@ -2,45 +2,38 @@
 //! clients see.
 //!
 //! ```text
-//! batch ─▶ State::apply ─▶ 1. the clock advances: due keys expire   ─▶ events
-//!                          2. for each command: decide(tree, …)     ─▶ event, or rejection
-//!                                              │ outcomes, in order
+//! batch ─▶ State::commit ─▶ 1. the clock advances: due keys expire ─▶ a commit for each
+//!                           2. each command is decided             ─▶ a commit: success, or refusal
+//!                                              │ their changes, in order
 //!          ┌──────────┬─────────────┬──────────┴─┬──────────┬────────┐
 //!      key tree   watch ring   expiry index   machines   access   digest
 //! ```
 //!
-//! A *projection* is a read model that is computed from outcomes, one at a time.
+//! A [`Commit`] says what one command or expiry did. A *projection* is computed from commits, one at a
+//! time. To write one of your own, see [`ReadModel`].
 //!
-//! Setting and reading a key, which then expires with the log clock:
+//! Setting a key, which then expires with the log clock:
 //!
 //! ```
-//! use std::sync::Arc;
-//!
 //! use etcd_log::{Batch, Command, KeyPath, LogTime, Ttl};
-//! use etcd_projections::{Change, OutcomeKind, State, TreeNode};
+//! use etcd_projections::{State, Success};
 //!
 //! let key = KeyPath::clean("/lock")?;
 //! let mut state = State::new(1000);
-//! let set = Command::Set { key: key.clone(), value: Arc::from("mine"), ttl: Ttl::new(5) };
-//! let outcomes = state.apply(&Batch::new(LogTime(0), vec![set]));
+//! let set = Command::Set { key: key.clone(), value: "mine".into(), ttl: Ttl::new(5) };
+//! let commits = state.commit(&Batch::new(LogTime(0), vec![set]));
 //!
-//! // Each command has one outcome: here an event, which takes the first index.
-//! let OutcomeKind::Event(event) = &outcomes[0].what else { panic!("refused: {outcomes:?}") };
-//! assert_eq!((event.index.0, &event.key), (1, &key));
-//! let deadline = LogTime(0).plus_seconds(5);
-//! let file = TreeNode::File { value: Arc::from("mine"), deadline: Some(deadline) };
-//! assert_eq!(state.tree().get(&key), Some(&file));
+//! // Each command has one commit, with all of its changes.
+//! assert_eq!(commits[0].result, Ok(Success::Changed));
+//! let after = commits[0].changes[0].after().expect("the key has a value");
+//! assert_eq!(*after.value.to_bytes(), *b"mine");
 //!
 //! // A batch without commands only advances the clock.
-//! let outcomes = state.apply(&Batch::new(deadline, Vec::new()));
-//! let OutcomeKind::Event(event) = &outcomes[0].what else { panic!("not due: {outcomes:?}") };
-//! assert!(matches!(event.change, Change::Expire { .. }));
+//! let commits = state.commit(&Batch::new(LogTime(0).plus_seconds(5), Vec::new()));
+//! assert_eq!(commits[0].result, Ok(Success::Expired));
 //! assert_eq!(state.tree().get(&key), None);
-//! assert_eq!(state.position().index.0, 1);
 //! # Ok::<(), etcd_log::InvalidKey>(())
 //! ```
-//!
-//! To test your own projection with a recorded log, see [`mod@replay`].
 //!
 //! All code is deterministic: no I/O, no system clock, no randomness, no iteration order that
 //! differs between machines. Batches contain the time. Cloning a [`State`] is O(1), because clones
@@ -51,100 +44,74 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-// In reading order: each module imports only modules above it. The blank lines keep rustfmt from
-// sorting them.
-mod later;
+// In reading order: each module imports only those above it, but for what `compat` adds to their
+// types. The blank lines keep rustfmt from sorting them.
+mod model;
 
-mod system_keys;
+mod keys;
 
 mod accounts;
-mod attachments;
-
-mod event;
-
-mod denied;
-
-mod outcome;
-
-mod directories;
-
-mod subtree;
-
-mod sorted_map;
-
-mod revisions;
-
-mod key_tree;
-
 mod cluster;
-
-mod skipped;
-
-mod alarms;
-
-mod watch_ring;
-
-mod expiry;
-
-mod machines;
-
-mod access;
-
-mod id_index;
-
 mod requests;
-
-mod digest;
-
-mod trail;
-
-mod decide_accounts;
-
-mod decide_leases;
-
-mod decide_txn;
 
 mod decide;
 
-mod quotas;
-
 mod state;
-
-mod snapshot;
 
 pub mod replay;
 
-pub use access::{Access, Token, User};
-pub use accounts::{NoAccount, RoleValue, TokenValue, UserValue};
-pub use alarms::alarms;
-pub use cluster::ClusterValue;
-pub use decide::{Decided, decide, decide_step};
-pub use decide_accounts::AccountChanges;
-pub use decide_leases::{Lease, keys_of_lease, lease, lease_count, leases};
-pub use decide_txn::{check_readable, compacted, evaluate, holds};
-pub use denied::{Denied, Permission};
-pub use event::{Change, Event};
-pub use expiry::ExpiryIndex;
-pub use key_tree::{Child, KeyTree, KeyValue, TreeNode};
-pub use later::later;
-pub use machines::Machines;
-pub use outcome::{
-    FirstAnswer, Outcome, OutcomeKind, Position, Projection, RecordedOutcome, Rejection, Requested,
-    Undo, of_commands,
+mod read_model;
+
+mod compat;
+
+pub use accounts::access::{Access, Token, User};
+pub use accounts::quotas::{Quota, Quotas};
+pub use accounts::values::{NoAccount, RoleValue, TokenValue, UserValue};
+pub use cluster::alarms::alarms;
+pub use cluster::machines::Machines;
+pub use cluster::skipped::Skipped;
+pub use decide::accounts::AccountChanges;
+pub use decide::txn::{compacted, holds};
+pub use keys::expiry::ExpiryIndex;
+pub use keys::leases::{Lease, Leases};
+pub use keys::tree::{Child, KeyTree, KeyValue, TreeNode};
+pub use keys::watch_ring::WatchRing;
+pub use model::cluster_value::ClusterValue;
+pub use model::commit::{Commit, StepResult, Success, TxnResult};
+pub use model::denied::{Denied, Permission};
+pub use model::event::{Change, Event};
+pub use model::key_change::{KeyChange, Refresh, Undo};
+pub use model::key_value::{Key, KeyState, Value};
+pub use model::position::{Bookmark, InvalidBookmark, Position};
+pub use model::refusal::Refusal;
+pub use model::request::{RecordedResult, RequestRecord, Requested};
+pub use model::revisions::{EventRevisions, KeyRevisions};
+pub use model::system_keys::{
+    Account, CLUSTER_KEY, is_reserved, lease_key, machine_key, quota_key,
 };
-pub use quotas::{Quota, Quotas};
-pub use replay::{ReplayError, Resuming, replay, replay_with};
+pub use model::unknown::unknown_variant;
+pub use read_model::{FLUSH_COMMITS, FeedError, ModelError, ReadModel, feed};
+pub use replay::ReplayError;
 pub use requests::Requests;
-pub use revisions::{BatchRevisions, EventRevisions, KeyRevisions};
-pub use skipped::Skipped;
-pub use snapshot::{RestoreError, SnapshotHeader, SnapshotItem, StateItem};
+pub use state::snapshot::{RestoreError, SnapshotHeader, SnapshotItem, StateItem};
 pub use state::{Diverged, State};
-pub use system_keys::{Account, CLUSTER_KEY, is_reserved, lease_key, machine_key, quota_key};
-pub use watch_ring::WatchRing;
 
 // The former names of enums. Variants can be imported through these, but not through a deprecated
 // type alias.
 #[doc(hidden)]
-pub use denied::Permission as Wanted;
+#[expect(deprecated, reason = "programs of earlier versions use them")]
+pub use compat::{outcome::OutcomeKind as What, rejection::RecordedOutcome as Came};
 #[doc(hidden)]
-pub use outcome::{OutcomeKind as What, RecordedOutcome as Came};
+pub use model::denied::Permission as Wanted;
+
+#[expect(deprecated, reason = "programs of earlier versions use them")]
+pub use compat::{
+    BatchRevisions,
+    functions::{
+        Decided, check_readable, decide, decide_step, evaluate, keys_of_lease, later, lease,
+        lease_count, leases,
+    },
+    outcome::{Outcome, OutcomeKind, Projection, of_commands},
+    rejection::{FirstAnswer, RecordedOutcome, Rejection},
+    replay::{Resuming, replay, replay_with},
+};

@@ -1,5 +1,9 @@
 //! Properties that hold for every log, tested with random ones.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(
+    deprecated,
+    reason = "the laws hold for commits, and for the outcomes that are cut from them"
+)]
 
 #[path = "../../tests/support/limit.rs"]
 mod limit;
@@ -93,7 +97,7 @@ fn step() -> impl Strategy<Value = RestoreChange> {
 /// Sets the base of each restore to the index before it.
 fn placed(mut commands: Vec<Command>, last: &mut Index) -> Vec<Command> {
     for command in &mut commands {
-        if let Command::Restore(restore) = command.wanted_mut()
+        if let Command::Restore(restore) = command.inner_mut()
             && restore.base == HERE
         {
             restore.base = *last;
@@ -286,7 +290,7 @@ proptest! {
                 match by_command {
                     // Another event of the same command, or an expiry before all commands.
                     0 => {
-                        let wanted = command.map(Command::wanted);
+                        let wanted = command.map(Command::inner);
                         let is_long = |command: &Command| {
                             matches!(command, Command::Restore(_) | Command::DeleteTree { .. })
                         };

@@ -1,5 +1,9 @@
 //! Properties of logs with transactions and with keys of any text, tested with random ones.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(
+    deprecated,
+    reason = "the laws hold for commits, and for the outcomes that are cut from them"
+)]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

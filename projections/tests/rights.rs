@@ -10,7 +10,7 @@ use etcd_log::{
     AuthenticatedCommand, Batch, Command, Grant, KeyPath, KeyRange, LogTime, Right, RoleChange,
     SecretHash, TokenChange, TokenId, TokenOf, UserChange, UserName,
 };
-use etcd_projections::{OutcomeKind, Permission, Rejection, SnapshotItem, State};
+use etcd_projections::{Permission, Refusal, SnapshotItem, State};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -44,9 +44,8 @@ fn right() -> impl Strategy<Value = Right> {
 fn number_of_tokens_per_user_is_limited() {
     limit::begin();
     let (mut state, alice) = (State::new(10), USERS[0].parse::<UserName>().unwrap());
-    let mut apply = |command| {
-        state.apply(&Batch::new(LogTime(1), vec![command])).remove(0).into_event().map(drop)
-    };
+    let mut apply =
+        |command| state.commit(&Batch::new(LogTime(1), vec![command])).remove(0).result.map(drop);
     apply(Command::User { name: alice.clone(), change: UserChange::Add { password: None } })
         .unwrap();
     let mut add = |id| {
@@ -57,7 +56,7 @@ fn number_of_tokens_per_user_is_limited() {
         })
     };
     assert!((0..100).all(|id| add(id).is_ok()));
-    assert_eq!(add(100), Err(Rejection::TooManyTokens(alice.clone())));
+    assert_eq!(add(100), Err(Refusal::TooManyTokens(alice.clone())));
 }
 
 /// A change of users or roles, sent by `root`.
@@ -199,7 +198,7 @@ fn state() -> State {
     let mut commands: Vec<_> = USERS.map(user).into();
     commands.extend(["dev", "ops"].map(role));
     commands.push(Command::Auth { enabled: true });
-    state.apply(&Batch::new(LogTime(1), commands));
+    state.commit(&Batch::new(LogTime(1), commands));
     state
 }
 
@@ -214,13 +213,13 @@ proptest! {
         let (mut state, mut model, root) = (state(), Model::new(), UserName::root());
         for (change, (user, written), read) in steps {
             let batch = Batch::new(LogTime(1), vec![signed(&root, change.clone())]);
-            if matches!(state.apply(&batch)[0].what, OutcomeKind::Event(_)) {
+            if state.commit(&batch)[0].result.is_ok() {
                 model.note(&change);
             }
             // The deletion may be rejected for another reason, but permissions are checked first.
             let delete = Command::Delete { key: written.clone() };
-            let outcomes = state.apply(&Batch::new(LogTime(1), vec![signed(&user, delete)]));
-            let is_denied = matches!(outcomes[0].what, OutcomeKind::Rejection(Rejection::Denied(_)));
+            let commits = state.commit(&Batch::new(LogTime(1), vec![signed(&user, delete)]));
+            let is_denied = matches!(commits[0].result, Err(Refusal::Denied(_)));
             let may = model.may(user.as_str(), Right::Write, written.as_str().as_bytes());
             prop_assert_eq!(!is_denied, may, "{} writes {}", user, written);
             let below = state.access().permit(Some(&user), &Permission::ReadBelow(read.clone())).is_ok();

@@ -49,8 +49,8 @@ use etcd_log::{
     UserName,
 };
 use etcd_projections::{
-    Change, Event, FirstAnswer, KeyRevisions, Outcome, OutcomeKind, RecordedOutcome, Rejection,
-    State, StateItem, TreeNode, later,
+    Change, Commit, Event, KeyRevisions, RecordedResult, RequestRecord, State, StateItem, Success,
+    TreeNode, unknown_variant,
 };
 use test_each_file::test_each_path;
 
@@ -96,8 +96,8 @@ impl Runner {
             commands = commands.into_iter().map(signed).map(Command::By).collect();
         }
         let time = LogTime(self.now * 1_000_000_000);
-        let outcomes = self.state.apply(&Batch::new(time, commands));
-        lines(outcomes.iter().map(shown))
+        let commits = self.state.commit(&Batch::new(time, commands));
+        lines(commits.iter().flat_map(shown))
     }
 
     fn query(&self, query: &Action) -> Result<String, Box<dyn Error>> {
@@ -126,7 +126,7 @@ impl Runner {
                 let Machine { name, node, peer_url, client_url } = machine;
                 format!("{name} {node} {peer_url} {client_url}")
             })),
-            Action::Requests => lines(state.requests().iter().map(|first| first_answer(first))),
+            Action::Requests => lines(state.requests().records().map(first_answer)),
             Action::May(words) => accounts::may(state, words)?,
             Action::Format => format!("{}\n", state.format()),
             Action::Position => {
@@ -389,37 +389,33 @@ fn asked(id: RequestId, since: Index, command: Command) -> Command {
     })
 }
 
-fn first_answer(first: &FirstAnswer) -> String {
-    let FirstAnswer { requested, index, time, came, changed } = first;
-    let came = match came {
-        RecordedOutcome::Event(event) | RecordedOutcome::Refused(Rejection::Refreshed(event)) => {
-            event_shown(event)
-        }
-        RecordedOutcome::Refused(rejection) => format!("refused: {rejection}"),
-        RecordedOutcome::LetGo => "evicted".to_owned(),
+fn first_answer(first: &RequestRecord) -> String {
+    let RequestRecord { request: requested, index, time, result, changed } = first;
+    let result = match result {
+        RecordedResult::Succeeded(event) => event_shown(event),
+        RecordedResult::Refused(rejection) => format!("refused: {rejection}"),
+        RecordedResult::Evicted => "evicted".to_owned(),
     };
     let at = requested.at.map_or(String::new(), |at| format!(" to {at}"));
-    format!("{}{at} by {index} at {}: {came}; changed {changed}", requested.id, seconds(*time))
+    format!("{}{at} by {index} at {}: {result}; changed {changed}", requested.id, seconds(*time))
 }
 
 fn lines(lines: impl Iterator<Item = String>) -> String {
     lines.map(|line| line + "\n").collect()
 }
 
-fn shown(outcome: &Outcome) -> String {
-    match &outcome.what {
-        OutcomeKind::Event(event) | OutcomeKind::Rejection(Rejection::Refreshed(event)) => {
-            event_shown(event)
+fn shown(commit: &Commit) -> impl Iterator<Item = String> {
+    let index = commit.position.index;
+    let first = match &commit.result {
+        Ok(Success::Txn(txn)) => {
+            let branch = if txn.succeeded { "then" } else { "else" };
+            Some(format!("{index} {branch}, {}", commit.revision))
         }
-        OutcomeKind::Rejection(Rejection::Executed { succeeded, revision }) => {
-            let branch = if *succeeded { "then" } else { "else" };
-            format!("{} {branch}, {revision}", outcome.position.index)
-        }
-        OutcomeKind::Rejection(rejection) => {
-            format!("{} refused: {rejection}", outcome.position.index)
-        }
-        OutcomeKind::Tick => format!("tick at {}", seconds(outcome.position.time)),
-    }
+        Ok(Success::Tick) => Some(format!("tick at {}", seconds(commit.position.time))),
+        Ok(_) => None,
+        Err(refusal) => Some(format!("{index} refused: {refusal}")),
+    };
+    first.into_iter().chain(commit.events().map(|event| event_shown(event)))
 }
 
 fn event_shown(event: &Event) -> String {
@@ -443,7 +439,7 @@ fn event_shown(event: &Event) -> String {
             format!("expire {key}, was {prev} until {}", seconds(*deadline))
         }
         Change::Refresh { deadline } => format!("refresh {key} until {}", seconds(*deadline)),
-        change => later(change),
+        change => unknown_variant(change),
     };
     let by = by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
     format!("{number} {index} {change}{by}")

@@ -317,17 +317,17 @@ impl Command {
 
     /// Returns the log format that the command activates, if it does.
     pub fn puts_in_force(&self) -> Option<LogFormat> {
-        match self.wanted() {
+        match self.inner() {
             Self::Sync { format, .. } | Self::Upgrade { format } => Some(*format),
             _ => None,
         }
     }
 
     /// Returns the command itself, without the user or address and the request id around it.
-    pub fn wanted(&self) -> &Self {
+    pub fn inner(&self) -> &Self {
         match self {
-            Self::By(authored) => authored.command.wanted(),
-            Self::From(addressed) => addressed.command.wanted(),
+            Self::By(authored) => authored.command.inner(),
+            Self::From(addressed) => addressed.command.inner(),
             Self::As(asked) => &asked.command,
             _ => self,
         }
@@ -351,7 +351,7 @@ impl Command {
     /// `None` if the command has no such hash.
     pub fn without_secrets(&self) -> Option<Self> {
         let mut command = self.clone();
-        let secret = command.wanted_mut().secret_mut()?;
+        let secret = command.inner_mut().secret_mut()?;
         *secret = SecretHash::locked();
         Some(command)
     }
@@ -366,20 +366,32 @@ impl Command {
     }
 
     /// Returns the command itself, as [`Self::wanted`] does, for modification.
-    pub fn wanted_mut(&mut self) -> &mut Self {
+    pub fn inner_mut(&mut self) -> &mut Self {
         match self {
-            Self::By(authored) => authored.command.wanted_mut(),
-            Self::From(addressed) => addressed.command.wanted_mut(),
+            Self::By(authored) => authored.command.inner_mut(),
+            Self::From(addressed) => addressed.command.inner_mut(),
             Self::As(asked) => &mut asked.command,
             _ => self,
         }
     }
 
+    /// The former name of [`Self::inner`].
+    #[deprecated(note = "use `inner`")]
+    pub fn wanted(&self) -> &Self {
+        self.inner()
+    }
+
+    /// The former name of [`Self::inner_mut`].
+    #[deprecated(note = "use `inner_mut`")]
+    pub fn wanted_mut(&mut self) -> &mut Self {
+        self.inner_mut()
+    }
+
     /// Returns the maximum number of keys that the command changes.
     pub(super) fn changes(&self) -> usize {
-        match self.wanted() {
+        match self.inner() {
             Self::Restore(restore) => restore.changes.len(),
-            Self::DeleteTree { .. } => Restore::MOST_CHANGES,
+            Self::DeleteTree { .. } => Restore::MAX_CHANGES,
             Self::Txn(txn) => txn.changes(),
             _ => 1,
         }

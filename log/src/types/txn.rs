@@ -110,7 +110,11 @@ pub enum TxnStep {
 impl Txn {
     /// The maximum number of keys that one transaction changes. Applying them takes half a second.
     /// It is part of the log format.
-    pub const MOST_CHANGES: usize = 100_000;
+    pub const MAX_CHANGES: usize = 100_000;
+
+    /// The former name of [`Self::MAX_CHANGES`].
+    #[deprecated(note = "use `MAX_CHANGES`")]
+    pub const MOST_CHANGES: usize = Self::MAX_CHANGES;
 
     /// Creates a transaction without conditions.
     pub fn of(then: Vec<TxnStep>) -> Self {
@@ -126,7 +130,7 @@ impl Txn {
     pub(super) fn changes(&self) -> usize {
         let of = |steps: &[TxnStep]| {
             let changes = steps.iter().map(TxnStep::changes);
-            changes.fold(0, usize::saturating_add).min(Self::MOST_CHANGES)
+            changes.fold(0, usize::saturating_add).min(Self::MAX_CHANGES)
         };
         of(&self.then).max(of(&self.otherwise))
     }
@@ -156,7 +160,7 @@ impl TxnStep {
         match self {
             Self::Put { .. } => 1,
             Self::Delete(range) if range.is_one_key() => 1,
-            Self::Delete(_) => Txn::MOST_CHANGES,
+            Self::Delete(_) => Txn::MAX_CHANGES,
             Self::Read | Self::ReadAt(_) => 0,
             Self::Txn(txn) => txn.changes(),
         }

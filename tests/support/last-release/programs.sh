@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds and runs the examples and the library tests of the last release, unchanged, against the
-# three library crates and the program of this version. `cargo test` must have built the program.
+# three library crates and the program of this version, and compares the two folds.
+# `cargo test` must have built the program.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 source tests/support/last-release/common.sh
@@ -9,11 +10,20 @@ place="$target/last-release/programs"
 old="$place/source"
 unpack "$old"
 
+# Its fold stays too, under another name, as the oracle of today's.
+cp -r "$old/projections" "$old/released"
+rm -r "$old/released/tests"
+sed -i 's/^name = .*/name = "released"/' "$old/released/Cargo.toml"
+cp tests/support/last-release/oracle.rs "$old/projections/tests"
+mkdir "$old/projections/tests/random_log"
+cp projections/tests/support/random_log.rs "$old/projections/tests/random_log/mod.rs"
+
 # The libraries are those of today. The root package stays only for its examples and their tests.
 for crate in log projections follow; do
   rm -r "${old:?}/$crate/src"
   cp -r "$crate/src" "$crate/Cargo.toml" "$old/$crate"
 done
+echo 'released = { path = "../released" }' >>"$old/projections/Cargo.toml"
 cp Cargo.lock "$old"
 sed '/^\[\[bench\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
 share_dependencies "$old/Cargo.toml" programs

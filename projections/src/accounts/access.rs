@@ -1,0 +1,350 @@
+//! Access control: the users, roles and tokens, and permission checks.
+//!
+//! ```text
+//! Set, Delete, Expire of keys below /_etcd/auth ─┐
+//!                                                ├─▶ users, roles, tokens ─▶ permitted?
+//! hashes of passwords and tokens ────────────────┘
+//!   (stored with the event, not in a key)
+//! ```
+//!
+//! While authentication is disabled, every client may do everything. While it is enabled:
+//!
+//! * `root` and users with the role `root` may do everything.
+//! * Other users have the rights that their roles grant on ranges of keys. To read several keys at
+//!   once, a user needs the right for the whole range that contains them.
+//! * A command is checked at its position in the log. So a withdrawn right is ineffective from the
+//!   next command on.
+//!
+//! An expired token is an expired key: an event at the same position of the log on every machine.
+//!
+//! Not here: the verification of passwords.
+
+use etcd_log::{
+    Command, EventNumber, KeyPath, KeyRange, LogTime, Restore, Right, RoleName, SecretHash,
+    TestAndSet, TokenChange, TokenId, TokenOf, Txn, TxnStep, UserChange, UserName,
+};
+use imbl::OrdMap;
+
+use crate::accounts::values::{RoleValue, TokenValue, UserValue};
+use crate::model::denied::{Denied, Permission};
+use crate::model::event::{Change, Event};
+use crate::model::position::Position;
+use crate::model::system_keys::{Account, account_of};
+use crate::model::unknown::unknown_variant;
+
+/// The users, roles and tokens. Cloning is O(1).
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    pub(crate) position: Position,
+    changed: EventNumber,
+    enabled: bool,
+    users: OrdMap<UserName, User>,
+    roles: OrdMap<RoleName, RoleValue>,
+    tokens: OrdMap<TokenId, Token>,
+}
+
+/// A user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    /// The roles of the user, sorted by name.
+    pub roles: Vec<RoleName>,
+    /// The hash of the password; `None` if the user has none.
+    pub password: Option<SecretHash>,
+}
+
+/// A token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Token {
+    /// What the token authenticates.
+    pub of: TokenOf,
+    /// The hash of its secret.
+    pub secret: SecretHash,
+    /// The expiration time, as logged time; `None` if it does not expire.
+    pub until: Option<LogTime>,
+}
+
+impl Access {
+    /// Returns whether authentication is enabled.
+    pub fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    /// Returns the number of the last event that changed a user, a role, a token, or whether
+    /// authentication is enabled.
+    pub fn changed(&self) -> EventNumber {
+        self.changed
+    }
+
+    /// Returns a user; `None` if it does not exist.
+    pub fn user(&self, name: &str) -> Option<&User> {
+        self.users.get(name)
+    }
+
+    /// Returns all users, sorted by name.
+    pub fn users(&self) -> impl Iterator<Item = (&UserName, &User)> {
+        self.users.iter()
+    }
+
+    /// Returns the grants of a role; `None` if it does not exist.
+    pub fn role(&self, name: &str) -> Option<&RoleValue> {
+        self.roles.get(name)
+    }
+
+    /// Returns the names of all roles, sorted. The role `root` is not among them.
+    pub fn roles(&self) -> impl Iterator<Item = &RoleName> {
+        self.roles.keys()
+    }
+
+    /// Returns a token; `None` if it does not exist or has expired.
+    pub fn token(&self, id: TokenId) -> Option<&Token> {
+        self.tokens.get(&id)
+    }
+
+    /// Returns all tokens, sorted by id.
+    pub fn tokens(&self) -> impl Iterator<Item = (TokenId, &Token)> {
+        self.tokens.iter().map(|(id, token)| (*id, token))
+    }
+
+    /// Returns the ids of a user's tokens.
+    pub(crate) fn tokens_of<'a>(&'a self, user: &'a UserName) -> impl Iterator<Item = TokenId> {
+        let is_his = move |token: &Token| matches!(&token.of, TokenOf::User(of) if of == user);
+        self.tokens().filter(move |(_, token)| is_his(token)).map(|(id, _)| id)
+    }
+
+    /// Returns whether a user may do everything.
+    pub fn is_root(&self, user: &UserName) -> bool {
+        user.as_str() == UserName::ROOT
+            || self.users.get(user).is_some_and(|user| user.has(UserName::ROOT))
+    }
+
+    /// Returns whether `root` exists and has a password. A locked hash counts as a password: it
+    /// replaces the hash in logs without secrets. Then a password cannot authenticate `root`, but
+    /// the owner of a machine's directory needs none.
+    pub(crate) fn has_root(&self) -> bool {
+        self.user(UserName::ROOT).is_some_and(|root| root.password.is_some())
+    }
+
+    /// Checks whether a user has a right; `by` is `None` for an unauthenticated client.
+    ///
+    /// # Errors
+    ///
+    /// If the user lacks the right.
+    pub fn permit(&self, by: Option<&UserName>, wanted: &Permission) -> Result<(), Denied> {
+        if !self.enabled || by.is_some_and(|by| self.may(by, wanted)) {
+            return Ok(());
+        }
+        Err(Denied { by: by.cloned(), wanted: wanted.clone() })
+    }
+
+    /// Checks whether a user may run a command. `by` is `None` for an unauthenticated client and
+    /// for commands of machines.
+    ///
+    /// # Errors
+    ///
+    /// If the user lacks the right.
+    pub fn permit_command(&self, by: Option<&UserName>, command: &Command) -> Result<(), Denied> {
+        if !self.enabled {
+            return Ok(());
+        }
+        let write = |key: &KeyPath| Some(Permission::Write(key.clone()));
+        let wanted = match command {
+            Command::Set { key, .. }
+            | Command::Create { key, .. }
+            | Command::TestAndSet(TestAndSet { key, .. })
+            | Command::Delete { key }
+            | Command::TestAndDelete { key, .. }
+            | Command::Refresh { key, .. }
+            | Command::DeleteDir { key } => write(key),
+            Command::DeleteTree { key } => Some(Permission::WriteBelow(key.clone())),
+            Command::As(asked) => return self.permit_command(by, &asked.command),
+            Command::By(authored) => {
+                return self.permit_command(Some(&authored.user), &authored.command);
+            }
+            Command::From(addressed) => return self.permit_command(by, &addressed.command),
+            Command::Txn(txn) => return self.permit_txn(by, txn),
+            // Any user can have leases. The rights to their keys are checked with the state.
+            Command::Lease { .. } if by.is_none() => Some(Permission::Everything),
+            Command::Lease { .. }
+            | Command::ExtendLeases { .. }
+            | Command::Join(_)
+            | Command::Sync { .. }
+            | Command::Skip {}
+            | Command::Upgrade { .. } => None,
+            Command::Leave { .. } => by.map(|_| Permission::Everything),
+            Command::User { name, change: UserChange::Password(_) } if by == Some(name) => None,
+            Command::Token { id, change } if by.is_some() && self.owner(*id, change) == by => None,
+            Command::Restore(Restore { .. })
+            | Command::User { .. }
+            | Command::Role { .. }
+            | Command::Token { .. }
+            | Command::Auth { .. }
+            | Command::Compact { .. }
+            | Command::Alarm { .. }
+            | Command::Quota { .. } => Some(Permission::Everything),
+            _ => unknown_variant(command),
+        };
+        wanted.map_or(Ok(()), |wanted| self.permit(by, &wanted))
+    }
+
+    /// Checks the conditions and the writes of both branches of a transaction. The machine that
+    /// answers checks the reads.
+    fn permit_txn(&self, by: Option<&UserName>, txn: &Txn) -> Result<(), Denied> {
+        for condition in &txn.conditions {
+            self.permit(by, &Permission::ReadRange(condition.range.clone()))?;
+        }
+        for step in txn.steps() {
+            match step {
+                TxnStep::Put { key, .. } => self.permit(by, &Permission::Write(key.clone()))?,
+                TxnStep::Delete(range) => {
+                    self.permit(by, &Permission::WriteRange(range.clone()))?;
+                }
+                TxnStep::Read | TxnStep::ReadAt(_) => {}
+                TxnStep::Txn(txn) => self.permit_txn(by, txn)?,
+                _ => unknown_variant(step),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the user of a token that is created or revoked.
+    fn owner<'a>(&'a self, id: TokenId, change: &'a TokenChange) -> Option<&'a UserName> {
+        let of = match change {
+            TokenChange::Add { of, .. } => of,
+            TokenChange::Remove => &self.token(id)?.of,
+            _ => unknown_variant(change),
+        };
+        if let TokenOf::User(user) = of { Some(user) } else { None }
+    }
+
+    fn may(&self, user: &UserName, wanted: &Permission) -> bool {
+        if self.is_root(user) {
+            return true;
+        }
+        let Some(user) = self.users.get(user) else { return false };
+        let granted = |right| self.granted(user, right);
+        let covers_below = |right, key: &KeyPath| {
+            KeyRange::subtree(key).iter().all(|range| self.covers(user, right, range))
+        };
+        match wanted {
+            Permission::Read(key) => granted(Right::Read).any(|range| range.holds(key)),
+            Permission::Write(key) => granted(Right::Write).any(|range| range.holds(key)),
+            Permission::ReadBelow(key) => covers_below(Right::Read, key),
+            Permission::WriteBelow(key) => covers_below(Right::Write, key),
+            Permission::ReadRange(range) => self.covers(user, Right::Read, range),
+            Permission::WriteRange(range) => self.covers(user, Right::Write, range),
+            Permission::Everything | Permission::InPerson => false,
+        }
+    }
+
+    /// Returns the ranges on which a user has a right.
+    fn granted<'a>(&'a self, user: &'a User, right: Right) -> impl Iterator<Item = &'a KeyRange> {
+        let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
+        let all = roles.flat_map(|role| &role.0);
+        let fits = move |found: Right| found == right || found == Right::ReadWrite;
+        all.filter(move |(_, found)| fits(**found)).map(|(range, _)| range)
+    }
+
+    /// Returns whether a user has a right on a whole range, by one grant or several.
+    fn covers(&self, user: &User, right: Right, range: &KeyRange) -> bool {
+        let mut from = range.start();
+        loop {
+            let holds = |grant: &&KeyRange| {
+                grant.start() <= from && grant.end().is_none_or(|end| end > from)
+            };
+            // `None`, no upper bound, must compare as the greatest end.
+            let ends = self
+                .granted(user, right)
+                .filter(holds)
+                .map(|grant| (grant.end().is_none(), grant.end()));
+            match ends.max() {
+                None => return false,
+                Some((true, _)) => return true,
+                Some((false, end)) if range.end().is_some_and(|wanted| end >= Some(wanted)) => {
+                    return true;
+                }
+                Some((false, end)) => from = end.expect("it has one"),
+            }
+        }
+    }
+
+    /// Restores the projection from its keys and the hashes of passwords and tokens. Returns `None`
+    /// if they are inconsistent.
+    pub(crate) fn restore<'a>(
+        position: Position,
+        changed: EventNumber,
+        keys: impl IntoIterator<Item = (&'a KeyPath, &'a str, Option<LogTime>)>,
+        secrets: impl IntoIterator<Item = (KeyPath, SecretHash)>,
+    ) -> Option<Self> {
+        let mut access = Self { position, changed, ..Self::default() };
+        let mut secrets: OrdMap<KeyPath, SecretHash> = secrets.into_iter().collect();
+        for (key, value, until) in keys {
+            access.set(key, value, until, secrets.remove(key))?;
+        }
+        secrets.is_empty().then_some(access)
+    }
+
+    /// Returns the hashes of passwords and tokens, each with its key.
+    pub(crate) fn secrets(&self) -> impl Iterator<Item = (KeyPath, &SecretHash)> {
+        let users = self.users.iter().filter_map(|(name, user)| {
+            Some((Account::User(name.clone()).key(), user.password.as_ref()?))
+        });
+        let tokens = self.tokens.iter();
+        users.chain(tokens.map(|(id, token)| (Account::Token(*id).key(), &token.secret)))
+    }
+
+    /// Applies the value of a key. Returns `None` if it is invalid.
+    fn set(
+        &mut self,
+        key: &KeyPath,
+        value: &str,
+        until: Option<LogTime>,
+        secret: Option<SecretHash>,
+    ) -> Option<()> {
+        match account_of(key)? {
+            Account::Enabled => self.enabled = value == "true",
+            Account::User(name) => {
+                let UserValue { has_password, roles } = value.parse().ok()?;
+                let before = self.users.get(&name).and_then(|user| user.password.clone());
+                let password = secret.or(before);
+                if password.is_some() != has_password {
+                    return None;
+                }
+                self.users.insert(name, User { roles, password });
+            }
+            Account::Role(name) => drop(self.roles.insert(name, value.parse().ok()?)),
+            Account::Token(id) => {
+                let TokenValue(of) = value.parse().ok()?;
+                self.tokens.insert(id, Token { of, secret: secret?, until });
+            }
+        }
+        Some(())
+    }
+
+    /// Applies an event, with the hash of the password or token that it concerns.
+    pub(crate) fn apply(&mut self, event: &Event, secret: Option<&SecretHash>) {
+        let Some(account) = account_of(&event.key) else { return };
+        self.changed = event.number;
+        match &event.change {
+            Change::Set { value, deadline, .. } => {
+                let noted = self.set(&event.key, value, *deadline, secret.cloned());
+                noted.unwrap_or_else(|| panic!("{} cannot be {value}", event.key));
+            }
+            Change::Delete { .. } | Change::Expire { .. } => match account {
+                Account::Enabled => self.enabled = false,
+                Account::User(name) => drop(self.users.remove(&name)),
+                Account::Role(name) => drop(self.roles.remove(&name)),
+                Account::Token(id) => drop(self.tokens.remove(&id)),
+            },
+            Change::DeleteDir | Change::Refresh { .. } => {
+                unreachable!("{} is an account's", event.key)
+            }
+        }
+    }
+}
+
+impl User {
+    /// Returns whether the user has a role.
+    pub fn has(&self, role: &str) -> bool {
+        self.roles.iter().any(|found| found.as_str() == role)
+    }
+}

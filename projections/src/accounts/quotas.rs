@@ -1,0 +1,273 @@
+//! Quotas: limits for the total size of a subtree, and the current sizes.
+//!
+//! ```text
+//! #7 quota / 100 MB      /_etcd/quotas/%2F      = 100000000     used 99999990
+//! #8 set /a/b=0123456789                        grows by 14: rejected
+//! #9 delete /a/c=…                              shrinks: accepted, and #8 can be retried
+//! ```
+//!
+//! The size is the length of all keys and values, without the system's keys. The quota of the root
+//! also limits keys that do not begin with a slash. Only commands that increase the size are rejected,
+//! so a full quota never prevents deletions. Quotas are enforced when the
+//! log is applied: all machines reject the same commands.
+
+use std::sync::Arc;
+
+use etcd_log::{KeyPath, RestoreChange};
+
+use crate::keys::tree::{KeyTree, TreeNode};
+use crate::model::event::{Change, Event};
+use crate::model::refusal::Refusal;
+use crate::model::system_keys::{is_reserved, quota_of};
+use crate::model::unknown::unknown_variant;
+
+/// A limit for the size of a subtree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Quota {
+    /// The root of the subtree.
+    pub prefix: KeyPath,
+    /// The limit for keys and values together, in bytes.
+    pub most: u64,
+    /// The current size, in bytes. It exceeds the limit if the data existed before the quota.
+    pub used: u64,
+}
+
+impl Quota {
+    /// Returns whether the quota limits a key.
+    fn limits(&self, key: &KeyPath) -> bool {
+        self.prefix.is_root() || self.prefix.covers(key)
+    }
+}
+
+/// All quotas, and the total size of all keys.
+#[derive(Clone, Debug, Default)]
+pub struct Quotas {
+    total: u64,
+    /// Sorted by key. Few quotas are expected.
+    all: Arc<Vec<Quota>>,
+}
+
+/// Returns the size of a key and its value, in bytes.
+fn size(key: &KeyPath, value: &str) -> u64 {
+    (key.as_str().len() + value.len()) as u64
+}
+
+/// Returns the size of a file in a tree, in bytes; 0 if it does not exist.
+fn size_in(tree: &KeyTree, key: &KeyPath) -> u64 {
+    match tree.get(key) {
+        Some(TreeNode::File { value, .. }) => size(key, value),
+        Some(TreeNode::Directory) | None => 0,
+    }
+}
+
+/// The size before and after a change, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Difference {
+    after: u64,
+    before: u64,
+}
+
+impl Difference {
+    fn of(key: &KeyPath, change: &Change) -> Self {
+        match change {
+            Change::Set { value, prev, .. } => {
+                let before = prev.as_ref().map_or(0, |prev| size(key, prev));
+                Self { after: size(key, value), before }
+            }
+            Change::Delete { prev, .. } | Change::Expire { prev, .. } => {
+                Self { after: 0, before: size(key, prev) }
+            }
+            Change::DeleteDir | Change::Refresh { .. } => Self::default(),
+        }
+    }
+
+    fn of_step(tree: &KeyTree, step: &RestoreChange) -> Self {
+        let before = size_in(tree, step.key());
+        let after = match step {
+            RestoreChange::Set { key, value, .. } => size(key, value),
+            RestoreChange::Delete(_) | RestoreChange::DeleteDir(_) => 0,
+            _ => unknown_variant(step),
+        };
+        Self { after, before }
+    }
+
+    fn and(self, other: Self) -> Self {
+        Self { after: self.after + other.after, before: self.before + other.before }
+    }
+
+    fn applied(self, used: u64) -> u64 {
+        (used + self.after).saturating_sub(self.before)
+    }
+}
+
+impl Quotas {
+    /// Returns all quotas, sorted by key.
+    pub fn iter(&self) -> impl Iterator<Item = &Quota> {
+        self.all.iter()
+    }
+
+    /// Returns the total size of all keys and values in bytes, without the system's keys.
+    pub fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// Computes the sizes from a tree.
+    pub(crate) fn restore(tree: &KeyTree) -> Self {
+        let counted = |(key, node): (&KeyPath, &TreeNode)| match node {
+            TreeNode::File { value, .. } if !is_reserved(key) => size(key, value),
+            TreeNode::File { .. } | TreeNode::Directory => 0,
+        };
+        let mut quotas = Self { total: tree.files().map(counted).sum(), ..Self::default() };
+        for (key, node) in tree.system_files() {
+            if let (Some(prefix), TreeNode::File { value, .. }) = (quota_of(key), node) {
+                quotas.put(prefix, value, tree);
+            }
+        }
+        quotas
+    }
+
+    /// Refuses the changes of a command if they would exceed a quota.
+    pub(crate) fn permit(&self, changes: &[(KeyPath, Change)]) -> Result<(), Refusal> {
+        self.permit_all(changes.iter().map(|(key, change)| (key, Difference::of(key, change))))
+    }
+
+    /// Refuses the steps of a restore if they would exceed a quota.
+    pub(crate) fn permit_restore(
+        &self,
+        tree: &KeyTree,
+        steps: &[RestoreChange],
+    ) -> Result<(), Refusal> {
+        self.permit_all(steps.iter().map(|step| (step.key(), Difference::of_step(tree, step))))
+    }
+
+    fn permit_all<'k>(
+        &self,
+        differences: impl Iterator<Item = (&'k KeyPath, Difference)> + Clone,
+    ) -> Result<(), Refusal> {
+        for quota in self.all.iter() {
+            let limited =
+                differences.clone().filter(|(key, _)| quota.limits(key) && !is_reserved(key));
+            let sum = limited.fold(Difference::default(), |sum, (_, next)| sum.and(next));
+            if sum.after > sum.before && sum.applied(quota.used) > quota.most {
+                return Err(Refusal::OverQuota { prefix: quota.prefix.clone(), max: quota.most });
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies an event. `tree` must already include it.
+    pub(crate) fn apply(&mut self, event: &Event, tree: &KeyTree) {
+        let Event { key, change, .. } = event;
+        if let Some(prefix) = quota_of(key) {
+            match change {
+                Change::Set { value, .. } => self.put(prefix, value, tree),
+                Change::Delete { .. }
+                | Change::Expire { .. }
+                | Change::DeleteDir
+                | Change::Refresh { .. } => {
+                    Arc::make_mut(&mut self.all).retain(|quota| quota.prefix != prefix);
+                }
+            }
+        }
+        if is_reserved(key) {
+            return;
+        }
+        let difference = Difference::of(key, change);
+        self.total = difference.applied(self.total);
+        if self.all.iter().any(|quota| quota.limits(key)) {
+            let all = Arc::make_mut(&mut self.all).iter_mut();
+            for quota in all.filter(|quota| quota.limits(key)) {
+                quota.used = difference.applied(quota.used);
+            }
+        }
+    }
+
+    /// Sets a quota from the value of its key, and computes the current size.
+    fn put(&mut self, prefix: KeyPath, value: &str, tree: &KeyTree) {
+        // Only the system can write the key.
+        let most = value.parse().expect("the value is a number of bytes");
+        let used = if prefix.is_root() {
+            self.total
+        } else {
+            let below = tree.subtree(&prefix, "").map(|(key, _)| size_in(tree, key));
+            size_in(tree, &prefix) + below.sum::<u64>()
+        };
+        let all = Arc::make_mut(&mut self.all);
+        all.retain(|quota| quota.prefix != prefix);
+        let at = all.partition_point(|quota| quota.prefix < prefix);
+        all.insert(at, Quota { prefix, most, used });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU64;
+
+    use etcd_log::{Batch, Command, LogTime};
+
+    use super::*;
+    use crate::state::State;
+
+    fn key(path: &str) -> KeyPath {
+        KeyPath::clean(path).unwrap()
+    }
+
+    fn apply(state: &mut State, command: Command) -> Option<Refusal> {
+        let time = LogTime(state.position().time.0 + 1_000_000_000);
+        state.commit(&Batch::new(time, vec![command])).pop().unwrap().result.err()
+    }
+
+    fn set(path: &str, value: &str) -> Command {
+        Command::Set { key: key(path), value: value.into(), ttl: None }
+    }
+
+    fn quota(path: &str, bytes: u64) -> Command {
+        Command::Quota { prefix: key(path), bytes: NonZeroU64::new(bytes) }
+    }
+
+    /// The used size of each quota. Compares it with the size computed from the tree.
+    fn used(state: &State) -> Vec<u64> {
+        let used = |quotas: &Quotas| quotas.iter().map(|quota| quota.used).collect::<Vec<_>>();
+        let counted = Quotas::restore(state.tree());
+        assert_eq!(used(state.quotas()), used(&counted));
+        assert_eq!(state.quotas().total(), counted.total());
+        used(state.quotas())
+    }
+
+    #[test]
+    fn growth_beyond_a_quota_is_refused() {
+        let mut state = State::new(10);
+        assert_eq!(apply(&mut state, set("/a/b", "123456")), None);
+        assert_eq!(apply(&mut state, quota("/a", 20)), None);
+        assert_eq!(apply(&mut state, quota("/", 30)), None);
+        assert_eq!(used(&state), [10, 10]);
+        let over = |prefix, max| Some(Refusal::OverQuota { prefix: key(prefix), max });
+        assert_eq!(apply(&mut state, set("/a/c", "12345678")), over("/a", 20));
+        assert_eq!(apply(&mut state, set("/a/c", "123456")), None);
+        assert_eq!(apply(&mut state, set("/x", "123456789")), over("/", 30));
+        assert_eq!(apply(&mut state, set("/a/c", "654321")), None, "it does not grow");
+        assert_eq!(apply(&mut state, set("/a/c", "1")), None);
+        assert_eq!(used(&state), [15, 15]);
+        assert_eq!(apply(&mut state, Command::Delete { key: key("/a/b") }), None);
+        assert_eq!(apply(&mut state, set("/x", "123456789")), None);
+        assert_eq!(used(&state), [16, 5]);
+    }
+
+    #[test]
+    fn quota_below_the_current_size_and_removal() {
+        let mut state = State::new(10);
+        apply(&mut state, set("/a", "123456"));
+        assert_eq!(apply(&mut state, quota("/", 2)), None);
+        let ttl = NonZeroU64::new(1);
+        let lives = Command::Set { key: key("/a"), value: "1".into(), ttl };
+        assert_eq!(apply(&mut state, lives), None, "it shrinks");
+        assert_eq!(used(&state), [3]);
+        apply(&mut state, quota("/b", 5));
+        assert_eq!(used(&state), [0, 0], "it has expired");
+        assert_eq!(apply(&mut state, quota("/", 0)), None);
+        assert_eq!(apply(&mut state, set("/a", "123456")), None);
+        assert!(apply(&mut state, quota("/", 0)).is_some(), "there is none");
+        let reserved = apply(&mut state, quota("/_etcd", 5));
+        assert_eq!(reserved, Some(Refusal::Reserved(key("/_etcd"))));
+    }
+}

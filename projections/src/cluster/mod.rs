@@ -1,0 +1,6 @@
+//! The projections that describe the cluster. Each is held by keys of the system.
+
+pub(crate) mod alarms;
+pub(crate) mod identity;
+pub(crate) mod machines;
+pub(crate) mod skipped;

@@ -1,0 +1,282 @@
+//! The interpreter of transactions: which branch is executed, and what each step changes. Responses
+//! are made from its result and repeat none of its rules.
+//!
+//! Every condition and every step sees the state before the transaction. That is the same as
+//! executing the steps in order, since the API refuses transactions that write a key twice. If the
+//! log contains one, the first write of a key counts.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use etcd_log::{
+    Comparison, Condition, KeyPath, KeyRange, LeaseId, PutLease, Revision, Target, Txn, TxnStep,
+    decode_value,
+};
+
+use crate::keys::tree::{KeyTree, KeyValue, TreeNode};
+use crate::model::commit::{StepResult, TxnResult};
+use crate::model::event::Change;
+use crate::model::refusal::Refusal;
+use crate::model::system_keys::{attachment_key, compacted_key, is_reserved};
+use crate::model::unknown::unknown_variant;
+
+/// What a transaction does.
+#[derive(Debug)]
+pub(crate) struct TxnPlan {
+    /// The course that it takes.
+    pub(crate) result: TxnResult,
+    /// Its changes, each of another key.
+    pub(crate) changes: Vec<(KeyPath, Change)>,
+    /// The leases that the changed keys have afterwards; none for all others.
+    pub(crate) leases: BTreeMap<KeyPath, LeaseId>,
+    /// Whether it reads keys, so that its response needs the state before it.
+    pub(crate) has_reads: bool,
+}
+
+/// Decides what a transaction does.
+pub(crate) fn decide_txn(tree: &KeyTree, txn: &Txn) -> Result<TxnPlan, Refusal> {
+    let (changes, mut visited) = (Vec::new(), 0);
+    let succeeded = holds_within(tree, txn, &mut visited)?;
+    let mut planner = Planner {
+        tree,
+        changed: BTreeSet::new(),
+        changes,
+        emptied: 0,
+        leases: BTreeMap::new(),
+        has_reads: false,
+        unreadable: None,
+        visited,
+    };
+    let result = planner.txn(txn, succeeded)?;
+    let Planner { changes, leases, has_reads, unreadable, .. } = planner;
+    if let Some(refused) = unreadable {
+        return Err(refused);
+    }
+    Ok(TxnPlan { result, changes, leases, has_reads })
+}
+
+impl KeyTree {
+    /// Returns the course that a transaction would take, without executing it.
+    ///
+    /// # Errors
+    ///
+    /// If it would be refused.
+    pub fn evaluate(&self, txn: &Txn) -> Result<TxnResult, Refusal> {
+        Ok(decide_txn(self, txn)?.result)
+    }
+
+    /// Checks whether clients of etcd v3 can read a revision.
+    ///
+    /// # Errors
+    ///
+    /// If it was compacted, or does not exist yet.
+    pub fn check_readable(&self, revision: Revision) -> Result<(), Refusal> {
+        match compacted(self) {
+            Some(compacted) if revision < compacted => Err(Refusal::Compacted(compacted)),
+            _ if revision > self.revision() => Err(Refusal::FutureRevision(revision)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns whether all conditions of a transaction hold.
+pub fn holds(tree: &KeyTree, txn: &Txn) -> bool {
+    txn.conditions.iter().all(|condition| holds_one(tree, condition, &mut 0))
+}
+
+/// Returns whether all conditions hold. Refuses those that compare too many keys.
+fn holds_within(tree: &KeyTree, txn: &Txn, visited: &mut usize) -> Result<bool, Refusal> {
+    for condition in &txn.conditions {
+        let holds = holds_one(tree, condition, visited);
+        if *visited > Txn::MAX_CHANGES {
+            return Err(Refusal::TreeTooLarge(KeyPath::root()));
+        }
+        if !holds {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns whether all keys of a condition's range match it. Counts them, and stops after as many as a
+/// transaction may compare.
+fn holds_one(tree: &KeyTree, condition: &Condition, visited: &mut usize) -> bool {
+    let expected = if let Target::Value(value) = &condition.target { &**value } else { "" };
+    let expected = decode_value(expected);
+    let matches = |found: Option<&KeyValue<'_>>| matches(found, condition, &expected);
+    let mut keys = tree.range(&condition.range).peekable();
+    if keys.peek().is_none() {
+        return matches(None);
+    }
+    keys.all(|found| {
+        *visited += 1;
+        *visited <= Txn::MAX_CHANGES && matches(Some(&found))
+    })
+}
+
+/// Returns the first revision that clients of etcd v3 can read; `None` if nothing was compacted.
+pub fn compacted(tree: &KeyTree) -> Option<Revision> {
+    let by_command = match tree.get(&compacted_key()) {
+        Some(TreeNode::File { value, .. }) => value.parse().ok().map(Revision),
+        Some(TreeNode::Directory) | None => None,
+    };
+    by_command.max(tree.revision_counter().restored())
+}
+
+/// Decides a compaction.
+pub(crate) fn compact(tree: &KeyTree, revision: Revision) -> Result<(KeyPath, Change), Refusal> {
+    match compacted(tree) {
+        Some(compacted) if revision <= compacted => Err(Refusal::Compacted(compacted)),
+        _ if revision > tree.revision() => Err(Refusal::FutureRevision(revision)),
+        _ => Ok(tree.overwriting(compacted_key(), revision.0.to_string())),
+    }
+}
+
+/// Collects the changes of a transaction.
+struct Planner<'t> {
+    tree: &'t KeyTree,
+    changed: BTreeSet<KeyPath>,
+    changes: Vec<(KeyPath, Change)>,
+    /// How many directories can become empty at most, and how often a key was deleted again.
+    emptied: usize,
+    leases: BTreeMap<KeyPath, LeaseId>,
+    has_reads: bool,
+    /// Why an earlier revision cannot be read.
+    unreadable: Option<Refusal>,
+    /// The number of keys that conditions have compared.
+    visited: usize,
+}
+
+impl Planner<'_> {
+    fn txn(&mut self, txn: &Txn, succeeded: bool) -> Result<TxnResult, Refusal> {
+        let mut steps = Vec::new();
+        for step in if succeeded { &txn.then } else { &txn.otherwise } {
+            let before = self.changes.len();
+            match step {
+                TxnStep::Put { key, value, lease } => {
+                    self.put(key, value.as_ref(), *lease)?;
+                    steps.push(StepResult::Wrote(self.changes.len() - before));
+                }
+                TxnStep::Delete(range) => {
+                    self.delete(range)?;
+                    steps.push(StepResult::Wrote(self.changes.len() - before));
+                }
+                TxnStep::Read => self.has_reads = true,
+                // etcd checks all writes first.
+                TxnStep::ReadAt(revision) => {
+                    let refused = self.tree.check_readable(*revision).err();
+                    self.unreadable = self.unreadable.take().or(refused);
+                }
+                TxnStep::Txn(txn) => {
+                    self.has_reads = true;
+                    let succeeded = holds_within(self.tree, txn, &mut self.visited)?;
+                    steps.push(StepResult::Txn(self.txn(txn, succeeded)?));
+                }
+                _ => unknown_variant(step),
+            }
+        }
+        Ok(TxnResult { succeeded, steps })
+    }
+
+    fn put(
+        &mut self,
+        key: &KeyPath,
+        value: Option<&Arc<str>>,
+        lease: PutLease,
+    ) -> Result<(), Refusal> {
+        if is_reserved(key) {
+            return Err(Refusal::Reserved(key.clone()));
+        }
+        if key.parts().next().is_none() {
+            return Err(Refusal::NotAFile(key.clone()));
+        }
+        let found = self.tree.key_value(key);
+        if value.is_none() && found.is_none() {
+            return Err(Refusal::KeyNotFound);
+        }
+        let keeps = lease == PutLease::Keep;
+        let lease = match lease {
+            PutLease::None => None,
+            PutLease::Keep => found.as_ref().ok_or(Refusal::KeyNotFound)?.lease,
+            PutLease::Lease(id) if self.tree.leases().get(id).is_none() => {
+                return Err(Refusal::LeaseNotFound(id));
+            }
+            PutLease::Lease(id) if attachment_key(id, key).is_none() => {
+                return Err(Refusal::NotAFile(key.clone()));
+            }
+            PutLease::Lease(id)
+                if found.as_ref().and_then(|found| found.lease) != Some(id)
+                    && self.tree.leases().key_count(id) >= Txn::MAX_CHANGES =>
+            {
+                return Err(Refusal::LeaseFull(id));
+            }
+            PutLease::Lease(id) => Some(id),
+        };
+        // The v1 API can give a key a deadline of its own.
+        let deadline = found.as_ref().filter(|_| keeps).and_then(|found| found.deadline);
+        let prev = found.map(|found| Arc::clone(found.value));
+        let value = value.or(prev.as_ref()).ok_or(Refusal::KeyNotFound)?;
+        let change = Change::Set { value: Arc::clone(value), prev: prev.clone(), deadline };
+        if let Some(lease) = lease.filter(|_| !self.changed.contains(key)) {
+            self.leases.insert(key.clone(), lease);
+        }
+        self.push(key, change)
+    }
+
+    fn delete(&mut self, range: &KeyRange) -> Result<(), Refusal> {
+        let mut last = "";
+        for KeyValue { key, value, deadline, .. } in self.tree.range(range) {
+            self.push(key, Change::Delete { prev: Arc::clone(value), deadline })?;
+            // Each directory that becomes empty is a change, too.
+            let text = key.as_str();
+            let shared = text.bytes().zip(last.bytes()).take_while(|(one, other)| one == other);
+            let shared = shared.count();
+            self.emptied += text.match_indices('/').filter(|(at, _)| *at >= shared).count();
+            last = text;
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, key: &KeyPath, change: Change) -> Result<(), Refusal> {
+        if self.changed.insert(key.clone()) {
+            self.changes.push((key.clone(), change));
+        } else {
+            // Overlapping deletions take time, too.
+            self.emptied += 1;
+        }
+        if self.changes.len() + self.emptied > Txn::MAX_CHANGES {
+            return Err(Refusal::TreeTooLarge(key.clone()));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a key has the expected property; `None` stands for a key that does not exist. `value`
+/// is the expected value, decoded.
+fn matches(found: Option<&KeyValue<'_>>, condition: &Condition, value: &[u8]) -> bool {
+    let number = |number: fn(&KeyValue<'_>) -> u64, expected: i64| {
+        // Revisions and versions never reach the largest signed number.
+        i64::try_from(found.map_or(0, number)).unwrap_or(i64::MAX).cmp(&expected)
+    };
+    let order = match &condition.target {
+        Target::Version(expected) => number(|found| found.revisions.version, *expected),
+        Target::Created(expected) => number(|found| found.revisions.created.0, *expected),
+        Target::Modified(expected) => number(|found| found.revisions.modified.0, *expected),
+        Target::Lease(expected) => {
+            let lease = found.and_then(|found| found.lease).unwrap_or(LeaseId::NONE);
+            lease.0.cast_signed().cmp(expected)
+        }
+        Target::Value(_) => match found {
+            Some(found) => (*decode_value(found.value)).cmp(value),
+            None => return false,
+        },
+        target => unknown_variant(target),
+    };
+    match condition.result {
+        Comparison::Equal => order == Ordering::Equal,
+        Comparison::NotEqual => order != Ordering::Equal,
+        Comparison::Greater => order == Ordering::Greater,
+        Comparison::Less => order == Ordering::Less,
+    }
+}

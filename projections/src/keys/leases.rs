@@ -1,0 +1,107 @@
+//! Leases: lifetimes that keys share.
+//!
+//! A lease is a key of the system with a deadline, whose value is its lifetime. Each key that has the
+//! lease is recorded below it (`system_keys`). The digest covers the events of these keys, so this
+//! form is part of the log format.
+
+use std::sync::Arc;
+
+use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Ttl};
+
+use super::tree::{KeyTree, TreeNode};
+use crate::model::event::Change;
+use crate::model::system_keys::{attached_key, lease_key, leases_key};
+
+/// A lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lease {
+    /// Its lifetime, in seconds.
+    pub ttl: Ttl,
+    /// The time at which it ends, as logged time.
+    pub deadline: LogTime,
+}
+
+/// The leases of a tree, and their keys.
+#[derive(Clone, Copy, Debug)]
+pub struct Leases<'t> {
+    tree: &'t KeyTree,
+}
+
+impl KeyTree {
+    /// Returns the leases.
+    pub fn leases(&self) -> Leases<'_> {
+        Leases { tree: self }
+    }
+}
+
+impl<'t> Leases<'t> {
+    /// Returns a lease; `None` if it does not exist.
+    pub fn get(self, id: LeaseId) -> Option<Lease> {
+        match self.tree.get(&lease_key(id))? {
+            TreeNode::File { value, deadline: Some(deadline) } => {
+                Some(Lease { ttl: value.parse().ok()?, deadline: *deadline })
+            }
+            TreeNode::File { deadline: None, .. } | TreeNode::Directory => None,
+        }
+    }
+
+    /// Returns the ids of all leases, sorted.
+    pub fn ids(self) -> impl Iterator<Item = LeaseId> + use<'t> {
+        let mut last = None;
+        self.tree.children(&leases_key()).filter_map(move |(key, _)| {
+            let id = key.name().parse().ok();
+            // One with keys is also a directory.
+            (std::mem::replace(&mut last, id) != id).then_some(id).flatten()
+        })
+    }
+
+    /// Returns the number of leases, in constant time.
+    pub fn len(self) -> usize {
+        self.tree.attachments.leases()
+    }
+
+    /// Returns whether there are no leases.
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the keys that have a lease, in byte order.
+    pub fn keys(self, id: LeaseId) -> Vec<KeyPath> {
+        let mut keys: Vec<_> = self.unsorted_keys(id).collect();
+        keys.sort_by(|left, right| left.as_str().cmp(right.as_str()));
+        keys
+    }
+
+    pub(crate) fn unsorted_keys(self, id: LeaseId) -> impl Iterator<Item = KeyPath> + use<'t> {
+        self.tree.children(&lease_key(id)).filter_map(|(key, _)| attached_key(key.name()))
+    }
+
+    /// Returns the lease of a key.
+    pub(crate) fn of_key(self, key: &KeyPath) -> Option<LeaseId> {
+        self.tree.attachments.lease_of(key)
+    }
+
+    /// Returns the number of keys that have a lease; 0 if it does not exist.
+    pub(crate) fn key_count(self, id: LeaseId) -> usize {
+        self.tree.attachments.size_of(id)
+    }
+
+    /// Returns a range that contains all keys of a lease; `None` if it has none.
+    pub(crate) fn span(self, id: LeaseId) -> Option<&'t KeyRange> {
+        self.tree.attachments.span_of(id)
+    }
+
+    /// Returns the change that creates a lease, or starts its lifetime again, at a time.
+    pub(crate) fn start(self, id: LeaseId, ttl: Ttl, time: LogTime) -> (KeyPath, Change) {
+        let text = |ttl: Ttl| Arc::from(ttl.to_string());
+        let prev = self.get(id).map(|lease| text(lease.ttl));
+        let deadline = Some(time.plus_seconds(ttl.get()));
+        (lease_key(id), Change::Set { value: text(ttl), prev, deadline })
+    }
+
+    /// Returns the deletions of the keys of a lease, and of the lease itself if it exists.
+    pub(crate) fn end(self, id: LeaseId) -> Vec<(KeyPath, Change)> {
+        let keys = self.keys(id).into_iter().chain([lease_key(id)]);
+        keys.filter_map(|key| self.tree.deleting(key)).collect()
+    }
+}

@@ -1,0 +1,11 @@
+//! The projections of keys: their values and revisions, their leases and deadlines, the latest changes.
+
+mod attachments;
+mod directories;
+pub(crate) mod expiry;
+pub(crate) mod leases;
+pub(crate) mod revisions;
+mod sorted_map;
+mod subtree;
+pub(crate) mod tree;
+pub(crate) mod watch_ring;

@@ -1,0 +1,130 @@
+//! Revisions: the numbers with which clients of etcd v3 refer to states and changes.
+//!
+//! ```text
+//! #3 set /a=1                   revision 2
+//! #4 txn: put /b=2, put /c=3    revision 3, for both keys
+//! #5 set /_etcd/…               revision 3: these clients do not see the keys of the system
+//!    /a expires                 revision 4
+//! ```
+//!
+//! When a cluster continues a restored history, its revisions continue `RESTORE_GAP` higher: the lost
+//! cluster may have had further ones, which its clients still know.
+//!
+//! They begin at 1 and are counted from log format 7 on. Keys that are older have the revision 1.
+
+use etcd_log::{Index, LogFormat, Revision};
+use serde::{Deserialize, Serialize};
+
+use crate::model::cluster_value::ClusterValue;
+use crate::model::event::{Change, Event};
+use crate::model::revisions::{EventRevisions, FIRST};
+use crate::model::system_keys::{CLUSTER_KEY, is_reserved};
+
+/// The first log format with revisions.
+const FIRST_FORMAT: LogFormat = LogFormat(7);
+
+/// The distance of revisions over a restore: more than the lost cluster had after the backup.
+const RESTORE_GAP: u64 = 1_000_000_000;
+
+/// Counts the revisions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RevisionCounter {
+    current: Revision,
+    /// The command that made the current revision; 0 if an expiry did.
+    command: Index,
+    /// The first revision of this cluster, if it continues the history of another; 0 if not.
+    #[serde(default, skip_serializing_if = "is_none")]
+    restored: Revision,
+    /// Whether the log format has revisions. It follows from a key of the system.
+    #[serde(skip)]
+    pub(crate) is_active: bool,
+}
+
+impl Default for RevisionCounter {
+    fn default() -> Self {
+        Self { current: FIRST, command: Index(0), restored: Revision(0), is_active: false }
+    }
+}
+
+impl RevisionCounter {
+    /// Returns the current revision.
+    pub(crate) fn current(&self) -> Revision {
+        self.current
+    }
+
+    /// Returns the first revision of this cluster, if it continues the history of another.
+    pub(crate) fn restored(&self) -> Option<Revision> {
+        Some(self.restored).filter(|revision| !is_none(revision))
+    }
+
+    /// Returns whether nothing has been counted.
+    pub(crate) fn is_first(&self) -> bool {
+        self.current == FIRST
+    }
+
+    /// Counts an event. All changes of a command have the same revision.
+    pub(crate) fn count(&mut self, event: &Event) {
+        if event.key.as_str() == CLUSTER_KEY
+            && let Change::Set { value, .. } = &event.change
+        {
+            self.is_active = ClusterValue::parse(value).is_some_and(has_revisions);
+            if self.is_active && continues_another(event) {
+                self.current.0 += RESTORE_GAP;
+                (self.restored, self.command) = (self.current, Index(0));
+            }
+        }
+        let is_expiry = matches!(event.change, Change::Expire { .. });
+        if is_expiry {
+            // With a lease, its keys are deleted next. They have one revision.
+            self.command = Index(0);
+        }
+        if !self.is_active || !is_counted(event) {
+            return;
+        }
+        let command = if is_expiry { Index(0) } else { event.index };
+        if is_expiry || command != self.command {
+            (self.current, self.command) = (self.current.next(), command);
+        }
+    }
+
+    /// Returns to the revision before an event. All events since then must be undone already.
+    pub(crate) fn undo(&mut self, event: &Event, revisions: EventRevisions) {
+        if matches!(event.change, Change::Refresh { .. }) {
+            return;
+        }
+        let Revision(revision) = revisions.revision;
+        let undone = if continues_another(event) && revision > RESTORE_GAP {
+            RESTORE_GAP
+        } else {
+            u64::from(is_counted(event) && revision > FIRST.0)
+        };
+        (self.current, self.command) = (Revision(revision - undone), Index(0));
+    }
+}
+
+/// Returns whether a cluster's log format has revisions.
+pub(crate) fn has_revisions(cluster: ClusterValue) -> bool {
+    cluster.format >= FIRST_FORMAT
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
+fn is_none(revision: &Revision) -> bool {
+    *revision == Revision(0)
+}
+
+/// Returns whether an event gives the cluster a new identity: it was restored or recovered.
+fn continues_another(event: &Event) -> bool {
+    let identity = |value: &str| ClusterValue::parse(value).map(|value| value.cluster);
+    if let Change::Set { value, prev: Some(prev), .. } = &event.change
+        && event.key.as_str() == CLUSTER_KEY
+    {
+        return identity(value) != identity(prev);
+    }
+    false
+}
+
+/// Returns whether clients of etcd v3 see an event.
+fn is_counted(event: &Event) -> bool {
+    !matches!(event.change, Change::DeleteDir | Change::Refresh { .. }) && !is_reserved(&event.key)
+}

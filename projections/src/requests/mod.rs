@@ -1,0 +1,275 @@
+//! Request ids: the recorded outcomes of idempotent commands.
+//!
+//! ```text
+//! id ─▶ index ─▶ outcome: an event, or the reason of a refusal
+//!       oldest ··· newest       ids are evicted by age and number, outcomes also by size
+//! ```
+//!
+//! A retry with the same id gets the recorded outcome and changes nothing (Raft, section 8). Ids
+//! are kept for ten minutes of logged time, up to a maximum number. If an outcome has been evicted
+//! before its id, the log still contains it. These limits, and the way in which sizes are counted,
+//! are part of the log format: all machines must evict the same ids.
+//!
+//! A machine that does not know the outcome of a command proposes it again. If any id used since
+//! its first attempt has been evicted, it may have been this one. Then the command is rejected,
+//! because it may have already run.
+//!
+//! Users have separate ids, so guessing the id of another user has no effect. The exception is a
+//! change of the setting: ids used while authentication was disabled are valid for all users, and
+//! vice versa.
+//!
+//! A restore that was rejected because another command came in between is not recorded. It is
+//! computed again and retried under the same id.
+
+mod id_index;
+
+use std::sync::Arc;
+
+use etcd_log::{IdempotentCommand, Index, LogTime, RequestId, UserName};
+use imbl::Vector;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::compat::LentRecord;
+use crate::model::commit::Commit;
+use crate::model::event::{Change, Event};
+use crate::model::position::Position;
+use crate::model::refusal::Refusal;
+use crate::model::request::{RecordedResult, RequestRecord, Requested};
+use crate::model::system_keys::attachment_of;
+use id_index::IdIndex;
+
+/// A record, and the form in which a deprecated method has lent it out.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) record: RequestRecord,
+    pub(crate) lent: LentRecord,
+}
+
+/// The request ids and the recorded results of their commands.
+#[derive(Clone, Debug, Default)]
+pub struct Requests {
+    pub(crate) position: Position,
+    /// The index from ids to commands.
+    first: IdIndex,
+    /// The records, oldest first.
+    pub(crate) entries: Vector<Arc<Entry>>,
+    /// The number of the oldest entries whose results have been evicted.
+    evicted: usize,
+    /// The total length of the texts in the other results, in bytes.
+    bytes: usize,
+    /// The newest command whose id has been evicted; 0 if there is none.
+    forgotten: Index,
+}
+
+impl Requests {
+    /// The time after which an id is evicted, in seconds of logged time.
+    pub const SECONDS: u64 = 600;
+
+    /// The maximum number of ids.
+    pub const MAX_IDS: usize = 100_000;
+
+    /// The maximum total length of the texts in the results, in bytes.
+    pub const MAX_BYTES: usize = 32 << 20;
+
+    /// Returns the record of the first command with this id; `None` if the id is unknown or has
+    /// expired at the logged time. `by` is the authenticated user.
+    pub fn get(
+        &self,
+        by: Option<&UserName>,
+        id: &RequestId,
+        time: LogTime,
+    ) -> Option<&RequestRecord> {
+        self.entry(by, id, time).map(|entry| &entry.record)
+    }
+
+    pub(crate) fn entry(
+        &self,
+        by: Option<&UserName>,
+        id: &RequestId,
+        time: LogTime,
+    ) -> Option<&Entry> {
+        self.last(by, id).filter(|entry| !has_lapsed(&entry.record, time))
+    }
+
+    /// Returns the latest entry of an id that applies to a user, whether it has expired or not.
+    fn last(&self, by: Option<&UserName>, id: &RequestId) -> Option<&Entry> {
+        let entry = |by| {
+            let index = self.first.get(hash(by, id))?;
+            let at = self.entries.binary_search_by_key(&index, |entry| entry.record.index).ok()?;
+            Some(&*self.entries[at]).filter(|entry| entry.record.request.id == *id)
+        };
+        let Some(user) = by else { return entry(None) };
+        let is_by = |entry: &&Entry, by| entry.record.request.by.as_ref() == by;
+        let own = entry(by).filter(|entry| is_by(entry, Some(user)));
+        own.or_else(|| entry(None).filter(|entry| is_by(entry, None)))
+    }
+
+    /// Refuses a command unless its request id is new.
+    pub(crate) fn permit(
+        &self,
+        by: Option<&UserName>,
+        asked: &IdempotentCommand,
+        time: LogTime,
+    ) -> Result<(), Refusal> {
+        match self.get(by, &asked.id, time) {
+            Some(first) if first.request.hash == asked.hash => {
+                Err(Refusal::Repeated(Arc::new(first.clone())))
+            }
+            Some(_) => Err(Refusal::RequestIdUsed),
+            None => {
+                let lapsed = self.last(by, &asked.id).map_or(Index(0), |entry| entry.record.index);
+                let is_forgotten = asked.since < self.forgotten.max(lapsed);
+                if is_forgotten { Err(Refusal::RequestForgotten) } else { Ok(()) }
+            }
+        }
+    }
+
+    /// Returns the newest command whose id has been evicted; 0 if there is none.
+    pub fn forgotten(&self) -> Index {
+        self.forgotten
+    }
+
+    /// Returns all records, oldest first.
+    pub fn records(&self) -> impl Iterator<Item = &RequestRecord> {
+        self.entries.iter().map(|entry| &entry.record)
+    }
+
+    /// Returns the number of ids.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns whether there are no ids.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Restores the ids from their records, oldest first. Returns `None` if their order is invalid.
+    pub(crate) fn restore(
+        position: Position,
+        forgotten: Index,
+        records: impl IntoIterator<Item = RequestRecord>,
+    ) -> Option<Self> {
+        let mut requests = Self { position, forgotten, ..Self::default() };
+        let mut last = (forgotten, LogTime::default());
+        for record in records {
+            let (index, time) = (record.index, record.time);
+            let follows = index > last.0 && time >= last.1;
+            let is_later = index > position.index || time > position.time;
+            let Requested { id, by, .. } = &*record.request;
+            if !follows || is_later || requests.last(by.as_ref(), id).is_some() {
+                return None;
+            }
+            last = (index, time);
+            requests.push(record);
+        }
+        Some(requests)
+    }
+
+    pub(crate) fn apply(&mut self, commit: &Commit) {
+        self.position = commit.position;
+        if let Some(request) = &commit.request {
+            let mut events = commit.events();
+            match (&commit.result, events.next()) {
+                (Ok(_), Some(first)) => self.record(request, Ok(first)),
+                (Ok(_), None) => {}
+                (Err(refusal), _) => self.record(request, Err(refusal)),
+            }
+            events.for_each(|event| self.count(event));
+        }
+        self.evict();
+    }
+
+    /// Records the first event or the refusal of the last command.
+    pub(crate) fn record(
+        &mut self,
+        request: &Arc<Requested>,
+        result: Result<&Arc<Event>, &Refusal>,
+    ) {
+        let (result, changed) = match result {
+            Ok(event) => (RecordedResult::Succeeded(Arc::clone(event)), changed(event)),
+            Err(refusal) if refusal.is_recorded() => (RecordedResult::Refused(refusal.clone()), 0),
+            Err(_) => return,
+        };
+        let Position { index, time, .. } = self.position;
+        // The records are searched by index.
+        assert!(
+            self.entries.back().is_none_or(|last| last.record.index < index),
+            "not after {index}"
+        );
+        self.push(RequestRecord { request: Arc::clone(request), index, time, result, changed });
+    }
+
+    /// Counts an event, if it is a further one of the last recorded command. An expiry has the index of
+    /// that command too, and a later time.
+    pub(crate) fn count(&mut self, event: &Event) {
+        let last = self.entries.back().map(|last| (last.record.index, last.record.time));
+        if changed(event) > 0 && last == Some((event.index, event.time)) {
+            let last = self.record_mut(self.entries.len() - 1);
+            last.changed = last.changed.saturating_add(1);
+        }
+    }
+
+    /// Evicts ids that are too old or too many, and results that exceed the size limit.
+    pub(crate) fn evict(&mut self) {
+        while let Some(oldest) = self.entries.front().map(|entry| &entry.record) {
+            if self.entries.len() <= Self::MAX_IDS && !has_lapsed(oldest, self.position.time) {
+                break;
+            }
+            self.bytes -= oldest.result.size();
+            self.evicted = self.evicted.saturating_sub(1);
+            self.forgotten = oldest.index;
+            self.entries.pop_front();
+        }
+        while self.bytes > Self::MAX_BYTES {
+            let size = self.entries[self.evicted].record.result.size();
+            if size > 0 {
+                self.record_mut(self.evicted).result = RecordedResult::Evicted;
+                self.bytes -= size;
+            }
+            self.evicted += 1;
+        }
+    }
+
+    fn push(&mut self, record: RequestRecord) {
+        self.bytes += record.result.size();
+        let Requested { id, by, .. } = &*record.request;
+        self.first.insert(hash(None, id), record.index, self.forgotten);
+        if by.is_some() {
+            self.first.insert(hash(by.as_ref(), id), record.index, self.forgotten);
+        }
+        if record.result == RecordedResult::Evicted {
+            self.evicted = self.entries.len() + 1;
+        }
+        self.entries.push_back(Arc::new(Entry { record, lent: LentRecord::default() }));
+    }
+
+    fn record_mut(&mut self, at: usize) -> &mut RequestRecord {
+        let entry = Arc::make_mut(&mut self.entries[at]);
+        entry.lent = LentRecord::default();
+        &mut entry.record
+    }
+}
+
+/// Returns how many keys an event changed, as reported to clients.
+fn changed(event: &Event) -> u32 {
+    let is_key = matches!(event.change, Change::Set { .. } | Change::Delete { .. });
+    u32::from(is_key && attachment_of(&event.key).is_none())
+}
+
+/// Returns the hash of an id for a user. Without a user, the hash finds the last command with the
+/// id, of any user.
+fn hash(by: Option<&UserName>, id: &RequestId) -> u128 {
+    match by {
+        None => xxh3_128(id.as_str().as_bytes()),
+        // Request ids contain no spaces, so this is unambiguous.
+        Some(user) => xxh3_128([user.as_str(), " ", id.as_str()].concat().as_bytes()),
+    }
+}
+
+fn has_lapsed(record: &RequestRecord, time: LogTime) -> bool {
+    record.time.plus_seconds(Requests::SECONDS) < time
+}
+
+#[cfg(test)]
+mod tests;

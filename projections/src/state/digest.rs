@@ -1,0 +1,240 @@
+//! The digest: a rolling hash over the history, for comparing machines.
+//!
+//! ```text
+//! digest(n) = xxh3-128( digest(n - 1) · item n )
+//! ```
+//!
+//! An item is an event, a tick, or the result of a command that begins with no event: a refusal, a
+//! refresh, or a transaction, whose events follow.
+//!
+//! Machines with the same digest at the same position have processed the same history, and have the
+//! same state. The hash detects bugs and damage. It is not cryptographic, and does not detect
+//! manipulation.
+
+use etcd_log::{Digest, Revision, SecretHash, UserName};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::model::denied::Denied;
+use crate::model::event::{Change, Event};
+use crate::model::position::Position;
+use crate::model::refusal::Refusal;
+use crate::model::request::Requested;
+use crate::model::revisions::{EventRevisions, KeyRevisions};
+
+/// What the digest covers at one position.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Item<'a> {
+    /// An event, the hash of a password or token, and the revisions, from log format 7 on. Later
+    /// decisions depend on them.
+    Event(&'a Event, Option<&'a SecretHash>, Option<EventRevisions>),
+    Refusal(&'a Refusal),
+    Refresh(&'a Event),
+    /// A transaction, with the revision after its changes.
+    Txn {
+        succeeded: bool,
+        revision: Revision,
+    },
+    Tick,
+}
+
+/// The projection that computes the digest.
+#[derive(Debug, Default)]
+pub(super) struct Digester {
+    digest: Digest,
+    /// A buffer for the encoded item, kept to avoid allocations.
+    buffer: Vec<u8>,
+}
+
+impl Clone for Digester {
+    fn clone(&self) -> Self {
+        Self::restore(self.digest)
+    }
+}
+
+impl Digester {
+    pub(super) fn restore(digest: Digest) -> Self {
+        Self { digest, buffer: Vec::new() }
+    }
+
+    pub(super) fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// Adds the item that leads to a position. The first item of a command has its request id.
+    pub(super) fn add(&mut self, position: Position, item: Item<'_>, request: Option<&Requested>) {
+        self.buffer.clear();
+        self.buffer.extend_from_slice(&self.digest.0.to_le_bytes());
+        Layout { buffer: &mut self.buffer }.item(position, item, request);
+        self.digest = Digest(xxh3_128(&self.buffer));
+    }
+}
+
+/// The encoder of items for hashing. The encoding is part of the log format.
+struct Layout<'a> {
+    buffer: &'a mut Vec<u8>,
+}
+
+impl Layout<'_> {
+    fn item(&mut self, position: Position, item: Item<'_>, request: Option<&Requested>) {
+        self.number(position.index.0);
+        self.number(position.event.0);
+        self.number(position.time.0);
+        match item {
+            Item::Event(event, ..) => {
+                self.buffer.push(1);
+                self.event(event);
+            }
+            Item::Refusal(refusal) => {
+                self.buffer.push(2);
+                self.refusal(refusal);
+            }
+            Item::Refresh(event) => {
+                self.buffer.extend([2, 19]);
+                self.event(event);
+            }
+            Item::Txn { succeeded, revision } => {
+                self.buffer.extend([2, 21, u8::from(succeeded)]);
+                self.number(revision.0);
+            }
+            Item::Tick => self.buffer.push(3),
+        }
+        // Absent parts add no bytes, so that logs from before their format keep their digests.
+        if let Some(request) = request {
+            self.requested(request);
+        }
+        if let Item::Event(_, Some(secret), _) = item {
+            self.tagged_text(5, secret.as_str());
+        }
+        if let Item::Event(_, _, Some(revisions)) = item {
+            self.revisions(revisions);
+        }
+    }
+
+    fn revisions(&mut self, revisions: EventRevisions) {
+        let KeyRevisions { created, modified, version } = revisions.replaced;
+        self.buffer.push(7);
+        for number in [revisions.revision.0, created.0, modified.0, version] {
+            self.number(number);
+        }
+    }
+
+    fn requested(&mut self, requested: &Requested) {
+        let Requested { id, hash, at, by } = requested;
+        self.buffer.push(4);
+        self.text(id.as_str());
+        self.number(hash.0);
+        self.option(*at, |layout, at| layout.number(at.0));
+        self.user(by.as_ref());
+    }
+
+    /// Encodes the user; adds no bytes if there is none.
+    fn user(&mut self, by: Option<&UserName>) {
+        if let Some(user) = by {
+            self.buffer.push(6);
+            self.text(user.as_str());
+        }
+    }
+
+    fn number(&mut self, number: u64) {
+        self.buffer.extend_from_slice(&number.to_le_bytes());
+    }
+
+    fn text(&mut self, text: &str) {
+        self.number(text.len() as u64);
+        self.buffer.extend_from_slice(text.as_bytes());
+    }
+
+    /// Encodes an optional part: zero if it is absent, otherwise one and the part.
+    fn option<T>(&mut self, option: Option<T>, part: impl FnOnce(&mut Self, T)) {
+        self.buffer.push(u8::from(option.is_some()));
+        if let Some(value) = option {
+            part(self, value);
+        }
+    }
+
+    fn event(&mut self, event: &Event) {
+        self.number(event.number.0);
+        self.number(event.index.0);
+        self.number(event.time.0);
+        self.text(event.key.as_str());
+        match &event.change {
+            Change::Set { value, prev, deadline } => {
+                self.buffer.push(1);
+                self.text(value);
+                self.option(prev.as_deref(), Self::text);
+                self.option(*deadline, |layout, deadline| layout.number(deadline.0));
+            }
+            Change::Delete { prev, deadline } => {
+                self.buffer.push(2);
+                self.text(prev);
+                self.option(*deadline, |layout, deadline| layout.number(deadline.0));
+            }
+            Change::Expire { prev, deadline } => {
+                self.buffer.push(3);
+                self.text(prev);
+                self.number(deadline.0);
+            }
+            Change::DeleteDir => self.buffer.push(4),
+            Change::Refresh { deadline } => {
+                self.buffer.push(5);
+                self.number(deadline.0);
+            }
+        }
+        self.user(event.by.as_ref());
+    }
+
+    /// Encodes a refusal. The tags 19 and 21 are taken by other items.
+    fn refusal(&mut self, refusal: &Refusal) {
+        match refusal {
+            Refusal::KeyNotFound => self.buffer.push(1),
+            Refusal::TestFailed { found, expected } => {
+                self.buffer.push(2);
+                self.text(&found.encoded());
+                self.text(&expected.encoded());
+            }
+            Refusal::NotAFile(key) => self.tagged_text(3, key.as_str()),
+            Refusal::NotADirectory(key) => self.tagged_text(4, key.as_str()),
+            Refusal::Reserved(key) => self.tagged_text(5, key.as_str()),
+            Refusal::InvalidMachine(name) => self.tagged_text(6, name),
+            Refusal::NotEmpty(key) => self.tagged_text(7, key.as_str()),
+            Refusal::KeyExists(key) => self.tagged_text(8, key.as_str()),
+            Refusal::Overtaken { base } => self.tagged_number(9, base.0),
+            Refusal::NothingToDo => self.buffer.push(10),
+            Refusal::Repeated(first) => self.tagged_number(11, first.index.0),
+            Refusal::RequestIdUsed => self.buffer.push(12),
+            Refusal::RequestForgotten => self.buffer.push(13),
+            Refusal::Denied(Denied { by, wanted: _ }) => {
+                self.buffer.push(14);
+                self.user(by.as_ref());
+            }
+            Refusal::AccountNotFound(key) => self.tagged_text(15, key.as_str()),
+            Refusal::RootNeeded => self.buffer.push(16),
+            Refusal::TooManyTokens(user) => {
+                self.buffer.push(17);
+                self.user(Some(user));
+            }
+            Refusal::OverQuota { prefix, max } => {
+                self.buffer.push(18);
+                self.text(prefix.as_str());
+                self.number(*max);
+            }
+            Refusal::TreeTooLarge(key) => self.tagged_text(20, key.as_str()),
+            Refusal::Compacted(revision) => self.tagged_number(22, revision.0),
+            Refusal::FutureRevision(revision) => self.tagged_number(23, revision.0),
+            Refusal::LeaseNotFound(id) => self.tagged_number(24, id.0),
+            Refusal::LeaseExists(id) => self.tagged_number(25, id.0),
+            Refusal::LeaseFull(id) => self.tagged_number(26, id.0),
+            Refusal::TooManyLeases => self.buffer.push(27),
+        }
+    }
+
+    fn tagged_text(&mut self, tag: u8, text: &str) {
+        self.buffer.push(tag);
+        self.text(text);
+    }
+
+    fn tagged_number(&mut self, tag: u8, number: u64) {
+        self.buffer.push(tag);
+        self.number(number);
+    }
+}

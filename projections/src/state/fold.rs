@@ -1,0 +1,313 @@
+//! The fold of one command or expiry into the state, which results in its commit.
+//!
+//! ```text
+//! command ─▶ request id, permissions, decision, quotas ─┬─▶ refusal
+//!                                                       └─▶ each change ─▶ all projections
+//! ```
+//!
+//! Nothing changes before all checks have passed. The order of the checks and of the changes is part of
+//! the log format.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use etcd_log::{
+    Command, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogTime, RestoreChange, SecretHash,
+    Txn, UserName,
+};
+
+use super::State;
+use super::digest::Item;
+use crate::cluster::skipped::Skipped;
+use crate::decide::txn::TxnPlan;
+use crate::decide::{Decision, decide, decide_step};
+use crate::keys::tree::{KeyTree, TreeNode};
+use crate::model::commit::{Commit, Success};
+use crate::model::event::{Change, Event};
+use crate::model::key_change::{KeyChange, Refresh};
+use crate::model::position::Position;
+use crate::model::refusal::Refusal;
+use crate::model::request::Requested;
+use crate::model::revisions::EventRevisions;
+use crate::model::system_keys::{attachment_key, lease_of_key, leases_key, skipped_key};
+
+/// A commit in progress.
+pub(super) struct Fold<'s> {
+    state: &'s mut State,
+    time: LogTime,
+    /// Whether it is of a command that has not taken its index yet.
+    takes_index: bool,
+    /// The authenticated user.
+    by: Option<UserName>,
+    request: Option<Arc<Requested>>,
+    secret: Option<SecretHash>,
+    changes: Vec<KeyChange>,
+}
+
+impl<'s> Fold<'s> {
+    pub(super) fn new(state: &'s mut State, time: LogTime) -> Self {
+        let changes = Vec::new();
+        Self { state, time, takes_index: false, by: None, request: None, secret: None, changes }
+    }
+
+    /// Executes a command. Also returns the keys before it, if it is a transaction that reads.
+    pub(super) fn command(mut self, command: &Command) -> (Commit, Option<KeyTree>) {
+        let (by, command) = command.authored();
+        let asked = if let Command::As(asked) = command { Some(asked) } else { None };
+        (self.takes_index, self.by) = (true, by.cloned());
+        self.request = asked.map(|asked| request(by, asked));
+        let decision = self.decide(asked, command);
+        let reads = matches!(&decision, Ok(Decision::Txn(plan)) if plan.has_reads);
+        let keys_before = reads.then(|| self.state.tree.clone());
+        let result = decision.and_then(|decision| self.execute(decision));
+        if let Err(refusal) = &result {
+            self.advance(Item::Refusal(refusal));
+        }
+        (self.finish(result), keys_before)
+    }
+
+    /// Removes the next due key, or lease with its keys; `None` if none is due.
+    pub(super) fn expiry(mut self) -> Option<Commit> {
+        let (tree, time) = (&self.state.tree, self.time);
+        let (deadline, key) = self.state.expiry.next().filter(|(deadline, _)| *deadline <= time)?;
+        let Some(TreeNode::File { value, .. }) = tree.get(key) else {
+            unreachable!("{key} has a deadline and no value")
+        };
+        let (key, prev, lease) = (key.clone(), Arc::clone(value), lease_of_key(key));
+        let mut leased = lease.map(|id| tree.leases().end(id)).unwrap_or_default();
+        leased.retain(|(deleted, _)| *deleted != key);
+        self.change((key, Change::Expire { prev, deadline }), None);
+        self.change_and_prune(leased, &BTreeMap::new());
+        if lease.is_some() {
+            self.prune(leases_key());
+        }
+        Some(self.finish(Ok(Success::Expired)))
+    }
+
+    /// Skips numbers, and records that in a key.
+    pub(super) fn skip(mut self) -> Commit {
+        let position = self.state.position.after_skip(self.time);
+        let times = Skipped::of(&self.state.tree).times + 1;
+        let skipped = Skipped { times, index: position.index, event: position.event };
+        let change = self.state.tree.overwriting(skipped_key(), skipped.to_string());
+        self.apply_event(position, change, (None, None));
+        self.finish(Ok(Success::Changed))
+    }
+
+    /// Advances the clock.
+    pub(super) fn tick(mut self) -> Commit {
+        self.advance(Item::Tick);
+        self.finish(Ok(Success::Tick))
+    }
+
+    /// Decides what a command does. Refuses retries, commands that the user lacks the permission for,
+    /// and those that exceed a quota.
+    fn decide<'c>(
+        &self,
+        asked: Option<&IdempotentCommand>,
+        command: &'c Command,
+    ) -> Result<Decision<'c>, Refusal> {
+        let (state, by) = (&*self.state, self.by.as_ref());
+        asked.map_or(Ok(()), |asked| state.requests.permit(by, asked, self.time))?;
+        state.access.permit_command(by, command).map_err(Refusal::Denied)?;
+        if let Command::Lease { id, change: LeaseChange::Revoke, .. } = command {
+            state.permit_lease_write(by, *id).map_err(Refusal::Denied)?;
+        }
+        let decision =
+            decide((&state.tree, &state.access), command, self.time, state.position.index)?;
+        match &decision {
+            Decision::Change(change) => state.quotas.permit(std::slice::from_ref(change))?,
+            Decision::Changes(changes) => state.quotas.permit(changes)?,
+            Decision::Restore(steps) => state.quotas.permit_restore(&state.tree, steps)?,
+            Decision::Txn(TxnPlan { changes, leases, .. }) => {
+                let taken =
+                    leases.iter().filter(|(key, id)| state.tree.leases().of_key(key) != Some(**id));
+                for id in taken.map(|(_, id)| *id).collect::<BTreeSet<_>>() {
+                    state.permit_lease_write(by, id).map_err(Refusal::Denied)?;
+                }
+                state.quotas.permit(changes)?;
+            }
+            // These add nothing to the keys of clients.
+            Decision::Accounts(_) | Decision::EndLease(_) | Decision::Refresh { .. } => {}
+        }
+        Ok(decision)
+    }
+
+    fn execute(&mut self, decision: Decision<'_>) -> Result<Success, Refusal> {
+        match decision {
+            Decision::Change(change) => self.change(change, None),
+            Decision::Changes(changes) => changes.into_iter().for_each(|it| self.change(it, None)),
+            Decision::Accounts(accounts) => {
+                self.secret = accounts.secret;
+                accounts.changes.into_iter().for_each(|change| self.change(change, None));
+            }
+            Decision::EndLease(changes) => self.change_and_prune(changes, &BTreeMap::new()),
+            Decision::Refresh { key, time, deadline } => {
+                return Ok(self.refresh(key, time, deadline));
+            }
+            Decision::Restore(steps) => return self.restore(steps),
+            Decision::Txn(plan) => return Ok(self.txn(plan)),
+        }
+        Ok(Success::Changed)
+    }
+
+    fn refresh(&mut self, key: KeyPath, time: LogTime, deadline: LogTime) -> Success {
+        let Position { index, event: number, .. } = self.state.position;
+        let (index, change, by) = (index.next(), Change::Refresh { deadline }, self.by.clone());
+        let event = Arc::new(Event { number, index, time, key, change, by });
+        self.advance(Item::Refresh(&event));
+        let (undo, _) = self.state.tree.apply(&event);
+        self.state.expiry.apply(&event);
+        Success::Refreshed(Refresh::new(event, undo))
+    }
+
+    fn restore(&mut self, steps: &[RestoreChange]) -> Result<Success, Refusal> {
+        for step in steps {
+            if let Some(change) = decide_step(&self.state.tree, step, self.time) {
+                self.change(change, None);
+            }
+        }
+        if self.changes.is_empty() { Err(Refusal::NothingToDo) } else { Ok(Success::Changed) }
+    }
+
+    fn txn(&mut self, TxnPlan { result, changes, leases, .. }: TxnPlan) -> Success {
+        let tree = &self.state.tree;
+        let revision = if changes.is_empty() { tree.revision() } else { tree.next_revision() };
+        self.advance(Item::Txn { succeeded: result.succeeded, revision });
+        self.change_and_prune(changes, &leases);
+        Success::Txn(result)
+    }
+
+    /// Applies changes, then removes the directories that they leave empty. `leases` has those of the
+    /// changed keys.
+    fn change_and_prune(
+        &mut self,
+        changes: Vec<(KeyPath, Change)>,
+        leases: &BTreeMap<KeyPath, LeaseId>,
+    ) {
+        let mut emptied: Vec<KeyPath> = Vec::new();
+        for (key, change) in changes {
+            if matches!(change, Change::Delete { .. })
+                && let Some(directory) = key.parent()
+                && emptied.last() != Some(&directory)
+            {
+                emptied.push(directory);
+            }
+            let lease = leases.get(&key).copied();
+            self.change((key, change), lease);
+        }
+        // More would take too long, and remain as they do after deletions by the v1 API.
+        let max = self.changes.len() + Txn::MAX_CHANGES;
+        for directory in emptied {
+            if self.changes.len() < max {
+                self.prune(directory);
+            }
+        }
+    }
+
+    /// Removes a directory if it is empty, then the one above it, and so on. Clients of etcd v3 do not
+    /// know of them.
+    fn prune(&mut self, directory: KeyPath) {
+        let mut next = Some(directory);
+        while let Some(directory) = next.filter(|it| self.state.tree.is_removable(it)) {
+            next = directory.parent();
+            self.apply_next((directory, Change::DeleteDir), (None, None));
+        }
+    }
+
+    /// Applies a change, and records the lease that the key has afterwards.
+    fn change(&mut self, (key, change): (KeyPath, Change), lease: Option<LeaseId>) {
+        let released = self.state.tree.leases().of_key(&key);
+        if released == lease {
+            return self.apply_next((key, change), (released, lease));
+        }
+        self.apply_next((key.clone(), change), (released, lease));
+        let empty = Arc::from("");
+        let release = Change::Delete { prev: Arc::clone(&empty), deadline: None };
+        let take = Change::Set { value: empty, prev: None, deadline: None };
+        for (id, change) in [(released, release), (lease, take)] {
+            let Some(attachment) = id.and_then(|id| attachment_key(id, &key)) else { continue };
+            let directory = attachment.parent();
+            self.apply_next((attachment, change), (None, None));
+            if let Some(directory) = directory.filter(|it| self.state.tree.is_removable(it)) {
+                self.apply_next((directory, Change::DeleteDir), (None, None));
+            }
+        }
+    }
+
+    fn apply_next(
+        &mut self,
+        change: (KeyPath, Change),
+        leases: (Option<LeaseId>, Option<LeaseId>),
+    ) {
+        self.apply_event(self.next_position(true), change, leases);
+    }
+
+    /// Applies an event to all projections. The key has the two leases before and after it.
+    fn apply_event(
+        &mut self,
+        position: Position,
+        (key, change): (KeyPath, Change),
+        (released, lease): (Option<LeaseId>, Option<LeaseId>),
+    ) {
+        let Position { index, event: number, time } = position;
+        let event = Arc::new(Event { number, index, time, key, change, by: self.by.clone() });
+        let secret = self.secret.clone().filter(|_| self.changes.is_empty());
+        let state = &mut *self.state;
+        let (undo, revisions) = state.tree.apply(&event);
+        let revisions = EventRevisions { released, lease, ..revisions };
+        state.expiry.apply(&event);
+        state.machines.apply(&event);
+        state.access.apply(&event, secret.as_ref());
+        state.quotas.apply(&event, &state.tree);
+        state.format.apply(&event);
+        let counted = state.tree.counts_revisions().then_some(revisions);
+        self.advance_to(position, Item::Event(&event, secret.as_ref(), counted));
+        let change = KeyChange::new(event, undo, revisions);
+        self.state.ring.apply(change.clone());
+        // Most commits have one change, and a vector would start with room for four.
+        if self.changes.is_empty() {
+            self.changes.reserve_exact(1);
+        }
+        self.changes.push(change);
+    }
+
+    fn next_position(&self, is_event: bool) -> Position {
+        let (position, time) = (self.state.position, self.time);
+        if self.takes_index {
+            position.after_command(time, is_event)
+        } else {
+            position.after_clock(time, is_event)
+        }
+    }
+
+    /// Advances by an item that is no event.
+    fn advance(&mut self, item: Item<'_>) {
+        self.advance_to(self.next_position(false), item);
+    }
+
+    fn advance_to(&mut self, position: Position, item: Item<'_>) {
+        let is_first = std::mem::take(&mut self.takes_index);
+        self.state.digester.add(position, item, self.request.as_deref().filter(|_| is_first));
+        self.state.position = position;
+    }
+
+    fn finish(self, result: Result<Success, Refusal>) -> Commit {
+        let Self { state, request, secret, changes, .. } = self;
+        let (position, revision, digest) = (state.position, state.tree.revision(), state.digest());
+        let commit = Commit { position, revision, digest, result, request, changes, secret };
+        state.requests.apply(&commit);
+        state.tree.position = position;
+        state.ring.position = position;
+        state.expiry.position = position;
+        state.machines.position = position;
+        state.access.position = position;
+        commit
+    }
+}
+
+/// Returns the request of a command with a request id.
+fn request(by: Option<&UserName>, asked: &IdempotentCommand) -> Arc<Requested> {
+    let at = if let Command::Restore(restore) = &*asked.command { Some(restore.at) } else { None };
+    Arc::new(Requested { id: asked.id.clone(), hash: asked.hash, at, by: by.cloned() })
+}

@@ -1,0 +1,357 @@
+//! Snapshots: the conversion of a state to a sequence of items, and back.
+//!
+//! A checkpoint consists of a [`SnapshotHeader`], all nodes of the tree, all events of the ring,
+//! all request ids, and the hashes of passwords and tokens. The other projections are computed from
+//! these: deadlines, machines and users from the nodes, and the digest is in the header.
+//!
+//! A [`SnapshotItem`] has no revisions: a state that is restored from these counts them from 1 again. A
+//! [`StateItem`] has them.
+//!
+//! Not here: files and checksums. This module only defines the JSON form of the items.
+
+use std::sync::Arc;
+
+use etcd_log::{Digest, EventNumber, Index, KeyPath, LogTime, SecretHash};
+use serde::{Deserialize, Serialize};
+
+use crate::accounts::access::Access;
+use crate::accounts::quotas::Quotas;
+use crate::cluster::identity::ActiveFormat;
+use crate::cluster::machines::Machines;
+use crate::compat::StoredRequest;
+use crate::keys::expiry::ExpiryIndex;
+use crate::keys::revisions::{RevisionCounter, has_revisions};
+use crate::keys::tree::{File, KeyTree, TreeNode};
+use crate::keys::watch_ring::WatchRing;
+use crate::model::cluster_value::ClusterValue;
+use crate::model::event::Event;
+use crate::model::position::Position;
+use crate::model::request::RequestRecord;
+use crate::model::revisions::KeyRevisions;
+use crate::model::system_keys::{account_of, is_machine};
+use crate::requests::Requests;
+use crate::state::State;
+use crate::state::digest::Digester;
+
+/// The metadata of a state, which its items must match.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotHeader {
+    /// The position of the state.
+    pub position: Position,
+    /// The hash over all outcomes up to this position.
+    pub digest: Digest,
+    /// The number of nodes in the tree, without the root.
+    pub nodes: usize,
+    /// The number of events in the ring.
+    pub events: usize,
+    /// The index of the newest event that was dropped from the ring.
+    pub dropped: Index,
+    /// The number of request ids; absent if zero.
+    #[serde(default, skip_serializing_if = "is_none")]
+    pub requests: usize,
+    /// The newest command whose request id has been evicted; absent if there is none.
+    #[serde(default, skip_serializing_if = "is_before_the_first")]
+    pub forgotten: Index,
+    /// The number of hashes of passwords and tokens; absent if zero.
+    #[serde(default, skip_serializing_if = "is_none")]
+    pub secrets: usize,
+    /// The last event that changed users, roles, tokens or authentication; absent if there is none.
+    #[serde(default, skip_serializing_if = "is_before_the_first_event")]
+    pub access: EventNumber,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
+fn is_before_the_first_event(number: &EventNumber) -> bool {
+    *number == EventNumber(0)
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
+fn is_before_the_first(index: &Index) -> bool {
+    *index == Index(0)
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
+fn is_none(count: &usize) -> bool {
+    *count == 0
+}
+
+/// A part of a state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum SnapshotItem {
+    /// A key with a value.
+    File {
+        /// The key.
+        key: KeyPath,
+        /// The value.
+        value: Arc<str>,
+        /// The time at which it expires, as logged time; absent if it does not expire.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        deadline: Option<LogTime>,
+    },
+    /// A directory.
+    Directory {
+        /// The key.
+        key: KeyPath,
+    },
+    /// An event in the ring.
+    Event(Arc<Event>),
+    /// The recorded outcome of a command with a request id.
+    Request(Arc<StoredRequest>),
+    /// The hash of a password or token.
+    Secret {
+        /// The key of the user or token.
+        key: KeyPath,
+        /// The hash.
+        hash: SecretHash,
+    },
+}
+
+/// A part of a state, with revisions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum StateItem {
+    /// A key with a value.
+    File {
+        /// The key.
+        key: KeyPath,
+        /// The value.
+        value: Arc<str>,
+        /// The time at which it expires, as logged time; absent if it does not expire.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        deadline: Option<LogTime>,
+        /// The revisions; absent for keys from before log format 7.
+        #[serde(default, skip_serializing_if = "KeyRevisions::is_default")]
+        revisions: KeyRevisions,
+    },
+    /// A directory.
+    Directory {
+        /// The key.
+        key: KeyPath,
+    },
+    /// An event in the ring.
+    Event(Arc<Event>),
+    /// The recorded outcome of a command with a request id.
+    Request(Arc<StoredRequest>),
+    /// The hash of a password or token.
+    Secret {
+        /// The key of the user or token.
+        key: KeyPath,
+        /// The hash.
+        hash: SecretHash,
+    },
+    /// The revision; absent before the first change in log format 7.
+    Revision(RevisionCounter),
+}
+
+impl From<SnapshotItem> for StateItem {
+    fn from(item: SnapshotItem) -> Self {
+        match item {
+            SnapshotItem::File { key, value, deadline } => {
+                Self::File { key, value, deadline, revisions: KeyRevisions::default() }
+            }
+            SnapshotItem::Directory { key } => Self::Directory { key },
+            SnapshotItem::Event(event) => Self::Event(event),
+            SnapshotItem::Request(first) => Self::Request(first),
+            SnapshotItem::Secret { key, hash } => Self::Secret { key, hash },
+        }
+    }
+}
+
+/// The error of items that do not match their header.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestoreError {
+    /// The number of some items is wrong.
+    #[error("{what}: found {found}, expected {expected}")]
+    Count {
+        /// The kind of items.
+        what: &'static str,
+        /// The number of items.
+        found: usize,
+        /// The number in the header.
+        expected: usize,
+    },
+    /// The request ids are not in the order of their commands.
+    #[error("request ids are not in the order of their commands")]
+    Order,
+    /// The hashes do not match the users and tokens.
+    #[error("passwords and tokens do not match the users")]
+    Secrets,
+}
+
+impl State {
+    /// Returns the metadata of the state.
+    pub fn snapshot_header(&self) -> SnapshotHeader {
+        SnapshotHeader {
+            position: self.position(),
+            digest: self.digest(),
+            nodes: self.tree.len(),
+            events: self.ring.len(),
+            dropped: self.ring.dropped(),
+            requests: self.requests.len(),
+            forgotten: self.requests.forgotten(),
+            secrets: self.access.secrets().count(),
+            access: self.access.changed(),
+        }
+    }
+
+    /// Converts the state to items without revisions, in the order that [`Self::from_snapshot`]
+    /// requires.
+    pub fn snapshot_items(&self) -> impl Iterator<Item = SnapshotItem> {
+        self.items().filter_map(|item| match item {
+            StateItem::File { key, value, deadline, revisions: _ } => {
+                Some(SnapshotItem::File { key, value, deadline })
+            }
+            StateItem::Directory { key } => Some(SnapshotItem::Directory { key }),
+            StateItem::Event(event) => Some(SnapshotItem::Event(event)),
+            StateItem::Request(first) => Some(SnapshotItem::Request(first)),
+            StateItem::Secret { key, hash } => Some(SnapshotItem::Secret { key, hash }),
+            StateItem::Revision(_) => None,
+        })
+    }
+
+    /// Converts the state to items, in the order that [`Self::from_items`] requires.
+    pub fn items(&self) -> impl Iterator<Item = StateItem> {
+        let counter = self.tree.revision_counter();
+        let counter = (!counter.is_first()).then_some(StateItem::Revision(counter));
+        let nodes = self.tree.entries().map(|(key, file)| match file {
+            Some(File { node: TreeNode::File { value, deadline }, revisions }) => StateItem::File {
+                key,
+                value: Arc::clone(value),
+                deadline: *deadline,
+                revisions: *revisions,
+            },
+            Some(File { node: TreeNode::Directory, .. }) | None => StateItem::Directory { key },
+        });
+        let events = self.ring.iter().map(|event| StateItem::Event(Arc::clone(event)));
+        let requests = self.requests.records().map(|it| StateItem::Request(Arc::new(it.into())));
+        let secret =
+            |(key, hash): (KeyPath, &SecretHash)| StateItem::Secret { key, hash: hash.clone() };
+        let secrets = self.access.secrets().map(secret);
+        counter.into_iter().chain(nodes).chain(events).chain(requests).chain(secrets)
+    }
+
+    /// Drops the state, and calls `step` after every few hundred keys that no copy shares. The caller can
+    /// pause there, since freeing much memory at once delays the allocations of other threads.
+    pub fn drop_in_steps(self, step: impl FnMut()) {
+        self.tree.drop_in_steps(step);
+    }
+
+    /// Restores a state from items without revisions: it counts them from 1 again. `ring_capacity` is
+    /// the maximum number of events in the watch ring.
+    ///
+    /// # Errors
+    ///
+    /// If the items do not match the header, or are in a wrong order.
+    ///
+    /// # Panics
+    ///
+    /// If `ring_capacity` is zero.
+    pub fn from_snapshot(
+        header: &SnapshotHeader,
+        items: impl IntoIterator<Item = SnapshotItem>,
+        ring_capacity: usize,
+    ) -> Result<Self, RestoreError> {
+        Self::from_items(header, items.into_iter().map(StateItem::from), ring_capacity)
+    }
+
+    /// Restores a state. `ring_capacity` is the maximum number of events in the watch ring.
+    ///
+    /// # Errors
+    ///
+    /// If the items do not match the header, or are in a wrong order.
+    ///
+    /// # Panics
+    ///
+    /// If `ring_capacity` is zero.
+    pub fn from_items(
+        header: &SnapshotHeader,
+        items: impl IntoIterator<Item = StateItem>,
+        ring_capacity: usize,
+    ) -> Result<Self, RestoreError> {
+        let (mut events, mut requests, mut secrets) = (Vec::new(), Vec::new(), Vec::new());
+        let mut counter = RevisionCounter::default();
+        let nodes = items.into_iter().filter_map(|item| match item {
+            StateItem::File { key, value, deadline, revisions } => {
+                Some((key, TreeNode::File { value, deadline }, revisions))
+            }
+            StateItem::Directory { key } => {
+                Some((key, TreeNode::Directory, KeyRevisions::default()))
+            }
+            StateItem::Event(event) => {
+                events.push(event);
+                None
+            }
+            StateItem::Request(first) => {
+                requests.push(RequestRecord::from(&*first));
+                None
+            }
+            StateItem::Secret { key, hash } => {
+                secrets.push((key, hash));
+                None
+            }
+            StateItem::Revision(found) => {
+                counter = found;
+                None
+            }
+        });
+        let position = header.position;
+        let tree = KeyTree::restore(position, nodes);
+        counter.is_active = ClusterValue::of(&tree).is_some_and(has_revisions);
+        let tree = tree.counting_from(counter);
+        check("nodes of the tree", tree.len(), header.nodes)?;
+        check("events of the ring", events.len(), header.events)?;
+        check("ids of requests", requests.len(), header.requests)?;
+        check("passwords and tokens", secrets.len(), header.secrets)?;
+        let expiry = ExpiryIndex::restore(position, deadlines(&tree));
+        let machines = Machines::restore(position, machine_values(&tree));
+        let ring = WatchRing::restore(ring_capacity, position, header.dropped, events);
+        let requests = Requests::restore(position, header.forgotten, requests);
+        let requests = requests.ok_or(RestoreError::Order)?;
+        let access = Access::restore(position, header.access, account_values(&tree), secrets);
+        let access = access.ok_or(RestoreError::Secrets)?;
+        Ok(Self {
+            position,
+            quotas: Quotas::restore(&tree),
+            format: ActiveFormat::restore(&tree),
+            digester: Digester::restore(header.digest),
+            tree,
+            ring,
+            expiry,
+            machines,
+            access,
+            requests,
+            ..Self::new(ring_capacity)
+        })
+    }
+}
+
+fn check(what: &'static str, found: usize, expected: usize) -> Result<(), RestoreError> {
+    if found == expected { Ok(()) } else { Err(RestoreError::Count { what, found, expected }) }
+}
+
+fn deadlines(tree: &KeyTree) -> impl Iterator<Item = (LogTime, KeyPath)> {
+    tree.files().filter_map(|(key, node)| match node {
+        TreeNode::File { deadline: Some(deadline), .. } => Some((*deadline, key.clone())),
+        TreeNode::File { deadline: None, .. } | TreeNode::Directory => None,
+    })
+}
+
+fn machine_values(tree: &KeyTree) -> impl Iterator<Item = (&KeyPath, &str)> {
+    tree.system_files().filter_map(|(key, node)| match node {
+        TreeNode::File { value, .. } if is_machine(key) => Some((key, &**value)),
+        TreeNode::File { .. } | TreeNode::Directory => None,
+    })
+}
+
+fn account_values(tree: &KeyTree) -> impl Iterator<Item = (&KeyPath, &str, Option<LogTime>)> {
+    tree.system_files().filter_map(|(key, node)| match node {
+        TreeNode::File { value, deadline } if account_of(key).is_some() => {
+            Some((key, &**value, *deadline))
+        }
+        TreeNode::File { .. } | TreeNode::Directory => None,
+    })
+}
