@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Request, Writers, time_get};
-use etcd::storage::events::{EventStore, Interest, StoredWhat};
+use etcd::storage::events::{EventStore, Interest};
 use etcd_log::{ClusterId, Index};
 use etcd_projections::Position;
 use generated_log::{GeneratedLog, random};
@@ -303,8 +303,7 @@ impl HistoryBench {
             .after(store.position_before_index(Index(last - distance)).unwrap(), Interest::All);
         let mut events = 0;
         while let Ok(Some(chunk)) = reader.next(256 << 10) {
-            let is_event = |what: &&_| matches!(what, StoredWhat::Event(..));
-            events += chunk.stored.iter().map(|stored| &stored.what).filter(is_event).count();
+            events += chunk.stored.iter().filter(|record| record.change().is_some()).count();
         }
         let rate = events as f64 / started.elapsed().as_secs_f64();
         row("ceiling: events/s, read from the event store", &format!("{rate:.0}"), "");

@@ -11,7 +11,7 @@ use std::error::Error;
 use std::io::{self, Write};
 
 use etcd_log::History;
-use etcd_projections::{Change, Event, OutcomeKind, State, later};
+use etcd_projections::{KeyChange, State};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let path = std::env::args().nth(1).ok_or("usage: directories LOG")?;
@@ -22,10 +22,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 pub(crate) fn directories(log: History, out: &mut impl Write) -> Result<(), Box<dyn Error>> {
     let (mut state, mut keys) = (State::new(1), BTreeMap::new());
     for batch in log {
-        for outcome in state.replay(&batch?)? {
-            if let OutcomeKind::Event(event) = outcome.what {
-                count(&event, &mut keys);
-            }
+        for commit in state.commit_next(&batch?)? {
+            commit.changes.iter().for_each(|change| count(change, &mut keys));
         }
     }
     for (directory, keys) in keys {
@@ -34,18 +32,12 @@ pub(crate) fn directories(log: History, out: &mut impl Write) -> Result<(), Box<
     Ok(())
 }
 
-fn count(event: &Event, keys: &mut BTreeMap<String, u64>) {
+fn count(change: &KeyChange, keys: &mut BTreeMap<String, u64>) {
     // Clients of etcd v3 also write keys without any slash, such as `foo`.
-    let directory = match event.key.as_str().rsplit_once('/') {
+    let directory = match change.key().to_string().rsplit_once('/') {
         Some((directory, _)) => format!("{directory}/"),
         None => "(no directory)".to_owned(),
     };
     let count = keys.entry(directory).or_default();
-    match &event.change {
-        // An existing key has already been counted.
-        Change::Set { prev, .. } => *count += u64::from(prev.is_none()),
-        Change::Delete { .. } | Change::Expire { .. } => *count -= 1,
-        Change::DeleteDir => {}
-        change => later(change),
-    }
+    *count = *count + u64::from(change.after().is_some()) - u64::from(change.before().is_some());
 }

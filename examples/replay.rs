@@ -21,7 +21,7 @@ pub(crate) fn replay(export: impl BufRead, out: &mut impl Write) -> Result<(), B
     // The batches determine the whole state, including all times.
     let mut state = State::new(WatchRing::DEFAULT_CAPACITY);
     for batch in &recording.batches {
-        state.apply(batch);
+        state.commit(batch);
     }
     for (key, node) in state.tree().iter() {
         match node {

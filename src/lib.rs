@@ -3,7 +3,7 @@
 //! folded from it.
 //!
 //! ```text
-//!  client ─▶ api ─▶ node: proposer ─▶ consensus ─▶ log, one fsync a batch ─▶ majority
+//!  client ─▶ api ─▶ node ─▶ replica ─▶ consensus ─▶ log, one fsync a batch ─▶ majority
 //!                   (packs waiting commands)                │ committed batches, in order
 //!                                                           ▼
 //!                api ◀─ node: reads, watches ◀─ published ◀─ state (etcd-projections)
@@ -13,6 +13,9 @@
 //! does, `etcd-log` defines the log's format on disk. `docs/architecture.md` has the terms, the
 //! invariants, the path of a write, a watch and an expiry through these files, the hazards of
 //! openraft and okaywal, and how to work here.
+//!
+//! **All modules are internal.** They are public only for the tests and benchmarks of this repository,
+//! and change without notice. Other programs use `etcd-log`, `etcd-projections` and `etcd-follow`.
 //!
 //! The core is a fold that needs none of this crate:
 //!
@@ -28,12 +31,12 @@
 //! let batches = Recording::read(log.as_bytes())?.batches;
 //! let (mut state, key) = (State::new(10), KeyPath::clean("/a")?);
 //!
-//! state.apply(&batches[0]);
+//! state.commit(&batches[0]);
 //! let holds = state.tree().get(&key);
 //! assert!(matches!(holds, Some(TreeNode::File { value, .. }) if &**value == "b"));
 //!
 //! // The logged time advances, and the key expires: an event without a command.
-//! state.apply(&batches[1]);
+//! state.commit(&batches[1]);
 //! assert_eq!(state.tree().get(&key), None);
 //! let last = state.ring().last().expect("a set, and an expiry");
 //! assert!(matches!(last.change, Change::Expire { .. }));
@@ -50,38 +53,57 @@
 //!
 //! | folder | contents | guarantee |
 //! |---|---|---|
-//! | [`cli`] | the command line | invalid usage stops here |
-//! | [`tools`] | the commands beside the server: logs, backups, certificates, administration | |
-//! | [`server`] | one process: start, serve, stop | accepted requests are finished before it stops |
-//! | [`api`] | HTTP: requests, answers, limits | invalid requests never reach the log |
-//! | [`node`] | a machine's operations, with permission checks; the proposer and the read barrier | nothing is acknowledged before it is applied |
-//! | [`past`] | earlier events and states: watches, history, restores; the event store and its gaps | no event is skipped or repeated |
-//! | [`members`] | the members of the cluster: machines join, move and leave | the next leader completes an interrupted change |
-//! | [`consensus`] | Raft; the only folder that knows openraft | messages are validated before openraft sees them |
-//! | [`state`] | the published state and the watches that wait | applying never waits for a reader |
-//! | [`security`] | authentication: passwords, tokens, failed attempts | no secret is stored in plain text |
-//! | [`backup`] | copies of the log in a folder or in S3 | |
-//! | [`storage`] | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
-//! | [`peers`] | messages between machines | bounded, hashed, with a time limit |
-//! | [`tls`] | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
-//! | [`metrics`] | Prometheus metrics | no key, value or user in a label |
-//! | [`util`] | shared helpers | |
+//! | `cli` | the command line | invalid usage stops here |
+//! | `tools` | the commands beside the server: logs, backups, certificates, administration | |
+//! | `server` | one process: start, serve, stop | accepted requests are finished before it stops |
+//! | `api` | HTTP: requests, answers, limits | invalid requests never reach the log |
+//! | `node` | a machine's operations, with permission checks | no operation without its permission |
+//! | `past` | earlier events and states: watches, history, restores; the event store and its gaps | no event is skipped or repeated |
+//! | `members` | the members of the cluster: machines join, move and leave | the next leader completes an interrupted change |
+//! | `replica` | the proposer, the read barrier, views of the keys | nothing is acknowledged before it is applied |
+//! | `consensus` | Raft; the only folder that knows openraft | messages are validated before openraft sees them |
+//! | `state` | the published state and the watches that wait | applying never waits for a reader |
+//! | `security` | authentication: passwords, tokens, failed attempts | no secret is stored in plain text |
+//! | `backup` | copies of the log in a folder or in S3 | |
+//! | `storage` | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
+//! | `peers` | messages between machines | bounded, hashed, with a time limit |
+//! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
+//! | `metrics` | Prometheus metrics | no key, value or user in a label |
+//! | `util` | shared helpers | |
 
+#[doc(hidden)]
 pub mod api;
+#[doc(hidden)]
 pub mod backup;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod consensus;
+#[doc(hidden)]
 pub mod members;
+#[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
 pub mod node;
+#[doc(hidden)]
 pub mod past;
+#[doc(hidden)]
 pub mod peers;
+#[doc(hidden)]
+pub mod replica;
+#[doc(hidden)]
 pub mod security;
+#[doc(hidden)]
 pub mod server;
+#[doc(hidden)]
 pub mod state;
+#[doc(hidden)]
 pub mod storage;
+#[doc(hidden)]
 pub mod tls;
+#[doc(hidden)]
 pub mod tools;
+#[doc(hidden)]
 pub mod util;
 
 /// The programs on the page about embedding, which compile.

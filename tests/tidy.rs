@@ -34,7 +34,10 @@ const FOLDERS: Order<'_> = &[
     &["security"],
     &["state"],
     &["consensus"],
-    &["members", "past", "node"],
+    &["replica"],
+    &["members"],
+    &["past"],
+    &["node"],
     &["api"],
     &["server"],
     &["tools"],
@@ -64,6 +67,34 @@ const FOLDERS_OF_THE_LOG: Order<'_> = &[
     &["lib"],
 ];
 
+/// The folders and files of `projections/src/`.
+const FOLDERS_OF_PROJECTIONS: Order<'_> = &[
+    &["model"],
+    &["keys"],
+    &["accounts", "cluster", "requests"],
+    &["decide"],
+    &["state"],
+    &["replay"],
+    &["read_model"],
+    &["compat"],
+    &["lib"],
+];
+
+/// What deprecated items need in the types that they belong to.
+const UPWARDS_IN_PROJECTIONS: &[(&str, &str)] = &[
+    ("replay.rs", "compat/replay.rs"),
+    ("requests/mod.rs", "compat/mod.rs"),
+    ("state/mod.rs", "compat/methods.rs"),
+    ("state/snapshot.rs", "compat/mod.rs"),
+    // Unit tests, which need a state.
+    ("accounts/quotas.rs", "state/mod.rs"),
+    ("cluster/identity.rs", "state/mod.rs"),
+    ("decide/mod.rs", "state/mod.rs"),
+    ("keys/watch_ring.rs", "state/mod.rs"),
+    ("requests/tests.rs", "state/mod.rs"),
+    ("requests/tests.rs", "state/snapshot.rs"),
+];
+
 /// The files of `follow/src/`.
 const FILES_OF_FOLLOW: Order<'_> = &[
     &["error"],
@@ -80,6 +111,7 @@ const FILES_OF_FOLLOW: Order<'_> = &[
     &["resuming"],
     &["following"],
     &["follower"],
+    &["commits"],
     &["lib"],
 ];
 
@@ -162,6 +194,7 @@ fn imports_point_downwards_without_cycles() {
     };
     check("src", FOLDERS, &[]);
     check("log/src", FOLDERS_OF_THE_LOG, UPWARDS_IN_THE_LOG);
+    check("projections/src", FOLDERS_OF_PROJECTIONS, UPWARDS_IN_PROJECTIONS);
     check("follow/src", FILES_OF_FOLLOW, &[]);
 }
 

@@ -99,7 +99,10 @@ mod following;
 
 mod follower;
 
+mod commits;
+
 pub use client::Client;
+pub use commits::{CommitLine, LiveFeedError};
 pub use error::{ClientError, Fault, FollowError};
 pub use follower::{Events, Follower, Start};
 pub use hyper::{Method, StatusCode};

@@ -33,6 +33,7 @@ pub struct Lines {
     unread: Option<Unread>,
     /// The length of the beginning of `buffer` that contains no complete part.
     searched: usize,
+    max_bytes: usize,
 }
 
 impl Lines {
@@ -46,12 +47,17 @@ impl Lines {
         read: Bytes,
         unread: Option<Unread>,
     ) -> Self {
-        Self { url, cluster, buffer: read.into(), unread, searched: 0 }
+        Self { url, cluster, buffer: read.into(), unread, searched: 0, max_bytes: Self::MAX_BYTES }
     }
 
     /// Sets the timeout for the next data, instead of that of the request.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { unread: self.unread.map(|unread| Unread { timeout, ..unread }), ..self }
+    }
+
+    /// Sets the maximum length of a line, instead of [`Self::MAX_BYTES`].
+    pub(crate) fn max_bytes(self, max_bytes: usize) -> Self {
+        Self { max_bytes, ..self }
     }
 
     /// Returns the id of the machine's cluster.
@@ -120,7 +126,7 @@ impl Lines {
                 return Ok(None);
             }
             // Parsing again only after the length has doubled keeps the effort linear.
-            let is_due = self.buffer.len() > (2 * self.searched).min(Self::MAX_BYTES);
+            let is_due = self.buffer.len() > (2 * self.searched).min(self.max_bytes);
             if is_due || self.unread.is_none() {
                 let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter();
                 if let Some(Ok(IgnoredAny)) = values.next() {
@@ -135,8 +141,8 @@ impl Lines {
 
     /// Waits for more data, or for the end of the body. Fails after the end.
     async fn receive(&mut self) -> Result<(), Fault> {
-        if self.buffer.len() > Self::MAX_BYTES {
-            return Err(Fault::TooLong { max_bytes: Self::MAX_BYTES });
+        if self.buffer.len() > self.max_bytes {
+            return Err(Fault::TooLong { max_bytes: self.max_bytes });
         }
         let Unread { body, timeout, .. } = self.unread.as_mut().ok_or(Fault::Ended)?;
         match within(*timeout, async { Ok(body.frame().await.transpose()?) }).await? {

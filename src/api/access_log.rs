@@ -27,13 +27,14 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-const ROUTES: [&str; 31] = [
+const ROUTES: [&str; 32] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
     "/v1/watch",
     "/v1/history",
     "/v1/diff",
+    "/v1/commits",
     "/v1/restore",
     "/v1/auth",
     "/v1/backup",

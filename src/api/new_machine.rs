@@ -16,7 +16,8 @@ use super::peer_port::PeerPort;
 use super::transport::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte};
 use super::transport::socket::prepare;
 use crate::peers::{
-    self, ConnectionSlot, ConnectionSlots, Handler, Incoming, Refusal, Request, Response, Stream,
+    self, ConnectionSlot, ConnectionSlots, Handler, Incoming, PeerRefusal, Request, Response,
+    Stream,
 };
 use crate::util::accept::accept;
 use crate::util::rate_limit::RateLimit;
@@ -103,14 +104,16 @@ impl Handler for NewMachine {
         false
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, Refusal> {
+    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         match request {
-            Request::Founding if self.lacks_tls => Err(Refusal::Impossible(NEEDS_TLS.to_owned())),
+            Request::Founding if self.lacks_tls => {
+                Err(PeerRefusal::Impossible(NEEDS_TLS.to_owned()))
+            }
             Request::Founding if self.is_waiting.load(Ordering::SeqCst) => {
                 Ok(Response::New { list: self.list.to_vec() })
             }
             // A machine that joins asks again, here or elsewhere.
-            _ => Err(Refusal::NotReady),
+            _ => Err(PeerRefusal::NotReady),
         }
     }
 }

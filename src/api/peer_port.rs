@@ -27,7 +27,7 @@ use super::transport::socket::{Socket, Wire, prepare};
 use super::v1::problem::Problem;
 use crate::node::{Node, Shutdown};
 use crate::peers::{
-    self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, Refusal, Request,
+    self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, PeerRefusal, Request,
     Response, SAME_PROTOCOL, Secret, Stream,
 };
 use crate::tls::{ReloadableTls, Session};
@@ -249,7 +249,11 @@ impl Handler for CertifiedMachine {
         self.is_valid_for(node) && self.node.accepts_from(node)
     }
 
-    async fn answer(&self, request: Request, incoming: Incoming<'_>) -> Result<Response, Refusal> {
+    async fn answer(
+        &self,
+        request: Request,
+        incoming: Incoming<'_>,
+    ) -> Result<Response, PeerRefusal> {
         let is_its_own = match &request {
             Request::Join { machine, .. } => self.may_join_as(machine),
             Request::Move { machine } => {
@@ -258,7 +262,7 @@ impl Handler for CertifiedMachine {
             _ => self.is_valid_for(incoming.from),
         };
         if !is_its_own {
-            return Err(Refusal::Impossible(self.session.describe()));
+            return Err(PeerRefusal::Impossible(self.session.describe()));
         }
         match request {
             Request::Authorities { authorities } => self.node.adopt(authorities).await,
@@ -283,7 +287,7 @@ impl Handler for UncertifiedMachine {
         false
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, Refusal> {
+    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         let text = match (self.uses_tls, request) {
             (true, Request::Admit { token, secret: Secret(secret) }) => {
                 return self.node.admit(token, &secret).await;
@@ -297,6 +301,6 @@ impl Handler for UncertifiedMachine {
                 "it requires TLS: set --server-cert, --server-key and --server-ca-file, without --peer-plain-too"
             }
         };
-        Err(Refusal::Impossible(text.to_owned()))
+        Err(PeerRefusal::Impossible(text.to_owned()))
     }
 }

@@ -212,7 +212,7 @@ mod tests {
     use crate::consensus::connection::{Connection, Connections};
     use crate::consensus::types::from_entry;
     use crate::peers::testing::{Respond, peers_with};
-    use crate::peers::{Incoming, Refusal};
+    use crate::peers::{Incoming, PeerRefusal};
     use crate::util::limit;
 
     const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -228,7 +228,7 @@ mod tests {
             &self,
             _request: Request,
             mut incoming: Incoming<'_>,
-        ) -> Result<Response, Refusal> {
+        ) -> Result<Response, PeerRefusal> {
             self.appends.fetch_add(1, Ordering::Relaxed);
             incoming.busy(tokio::time::sleep(Duration::from_secs(3))).await;
             Ok(Response::Appended(Appended::All))

@@ -25,7 +25,7 @@ use super::engine::Consensus;
 use super::quorum;
 use super::status::Role;
 use super::timing::Jitter;
-use crate::peers::{CallError, LeaderHint, Refusal, Request, Response, is_from_expected};
+use crate::peers::{CallError, LeaderHint, PeerRefusal, Request, Response, is_from_expected};
 use crate::util::task;
 
 /// The first election timeout after a start. It is short, as there may be no leader.
@@ -204,11 +204,11 @@ impl Consensus {
                 }
                 granted
             }
-            Err(CallError::Refused { refusal: Refusal::Removed, .. }) => {
+            Err(CallError::Refused { refusal: PeerRefusal::Removed, .. }) => {
                 self.liveness.removed();
                 false
             }
-            Err(CallError::Refused { refusal: Refusal::DuplicateMember(address), .. }) => {
+            Err(CallError::Refused { refusal: PeerRefusal::DuplicateMember(address), .. }) => {
                 self.liveness.runs_elsewhere(address);
                 false
             }
@@ -248,11 +248,11 @@ impl Consensus {
     /// # Errors
     ///
     /// If it does not. The refusal names the leader, if it is known.
-    pub fn check_leads(&self) -> Result<(), Refusal> {
+    pub fn check_leads(&self) -> Result<(), PeerRefusal> {
         match self.role() {
             Role::Leader => Ok(()),
-            Role::Follower(leader) => Err(Refusal::NotLeader(self.following(leader))),
-            Role::NoLeader | Role::LeaderWithoutQuorum => Err(Refusal::NotReady),
+            Role::Follower(leader) => Err(PeerRefusal::NotLeader(self.following(leader))),
+            Role::NoLeader | Role::LeaderWithoutQuorum => Err(PeerRefusal::NotReady),
         }
     }
 }

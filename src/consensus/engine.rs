@@ -23,7 +23,7 @@ use super::types::TypeConfig;
 use super::unsynced::Unsynced;
 use crate::peers::{Peers, ProposalError};
 use crate::state::published::StateReader;
-use crate::state::recent_outcomes::CommandResult;
+use crate::state::recent_commits::Receipt;
 use crate::storage::checkpoint::CheckpointError;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -94,7 +94,7 @@ pub struct Applied {
     /// The entry that carries the commands.
     pub entry: RaftIndex,
     /// One for each command, in order.
-    pub results: Vec<CommandResult>,
+    pub receipts: Vec<Receipt>,
 }
 
 impl Consensus {
@@ -112,8 +112,8 @@ impl Consensus {
         match written {
             Ok(response) => {
                 let entry = RaftIndex(response.log_id.index);
-                let results = ticket.results(entry, 0, count).ok_or(ProposalError::Unknown)?;
-                Ok(Applied { entry, results })
+                let receipts = ticket.receipts(entry, 0, count).ok_or(ProposalError::Unknown)?;
+                Ok(Applied { entry, receipts })
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if !appended => {
                 Err(ProposalError::NotLeader)

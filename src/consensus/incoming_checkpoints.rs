@@ -25,7 +25,7 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::send_checkpoint::{PIECE_BYTES, PIECE_LIMIT};
 use super::types::SnapshotData;
-use crate::peers::{FrameError, Incoming, ProgressLimit, Refusal};
+use crate::peers::{FrameError, Incoming, PeerRefusal, ProgressLimit};
 use crate::storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore};
 use crate::storage::data_dir::DataDirError;
 use crate::storage::disk_space::DiskSpace;
@@ -117,11 +117,11 @@ pub(crate) enum ReceiveError {
 
 impl ReceiveError {
     /// Returns the response to the sender.
-    pub(crate) fn refusal(&self) -> Refusal {
+    pub(crate) fn refusal(&self) -> PeerRefusal {
         match self {
             // The leader sends it again.
-            Self::Busy | Self::Superseded => Refusal::NotReady,
-            error => Refusal::Impossible(ErrorChain(error).to_string()),
+            Self::Busy | Self::Superseded => PeerRefusal::NotReady,
+            error => PeerRefusal::Impossible(ErrorChain(error).to_string()),
         }
     }
 }
@@ -319,7 +319,7 @@ mod tests {
 
     use super::*;
     use crate::peers::testing::{Respond, peers_with};
-    use crate::peers::{CallError, Conversation, Part, Refusal, Request, Response};
+    use crate::peers::{CallError, Conversation, Part, PeerRefusal, Request, Response};
     use crate::util::limit;
 
     /// A machine that receives every checkpoint that it is offered.
@@ -343,9 +343,9 @@ mod tests {
             &self,
             request: Request,
             mut incoming: Incoming<'_>,
-        ) -> Result<Response, Refusal> {
+        ) -> Result<Response, PeerRefusal> {
             let Request::Checkpoint { vote, applied, index, event, bytes } = request else {
-                return Err(Refusal::NotReady);
+                return Err(PeerRefusal::NotReady);
             };
             let offer = CheckpointHeader { applied, index, event, bytes };
             let taken = self.checkpoints.receive(&mut incoming, vote.term, offer).await.map(drop);
@@ -369,7 +369,7 @@ mod tests {
         peers.open_stream(NodeId(2), &request, PIECE_LIMIT).await.unwrap()
     }
 
-    async fn refusal(conversation: &mut Conversation) -> Refusal {
+    async fn refusal(conversation: &mut Conversation) -> PeerRefusal {
         match conversation.next().await {
             Err(CallError::Refused { refusal, .. }) => refusal,
             other => panic!("it is not refused: {other:?}"),
@@ -386,7 +386,7 @@ mod tests {
         conversation.send_piece(b"ten bytes.").await.unwrap();
         conversation.send_piece(b"!").await.unwrap();
         let longer = "it is longer than the announced 10 bytes";
-        assert_eq!(refusal(&mut conversation).await, Refusal::Impossible(longer.to_owned()));
+        assert_eq!(refusal(&mut conversation).await, PeerRefusal::Impossible(longer.to_owned()));
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
@@ -402,7 +402,7 @@ mod tests {
         let mut conversation = offer(&receiver, 0).await;
         assert!(matches!(conversation.next().await, Ok(Part::Piece(_))));
         conversation.send_piece(b"").await.unwrap();
-        let no_room = Refusal::Impossible("not enough disk space".to_owned());
+        let no_room = PeerRefusal::Impossible("not enough disk space".to_owned());
         assert_eq!(refusal(&mut conversation).await, no_room);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
@@ -436,12 +436,12 @@ mod tests {
         let mut before = offer_in(Term(3), &receiver, 10).await;
         assert!(matches!(before.next().await, Ok(Part::Piece(_))));
         let mut same = offer_in(Term(3), &receiver, 10).await;
-        assert_eq!(refusal(&mut same).await, Refusal::NotReady);
+        assert_eq!(refusal(&mut same).await, PeerRefusal::NotReady);
         let mut earlier = offer_in(Term(2), &receiver, 10).await;
-        assert_eq!(refusal(&mut earlier).await, Refusal::NotReady);
+        assert_eq!(refusal(&mut earlier).await, PeerRefusal::NotReady);
         let mut later = offer_in(Term(4), &receiver, 10).await;
         assert!(matches!(later.next().await, Ok(Part::Piece(_))));
-        assert_eq!(refusal(&mut before).await, Refusal::NotReady);
+        assert_eq!(refusal(&mut before).await, PeerRefusal::NotReady);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "its file is gone");
     }
 
@@ -454,8 +454,8 @@ mod tests {
         let mut stalled = offer(&receiver, 10).await;
         assert!(matches!(stalled.next().await, Ok(Part::Piece(_))));
         tokio::time::sleep(2 * STALL).await;
-        assert_eq!(refusal(&mut offer(&receiver, 10).await).await, Refusal::NotReady);
-        assert_eq!(refusal(&mut stalled).await, Refusal::NotReady);
+        assert_eq!(refusal(&mut offer(&receiver, 10).await).await, PeerRefusal::NotReady);
+        assert_eq!(refusal(&mut stalled).await, PeerRefusal::NotReady);
         assert!(matches!(offer(&receiver, 10).await.next().await, Ok(Part::Piece(_))));
     }
 
@@ -467,7 +467,7 @@ mod tests {
         let mut first = offer(&receiver, 10).await;
         assert!(matches!(first.next().await, Ok(Part::Piece(_))));
         let mut second = offer(&receiver, 10).await;
-        assert_eq!(refusal(&mut second).await, Refusal::NotReady);
+        assert_eq!(refusal(&mut second).await, PeerRefusal::NotReady);
         receiver.done.notified().await;
         // The slot is free once the transfer has ended or failed.
         drop(first);

@@ -323,12 +323,8 @@ mod tests {
         assert!(follower.validate(1, 9, std::slice::from_ref(&wrong)));
         // Entries after it are compared with its time.
         assert!(follower.validate(1, 9, &[wrong, at(10, 1001 + YEAR)]));
-        follower.publisher.apply(id(9), false, |state| {
-            state.apply_entry(
-                RaftIndex(9),
-                Some(&Batch::new(LogTime((1000 + YEAR) * SECOND), vec![])),
-            )
-        });
+        let tick = Batch::new(LogTime((1000 + YEAR) * SECOND), vec![]);
+        follower.publisher.apply(id(9), Some(&tick), false);
         assert!(follower.validate(1, 9, &[at(10, 1001 + YEAR)]));
     }
 
@@ -348,9 +344,7 @@ mod tests {
         limit::begin();
         let follower = Follower::new();
         let second = LogTime(SECOND);
-        follower.publisher.apply(id(5), false, |state| {
-            state.apply_entry(RaftIndex(5), Some(&Batch::new(second, Vec::new())))
-        });
+        follower.publisher.apply(id(5), Some(&Batch::new(second, Vec::new())), false);
         let digest = follower.publisher.now().state.digest();
         let check = |entry, digest| {
             let (index, event) = (Index(0), EventNumber(0));
@@ -380,9 +374,7 @@ mod tests {
         let (applied, ()) = tokio::join!(
             follower.leader_validation.until_applied(RaftIndex(5), Duration::from_secs(500)),
             async {
-                follower
-                    .publisher
-                    .apply(id(5), false, |state| state.apply_entry(RaftIndex(5), None));
+                follower.publisher.apply(id(5), None, false);
             }
         );
         assert_eq!((applied, begun.elapsed()), ((), Duration::from_millis(500)));

@@ -26,7 +26,7 @@ use etcd_log::{Entry, LogId, LogState, Membership, NodeId, Payload, RaftIndex, T
 use tokio::sync::Mutex;
 
 use super::acknowledged::LostEntry;
-use crate::peers::{Appended, Refusal};
+use crate::peers::{Appended, PeerRefusal};
 use crate::util::rate_limit::RateLimit;
 
 /// How far a term may be ahead of the known one. A cluster in trouble has about two elections a
@@ -127,14 +127,14 @@ pub(super) fn check_response_vote(asked: Vote, answered: Vote) -> Result<(), Imp
 }
 
 /// Checks the last entry that a candidate or leader claims to have.
-pub(super) fn check_last_entry(vote: Vote, last: Option<LogId>) -> Result<(), Refusal> {
+pub(super) fn check_last_entry(vote: Vote, last: Option<LogId>) -> Result<(), PeerRefusal> {
     match last {
         Some(last) if leader_of(last) > (vote.term, vote.node) => {
             let text = format!("last entry {last} is newer than {}", vote.term);
-            Err(Refusal::Implausible(text))
+            Err(PeerRefusal::Implausible(text))
         }
         Some(last) if last.index >= NO_INDEX => {
-            Err(Refusal::Implausible(format!("last entry {last} is out of range")))
+            Err(PeerRefusal::Implausible(format!("last entry {last} is out of range")))
         }
         Some(_) | None => Ok(()),
     }
@@ -165,21 +165,26 @@ pub(super) fn check_append_response(
 
 impl LocalState {
     /// Checks the vote of another machine: a candidate's, or a leader's if `leads`.
-    pub(super) fn check_vote(&self, from: NodeId, vote: Vote, leads: bool) -> Result<(), Refusal> {
+    pub(super) fn check_vote(
+        &self,
+        from: NodeId,
+        vote: Vote,
+        leads: bool,
+    ) -> Result<(), PeerRefusal> {
         let Vote { term, node, committed } = vote;
         if node != from || node == self.me {
             let text = format!("machine {from} sent a vote of machine {node}");
-            return Err(Refusal::Implausible(text));
+            return Err(PeerRefusal::Implausible(text));
         }
         if committed != leads {
             let one = if committed { "a leader" } else { "a candidate" };
             let text = format!("machine {from} cannot send this request as {one}");
-            return Err(Refusal::Implausible(text));
+            return Err(PeerRefusal::Implausible(text));
         }
         let is_new = self.vote == Vote::default() && self.log.last.is_none();
         let ahead = if is_new { FIRST_TERMS } else { TERMS_AHEAD };
         let known = self.vote.term.max(self.log.last.map(|id| id.term).unwrap_or_default());
-        check_term(known, ahead, term).map_err(|error| Refusal::Implausible(error.to_string()))
+        check_term(known, ahead, term).map_err(|error| PeerRefusal::Implausible(error.to_string()))
     }
 
     /// Checks the offer of a checkpoint. Returns whether its entries are here already.
@@ -189,7 +194,7 @@ impl LocalState {
         from: NodeId,
         vote: Vote,
         applied: LogId,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, PeerRefusal> {
         check_last_entry(vote, Some(applied))?;
         let Some(committed) = self.committed else { return Ok(false) };
         if applied.index > committed.index {
@@ -210,7 +215,7 @@ impl LocalState {
         from: NodeId,
         found: LogId,
         here: Option<LogId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PeerRefusal> {
         let committed = self.committed.unwrap_or_default();
         match here {
             Some(here) if here != found => Err(differs(from, found, here)),
@@ -244,7 +249,7 @@ impl MessageValidator {
         &self,
         known: &LocalState,
         append: &Append<'_>,
-    ) -> Result<Option<LogId>, Refusal> {
+    ) -> Result<Option<LogId>, PeerRefusal> {
         check_order(append)?;
         if let Some(previous) =
             append.previous.filter(|id| Some(id.index) <= index(known.committed))
@@ -256,10 +261,12 @@ impl MessageValidator {
     }
 
     /// Logs a refusal if it shows a fault of the sender, at a limited rate.
-    pub(super) fn refused(&self, from: NodeId, refusal: Refusal) -> Refusal {
+    pub(super) fn refused(&self, from: NodeId, refusal: PeerRefusal) -> PeerRefusal {
         let is_fault = matches!(
             refusal,
-            Refusal::Differs { .. } | Refusal::Implausible(_) | Refusal::NotUnderstood(_)
+            PeerRefusal::Differs { .. }
+                | PeerRefusal::Implausible(_)
+                | PeerRefusal::NotUnderstood(_)
         );
         if is_fault && self.log_limit.is_due() {
             tracing::error!("refused a message of machine {from}: {refusal}");
@@ -268,7 +275,7 @@ impl MessageValidator {
     }
 
     /// Compares the entries with the local ones at the same indexes.
-    fn compare(&self, known: &LocalState, append: &Append<'_>) -> Result<(), Refusal> {
+    fn compare(&self, known: &LocalState, append: &Append<'_>) -> Result<(), PeerRefusal> {
         let mut incoming = append.entries;
         while let Some(first) = incoming.first() {
             if Some(first.id.index) > index(known.log.last) {
@@ -303,7 +310,7 @@ impl MessageValidator {
         &self,
         known: &LocalState,
         append: &Append<'_>,
-    ) -> Result<Option<LogId>, Refusal> {
+    ) -> Result<Option<LogId>, PeerRefusal> {
         let Append { from, vote, previous, entries, .. } = *append;
         check_last_entry(vote, append.committed)?;
         let Some(committed) = append.committed else { return Ok(None) };
@@ -345,22 +352,22 @@ impl MessageValidator {
 }
 
 /// Checks that the entries follow each other, and the previous one.
-fn check_order(append: &Append<'_>) -> Result<(), Refusal> {
+fn check_order(append: &Append<'_>) -> Result<(), PeerRefusal> {
     let Append { vote, previous, entries, .. } = *append;
     check_last_entry(vote, previous)?;
     let mut before = previous;
     for Entry { id, payload } in entries {
         if id.index != before.map_or(RaftIndex(0), |id| id.index.next()) {
-            return Err(Refusal::NotUnderstood("the entries have a gap".to_owned()));
+            return Err(PeerRefusal::NotUnderstood("the entries have a gap".to_owned()));
         }
         if before.is_some_and(|before| leader_of(*id) < leader_of(before)) {
             let text = format!("entry {id} follows an entry of a later term");
-            return Err(Refusal::Implausible(text));
+            return Err(PeerRefusal::Implausible(text));
         }
         if let Payload::Membership(membership) = payload
             && !is_sound(membership)
         {
-            return Err(Refusal::Implausible(format!("entry {id} has an invalid membership")));
+            return Err(PeerRefusal::Implausible(format!("entry {id} has an invalid membership")));
         }
         before = Some(*id);
     }
@@ -385,8 +392,8 @@ fn index(id: Option<LogId>) -> Option<RaftIndex> {
     id.map(|id| id.index)
 }
 
-fn differs(from: NodeId, found: LogId, here: LogId) -> Refusal {
-    Refusal::Differs { from, found, here }
+fn differs(from: NodeId, found: LogId, here: LogId) -> PeerRefusal {
+    PeerRefusal::Differs { from, found, here }
 }
 
 #[cfg(test)]

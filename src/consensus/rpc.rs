@@ -19,7 +19,7 @@ use super::types::{
     SnapshotData, TypeConfig, from_entry, from_log_id, from_vote, to_log_id, to_vote,
 };
 use super::unsynced::Synced;
-use crate::peers::{Appended, Incoming, Refusal, Response, decode_entries};
+use crate::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
 use crate::util::blocking::{LONG_BYTES, blocking};
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
@@ -41,11 +41,11 @@ impl Consensus {
         previous: Option<LogId>,
         committed: Option<LogId>,
         entries: &Bytes,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, true)?;
         // Heartbeats are small, but their responses wait for the disk as well.
         let permits = if entries.is_empty() { &self.heartbeats } else { &self.appends };
-        let permit = Arc::clone(permits).try_acquire_owned().map_err(|_| Refusal::NotReady)?;
+        let permit = Arc::clone(permits).try_acquire_owned().map_err(|_| PeerRefusal::NotReady)?;
         let entries = if entries.len() > LONG_BYTES {
             // In another thread, so that progress signals are sent meanwhile.
             let entries = Bytes::clone(entries);
@@ -53,8 +53,8 @@ impl Consensus {
         } else {
             decode_entries(entries)
         };
-        let entries =
-            entries.map_err(|what| self.validator.refused(from, Refusal::NotUnderstood(what)))?;
+        let entries = entries
+            .map_err(|what| self.validator.refused(from, PeerRefusal::NotUnderstood(what)))?;
         let append = Append { from, vote, previous, committed, entries: &entries };
         if let Some(entry) = self.leader_validation.needs_applied(committed, &entries) {
             self.apply_committed_first(&append, entry).await?;
@@ -70,7 +70,7 @@ impl Consensus {
         &self,
         append: &Append<'_>,
         entry: RaftIndex,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), PeerRefusal> {
         let Ok(permit) = Arc::clone(&self.heartbeats).try_acquire_owned() else { return Ok(()) };
         let committed = append.committed.map(|id| id.index);
         let count = append.entries.partition_point(|entry| Some(entry.id.index) <= committed);
@@ -86,14 +86,14 @@ impl Consensus {
         &self,
         append: &Append<'_>,
         permit: OwnedSemaphorePermit,
-    ) -> Result<AppendEntriesResponse<u64>, Refusal> {
+    ) -> Result<AppendEntriesResponse<u64>, PeerRefusal> {
         // Held so that nothing else is committed between the comparison and the append.
         let turn = Arc::clone(&self.validator.turn).lock_owned().await;
         let checked = self.validator.append(&self.known(), append);
         let committed = checked.map_err(|refusal| self.validator.refused(append.from, refusal))?;
         let validated =
             self.leader_validation.validate(append.vote, append.committed, append.entries);
-        validated.map_err(Refusal::Impossible)?;
+        validated.map_err(PeerRefusal::Impossible)?;
         // The leader counts as heard from once its append is valid, not when the disk has it.
         // Otherwise an invalid leader would prevent elections for ever, and a slow disk would cause
         // them.
@@ -110,7 +110,7 @@ impl Consensus {
         response
     }
 
-    fn check_vote(&self, from: NodeId, vote: Vote, leads: bool) -> Result<(), Refusal> {
+    fn check_vote(&self, from: NodeId, vote: Vote, leads: bool) -> Result<(), PeerRefusal> {
         let checked = self.known().check_vote(from, vote, leads);
         checked.map_err(|refusal| self.validator.refused(from, refusal))
     }
@@ -137,10 +137,10 @@ impl Consensus {
     /// # Errors
     ///
     /// If the leader is not valid.
-    pub fn heartbeat(&self, from: NodeId, vote: Vote) -> Result<Response, Refusal> {
+    pub fn heartbeat(&self, from: NodeId, vote: Vote) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, true)?;
         if self.leader_validation.refuses(vote, (self.log_state)().committed) {
-            return Err(Refusal::Impossible("the leader sent a suspicious entry".to_owned()));
+            return Err(PeerRefusal::Impossible("the leader sent a suspicious entry".to_owned()));
         }
         self.heard(vote);
         Ok(Response::Pulse { vote: self.known_vote() })
@@ -160,7 +160,7 @@ impl Consensus {
         from: NodeId,
         vote: Vote,
         last: Option<LogId>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, false)?;
         check_last_entry(vote, last).map_err(|refusal| self.validator.refused(from, refusal))?;
         let request = VoteRequest::new(from_vote(vote), last.map(from_log_id));
@@ -190,7 +190,7 @@ impl Consensus {
         incoming: &mut Incoming<'_>,
         vote: Vote,
         offer: CheckpointHeader,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         let CheckpointHeader { applied, index, .. } = offer;
         let from = incoming.from;
         self.check_vote(from, vote, true)?;
@@ -228,16 +228,16 @@ impl Consensus {
     }
 
     /// Validates the offer of a checkpoint. Returns whether its entries are already here.
-    fn check_offer(&self, from: NodeId, vote: Vote, applied: LogId) -> Result<bool, Refusal> {
+    fn check_offer(&self, from: NodeId, vote: Vote, applied: LogId) -> Result<bool, PeerRefusal> {
         let checked = self.known().check_offer(&self.validator, from, vote, applied);
         checked.map_err(|refusal| self.validator.refused(from, refusal))
     }
 
-    async fn install_received(&self, vote: Vote, data: SnapshotData) -> Result<Vote, Refusal> {
+    async fn install_received(&self, vote: Vote, data: SnapshotData) -> Result<Vote, PeerRefusal> {
         let applied = data.applied;
         self.incoming_checkpoints.note_format(&data).await.map_err(|error| {
             tracing::error!("cannot install a checkpoint: {}", ErrorChain(&error));
-            Refusal::Impossible(ErrorChain(&error).to_string())
+            PeerRefusal::Impossible(ErrorChain(&error).to_string())
         })?;
         let meta = data.checkpoint.as_deref().map(meta_of).unwrap_or_default();
         let snapshot = Snapshot { meta, snapshot: Box::new(data) };
@@ -298,8 +298,8 @@ impl Drop for AppendGuard {
 
 /// Runs a future to completion, even if the caller is dropped.
 async fn run_to_completion<T: Send + 'static>(
-    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-) -> Result<T, Refusal> {
+    work: impl Future<Output = Result<T, PeerRefusal>> + Send + 'static,
+) -> Result<T, PeerRefusal> {
     match task::spawn(work).await {
         Ok(done) => done,
         Err(error) => match error.try_into_panic() {
@@ -309,6 +309,6 @@ async fn run_to_completion<T: Send + 'static>(
     }
 }
 
-fn stopped(error: impl std::fmt::Display) -> Refusal {
-    Refusal::Impossible(error.to_string())
+fn stopped(error: impl std::fmt::Display) -> PeerRefusal {
+    PeerRefusal::Impossible(error.to_string())
 }

@@ -134,7 +134,7 @@ mod tests {
     use crate::consensus::connection::Connections;
     use crate::consensus::network::Network;
     use crate::peers::testing::{Respond, peers_with};
-    use crate::peers::{Incoming, Refusal};
+    use crate::peers::{Incoming, PeerRefusal};
     use crate::storage::checkpoint::CheckpointFile;
     use crate::util::limit;
 
@@ -152,7 +152,7 @@ mod tests {
             &self,
             _request: Request,
             mut incoming: Incoming<'_>,
-        ) -> Result<Response, Refusal> {
+        ) -> Result<Response, PeerRefusal> {
             match self {
                 Self::Silent => pending().await,
                 Self::SilentAfterAccepting => {

@@ -118,7 +118,7 @@ impl StateMachine {
             self.membership = (Some(id), to_membership(membership));
         }
         let EntryPayload::Normal(batch) = &entry.payload else {
-            self.publisher.apply(id, false, |state| state.apply_entry(id.index, None));
+            self.publisher.apply(id, None, false);
             return Ok(());
         };
         let (found, reads) = (batch.format(), self.reads);
@@ -136,7 +136,7 @@ impl StateMachine {
         self.uncovered_bytes += batch.size();
         // In a blocking section, so that a slow machine still responds to heartbeats.
         busy(takes_long, || {
-            self.publisher.apply_batch(id, batch, takes_long);
+            self.publisher.apply(id, Some(batch), takes_long);
         });
         Ok(())
     }

@@ -25,7 +25,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::Members;
-use crate::peers::{Refusal, Request, Response};
+use crate::peers::{PeerRefusal, Request, Response};
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -150,14 +150,18 @@ impl Members {
     /// Checks the sender of a pre-vote request, which any machine may send, and the address that it
     /// reports. Fails if the machine was removed, or another process of it runs at its known
     /// address.
-    pub(crate) async fn check_candidate(&self, from: NodeId, address: &str) -> Result<(), Refusal> {
+    pub(crate) async fn check_candidate(
+        &self,
+        from: NodeId,
+        address: &str,
+    ) -> Result<(), PeerRefusal> {
         if self.is_member(from) {
             if let Some(known) = self.known_duplicate(from, address) {
-                return Err(Refusal::DuplicateMember(known));
+                return Err(PeerRefusal::DuplicateMember(known));
             }
             self.verify_in_background(from, address);
         } else if self.confirm_leadership().await && !self.is_member(from) {
-            return Err(Refusal::Removed);
+            return Err(PeerRefusal::Removed);
         }
         Ok(())
     }

@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, LogFormat, Machine, Term};
-use etcd_projections::{Machines, Outcome, OutcomeKind};
+use etcd_projections::Machines;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
 use super::{JoinError, Members};
-use crate::node::{Proposer, Unavailable, WriteError};
+use crate::replica::{Proposer, Unavailable, WriteError};
+use crate::state::recent_commits::Receipt;
 
 /// The exclusive permission to change the members, until a deadline.
 pub(super) struct MembershipChange<'m> {
@@ -68,16 +69,16 @@ impl MembershipChange<'_> {
     }
 
     /// Proposes a command that was decided by these members.
-    pub(super) async fn propose(&self, command: Command) -> Result<Outcome, WriteError> {
+    pub(super) async fn propose(&self, command: Command) -> Result<Receipt, WriteError> {
         self.proposer.propose_in(self.term, command, self.left()).await
     }
 
     /// Writes a machine into the log, or its new addresses.
     pub(super) async fn write(&self, machine: Machine) -> Result<(), JoinError> {
         let name = Arc::clone(&machine.name);
-        match self.propose(Command::Join(machine)).await?.what {
-            OutcomeKind::Rejection(_) => Err(JoinError::Rejected(name)),
-            OutcomeKind::Event(_) | OutcomeKind::Tick => Ok(()),
+        match self.propose(Command::Join(machine)).await?.commit.result {
+            Ok(_) => Ok(()),
+            Err(_) => Err(JoinError::Rejected(name)),
         }
     }
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use etcd_log::{LogFormat, Machine, NodeId};
 
 use super::{CHANGE_LIMIT, Members};
-use crate::node::{Unavailable, WriteError};
-use crate::peers::{Refusal, Response};
+use crate::peers::{PeerRefusal, Response};
+use crate::replica::{Unavailable, WriteError};
 
 /// Why a machine may not join.
 #[derive(Debug, thiserror::Error)]
@@ -62,13 +62,13 @@ impl From<Unavailable> for JoinError {
 
 /// Returns the name that another machine has, if that is why the cluster refuses a new one. Between
 /// machines, the reason is only text.
-pub(crate) fn taken_name(refusal: &Refusal) -> Option<&str> {
-    let Refusal::Impossible(text) = refusal else { return None };
+pub(crate) fn taken_name(refusal: &PeerRefusal) -> Option<&str> {
+    let PeerRefusal::Impossible(text) = refusal else { return None };
     let rest = text.strip_prefix("another machine has the name ")?;
     rest.strip_suffix("; remove that machine first, or choose another name")
 }
 
-impl From<JoinError> for Refusal {
+impl From<JoinError> for PeerRefusal {
     fn from(error: JoinError) -> Self {
         match error {
             JoinError::Removed(_) => Self::Removed,
@@ -84,13 +84,13 @@ impl Members {
         &self,
         machine: Machine,
         reads: LogFormat,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         self.consensus.check_leads()?;
         let address = machine.peer_address();
         if self.is_running_elsewhere(machine.node, address).await {
             let text =
                 format!("machine {} already runs, at another address than {address}", machine.node);
-            return Err(Refusal::Implausible(text));
+            return Err(PeerRefusal::Implausible(text));
         }
         self.join(machine, reads).await?;
         Ok(Response::Joined { cluster: self.identity.cluster })

@@ -44,8 +44,8 @@ use futures_util::future::join_all;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use crate::consensus::{Consensus, NodeIdentity};
-use crate::node::{Barrier, Proposer, Shutdown};
 use crate::peers::{Peers, Request, Response, Status};
+use crate::replica::{Barrier, Proposer, Shutdown};
 use crate::state::published::StateReader;
 use crate::util::task;
 use admission::KnownPeers;

@@ -13,8 +13,8 @@ use etcd_log::{Command, Index, Machine, NodeId};
 use tokio::time::Instant;
 
 use super::{JoinError, Members};
-use crate::node::{Proposed, Unavailable};
-use crate::peers::{CallError, Refusal, Request};
+use crate::peers::{CallError, PeerRefusal, Request};
+use crate::replica::{Proposed, Unavailable};
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
 use crate::util::task;
@@ -140,14 +140,16 @@ impl Members {
             Err(_) => None,
         };
         Err(match refusal {
-            Some(Refusal::Removed) => JoinError::Removed(name),
-            Some(Refusal::DuplicateMember(address)) => {
+            Some(PeerRefusal::Removed) => JoinError::Removed(name),
+            Some(PeerRefusal::DuplicateMember(address)) => {
                 // Two processes would share one vote. The one that was registered first continues.
                 let why = format!("another process of this machine runs at {address}");
                 self.yield_to(address, Registration::InProgress);
                 JoinError::Refused(why)
             }
-            Some(Refusal::Impossible(why) | Refusal::Implausible(why)) => JoinError::Refused(why),
+            Some(PeerRefusal::Impossible(why) | PeerRefusal::Implausible(why)) => {
+                JoinError::Refused(why)
+            }
             // The caller tries again: writing the same address twice does no harm.
             Some(_) | None => Unavailable::NoLeader.into(),
         })

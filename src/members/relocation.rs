@@ -28,7 +28,7 @@ use etcd_log::{Machine, NodeId};
 use tokio::time::Instant;
 
 use super::{ANSWER_LIMIT, CHANGE_LIMIT, JoinError, Members};
-use crate::peers::{Refusal, Request, Response};
+use crate::peers::{PeerRefusal, Request, Response};
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -69,7 +69,7 @@ impl Members {
             match check {
                 // The log may have changed the address meanwhile.
                 Ok(()) if this.peers.address(node) == known => this.peers.learn(node, &address),
-                Err(Refusal::DuplicateMember(known)) => {
+                Err(PeerRefusal::DuplicateMember(known)) => {
                     checks.duplicates.insert(node, (address, known, Instant::now()));
                 }
                 Ok(()) | Err(_) => {}
@@ -80,7 +80,7 @@ impl Members {
 
     /// Checks that a machine is at the address that it reports, and that no other process of it is
     /// at the known one.
-    async fn check_address(&self, node: NodeId, address: &str) -> Result<(), Refusal> {
+    async fn check_address(&self, node: NodeId, address: &str) -> Result<(), PeerRefusal> {
         let known = self.peers.address(node);
         if known.as_deref() == Some(address) {
             return Ok(());
@@ -90,10 +90,10 @@ impl Members {
         match (known, before, now) {
             (_, _, None) => {
                 let text = format!("machine {node} does not respond at {address}");
-                Err(Refusal::Implausible(text))
+                Err(PeerRefusal::Implausible(text))
             }
             (Some(known), Some(before), Some(now)) if before != now => {
-                Err(Refusal::DuplicateMember(known))
+                Err(PeerRefusal::DuplicateMember(known))
             }
             (_, _, Some(_)) => Ok(()),
         }
@@ -113,10 +113,10 @@ impl Members {
         &self,
         from: NodeId,
         machine: Machine,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         if machine.node != from {
             let text = format!("machine {from} reports the address of machine {}", machine.node);
-            return Err(Refusal::Implausible(text));
+            return Err(PeerRefusal::Implausible(text));
         }
         self.consensus.check_leads()?;
         // A removed machine has to learn that it was removed, so its address is not checked.

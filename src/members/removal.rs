@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, NodeId, UserName};
-use etcd_projections::{Denied, OutcomeKind, Permission, Rejection};
+use etcd_projections::{Denied, Permission, Refusal};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 
 use super::change::MembershipChange;
 use super::{ANSWER_LIMIT, CHANGE_LIMIT, GROUP_INTERVAL, LEADER_ANSWER_LIMIT, Members};
-use crate::node::{Unavailable, WriteError, authored};
-use crate::peers::{CallError, ProposalError, Refusal, Request, Response};
+use crate::peers::{CallError, PeerRefusal, ProposalError, Request, Response};
+use crate::replica::{Unavailable, WriteError, authored};
 use crate::util::task;
 
 /// How many times a removed machine is notified.
@@ -66,7 +66,7 @@ impl From<Unavailable> for LeaveError {
     }
 }
 
-impl From<LeaveError> for Refusal {
+impl From<LeaveError> for PeerRefusal {
     fn from(error: LeaveError) -> Self {
         match error {
             LeaveError::NotFound(_) => Self::NotFound,
@@ -90,10 +90,10 @@ impl Members {
         let request = Request::Leave { name: Arc::clone(name), by };
         let asked = self.peers.ask(leader, &request, &[], limit).await;
         asked.map(drop).map_err(|error| match error {
-            CallError::Refused { refusal: Refusal::NotFound, .. } => {
+            CallError::Refused { refusal: PeerRefusal::NotFound, .. } => {
                 LeaveError::NotFound(Arc::clone(name))
             }
-            CallError::Refused { refusal: Refusal::Impossible(why), .. } => {
+            CallError::Refused { refusal: PeerRefusal::Impossible(why), .. } => {
                 LeaveError::Refused(why)
             }
             error if error.is_without_effect() => Unavailable::NoLeader.into(),
@@ -106,7 +106,7 @@ impl Members {
         &self,
         name: &Arc<str>,
         by: Option<UserName>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         self.consensus.check_leads()?;
         self.remove_as_leader(name, by, CHANGE_LIMIT).await?;
         Ok(Response::Done)
@@ -125,12 +125,12 @@ impl Members {
         access.permit(by.as_ref(), &Permission::Everything).map_err(LeaveError::Denied)?;
         let node = self.check_removable(name, &change).await?;
         let command = authored(by, Command::Leave { name: Arc::clone(name) });
-        match change.propose(command).await?.what {
-            OutcomeKind::Rejection(Rejection::Denied(denied)) => {
-                return Err(LeaveError::Denied(denied));
+        match &change.propose(command).await?.commit.result {
+            Err(Refusal::Denied(denied)) => {
+                return Err(LeaveError::Denied(denied.clone()));
             }
-            OutcomeKind::Rejection(_) => return Err(LeaveError::NotFound(Arc::clone(name))),
-            OutcomeKind::Event(_) | OutcomeKind::Tick => {}
+            Err(_) => return Err(LeaveError::NotFound(Arc::clone(name))),
+            Ok(_) => {}
         }
         let followed = async {
             while self.consensus.membership().nodes.contains_key(&node) {
@@ -189,12 +189,12 @@ impl Members {
     }
 
     /// Handles a notice that this machine was removed.
-    pub(crate) async fn answer_removal_notice(&self) -> Result<Response, Refusal> {
+    pub(crate) async fn answer_removal_notice(&self) -> Result<Response, PeerRefusal> {
         // A repeated notice is refused while the first one is checked.
         let checking = self.inner.checking_removal.try_lock();
-        let _one_at_a_time = checking.map_err(|_| Refusal::NotReady)?;
+        let _one_at_a_time = checking.map_err(|_| PeerRefusal::NotReady)?;
         if !self.was_removed().await {
-            return Err(Refusal::NotReady);
+            return Err(PeerRefusal::NotReady);
         }
         self.consensus.liveness.removed();
         Ok(Response::Done)
@@ -215,7 +215,7 @@ impl Members {
         let mut leaders = Vec::new();
         while let Some(answer) = asking.next().await {
             match answer {
-                Err(CallError::Refused { refusal: Refusal::Removed, .. }) => return true,
+                Err(CallError::Refused { refusal: PeerRefusal::Removed, .. }) => return true,
                 Ok(Response::PreVote { following: Some(leader), .. })
                     if leaders.len() < MAX_LEADERS && !leaders.contains(&leader) =>
                 {

@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::{ANSWER_LIMIT, Members};
 use crate::consensus::NodeIdentity;
-use crate::node::{Unavailable, WriteError};
-use crate::peers::{CallError, Refusal, Request, Response};
+use crate::peers::{CallError, PeerRefusal, Request, Response};
+use crate::replica::{Unavailable, WriteError};
 
 /// The interval at which a leader checks whether all members read a later format.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl Members {
         match asking.await {
             Ok(Response::LogFormat(reads)) => Some(reads),
             // Its version predates the second format.
-            Err(CallError::Refused { refusal: Refusal::NotUnderstood(_), .. }) => {
+            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => {
                 Some(LogFormat::FIRST)
             }
             Ok(_) | Err(_) => None,

@@ -9,9 +9,9 @@ use etcd_log::{EventNumber, UserName};
 use etcd_projections::{Access, Permission};
 
 use super::client::Client;
-use super::error::{ReadError, Unavailable};
 use super::login::Visitor;
 use super::reads::Freshness;
+use crate::replica::error::{ReadError, Unavailable};
 use crate::security::{LoginError, Principal, issue_session_token};
 
 /// The accounts that a client wants to read. Each user may read itself and its roles, `root` all.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use etcd_log::{Machine, TokenId};
 
 use super::Node;
-use crate::peers::{CallError, Refusal, Request, Response};
+use crate::peers::{CallError, PeerRefusal, Request, Response};
 use crate::security::is_valid_join_token;
 use crate::tls::{Authorities, CertError, ReloadableTls, SelfIssuedCertificates};
 use crate::util::blocking::blocking;
@@ -93,13 +93,13 @@ impl Node {
     /// # Errors
     ///
     /// If the token is not valid, or this machine does not issue its certificates itself.
-    pub async fn admit(&self, id: TokenId, secret: &str) -> Result<Response, Refusal> {
-        let impossible = |text: &str| Refusal::Impossible(text.to_owned());
+    pub async fn admit(&self, id: TokenId, secret: &str) -> Result<Response, PeerRefusal> {
+        let impossible = |text: &str| PeerRefusal::Impossible(text.to_owned());
         let own = self.inner.peer_auto_tls.as_ref();
         let own = own.ok_or_else(|| impossible("it does not run with --peer-auto-tls"))?;
         // Another machine may have just added or removed the token.
         let passed = self.inner.reads.barrier.pass(BARRIER_LIMIT).await;
-        passed.map_err(|_| Refusal::NotReady)?;
+        passed.map_err(|_| PeerRefusal::NotReady)?;
         if !is_valid_join_token(&self.access(), id, secret) {
             if self.inner.logins.is_warning_due() {
                 tracing::warn!("refused join token {id}: it is unknown or expired");
@@ -109,9 +109,9 @@ impl Node {
         let certificates = own.certificates.clone();
         let read =
             blocking(move || Ok((certificates.authorities()?, certificates.client_authority()?)));
-        let failed = |error: CertError| Refusal::Impossible(ErrorChain(&error).to_string());
+        let failed = |error: CertError| PeerRefusal::Impossible(ErrorChain(&error).to_string());
         let (authorities, clients) = read.await.map_err(failed)?;
-        Ok(Response::Admitted { authorities: authorities.ok_or(Refusal::NotReady)?, clients })
+        Ok(Response::Admitted { authorities: authorities.ok_or(PeerRefusal::NotReady)?, clients })
     }
 
     /// Returns the certificates of the CAs that this machine trusts. These are public.
@@ -119,12 +119,13 @@ impl Node {
     /// # Errors
     ///
     /// If it does not issue its certificates itself.
-    pub async fn known_authorities(&self) -> Result<Response, Refusal> {
+    pub async fn known_authorities(&self) -> Result<Response, PeerRefusal> {
         let text = "it does not run with --peer-auto-tls: join without --join-token";
         let own = self.inner.peer_auto_tls.as_ref();
-        let own = own.ok_or_else(|| Refusal::Impossible(text.to_owned()))?;
+        let own = own.ok_or_else(|| PeerRefusal::Impossible(text.to_owned()))?;
         let known = own.authorities().await;
-        let known = known.map_err(|error| Refusal::Impossible(ErrorChain(&error).to_string()))?;
+        let known =
+            known.map_err(|error| PeerRefusal::Impossible(ErrorChain(&error).to_string()))?;
         Ok(Response::KnownAuthorities { certificates: known.certificates() })
     }
 
@@ -148,9 +149,9 @@ impl Node {
     ///
     /// If this machine does not issue its certificates itself, cannot write them, or does not trust
     /// the new signing CA yet.
-    pub async fn adopt(&self, authorities: Authorities) -> Result<Response, Refusal> {
+    pub async fn adopt(&self, authorities: Authorities) -> Result<Response, PeerRefusal> {
         let adopted = self.adopt_own(authorities).await;
-        adopted.map_err(|error| Refusal::Impossible(ErrorChain(&error).to_string()))?;
+        adopted.map_err(|error| PeerRefusal::Impossible(ErrorChain(&error).to_string()))?;
         Ok(Response::Done)
     }
 

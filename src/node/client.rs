@@ -14,22 +14,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, LogTime, RequestId};
-use etcd_projections::{Denied, KeyTree, Outcome, Permission, Position, TreeNode};
+use etcd_projections::{Denied, KeyTree, Permission, Position, TreeNode};
 use tokio::time::Instant;
 
 use super::Node;
-use super::error::{ReadError, Unavailable, WriteError};
-use super::permit::Permit;
-use super::proposed::Proposed;
 use super::reads::Freshness;
-use super::view::View;
 use crate::past::{
     Diff, HistoryQuery, PastError, PastEvents, PointInTime, RestoreQuery, RestoreTarget, Restored,
     Start, TimelinePart, Watch,
 };
+use crate::replica::error::{ReadError, Unavailable, WriteError};
+use crate::replica::permit::Permit;
+use crate::replica::proposed::Proposed;
+use crate::replica::view::View;
 use crate::security::Principal;
 use crate::state::filter::Filter;
 use crate::state::published::{Published, StateGuard};
+use crate::state::recent_commits::Receipt;
 
 /// A client of the machine. Clones are separate handles for the same principal.
 #[derive(Clone, Debug)]
@@ -53,7 +54,7 @@ impl RestoreTarget for Client {
         self.node.inner.reads.state(Freshness::Linearizable, limit).await.map(drop)
     }
 
-    async fn propose(&self, command: Command, limit: Duration) -> Result<Outcome, WriteError> {
+    async fn propose(&self, command: Command, limit: Duration) -> Result<Receipt, WriteError> {
         self.node.propose(self.addressed(command), limit).await
     }
 }
@@ -191,7 +192,7 @@ impl Client {
         limit: Duration,
     ) -> Result<PastEvents, PastError> {
         let moments = [query.from, query.to];
-        let permitted = self.permit_at(query.wanted(), &moments, freshness, limit).await?;
+        let permitted = self.permit_at(query.permission(), &moments, freshness, limit).await?;
         let (permit, now, left) = permitted;
         self.node.inner.past.history(query, now, permit, left).await
     }

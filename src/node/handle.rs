@@ -6,28 +6,27 @@ use std::time::Duration;
 use etcd_log::{
     ClusterId, Command, IdempotentCommand, LogStorage, LogTime, Machine, NodeId, RequestId,
 };
-use etcd_projections::Outcome;
 use tokio::sync::watch as latest;
 use tokio::time::Instant;
 
 use super::assemble::NodeParts;
 use super::certificate_authority::PeerAutoTls;
-use super::error::{Unavailable, WriteError};
-use super::keep_alive::has_space;
-use super::proposed::Proposed;
-use super::proposer::{Proposer, ProposerContext};
 use super::reads::Reads;
-use super::shutdown::Shutdown;
 use crate::backup::BackupTask;
 use crate::consensus::{Consensus, Environment};
 use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
 use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
+use crate::replica::error::{Unavailable, WriteError};
+use crate::replica::keep_alive::has_space;
+use crate::replica::proposed::Proposed;
+use crate::replica::proposer::{Proposer, ProposerContext};
+use crate::replica::shutdown::Shutdown;
 use crate::security::Logins;
 use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateGuard, StateReader};
-use crate::state::recent_outcomes::CommandResult;
+use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
@@ -139,8 +138,8 @@ impl Node {
         &self,
         command: Command,
         limit: Duration,
-    ) -> Result<Outcome, WriteError> {
-        Ok(self.propose_and_note(command, limit, &Proposed::default()).await?.outcome)
+    ) -> Result<Receipt, WriteError> {
+        self.propose_and_note(command, limit, &Proposed::default()).await
     }
 
     /// As [`Self::propose`], and notes when the command was proposed.
@@ -149,7 +148,7 @@ impl Node {
         command: Command,
         limit: Duration,
         at: &Proposed,
-    ) -> Result<CommandResult, WriteError> {
+    ) -> Result<Receipt, WriteError> {
         if !has_space(&self.inner.disk, &command) {
             return Err(WriteError::DiskFull);
         }

@@ -12,11 +12,11 @@
 
 use etcd_log::{LogTime, NodeId};
 
-use super::error::Unavailable;
-use super::proposer::ProposerContext;
-use super::read_barrier::{ROUND_LIMIT, Rounds};
 use crate::consensus::Role;
-use crate::peers::{CallError, Peers, Refusal, Request, Response};
+use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
+use crate::replica::error::Unavailable;
+use crate::replica::proposer::ProposerContext;
+use crate::replica::read_barrier::{ROUND_LIMIT, Rounds};
 
 /// Reads the leader's log clock. The time is `None` if the leader does not know the request.
 pub(super) type LeaderClock = Rounds<Option<LogTime>>;
@@ -41,7 +41,7 @@ async fn round(context: ProposerContext) -> LeaderTime {
 async fn ask(peers: &Peers, leader: NodeId) -> LeaderTime {
     match peers.ask(leader, &Request::LogTime, &[], ROUND_LIMIT).await {
         Ok(Response::LogTime(time)) => Ok(Some(time)),
-        Err(CallError::Refused { refusal: Refusal::NotUnderstood(_), .. }) => Ok(None),
+        Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => Ok(None),
         Ok(_) | Err(_) => Err(Unavailable::NoLeader),
     }
 }
@@ -55,14 +55,14 @@ mod tests {
 
     /// A leader that answers every request like this.
     #[derive(Clone, Debug)]
-    struct Leader(Result<Response, Refusal>);
+    struct Leader(Result<Response, PeerRefusal>);
 
     impl Respond for Leader {
         async fn respond(
             &self,
             _request: Request,
             _incoming: Incoming<'_>,
-        ) -> Result<Response, Refusal> {
+        ) -> Result<Response, PeerRefusal> {
             self.0.clone()
         }
     }
@@ -70,11 +70,11 @@ mod tests {
     #[tokio::test]
     async fn leader_of_an_earlier_version_has_no_time() {
         limit::begin();
-        let unknown = Refusal::NotUnderstood("unknown variant `logTime`".to_owned());
+        let unknown = PeerRefusal::NotUnderstood("unknown variant `logTime`".to_owned());
         for (answer, time) in [
             (Ok(Response::LogTime(LogTime(7))), Ok(Some(LogTime(7)))),
             (Err(unknown), Ok(None)),
-            (Err(Refusal::NotLeader(None)), Err(Unavailable::NoLeader)),
+            (Err(PeerRefusal::NotLeader(None)), Err(Unavailable::NoLeader)),
         ] {
             assert_eq!(ask(&peers_with(Leader(answer)), NodeId(2)).await, time);
         }

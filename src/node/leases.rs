@@ -3,19 +3,15 @@
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogTime, Revision, Ttl};
-use etcd_projections::{
-    Denied, Lease, OutcomeKind, Permission, Rejection, State, keys_of_lease, lease, lease_count,
-    leases,
-};
+use etcd_projections::{Denied, Lease, Permission, Refusal, State};
 use tokio::time::Instant;
 
 use super::client::Client;
-use super::error::{ReadError, WriteError};
-use super::proposer::RETRY;
 use super::reads::Freshness;
-use super::transactions::{RefusedTxn, TxnError};
+use super::transactions::TxnError;
+use crate::replica::error::{ReadError, WriteError};
+use crate::replica::proposer::RETRY;
 use crate::state::log_clock::Speed;
-use crate::state::recent_outcomes::CommandResult;
 use crate::util::blocking::busy;
 
 /// With this many leases, their extensions are written together.
@@ -123,7 +119,7 @@ impl Client {
                 let ttl = self.lease_here(id).map_or(ttl, |lease| lease.ttl);
                 Ok(Some(KeptAlive { ttl, revision }))
             }
-            Err(TxnError::Refused(RefusedTxn(Rejection::LeaseNotFound(_)))) => Ok(None),
+            Err(TxnError::Refused(Refusal::LeaseNotFound(_))) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -131,11 +127,11 @@ impl Client {
     fn extension_delay(&self, id: LeaseId) -> Option<Duration> {
         let now = self.node.current();
         let tree = now.state.tree();
-        extension_delay(lease(tree, id)?, lease_count(tree), self.time(&now))
+        extension_delay(tree.leases().get(id)?, tree.leases().len(), self.time(&now))
     }
 
     fn lease_here(&self, id: LeaseId) -> Option<Lease> {
-        lease(self.node.current().state.tree(), id)
+        self.node.current().state.tree().leases().get(id)
     }
 
     async fn change_lease(
@@ -144,13 +140,7 @@ impl Client {
         change: LeaseChange,
         limit: Duration,
     ) -> Result<Revision, TxnError> {
-        let CommandResult { outcome, revision } =
-            self.submit(Command::Lease { id, change, from: None }, limit).await?;
-        match outcome.what {
-            OutcomeKind::Event(_) | OutcomeKind::Rejection(Rejection::Refreshed(_)) => Ok(revision),
-            OutcomeKind::Rejection(rejection) => Err(TxnError::Refused(RefusedTxn(rejection))),
-            OutcomeKind::Tick => Err(WriteError::Unknown.into()),
-        }
+        self.commit(Command::Lease { id, change, from: None }, limit).await
     }
 
     /// Returns a lease; `None` if it does not exist.
@@ -168,11 +158,11 @@ impl Client {
         let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
         self.require_user()?;
         let tree = now.state.tree();
-        let Some(found) = lease(tree, id) else { return Ok(None) };
+        let Some(found) = tree.leases().get(id) else { return Ok(None) };
         let mut keys = Vec::new();
         if with_keys {
             now.state.permit_lease_read(self.author(&now.state).as_ref(), id)?;
-            keys = keys_of_lease(tree, id);
+            keys = tree.leases().keys(id);
         }
         let left = Duration::from_nanos(found.deadline.0.saturating_sub(self.time(&now).0));
         // While the log clock catches up, it is faster than real time, and deadlines have a margin.
@@ -200,8 +190,8 @@ impl Client {
             }
             Ok(id)
         };
-        let is_long = is_restricted || lease_count(state.tree()) >= MANY_LEASES;
-        Ok(busy(is_long, || leases(state.tree()).map(permitted).collect::<Result<_, _>>())?)
+        let is_long = is_restricted || state.tree().leases().len() >= MANY_LEASES;
+        Ok(busy(is_long, || state.tree().leases().ids().map(permitted).collect::<Result<_, _>>())?)
     }
 }
 

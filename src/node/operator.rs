@@ -8,10 +8,10 @@ use etcd_projections::{Denied, Permission, alarms};
 
 use super::certificate_authority::RotateError;
 use super::client::Client;
-use super::error::{ReadError, Unavailable};
 use super::reads::Freshness;
 use crate::backup::{BackupError, BackupStatus, BackupUrl};
 use crate::members::MemberStatus;
+use crate::replica::error::{ReadError, Unavailable};
 use crate::security::Principal;
 use crate::util::blocking::blocking;
 

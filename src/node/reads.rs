@@ -5,12 +5,12 @@ use std::time::Duration;
 use etcd_log::{Index, LogTime};
 use tokio::time::Instant;
 
-use super::error::Unavailable;
 use super::leader_clock::{self, LeaderClock};
-use super::proposer::ProposerContext;
-use super::read_barrier::Barrier;
 use super::startup_gate::StartupGate;
-use super::view::Views;
+use crate::replica::error::Unavailable;
+use crate::replica::proposer::ProposerContext;
+use crate::replica::read_barrier::Barrier;
+use crate::replica::view::Views;
 use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateGuard, StateReader};
 use crate::util::point_in_time::PointInTime;

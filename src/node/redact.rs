@@ -5,12 +5,12 @@ use std::sync::{Arc, LazyLock};
 
 use etcd_log::{Command, KeyPath, TestAndSet};
 use etcd_projections::{
-    Change, Event, FirstAnswer, OutcomeKind, RecordedOutcome, Rejection, later,
+    Change, Commit, Event, KeyChange, RecordedResult, Refusal, Value, unknown_variant,
 };
 
 /// Returns the key whose previous value the result of a command contains.
 pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
-    match command.wanted() {
+    match command.inner() {
         Command::Set { key, .. }
         | Command::TestAndSet(TestAndSet { key, .. })
         | Command::Delete { key }
@@ -19,7 +19,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::TestAndDelete { key, .. } => Some(key),
         // There was no value, or every user who may execute the command may read it.
         Command::Create { .. }
-        // Its outcome has no values.
+        // Its response has only the values that the client may read (`transactions`).
         | Command::Txn(_)
         | Command::Compact { .. }
         | Command::Alarm { .. }
@@ -40,35 +40,29 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::As(_)
         | Command::From(_)
         | Command::By(_) => None,
-        command => later(command),
+        command => unknown_variant(command),
     }
 }
 
-/// Removes previous values from the result of a command.
-pub(super) fn redacted(what: OutcomeKind) -> OutcomeKind {
-    match what {
-        OutcomeKind::Event(event) => OutcomeKind::Event(redacted_event(&event)),
-        OutcomeKind::Rejection(rejection) => OutcomeKind::Rejection(redacted_rejection(rejection)),
-        OutcomeKind::Tick => OutcomeKind::Tick,
+/// Removes previous values from the commit of a command.
+pub(super) fn redact(commit: &mut Commit) {
+    for change in &mut commit.changes {
+        *change = KeyChange::new(redacted_event(change.event()), change.undo(), change.revisions());
+    }
+    if let Err(refusal) = &mut commit.result {
+        redact_refusal(refusal);
     }
 }
 
-fn redacted_rejection(rejection: Rejection) -> Rejection {
-    match rejection {
-        Rejection::TestFailed { expected, .. } => {
-            Rejection::TestFailed { found: nothing(), expected }
-        }
-        Rejection::Repeated(first) => {
-            let came = match first.came.clone() {
-                RecordedOutcome::Event(event) => RecordedOutcome::Event(redacted_event(&event)),
-                RecordedOutcome::Refused(rejection) => {
-                    RecordedOutcome::Refused(redacted_rejection(rejection))
-                }
-                RecordedOutcome::LetGo => RecordedOutcome::LetGo,
-            };
-            Rejection::Repeated(Arc::new(FirstAnswer { came, ..FirstAnswer::clone(&first) }))
-        }
-        rejection => rejection,
+fn redact_refusal(refusal: &mut Refusal) {
+    match refusal {
+        Refusal::TestFailed { found, .. } => *found = Value::from_encoded(nothing()),
+        Refusal::Repeated(first) => match &mut Arc::make_mut(first).result {
+            RecordedResult::Succeeded(event) => *event = redacted_event(event),
+            RecordedResult::Refused(refusal) => redact_refusal(refusal),
+            RecordedResult::Evicted => {}
+        },
+        _ => {}
     }
 }
 
@@ -81,7 +75,7 @@ pub(super) fn redacted_event(event: &Event) -> Arc<Event> {
         Change::Delete { deadline, .. } => Change::Delete { prev: nothing(), deadline },
         Change::Expire { deadline, .. } => Change::Expire { prev: nothing(), deadline },
         change @ (Change::DeleteDir | Change::Refresh { .. }) => change,
-        change => later(&change),
+        change => unknown_variant(&change),
     };
     Arc::new(Event { change, ..event.clone() })
 }
@@ -130,10 +124,11 @@ mod tests {
             assert_eq!(key_with_previous(&command), Some(&key));
             let secret = Command::Set { key: key.clone(), value: Arc::from("canary"), ttl: None };
             let mut state = State::new(10);
-            let outcomes = state.apply(&Batch::new(LogTime(1), vec![secret, command.clone()]));
-            let what = outcomes[1].what.clone();
-            assert!(format!("{what:?}").contains("canary"), "{command:?} has the previous value");
-            assert!(!format!("{:?}", redacted(what)).contains("canary"), "{command:?}");
+            let mut commit =
+                state.commit(&Batch::new(LogTime(1), vec![secret, command.clone()])).remove(1);
+            assert!(format!("{commit:?}").contains("canary"), "{command:?} has the previous value");
+            redact(&mut commit);
+            assert!(!format!("{commit:?}").contains("canary"), "{command:?}");
         }
     }
 

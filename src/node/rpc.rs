@@ -5,10 +5,10 @@ use std::time::Duration;
 use etcd_log::{Check, ClusterId, Command, LogTime, NodeId, RaftIndex};
 
 use super::handle::{Inner, Node};
-use super::keep_alive::has_space;
-use super::proposer;
 use crate::consensus::{CheckpointHeader, Role};
-use crate::peers::{Handler, Incoming, ProposalError, Refusal, Request, Response};
+use crate::peers::{Handler, Incoming, PeerRefusal, ProposalError, Request, Response};
+use crate::replica::keep_alive::has_space;
+use crate::replica::proposer;
 use crate::state::published::Published;
 
 /// From this difference on, a leader's clock that is ahead of this machine's is logged.
@@ -27,13 +27,13 @@ impl Handler for Node {
         &self,
         request: Request,
         mut incoming: Incoming<'_>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, .. } = &*self.inner;
         if let Some(name) = members.known_name(incoming.from) {
             self.inner.metrics.received(&name, incoming.bytes);
         }
         if !request.is_for_non_members() && !members.accepts_from(incoming.from) {
-            return Err(Refusal::UnknownMachine);
+            return Err(PeerRefusal::UnknownMachine);
         }
         match request {
             Request::Append { vote, previous, committed, time } => {
@@ -62,11 +62,11 @@ impl Handler for Node {
             Request::Barrier => self.pass_barrier().await,
             Request::Join { machine, log_format } => members.answer_join(machine, log_format).await,
             // Others get the same refusal before the request is parsed.
-            Request::Founding => Err(Refusal::OtherCluster(self.cluster())),
+            Request::Founding => Err(PeerRefusal::OtherCluster(self.cluster())),
             Request::KnownAuthorities => self.known_authorities().await,
             // On a peer port with TLS, these requests are answered before they get here.
             Request::Admit { .. } | Request::Authorities { .. } => {
-                Err(Refusal::Impossible("secrets are only sent over TLS".to_owned()))
+                Err(PeerRefusal::Impossible("secrets are only sent over TLS".to_owned()))
             }
             Request::Leave { name, by } => members.answer_leave(&name, by).await,
             Request::Move { machine } => members.answer_move(incoming.from, machine).await,
@@ -97,26 +97,26 @@ impl Node {
     /// Gives an answer that takes long, unless the machine shuts down.
     async fn while_open(
         &self,
-        answer: impl Future<Output = Result<Response, Refusal>>,
-    ) -> Result<Response, Refusal> {
+        answer: impl Future<Output = Result<Response, PeerRefusal>>,
+    ) -> Result<Response, PeerRefusal> {
         let mut shutdown = self.shutdown();
         tokio::select! {
             answer = answer => answer,
-            () = shutdown.begun() => Err(Refusal::NotReady),
+            () = shutdown.begun() => Err(PeerRefusal::NotReady),
         }
     }
 
-    async fn propose_for_another(&self, commands: Vec<Command>) -> Result<Response, Refusal> {
+    async fn propose_for_another(&self, commands: Vec<Command>) -> Result<Response, PeerRefusal> {
         if !commands.iter().all(|command| has_space(&self.inner.disk, command)) {
-            return Err(Refusal::Proposal(ProposalError::DiskFull));
+            return Err(PeerRefusal::Proposal(ProposalError::DiskFull));
         }
         if self.is_founding() {
-            return Err(Refusal::Proposal(ProposalError::NoMajority));
+            return Err(PeerRefusal::Proposal(ProposalError::NoMajority));
         }
         let is_for_leader = |command: &Command| {
             use Command::{ExtendLeases, Join, Leave, Skip, Sync, Upgrade};
             matches!(
-                command.wanted(),
+                command.inner(),
                 Sync { .. }
                     | Skip {}
                     | Join(_)
@@ -128,26 +128,26 @@ impl Node {
         if commands.iter().any(is_for_leader) {
             // There is a separate request for each of these, which the leader validates.
             let text = "only the leader proposes changes of the membership";
-            return Err(Refusal::Implausible(text.to_owned()));
+            return Err(PeerRefusal::Implausible(text.to_owned()));
         }
         let format = self.inner.published.format();
         if commands.iter().any(|command| command.format() > format) {
             // The sender has applied an upgrade that this machine has not.
-            return Err(Refusal::Proposal(ProposalError::NotLeader));
+            return Err(PeerRefusal::Proposal(ProposalError::NotLeader));
         }
         if proposer::is_too_large(&commands) {
-            return Err(Refusal::NotUnderstood("too many commands in one request".to_owned()));
+            return Err(PeerRefusal::NotUnderstood("too many commands in one request".to_owned()));
         }
         let placed = self.inner.proposer.propose_group(commands).await;
-        placed.map(Response::Applied).map_err(Refusal::Proposal)
+        placed.map(Response::Applied).map_err(PeerRefusal::Proposal)
     }
 
-    async fn pass_barrier(&self) -> Result<Response, Refusal> {
+    async fn pass_barrier(&self) -> Result<Response, PeerRefusal> {
         if !matches!(self.inner.consensus.role(), Role::Leader) {
-            return Err(Refusal::NotLeader(None));
+            return Err(PeerRefusal::NotLeader(None));
         }
         let passed = self.inner.reads.barrier.rounds.next().await;
-        passed.map(|upto| Response::Barrier { upto }).map_err(|_| Refusal::NotReady)
+        passed.map(|upto| Response::Barrier { upto }).map_err(|_| PeerRefusal::NotReady)
     }
 
     /// Returns the check of the state after an entry. Returns `None` if the entry is not applied

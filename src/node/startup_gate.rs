@@ -18,8 +18,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Unavailable;
-use super::read_barrier::Barrier;
 use crate::consensus::Consensus;
+use crate::replica::read_barrier::Barrier;
 use crate::util::task;
 
 /// How long a machine waits for others before it serves its state.

@@ -2,23 +2,25 @@
 //! compact.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{
     ClusterId, Command, KeyPath, KeyRange, LeaseId, NodeId, PutLease, Revision, Term, Txn, TxnStep,
 };
 use etcd_projections::{
-    Denied, KeyTree, OutcomeKind, Permission, Rejection, State, compacted, evaluate,
+    Commit, Denied, KeyChange, KeyTree, Permission, Refusal, State, Success, TxnResult, compacted,
 };
 use tokio::time::Instant;
 
 use super::client::Client;
-use super::error::{ReadError, Unavailable, WriteError};
 use super::reads::Freshness;
-use super::shutdown::Shutdown;
-use super::view::{ReadPermit, View};
-use crate::past::{PastError, RangeWatch};
+use crate::past::{CommitStream, CommitsError, PastError, RangeWatch};
+use crate::replica::error::{ReadError, Unavailable, WriteError};
+use crate::replica::shutdown::Shutdown;
+use crate::replica::view::{ReadPermit, View};
 use crate::state::published::StateGuard;
+use crate::state::recent_commits::Receipt;
 
 /// The identities that each answer of the etcd v3 API has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,15 +48,24 @@ pub struct RaftStatus {
     pub bytes: u64,
 }
 
-/// The result of a transaction.
+/// An executed transaction: all that its response is made from.
 #[derive(Clone, Debug)]
-pub struct TxnResult {
-    /// Whether its conditions held.
-    pub succeeded: bool,
+pub struct TxnReceipt {
+    /// The course that it took.
+    pub result: TxnResult,
     /// The revision after it.
     pub revision: Revision,
+    /// Its commit; `None` if it cannot write, and was not logged.
+    commit: Option<Arc<Commit>>,
     /// The keys before it, if it has a step that reads.
-    pub before: Option<KeyTree>,
+    pub keys_before: Option<Arc<KeyTree>>,
+}
+
+impl TxnReceipt {
+    /// Returns the changes that its steps made, in order.
+    pub fn changes(&self) -> impl Iterator<Item = &KeyChange> + Clone {
+        self.commit.iter().flat_map(|commit| commit.client_changes())
+    }
 }
 
 /// Why a transaction or compaction was not executed.
@@ -63,16 +74,11 @@ pub struct TxnResult {
 pub enum TxnError {
     /// It was refused, and changed nothing.
     #[error(transparent)]
-    Refused(RefusedTxn),
+    Refused(#[from] Refusal),
     /// It was not answered with an outcome.
     #[error(transparent)]
-    Write(#[from] WriteError),
+    Write(WriteError),
 }
-
-/// The reason for a refusal.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RefusedTxn(pub Rejection);
 
 impl Client {
     /// Returns the identities for an answer.
@@ -180,6 +186,21 @@ impl Client {
         Ok(self.node.inner.past.watch_range(range, directory, first, permit))
     }
 
+    /// Streams all commits after a bookmark. Only `root` may, since they contain every value.
+    ///
+    /// # Errors
+    ///
+    /// If there is no current state within `limit`, or the client is not `root`; and then if the history
+    /// ends before the bookmark.
+    pub async fn commits(
+        &self,
+        after: etcd_projections::Bookmark,
+        limit: Duration,
+    ) -> Result<Result<CommitStream, CommitsError>, ReadError> {
+        drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
+        Ok(self.node.inner.past.commits(after, self.permit(Permission::Everything)?))
+    }
+
     /// Waits for a permit for a large answer.
     ///
     /// # Errors
@@ -239,17 +260,15 @@ impl Client {
         txn: &Txn,
         reads: &[KeyRange],
         limit: Duration,
-    ) -> Result<TxnResult, TxnError> {
+    ) -> Result<TxnReceipt, TxnError> {
         let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
         let tree = now.state.tree();
         // This includes the ranges of the conditions.
         let by = self.author(&now.state);
         now.state.access().permit_command(by.as_ref(), &Command::Txn(txn.clone()))?;
         self.permit_txn(&now.state, txn, reads)?;
-        let succeeded =
-            evaluate(tree, txn).map_err(|refused| TxnError::Refused(RefusedTxn(refused)))?;
-        let revision = tree.revision();
-        Ok(TxnResult { succeeded, revision, before: Some(tree.clone()) })
+        let (result, keys_before) = (tree.evaluate(txn)?, Some(Arc::new(tree.clone())));
+        Ok(TxnReceipt { result, revision: tree.revision(), commit: None, keys_before })
     }
 
     /// Executes a transaction. The log decides whether the client may write its keys. The answer contains
@@ -263,41 +282,27 @@ impl Client {
         txn: Txn,
         reads: &[KeyRange],
         limit: Duration,
-    ) -> Result<TxnResult, TxnError> {
+    ) -> Result<TxnReceipt, TxnError> {
         self.permit_current(|state| self.permit_txn(state, &txn, reads), limit).await?;
-        let needs_keys = |step: &TxnStep| matches!(step, TxnStep::Read | TxnStep::Txn(_));
-        let ticket =
-            txn.steps().any(needs_keys).then(|| self.node.inner.published.take_txn_ticket());
-        let outcome = self.propose(Command::Txn(txn), limit).await?;
-        match outcome.what {
-            OutcomeKind::Rejection(Rejection::Executed { succeeded, revision }) => {
-                let index = outcome.position.index;
-                let before = ticket.and_then(|ticket| ticket.view(index));
-                // A right may have been withdrawn before the transaction. That is no reason to tell the
-                // client that nothing was written.
-                let permitted = reads.iter().try_for_each(|range| self.permit_range(range));
-                permitted.map_err(|_| WriteError::Unknown)?;
-                Ok(TxnResult { succeeded, revision, before })
-            }
-            OutcomeKind::Rejection(rejection) => Err(TxnError::Refused(RefusedTxn(rejection))),
-            OutcomeKind::Event(_) | OutcomeKind::Tick => {
-                unreachable!("a transaction is executed or refused")
-            }
-        }
+        let Receipt { commit, keys_before } = self.propose(Command::Txn(txn), limit).await?;
+        let Success::Txn(result) = commit.result.clone()? else {
+            unreachable!("a transaction is executed or refused")
+        };
+        // A permission may have been withdrawn before the transaction. That is no reason to tell the
+        // client that nothing was written.
+        let permitted = reads.iter().try_for_each(|range| self.permit_range(range));
+        permitted.map_err(|_| WriteError::Unknown)?;
+        Ok(TxnReceipt { result, revision: commit.revision, commit: Some(commit), keys_before })
     }
 
-    /// Makes the revisions before this one unreadable for clients of etcd v3. Returns the revision at
-    /// which that happened.
+    /// Proposes a command, and returns the revision after it.
     ///
     /// # Errors
     ///
-    /// If it is refused, or its outcome is not known within `limit`.
-    pub async fn compact(&self, revision: Revision, limit: Duration) -> Result<Revision, TxnError> {
-        let result = self.submit(Command::Compact { revision }, limit).await?;
-        match result.outcome.into_event() {
-            Ok(_) => Ok(result.revision),
-            Err(rejection) => Err(TxnError::Refused(RefusedTxn(rejection))),
-        }
+    /// If it is refused, or its result is not known within `limit`.
+    pub async fn commit(&self, command: Command, limit: Duration) -> Result<Revision, TxnError> {
+        let commit = self.propose(command, limit).await?.commit;
+        Ok(commit.result.as_ref().map(|_| commit.revision).map_err(Refusal::clone)?)
     }
 
     /// Returns the ids, names and addresses of the machines, and which of them have no vote.
@@ -334,18 +339,24 @@ fn collect_leases(txn: &Txn, leases: &mut BTreeSet<LeaseId>) {
     }
 }
 
+impl From<WriteError> for TxnError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Denied(denied) => denied.into(),
+            error => Self::Write(error),
+        }
+    }
+}
+
 impl From<ReadError> for TxnError {
     fn from(error: ReadError) -> Self {
-        match error {
-            ReadError::Unavailable(unavailable) => unavailable.into(),
-            ReadError::Denied(denied) => denied.into(),
-        }
+        WriteError::from(error).into()
     }
 }
 
 impl From<Denied> for TxnError {
     fn from(denied: Denied) -> Self {
-        Self::Refused(RefusedTxn(Rejection::Denied(denied)))
+        Self::Refused(Refusal::Denied(denied))
     }
 }
 

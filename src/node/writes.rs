@@ -10,22 +10,20 @@ use etcd_log::{
     AddressedCommand, Command, KeyPath, LogFormat, RequestId, TokenChange, TokenId, TokenOf, Ttl,
     UserName,
 };
-use etcd_projections::{
-    Denied, Event, FirstAnswer, Outcome, OutcomeKind, Permission, Rejection, State,
-};
+use etcd_projections::{Denied, Event, Permission, RequestRecord, State};
 use tokio::time::Instant;
 
 use super::client::Client;
-use super::error::{ReadError, Unavailable, WriteError};
-use super::keep_alive::keeps_alive;
-use super::permit::authored;
 use super::reads::Freshness;
-use super::redact::{key_with_previous, redacted, redacted_event};
+use super::redact::{key_with_previous, redact, redacted_event};
 use crate::members::LeaveError;
 use crate::metrics::ShedReason;
 use crate::past::PastError;
+use crate::replica::error::{ReadError, Unavailable, WriteError};
+use crate::replica::keep_alive::keeps_alive;
+use crate::replica::permit::authored;
 use crate::security::{Principal, generate_token};
-use crate::state::recent_outcomes::CommandResult;
+use crate::state::recent_commits::Receipt;
 
 impl Client {
     /// Gives a command a request id, which makes it idempotent from here on.
@@ -38,40 +36,23 @@ impl Client {
         self.node.once(id, command)
     }
 
-    /// Proposes a command. Returns its outcome once it is committed, and applied on this machine.
+    /// Proposes a command. Returns its commit once it is committed, and applied on this machine.
     /// The log decides whether the client has permission.
     ///
     /// # Errors
     ///
     /// If that takes longer than `limit`. The error tells whether the command may still be
     /// executed.
-    pub async fn propose(&self, command: Command, limit: Duration) -> Result<Outcome, WriteError> {
-        Ok(self.submit(command, limit).await?.outcome)
-    }
-
-    /// As [`Self::propose`], and also returns the revision of the command.
-    pub(crate) async fn submit(
-        &self,
-        command: Command,
-        limit: Duration,
-    ) -> Result<CommandResult, WriteError> {
+    pub async fn propose(&self, command: Command, limit: Duration) -> Result<Receipt, WriteError> {
         if !keeps_alive(&command) {
             self.admit(command.size(), limit)?;
         }
-        let by = match self.precheck(&command, limit).await {
-            Ok(by) => by,
-            Err(ReadError::Unavailable(unavailable)) => return Err(unavailable.into()),
-            Err(ReadError::Denied(denied)) => {
-                let what = OutcomeKind::Rejection(Rejection::Denied(denied));
-                let outcome = Outcome::new(self.position(), what);
-                return Ok(CommandResult { outcome, revision: self.revision() });
-            }
-        };
+        let by = self.precheck(&command, limit).await?;
         let key = key_with_previous(&command).filter(|_| by.is_some()).cloned();
         let command = self.addressed(authored(by, command));
         let mut result = self.node.propose_and_note(command, limit, &self.proposed).await?;
         if key.is_some_and(|key| !self.may_read(&key)) {
-            result.outcome.what = redacted(result.outcome.what);
+            redact(Arc::make_mut(&mut result.commit));
         }
         Ok(result)
     }
@@ -126,7 +107,7 @@ impl Client {
         of: TokenOf,
         ttl: Option<Ttl>,
         limit: Duration,
-    ) -> Result<(String, Outcome), WriteError> {
+    ) -> Result<(String, Receipt), WriteError> {
         // A join token gives access to the private key of the cluster's certificate authority.
         if of == TokenOf::Newcomer && self.principal != Principal::Owner {
             return Err(WriteError::OwnerOnly);
@@ -141,7 +122,7 @@ impl Client {
     pub fn changed_by(&self, id: &RequestId) -> Option<u32> {
         let now = self.node.current();
         let by = self.author(&now.state);
-        let first = now.state.requests().find(by.as_ref(), id, now.state.position().time)?;
+        let first = now.state.requests().get(by.as_ref(), id, now.state.position().time)?;
         Some(first.changed)
     }
 
@@ -153,7 +134,7 @@ impl Client {
     /// If the event is no longer kept, or not found within `limit`.
     pub async fn event_again(
         &self,
-        first: &FirstAnswer,
+        first: &RequestRecord,
         limit: Duration,
     ) -> Result<Option<Arc<Event>>, PastError> {
         let event = self.node.inner.past.event_of(first.index, limit).await?;

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use super::handle::Past;
 use super::serve::Oldest;
 use crate::peers::{
-    CallError, Conversation, Part, Peers, ProgressLimit, Refusal, Request, Response, split_entries,
+    CallError, Conversation, Part, PeerRefusal, Peers, ProgressLimit, Request, Response,
+    split_entries,
 };
 use crate::storage::backfill::{BackfillSource, FillHistory};
 use crate::storage::disk_space::DiskSpace;
@@ -156,7 +157,8 @@ impl Past {
                 }
                 Ok(oldest) => known.push((machine.node, oldest)),
                 Err(FetchError::Call(CallError::Refused {
-                    refusal: Refusal::NoHistory, ..
+                    refusal: PeerRefusal::NoHistory,
+                    ..
                 })) => {}
                 Err(_) => silent.push(Arc::clone(&machine.name)),
             }
@@ -262,7 +264,7 @@ mod tests {
             &self,
             _request: Request,
             mut incoming: Incoming<'_>,
-        ) -> Result<Response, Refusal> {
+        ) -> Result<Response, PeerRefusal> {
             incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
             incoming.busy(std::future::pending()).await
         }
@@ -277,7 +279,7 @@ mod tests {
             &self,
             _request: Request,
             mut incoming: Incoming<'_>,
-        ) -> Result<Response, Refusal> {
+        ) -> Result<Response, PeerRefusal> {
             incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
             incoming.send_piece(&encode_entries(&[])).await.unwrap();
             Ok(Response::Done)

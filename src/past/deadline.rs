@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::error::PastError;
-use crate::node::Unavailable;
+use crate::replica::Unavailable;
 use crate::util::blocking::blocking;
 
 /// When the time limit of a request ends.

@@ -1,10 +1,10 @@
 //! Why a request about the past failed.
 
 use etcd_log::{Index, LogTime};
-use etcd_projections::{Denied, Position, Rejection};
+use etcd_projections::{Denied, Position, Refusal};
 
 use super::PointInTime;
-use crate::node::{Unavailable, WriteError};
+use crate::replica::{Unavailable, WriteError};
 use crate::storage::events::Gap;
 
 /// Why a request about the past failed.
@@ -78,7 +78,7 @@ pub enum PastError {
     },
     /// The restore is refused in the current state.
     #[error("{0}")]
-    Refused(Rejection),
+    Refused(Refusal),
     /// No current state is available.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
@@ -89,7 +89,7 @@ pub enum PastError {
 
 impl From<Denied> for PastError {
     fn from(denied: Denied) -> Self {
-        Self::Refused(Rejection::Denied(denied))
+        Self::Refused(Refusal::Denied(denied))
     }
 }
 

@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use super::confirm::Confirmed;
 use super::gaps::{self, Gaps, MissingPart, Unfillable};
 use super::handle::Past;
-use crate::node::Shutdown;
+use crate::replica::Shutdown;
 use crate::state::replay::{Replay, ReplayError};
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointFile};
-use crate::storage::events::{EntryOutcomes, EventFiller, EventStore};
+use crate::storage::events::{EventFiller, EventStore, Record};
 use crate::util::blocking::{blocking, spawn_busy};
 use crate::util::error_chain::ErrorChain;
 
@@ -141,7 +141,7 @@ impl Past {
     }
 
     /// Returns a filter for the checkpoints from which the log can be replayed.
-    fn usable_checkpoints(&self) -> impl Fn(&CheckpointFile) -> bool + use<> {
+    pub(super) fn usable_checkpoints(&self) -> impl Fn(&CheckpointFile) -> bool + use<> {
         let (wrong, first) = (self.wrong_checkpoints.entries(), self.log.first());
         let applied = self.published.applied().map(|id| id.index);
         move |file| {
@@ -279,13 +279,12 @@ impl Past {
             };
             next = step.entry.id.index.next();
             let after = replay.state().position();
-            if before < missing.end && after > missing.start {
-                let outcomes = EntryOutcomes::from(step.outcomes).with_revisions(step.revisions);
-                let outcomes = match step.entry.batch() {
-                    Some(batch) => outcomes.of(batch, step.entry.id.node, replay.state()),
-                    None => outcomes,
-                };
-                if filler.push(before, outcomes) {
+            if let Some(batch) =
+                step.entry.batch().filter(|_| before < missing.end && after > missing.start)
+            {
+                let records =
+                    Record::of_batch(&step.commits, batch, step.entry.id.node, replay.state());
+                if filler.push(before, records) {
                     self.gaps.note_stored();
                 }
             }
@@ -301,6 +300,6 @@ impl Past {
 }
 
 /// Returns the entry after the last one applied.
-fn next_entry(applied: Option<LogId>) -> RaftIndex {
+pub(super) fn next_entry(applied: Option<LogId>) -> RaftIndex {
     applied.map_or(RaftIndex(0), |id| id.index.next())
 }

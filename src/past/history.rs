@@ -10,8 +10,8 @@ use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached};
-use crate::node::Permit;
-use crate::storage::events::{EventReader, Interest, Origin, StoredOutcome, StoredWhat};
+use crate::replica::Permit;
+use crate::storage::events::{EventReader, Interest, Origin, Record};
 use crate::util::blocking::blocking;
 
 /// The approximate size of the events to read at once.
@@ -53,7 +53,7 @@ pub struct PastEvents {
 
 impl HistoryQuery {
     /// Returns the permission that the query requires.
-    pub(crate) fn wanted(&self) -> Permission {
+    pub(crate) fn permission(&self) -> Permission {
         let key = self.key.clone();
         if self.recursive { Permission::ReadBelow(key) } else { Permission::Read(key) }
     }
@@ -231,17 +231,14 @@ impl PastEvents {
         if self.query.reverse { reached <= self.end } else { reached >= self.end }
     }
 
-    fn wanted(&self, stored: StoredOutcome) -> Option<(Arc<Event>, Origin)> {
+    fn wanted(&self, stored: Record) -> Option<(Arc<Event>, Origin)> {
         let is_within = if self.query.reverse {
             stored.position > self.end
         } else {
             stored.position <= self.end
         };
-        let event = match stored.what {
-            StoredWhat::Event(event, _) => event,
-            StoredWhat::Refreshed(refresh, _) if self.has_refreshes => refresh,
-            StoredWhat::Refreshed(..) | StoredWhat::Refused | StoredWhat::Tick => return None,
-        };
+        let event =
+            Arc::clone(stored.event().filter(|_| self.has_refreshes || stored.change().is_some())?);
         let is_wanted = is_within && (self.query.recursive || event.key == self.query.key);
         is_wanted.then_some((event, stored.origin))
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, Index, KeyPath, LogTime};
-use etcd_projections::{Change, Event, KeyTree, Position, State, TreeNode, later};
+use etcd_projections::{Change, Event, KeyTree, Position, State, TreeNode, unknown_variant};
 use proptest::prelude::*;
 use proptest::sample::Index as Any;
 use tempfile::TempDir;
@@ -19,7 +19,7 @@ use super::restore_plan::{Plan, examined, plan};
 use super::view::take_back;
 use super::{PastError, PointInTime};
 use crate::storage::events::fixtures::{self, log, prefix};
-use crate::storage::events::{EventStore, Interest};
+use crate::storage::events::{EventStore, Interest, Origin, Record};
 
 /// The states that a log led to, in order, and the event store.
 struct World {
@@ -60,9 +60,10 @@ impl World {
 
     fn apply(&mut self, time: LogTime, commands: Vec<Command>) {
         let before = self.state.position();
-        let outcomes = self.state.apply(&Batch::new(time, commands));
-        if !outcomes.is_empty() {
-            fixtures::push(&self.store, &[(before, outcomes)]);
+        let commits = self.state.commit(&Batch::new(time, commands));
+        if !commits.is_empty() {
+            let records = commits.iter().flat_map(|commit| Record::of(commit, Origin::default()));
+            fixtures::push(&self.store, &[(before, records.collect())]);
             self.states.push((self.state.position(), self.state.tree().clone()));
         }
     }
@@ -228,7 +229,7 @@ proptest! {
                 Change::Set { value, .. } => drop(held.insert(event.key.clone(), Arc::clone(value))),
                 Change::Delete { .. } | Change::Expire { .. } => drop(held.remove(&event.key)),
                 Change::DeleteDir => {}
-                change => later(change),
+                change => unknown_variant(change),
             }
         }
         prop_assert_eq!(held, values(&shown(&to.1, &key)));
@@ -305,7 +306,7 @@ proptest! {
             Err(error) => {
                 let above = world.state.tree().file_above(&key);
                 let expected = above.map(|file| {
-                    PastError::Refused(etcd_projections::Rejection::NotADirectory(file))
+                    PastError::Refused(etcd_projections::Refusal::NotADirectory(file))
                 });
                 prop_assert_eq!(Some(error), expected);
                 return Ok(());

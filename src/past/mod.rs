@@ -23,6 +23,7 @@
 
 mod backfill;
 mod cache;
+mod commits;
 mod confirm;
 mod cursor;
 mod deadline;
@@ -46,17 +47,14 @@ mod timeline;
 mod view;
 mod watch;
 
+pub use commits::{CommitStream, CommitsError};
 pub use cursor::{Cursor, WatchError};
 pub use error::PastError;
 pub use handle::{Past, PastOptions};
 pub use history::{HistoryQuery, PastEvents};
 pub use moment::PointInTime;
 pub use net::{Diff, NetChange};
-pub use range_watch::{RangeChange, RangeWatch};
+pub use range_watch::RangeWatch;
 pub use restore::{RestoreQuery, RestoreTarget, Restored, TtlPolicy};
 pub use timeline::TimelinePart;
 pub use watch::{Seen, Start, Watch};
-
-/// The former name of [`TtlPolicy`].
-#[deprecated(note = "use `TtlPolicy`")]
-pub type LivesOn = TtlPolicy;

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{KeyPath, LogId, LogTime};
-use etcd_projections::{Change, Event, Position, later};
+use etcd_projections::{Change, Event, Position, unknown_variant};
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached};
-use crate::node::ReadPermit;
-use crate::storage::events::{EventStore, Interest, StoredWhat};
+use crate::replica::ReadPermit;
+use crate::storage::events::{EventStore, Interest};
 
 /// The approximate size of the events to read at once.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -133,7 +133,7 @@ pub(super) fn touched(
         deadline.check()?;
         let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
         for stored in chunk.stored.iter().take_while(|stored| stored.position <= to) {
-            if let StoredWhat::Event(event, _) | StoredWhat::Refreshed(event, _) = &stored.what {
+            if let Some(event) = stored.event() {
                 note(&mut changes, &mut bytes, event);
             }
         }
@@ -164,7 +164,7 @@ fn note(changes: &mut Touched, bytes: &mut usize, event: &Event) {
             }
             return;
         }
-        change => later(change),
+        change => unknown_variant(change),
     };
     let known = changes.entry(event.key.clone()).or_default();
     if let Some((_, last)) = known {
@@ -183,7 +183,7 @@ fn length(value: Option<&Arc<str>>) -> usize {
 #[cfg(test)]
 mod tests {
     use etcd_log::{Batch, Command, LogTime};
-    use etcd_projections::{OutcomeKind, State};
+    use etcd_projections::State;
 
     use super::*;
 
@@ -195,10 +195,8 @@ mod tests {
         let mut noted = |length: usize| {
             let value = "v".repeat(length).into();
             let set = Command::Set { key: key.clone(), value, ttl: None };
-            for outcome in state.apply(&Batch::new(LogTime(1), vec![set])) {
-                if let OutcomeKind::Event(event) = outcome.what {
-                    note(&mut changes, &mut bytes, &event);
-                }
+            for event in state.commit(&Batch::new(LogTime(1), vec![set]))[0].events() {
+                note(&mut changes, &mut bytes, event);
             }
             bytes
         };

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath};
-use etcd_projections::{Event, EventRevisions, Position};
+use etcd_projections::{Event, KeyChange, Position};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -25,12 +25,15 @@ use super::cursor::{Cursor, WatchError};
 use super::gaps::Unfillable;
 use super::handle::Past;
 use super::throttle::Throttle;
-use crate::storage::events::{EventStore, Interest, StoredWhat};
+use crate::storage::events::{EventStore, Interest, RecordKind};
 use crate::util::blocking::blocking;
 use crate::util::task;
 
 /// The limit of parts that are read from the store at the same time.
 const READERS: usize = 32;
+
+/// The limit of streams of commits that replay the log at the same time.
+const REPLAYS: usize = 2;
 
 /// The approximate size of the events to read at once: at least a block, which would otherwise be
 /// decoded again for the next part.
@@ -66,6 +69,8 @@ const ELSEWHERE_LIMIT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct ReadLimits {
     readers: Semaphore,
+    /// The permits for replays of the log, each of which needs a state of its own.
+    pub(super) replays: Semaphore,
     throttle: Throttle,
     /// The size of the events that were read for watches, and not returned yet.
     waiting_bytes: Arc<AtomicUsize>,
@@ -74,7 +79,12 @@ pub(super) struct ReadLimits {
 impl Default for ReadLimits {
     fn default() -> Self {
         let (throttle, waiting_bytes) = (Throttle::default(), Arc::default());
-        Self { readers: Semaphore::new(READERS), throttle, waiting_bytes }
+        Self {
+            readers: Semaphore::new(READERS),
+            replays: Semaphore::new(REPLAYS),
+            throttle,
+            waiting_bytes,
+        }
     }
 }
 
@@ -102,22 +112,20 @@ impl ReadLimits {
     }
 }
 
-/// An event, and the revisions around it, for a watch that wants them. Boxed, as most do not.
-pub(super) type WithRevisions = (Arc<Event>, Option<Box<EventRevisions>>);
-
-/// Consecutive events below a prefix.
+/// Consecutive events below a prefix: as the v1 API has them, or as complete changes.
 #[derive(Debug)]
 pub(super) struct Part {
-    pub(super) events: Vec<WithRevisions>,
+    pub(super) events: Vec<Arc<Event>>,
+    pub(super) changes: Vec<KeyChange>,
     /// The position up to which there are no others. Index and time are 0 if they are not known.
     pub(super) reached: Position,
     _size: WaitingBytes,
 }
 
 impl Part {
-    pub(super) fn new(events: Vec<WithRevisions>, reached: Position, limits: &ReadLimits) -> Self {
-        let bytes = events.iter().map(|(event, _)| event.size()).sum();
-        Self { events, reached, _size: limits.count(bytes) }
+    pub(super) fn new(events: Vec<Arc<Event>>, reached: Position, limits: &ReadLimits) -> Self {
+        let bytes = events.iter().map(|event| event.size()).sum();
+        Self { events, changes: Vec::new(), reached, _size: limits.count(bytes) }
     }
 }
 
@@ -129,10 +137,6 @@ pub(super) struct WaitingBytes {
 }
 
 impl WaitingBytes {
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Counts further events.
     pub(super) fn add(&mut self, bytes: usize) {
         self.total.fetch_add(bytes, Ordering::Relaxed);
@@ -179,7 +183,7 @@ pub(super) struct EventSource {
     free_at: Option<Instant>,
     /// Whether refreshes are wanted too. Only this machine's own store has them.
     has_refreshes: bool,
-    /// Whether the revisions are wanted too. Only this machine's own store has them.
+    /// Whether complete changes are wanted instead of events. Only this machine's own store has them.
     has_revisions: bool,
 }
 
@@ -196,8 +200,8 @@ impl EventSource {
         }
     }
 
-    /// Also returns the revisions around each event.
-    pub(super) fn with_revisions(self) -> Self {
+    /// Returns complete changes instead of events.
+    pub(super) fn of_changes(self) -> Self {
         Self { has_revisions: true, ..self }
     }
 
@@ -278,15 +282,18 @@ impl EventSource {
         // The store has events shortly before the state that they lead to is published.
         let has_come = past.published.wait_for(|now| now.state.position() >= chunk.reached);
         drop(has_come.await?);
-        let (has_refreshes, has_revisions) = (self.has_refreshes, self.has_revisions);
-        let events = chunk.stored.into_iter().filter_map(|stored| match stored.what {
-            StoredWhat::Event(event, _) => {
-                Some((event, has_revisions.then(|| Box::new(stored.revisions))))
+        let (mut events, mut changes) = (Vec::new(), Vec::new());
+        for record in chunk.stored {
+            match record.kind {
+                RecordKind::Change(change) if self.has_revisions => changes.push(change),
+                RecordKind::Change(change) => events.push(Arc::clone(change.event())),
+                RecordKind::Refresh(it) if self.has_refreshes => {
+                    events.push(Arc::clone(it.event()))
+                }
+                RecordKind::Refresh(_) | RecordKind::Command | RecordKind::Tick => {}
             }
-            StoredWhat::Refreshed(refresh, _) => has_refreshes.then_some((refresh, None)),
-            StoredWhat::Refused | StoredWhat::Tick => None,
-        });
-        Some(Part::new(events.collect(), chunk.reached, &past.limits))
+        }
+        Some(Part { changes, ..Part::new(events, chunk.reached, &past.limits) })
     }
 }
 

@@ -11,7 +11,7 @@ use super::cursor::{Cursor, WatchError};
 use super::handle::Past;
 use super::old_events::Part;
 use crate::peers::{
-    CallError, Conversation, HistoryRequest, Part as AnswerPart, Peers, ProgressLimit, Refusal,
+    CallError, Conversation, HistoryRequest, Part as AnswerPart, PeerRefusal, Peers, ProgressLimit,
     Request, Response,
 };
 use crate::state::published::StateReader;
@@ -104,8 +104,7 @@ impl Past {
                 match self.others.read(&request).await {
                     Ok(Some((events, event))) => {
                         let reached = Position { event, ..Position::default() };
-                        let events = events.into_iter().map(|event| (event, None));
-                        return Ok(Part::new(events.collect(), reached, &self.limits));
+                        return Ok(Part::new(events, reached, &self.limits));
                     }
                     // This machine's own log may go back further than theirs.
                     Err(oldest) if self.events.is_none() || self.log.missing().is_some() => {
@@ -164,7 +163,7 @@ impl OtherMachines {
                     return Ok(Some(part));
                 }
                 Err(EventsError::Call(CallError::Refused {
-                    refusal: Refusal::NoLongerKept { oldest: is },
+                    refusal: PeerRefusal::NoLongerKept { oldest: is },
                     ..
                 })) => oldest = Some(oldest.unwrap_or(is).min(is)),
                 Err(error) => {
@@ -301,10 +300,10 @@ mod tests {
             &self,
             _request: Request,
             mut incoming: Incoming<'_>,
-        ) -> Result<Response, Refusal> {
+        ) -> Result<Response, PeerRefusal> {
             for event in &self.events {
                 let text = serde_json::to_vec(event).unwrap();
-                incoming.send_piece(&text).await.map_err(|_| Refusal::NotReady)?;
+                incoming.send_piece(&text).await.map_err(|_| PeerRefusal::NotReady)?;
             }
             match self.reached {
                 Some(reached) => Ok(Response::History { reached }),

@@ -1,40 +1,32 @@
-//! Watches of a range of keys, as clients of etcd v3 see them: the changes in order, each with its
-//! revisions, and all changes of a revision together.
+//! Watches of a range of keys, as clients of etcd v3 see them: the changes in order, and all changes of
+//! a commit together, since they have one revision.
+//!
+//! ```text
+//! ring, which ends with a commit ──────┬─▶ changes that were read ─▶ those of complete commits
+//! event store, read in parts that may  │
+//! end within one ──────────────────────┘
+//! ```
 
-use std::future::{Future, ready};
-use std::sync::Arc;
+use std::pin::pin;
 use std::time::Duration;
 
 use etcd_log::{EventNumber, KeyPath, KeyRange, Revision};
-use etcd_projections::{Change, Event, EventRevisions, is_reserved};
-use tokio::time::{Instant, timeout_at};
+use etcd_projections::{EventRevisions, KeyChange, Skipped};
 
 use super::cursor::{Cursor, WatchError};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
-use super::old_events::{WaitingBytes, WithRevisions};
-use super::watch::{Start, Watch};
-use crate::node::Permit;
+use super::old_events::{EventSource, OldEvents, WaitingBytes};
+use crate::replica::Permit;
 use crate::state::filter::Filter;
+use crate::state::watch_hub::Listener;
 
-/// The number of changes after which no further revision is added to those that are returned together.
+/// The number of changes after which no further commit is added to those that are returned together.
 const MANY_CHANGES: usize = 1000;
-
-/// How long to look for further changes to return together.
-const GATHERING: Duration = Duration::from_secs(1);
 
 /// How long to look for the first revision before looking again.
 const LIMIT: Duration = Duration::from_mins(1);
-
-/// A change of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RangeChange {
-    /// The event.
-    pub event: Arc<Event>,
-    /// The revisions around it.
-    pub revisions: EventRevisions,
-}
 
 /// A watch of a range.
 #[derive(Debug)]
@@ -44,20 +36,23 @@ pub struct RangeWatch {
     /// A directory that contains the range.
     directory: KeyPath,
     permit: Permit,
+    listener: Listener,
     /// The first revision of interest.
     first: Revision,
-    /// `None` until the event of the first revision is found.
-    watch: Option<Watch>,
-    /// The changes to return next.
-    gathered: Vec<RangeChange>,
-    /// Their size, which counts until the changes after them are wanted.
+    /// The next event to read; `None` until that of the first revision is found.
+    cursor: Option<EventNumber>,
+    /// Where the watch reads while it is behind the ring.
+    old_events: Option<Box<OldEvents>>,
+    /// The changes that were read, and not returned yet.
+    read: Vec<KeyChange>,
+    /// Whether the commit of the last of them may have further ones.
+    is_incomplete: bool,
+    /// Their size, and that of the returned ones until the next are wanted.
     size: WaitingBytes,
-    /// The change after those.
-    next: Option<RangeChange>,
     /// The revision up to which there are no further changes.
     reached: Revision,
-    /// The last revision that was returned.
-    last: Revision,
+    /// Whether the last commit that was returned continues.
+    continues: bool,
 }
 
 impl Past {
@@ -69,29 +64,27 @@ impl Past {
         first: Option<Revision>,
         permit: Permit,
     ) -> (RangeWatch, Revision) {
+        let listener = self.published.listen(&Filter::below(directory.clone()));
         let (revision, last) = {
             let now = self.published.now();
             (now.state.tree().revision(), now.state.position().event)
         };
         let first = first.unwrap_or(revision.next());
-        let past = self.clone();
-        let (gathered, size, next) = (Vec::new(), self.limits.count(0), None);
-        let mut watch = RangeWatch {
-            past,
+        let watch = RangeWatch {
+            past: self.clone(),
             range,
             directory,
             permit,
+            listener,
             first,
-            watch: None,
-            gathered,
-            size,
-            next,
+            cursor: (first > revision).then(|| last.next()),
+            old_events: None,
+            read: Vec::new(),
+            is_incomplete: false,
+            size: self.limits.count(0),
             reached: Revision(0),
-            last: Revision(0),
+            continues: false,
         };
-        if first > revision {
-            watch.begin_after(last);
-        }
         (watch, revision)
     }
 }
@@ -110,10 +103,7 @@ impl RangeWatch {
     /// Returns whether further changes of the last returned revision follow, because they are too large
     /// together.
     pub fn continues_revision(&self) -> bool {
-        self.next.as_ref().is_some_and(|next| {
-            let revision = next.revisions.revision;
-            self.last == revision && revision != EventRevisions::default().revision
-        })
+        self.continues
     }
 
     /// Waits for changes, and returns them with all others of their revisions. If `end` completes
@@ -121,79 +111,122 @@ impl RangeWatch {
     ///
     /// # Errors
     ///
-    /// As [`Watch::next`].
-    ///
-    /// # Panics
-    ///
-    /// Never.
+    /// As [`Watch::next`](super::Watch::next).
     pub async fn next(
         &mut self,
         end: impl Future<Output = ()>,
-    ) -> Result<Option<Vec<RangeChange>>, WatchError> {
-        if self.watch.is_none() {
-            let last = last_before(&self.past, self.first).await?;
-            self.begin_after(last);
-        }
-        let watch = self.watch.as_mut().expect("it has begun");
-        if self.gathered.is_empty() {
-            self.size = self.past.limits.count(0);
-        }
-        let many_bytes = self.past.limits.most_bytes();
-        if self.next.is_none() && self.gathered.is_empty() {
-            let (past, mut revision) = (&self.past, Revision(0));
-            let end = async {
-                end.await;
-                revision = past.published.now().state.tree().revision();
-            };
-            let Some(found) = watch.next_within(end).await? else {
-                self.reached = revision;
-                return Ok(None);
-            };
-            self.next = Some(found.into());
-        }
-        let until = Instant::now() + GATHERING;
+    ) -> Result<Option<Vec<KeyChange>>, WatchError> {
+        self.size = self.past.limits.count(self.read.iter().map(|it| it.event().size()).sum());
+        let (mut end, mut has_ended) = (pin!(end), false);
+        let mut shutdown = self.past.shutdown.clone();
         loop {
-            let found = match self.next.take() {
-                Some(found) => found,
-                None => match timeout_at(until, watch.next_within(ready(()))).await {
-                    Ok(found) => match found? {
-                        Some(found) => found.into(),
-                        None => break,
-                    },
-                    // Matching events may be rare, or wait for a gap to be filled.
-                    Err(_)
-                        if self.gathered.last().is_some_and(|last| watch.is_past(&last.event)) =>
-                    {
-                        break;
-                    }
-                    Err(_) => match watch.next_within(ready(())).await? {
-                        Some(found) => found.into(),
-                        None => break,
-                    },
+            if shutdown.has_begun() {
+                return Err(WatchError::Shutdown);
+            }
+            if let Some(changes) = self.take() {
+                self.permit.check(&self.past.published)?;
+                return Ok(Some(changes));
+            }
+            let signal = self.listener.signal();
+            let mut notified = pin!(signal.notified());
+            // Changes published from here on are not missed.
+            notified.as_mut().enable();
+            match self.read_ring() {
+                None => tokio::select! {
+                    // Boxed: few watches are behind, and otherwise the future of each would be larger.
+                    read = Box::pin(self.read_store()) => read?,
+                    () = shutdown.begun() => {}
                 },
-            };
-            if found.revisions.revision < self.first {
-                continue;
+                Some(_) if !self.read.is_empty() => {}
+                Some(revision) if has_ended => {
+                    self.reached = revision;
+                    return Ok(None);
+                }
+                Some(_) => tokio::select! {
+                    () = notified => {}
+                    () = end.as_mut() => has_ended = true,
+                    () = shutdown.begun() => {}
+                },
             }
-            let (bytes, count) = (self.size.bytes(), self.gathered.len());
-            let is_many = count >= MANY_CHANGES || bytes >= many_bytes;
-            let ends_revision = self.gathered.last().is_some_and(|last| is_after(&found, last));
-            if (is_many && ends_revision) || bytes >= self.past.limits.revision_bytes() {
-                self.next = Some(found);
-                break;
-            }
-            self.size.add(found.event.size());
-            self.gathered.push(found);
         }
-        self.last = self.gathered.last().map_or(self.last, |last| last.revisions.revision);
-        Ok(Some(std::mem::take(&mut self.gathered)))
     }
 
-    fn begin_after(&mut self, last: EventNumber) {
-        let filter = Filter::below(self.directory.clone());
-        let watch = self.past.watch(filter, Start::After(last), self.permit.clone());
-        self.watch = Some(watch.of_range(self.range.clone()));
+    /// Takes the changes of complete commits, until they are many, or a part of a commit that is too
+    /// large. Returns `None` if there are none.
+    fn take(&mut self) -> Option<Vec<KeyChange>> {
+        let limits = &self.past.limits;
+        let (mut complete, mut bytes) = (0, 0);
+        self.continues = false;
+        for (at, change) in self.read.iter().enumerate() {
+            bytes += change.event().size();
+            let next = self.read.get(at + 1);
+            if next.map_or(!self.is_incomplete, |next| !is_same_commit(change, next)) {
+                complete = at + 1;
+                if complete >= MANY_CHANGES || bytes >= limits.most_bytes() {
+                    break;
+                }
+            } else if next.is_some() && bytes >= limits.revision_bytes() {
+                if complete == 0 {
+                    (complete, self.continues) = (at + 1, true);
+                }
+                break;
+            }
+        }
+        (complete > 0).then(|| {
+            let rest = self.read.split_off(complete);
+            std::mem::replace(&mut self.read, rest)
+        })
     }
+
+    /// Reads the ring to its end, and returns the revision there; `None` if it does not reach back far
+    /// enough. The changes share their memory with it.
+    fn read_ring(&mut self) -> Option<Revision> {
+        // First: it is at most one more than the last event of the state.
+        let next = self.listener.next_from(self.cursor?);
+        let now = self.past.published.now();
+        for change in now.state.ring().changes_since(next)? {
+            self.add(change);
+        }
+        self.cursor = Some(now.state.position().event.next());
+        (self.old_events, self.is_incomplete) = (None, false);
+        Some(now.state.tree().revision())
+    }
+
+    /// Reads the next part from the event store, or finds the first event.
+    async fn read_store(&mut self) -> Result<(), WatchError> {
+        let Some(cursor) = self.cursor.map(Cursor::Number) else {
+            self.cursor = Some(last_before(&self.past, self.first).await?.next());
+            return Ok(());
+        };
+        // The ring begins after skipped numbers, so each watch from before them gets here.
+        cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
+        let old_events = self.old_events.get_or_insert_with(|| {
+            let source =
+                EventSource::new(self.past.clone(), self.directory.clone(), etcd_log::Index(0));
+            Box::new(OldEvents::new(source.of_changes()))
+        });
+        let part = old_events.next(cursor).await?;
+        part.changes.iter().for_each(|change| self.add(change));
+        self.cursor = Some(part.reached.event.next());
+        let last = self.read.last().map(|last| (last.event().index, last.event().time));
+        self.is_incomplete = last == Some((part.reached.index, part.reached.time));
+        Ok(())
+    }
+
+    fn add(&mut self, change: &KeyChange) {
+        let event = change.event();
+        if self.range.holds(&event.key) && !change.is_internal() && change.revision() >= self.first
+        {
+            self.size.add(event.size());
+            self.read.push(change.clone());
+        }
+    }
+}
+
+/// Returns whether two changes must be returned together. All changes from before log format 7 have the
+/// first revision, and are returned one by one.
+fn is_same_commit(one: &KeyChange, next: &KeyChange) -> bool {
+    one.revision() == next.revision() && one.revision() != EventRevisions::default().revision
 }
 
 /// Returns the last event before a revision.
@@ -221,24 +254,4 @@ async fn last_before(past: &Past, first: Revision) -> Result<EventNumber, WatchE
             Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
         }
     }
-}
-
-impl From<WithRevisions> for RangeChange {
-    fn from((event, revisions): WithRevisions) -> Self {
-        Self { event, revisions: revisions.map(|revisions| *revisions).unwrap_or_default() }
-    }
-}
-
-/// Returns whether a change is not part of the revision of the one before it.
-fn is_after(next: &RangeChange, last: &RangeChange) -> bool {
-    // All changes from before log format 7 have the revision 1.
-    last.revisions.revision != next.revisions.revision
-        || next.revisions.revision == EventRevisions::default().revision
-}
-
-/// Returns whether clients of etcd v3 see an event as a change of a key in a range.
-pub(super) fn wants(range: &KeyRange, event: &Event) -> bool {
-    matches!(event.change, Change::Set { .. } | Change::Delete { .. } | Change::Expire { .. })
-        && range.holds(&event.key)
-        && !is_reserved(&event.key)
 }

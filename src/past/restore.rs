@@ -30,7 +30,7 @@ use etcd_log::{
     Command, IdempotentCommand, Index, KeyPath, LogId, LogTime, RequestHash, RequestId, Restore,
     UserName,
 };
-use etcd_projections::{FirstAnswer, Outcome, OutcomeKind, Position, Rejection, is_reserved};
+use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
 use serde::{Deserialize, Serialize};
 
 use super::deadline::Deadline;
@@ -39,8 +39,9 @@ use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached};
 use super::net::{Diff, touched};
 use super::restore_plan::{Plan, examined, plan};
-use crate::node::{Unavailable, View, WriteError, authored, concerns};
-use crate::storage::events::{EventStore, Interest, StoredOutcome, StoredWhat};
+use crate::replica::{Unavailable, View, WriteError, authored, concerns};
+use crate::state::recent_commits::Receipt;
+use crate::storage::events::{EventStore, Interest, Record};
 
 /// The approximate size of the events to read at once.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -88,8 +89,8 @@ pub struct Restored {
 }
 
 impl Restored {
-    fn again(first: &FirstAnswer) -> Self {
-        let (at, index) = (first.requested.at.unwrap_or_default(), Some(first.index));
+    fn again(first: &RequestRecord) -> Self {
+        let (at, index) = (first.request.at.unwrap_or_default(), Some(first.index));
         let changed = usize::try_from(first.changed).unwrap_or(usize::MAX);
         Self { at, changed, index, is_repeated: true }
     }
@@ -151,7 +152,7 @@ pub trait RestoreTarget {
         &self,
         command: Command,
         limit: Duration,
-    ) -> impl Future<Output = Result<Outcome, WriteError>> + Send;
+    ) -> impl Future<Output = Result<Receipt, WriteError>> + Send;
 }
 
 /// A restore that was computed for a state.
@@ -230,22 +231,21 @@ impl Past {
                 continue;
             }
             let command = authored(by.clone(), command_of(command, once.as_ref()));
-            let Outcome { position, what, .. } = target.propose(command, deadline.left()).await?;
-            let index = Some(position.index);
-            match what {
-                OutcomeKind::Event(_) => {
+            let commit = target.propose(command, deadline.left()).await?.commit;
+            let index = Some(commit.position.index);
+            match &commit.result {
+                Ok(_) => {
                     let changed = self.changed(once.as_ref()).unwrap_or(changed);
                     return Ok(Restored { at, changed, index, is_repeated: false });
                 }
-                OutcomeKind::Rejection(Rejection::Repeated(first)) => {
-                    return Ok(Restored::again(&first));
+                Err(Refusal::Repeated(first)) => {
+                    return Ok(Restored::again(first));
                 }
-                OutcomeKind::Rejection(Rejection::Overtaken { .. }) if tried < TRIES => {}
-                OutcomeKind::Rejection(Rejection::NothingToDo) => {
+                Err(Refusal::Overtaken { .. }) if tried < TRIES => {}
+                Err(Refusal::NothingToDo) => {
                     return Ok(Restored { at, changed: 0, index, is_repeated: false });
                 }
-                OutcomeKind::Rejection(rejection) => return Err(PastError::Refused(rejection)),
-                OutcomeKind::Tick => unreachable!("a command makes an event, or is refused"),
+                Err(refusal) => return Err(PastError::Refused(refusal.clone())),
             }
         }
     }
@@ -254,10 +254,10 @@ impl Past {
     fn done_before(&self, once: &Once) -> Result<Option<Restored>, PastError> {
         let Once { id, hash, by, .. } = once;
         let now = self.published.now();
-        match now.state.requests().find(by.as_ref(), id, now.state.position().time) {
+        match now.state.requests().get(by.as_ref(), id, now.state.position().time) {
             None => Ok(None),
-            Some(first) if first.requested.hash == *hash => Ok(Some(Restored::again(first))),
-            Some(_) => Err(PastError::Refused(Rejection::RequestIdUsed)),
+            Some(first) if first.request.hash == *hash => Ok(Some(Restored::again(first))),
+            Some(_) => Err(PastError::Refused(Refusal::RequestIdUsed)),
         }
     }
 
@@ -266,7 +266,7 @@ impl Past {
     fn changed(&self, once: Option<&Once>) -> Option<usize> {
         let now = self.published.now();
         let Once { id, by, .. } = once?;
-        let first = now.state.requests().find(by.as_ref(), id, now.state.position().time)?;
+        let first = now.state.requests().get(by.as_ref(), id, now.state.position().time)?;
         Some(Restored::again(first).changed)
     }
 
@@ -376,10 +376,8 @@ pub(super) fn is_untouched(
         deadline.check()?;
         let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
         let since = chunk.stored.iter().take_while(|stored| stored.position <= newest);
-        let touches = |stored: &StoredOutcome| match &stored.what {
-            StoredWhat::Event(event, _) => concerns(&event.key, key),
-            StoredWhat::Refreshed(..) | StoredWhat::Refused | StoredWhat::Tick => false,
-        };
+        let touches =
+            |stored: &Record| stored.change().is_some_and(|it| concerns(&it.event().key, key));
         if since.into_iter().any(touches) {
             return Ok(false);
         }
@@ -409,7 +407,7 @@ fn check_unchanged(
             if stored.position.index <= index {
                 return Ok(());
             }
-            if let StoredWhat::Event(event, _) = &stored.what
+            if let Some(event) = stored.change().map(etcd_projections::KeyChange::event)
                 && !is_reserved(&event.key)
             {
                 return Err(PastError::Changed { key: event.key.to_string(), index: event.index });

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use etcd_log::{Command, KeyPath, LogTime, Restore, RestoreChange, Ttl};
-use etcd_projections::{KeyTree, Position, Rejection, TreeNode, is_reserved};
+use etcd_projections::{KeyTree, Position, Refusal, TreeNode, is_reserved};
 
 use super::error::PastError;
 use super::net::{NetChange, Touched};
@@ -39,7 +39,7 @@ pub(super) fn plan(
     if let Some(above) = now.file_above(&query.key).filter(blocks)
         && targets.iter().any(comes_back)
     {
-        return Err(PastError::Refused(Rejection::NotADirectory(above)));
+        return Err(PastError::Refused(Refusal::NotADirectory(above)));
     }
     let changes = planner.changes(&keys, &targets, &query.key);
     let key = if query.key.is_top() { KeyPath::root() } else { query.key.clone() };
@@ -51,15 +51,15 @@ pub(super) fn plan(
 fn check_size(restore: &Restore) -> Result<(), PastError> {
     let (changes, bytes) =
         (restore.changes.len(), Command::Restore(restore.clone()).written_size());
-    if changes > Restore::MOST_CHANGES {
+    if changes > Restore::MAX_CHANGES {
         return Err(PastError::TooLarge {
             what: "Changes",
             found: changes,
-            most: Restore::MOST_CHANGES,
+            most: Restore::MAX_CHANGES,
         });
     }
-    if bytes > Restore::MOST_BYTES {
-        return Err(PastError::TooLarge { what: "Bytes", found: bytes, most: Restore::MOST_BYTES });
+    if bytes > Restore::MAX_BYTES {
+        return Err(PastError::TooLarge { what: "Bytes", found: bytes, most: Restore::MAX_BYTES });
     }
     Ok(())
 }

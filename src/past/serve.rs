@@ -13,8 +13,8 @@ use tokio_stream::StreamExt as _;
 use super::cursor::Cursor;
 use super::handle::Past;
 use super::old_events::EventSource;
-use crate::node::is_confirmed;
-use crate::peers::{HistoryRequest, Incoming, Refusal, Response, encode_entries};
+use crate::peers::{HistoryRequest, Incoming, PeerRefusal, Response, encode_entries};
+use crate::replica::is_confirmed;
 use crate::util::error_chain::ErrorChain;
 
 /// The size of the entries in one piece.
@@ -33,10 +33,10 @@ impl Past {
         &self,
         incoming: &mut Incoming<'_>,
         request: HistoryRequest,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         let HistoryRequest { prefix, number, index, upto } = request;
         if !self.has_confirmed(upto).await {
-            return Err(Refusal::NotReady);
+            return Err(PeerRefusal::NotReady);
         }
         let mut cursor = number.map_or(Cursor::Index(index), Cursor::Number);
         let mut source = EventSource::new(self.clone(), prefix, index);
@@ -45,14 +45,14 @@ impl Past {
             // The throttle may delay it.
             let Some(part) = incoming.busy(source.next_stored(cursor)).await else {
                 let oldest = self.oldest_if_gone(cursor);
-                return Err(
-                    oldest.map_or(Refusal::NoHistory, |oldest| Refusal::NoLongerKept { oldest })
-                );
+                return Err(oldest.map_or(PeerRefusal::NoHistory, |oldest| {
+                    PeerRefusal::NoLongerKept { oldest }
+                }));
             };
             let wanted = |event: &&Arc<Event>| event.index >= index && event.number <= upto;
-            for event in part.events.iter().map(|(event, _)| event).filter(wanted) {
+            for event in part.events.iter().filter(wanted) {
                 let text = serde_json::to_vec(&**event).expect("an event is plain data");
-                incoming.send_piece(&text).await.map_err(|_| Refusal::NotReady)?;
+                incoming.send_piece(&text).await.map_err(|_| PeerRefusal::NotReady)?;
                 sent_at = Instant::now();
             }
             if part.reached.event >= upto {
@@ -61,7 +61,7 @@ impl Past {
             // Matching events may be rare, and the other machine needs a sign that this one is
             // working.
             if sent_at.elapsed() >= SIGN_OF_LIFE {
-                incoming.send_piece(&[]).await.map_err(|_| Refusal::NotReady)?;
+                incoming.send_piece(&[]).await.map_err(|_| PeerRefusal::NotReady)?;
                 sent_at = Instant::now();
             }
             cursor = Cursor::Number(part.reached.event.next());
@@ -89,15 +89,15 @@ impl Past {
         incoming: &mut Incoming<'_>,
         from: RaftIndex,
         upto: RaftIndex,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         let source = &self.log;
         if source.missing().is_some() {
-            return Err(Refusal::NoHistory);
+            return Err(PeerRefusal::NoHistory);
         }
         // A machine that needs older history asks another one, or does without.
         let (entry, before) = source.intact_since();
         let oldest = serde_json::to_vec(&Oldest { entry, before }).expect("it is plain data");
-        incoming.send_piece(&oldest).await.map_err(|_| Refusal::NotReady)?;
+        incoming.send_piece(&oldest).await.map_err(|_| PeerRefusal::NotReady)?;
         let applied = self.published.applied().map(|id| id.index).unwrap_or_default();
         let mut entries = source.read(from.max(entry)..upto.min(applied).next());
         let begun = Instant::now();
@@ -127,16 +127,16 @@ pub(super) struct Oldest {
     pub(super) before: Index,
 }
 
-fn unreadable(error: &LogError) -> Refusal {
-    Refusal::Impossible(ErrorChain(error).to_string())
+fn unreadable(error: &LogError) -> PeerRefusal {
+    PeerRefusal::Impossible(ErrorChain(error).to_string())
 }
 
 async fn send_piece(
     incoming: &mut Incoming<'_>,
     piece: &mut Vec<Arc<Entry>>,
-) -> Result<u64, Refusal> {
+) -> Result<u64, PeerRefusal> {
     let bytes = encode_entries(&std::mem::take(piece));
-    incoming.send_piece(&bytes).await.map_err(|_| Refusal::NotReady)?;
+    incoming.send_piece(&bytes).await.map_err(|_| PeerRefusal::NotReady)?;
     Ok(bytes.len() as u64)
 }
 

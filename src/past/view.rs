@@ -10,14 +10,14 @@
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogTime, Revision};
-use etcd_projections::{Change, Event, KeyTree, Position, later};
+use etcd_projections::{Change, Event, KeyTree, Position, unknown_variant};
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached, last_missing};
-use crate::node::View;
-use crate::storage::events::{EventStore, Interest, StoredWhat};
+use crate::replica::View;
+use crate::storage::events::{EventStore, Interest, RecordKind};
 
 /// The approximate size of the events to undo at once.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -181,11 +181,13 @@ pub(super) fn take_back(
         let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
         let since = chunk.stored.iter().take_while(|stored| then < stored.position);
         for stored in since {
-            if let StoredWhat::Event(event, undo) | StoredWhat::Refreshed(event, undo) =
-                &stored.what
-            {
-                tree.undo_with(event, *undo, stored.revisions);
-                grown += growth(event);
+            match &stored.kind {
+                RecordKind::Change(change) => {
+                    tree.undo_change(change);
+                    grown += growth(change.event());
+                }
+                RecordKind::Refresh(refresh) => tree.undo_refresh(refresh),
+                RecordKind::Command | RecordKind::Tick => {}
             }
         }
         if grown > MOST_BYTES {
@@ -204,7 +206,7 @@ fn growth(event: &Event) -> i64 {
         Change::Set { value, prev, .. } => (prev.as_deref(), Some(&**value)),
         Change::Delete { prev, .. } | Change::Expire { prev, .. } => (Some(&**prev), None),
         Change::DeleteDir | Change::Refresh { .. } => (None, None),
-        change => later(change),
+        change => unknown_variant(change),
     };
     let size = |value: Option<&str>| {
         value.map_or(0, |value| 128 + i64::try_from(value.len()).unwrap_or(i64::MAX))

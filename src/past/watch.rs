@@ -17,20 +17,17 @@
 //! not returned yet.
 
 use std::collections::VecDeque;
-use std::future::{Future, pending};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use etcd_log::{EventNumber, Index, KeyRange};
+use etcd_log::{EventNumber, Index};
 use etcd_projections::{Change, Event, Position, Skipped, WatchRing};
-use futures_util::TryFutureExt as _;
 use tokio::sync::futures::Notified;
 
 use super::cursor::{Cursor, WatchError};
 use super::handle::Past;
-use super::old_events::{EventSource, OldEvents, Part, WithRevisions};
-use super::range_watch;
-use crate::node::{Permit, Shutdown};
+use super::old_events::{EventSource, OldEvents, Part};
+use crate::replica::{Permit, Shutdown};
 use crate::state::filter::Filter;
 use crate::state::watch_hub::Listener;
 
@@ -72,8 +69,6 @@ pub struct Watch {
     behind: Option<Box<Behind>>,
     shutdown: Shutdown,
     permit: Permit,
-    /// The only keys that match, if the watch is one of a range (`range_watch`).
-    range: Option<Box<KeyRange>>,
 }
 
 /// The state of a watch that reads the event store.
@@ -81,7 +76,7 @@ pub struct Watch {
 struct Behind {
     old_events: OldEvents,
     /// Matching events that were read, and not returned yet.
-    waiting: VecDeque<WithRevisions>,
+    waiting: VecDeque<Arc<Event>>,
     /// What was read last, which counts towards the memory of all watches while events wait.
     part: Option<Part>,
     /// The position up to which a watch that asks for refreshes has read; `None` for all others.
@@ -149,14 +144,7 @@ impl Watch {
             behind,
             shutdown,
             permit,
-            range: None,
         }
-    }
-
-    /// Only returns changes of keys in a range, as clients of etcd v3 see them, with the revisions
-    /// around each.
-    pub(super) fn of_range(self, range: KeyRange) -> Self {
-        Self { range: Some(Box::new(range)), ..self }
     }
 
     /// Returns the position of the watch, from which another one can continue.
@@ -179,23 +167,7 @@ impl Watch {
     ///
     /// If the machine shuts down, the event is no longer kept, or the client has lost its
     /// permission to read the events.
-    ///
-    /// # Panics
-    ///
-    /// Never.
-    #[expect(clippy::should_implement_trait, reason = "it waits, which an iterator does not")]
-    pub fn next(&mut self) -> impl Future<Output = Result<Arc<Event>, WatchError>> {
-        // Not an async function, whose future would be larger.
-        self.next_within(pending()).map_ok(|found| found.expect("it waits as long as necessary").0)
-    }
-
-    /// Waits for the next event until `end` completes. Returns `None` then, if there is none up to now.
-    /// Cancelling this call loses no event.
-    pub(super) async fn next_within(
-        &mut self,
-        end: impl Future<Output = ()>,
-    ) -> Result<Option<WithRevisions>, WatchError> {
-        let mut end = pin!(end);
+    pub async fn next(&mut self) -> Result<Arc<Event>, WatchError> {
         loop {
             let signal = self.listener.signal();
             let mut notified = pin!(signal.notified());
@@ -212,38 +184,14 @@ impl Watch {
                 RingLookup::Nothing => {
                     tokio::select! {
                         () = notified => None,
-                        // Boxed for the same reason.
-                        () = end.as_mut() => return Box::pin(self.next_until_now()).await,
                         () = self.shutdown.begun() => return Err(WatchError::Shutdown),
                     }
                 }
             };
             if let Some(found) = found {
-                return self.take(found).map(Some);
+                return self.take(found);
             }
         }
-    }
-
-    /// Returns the next event; `None` if there is none up to now.
-    async fn next_until_now(&mut self) -> Result<Option<WithRevisions>, WatchError> {
-        loop {
-            let signal = self.listener.signal();
-            let mut notified = pin!(signal.notified());
-            notified.as_mut().enable();
-            let found = match self.advance() {
-                RingLookup::Found(found) => Some(found),
-                RingLookup::Behind => self.next_old(notified).await?,
-                RingLookup::Nothing => return Ok(None),
-            };
-            if let Some(found) = found {
-                return self.take(found).map(Some);
-            }
-        }
-    }
-
-    /// Returns whether all events of the same command as a returned one were returned.
-    pub(super) fn is_past(&self, event: &Event) -> bool {
-        self.seen.index > event.index
     }
 
     /// Returns whether the next event is older than the ring.
@@ -267,8 +215,7 @@ impl Watch {
         if let Some(event) = ring.since(number).find(|event| self.wants(event)) {
             self.cursor = Cursor::Number(event.number);
             self.seen.index = upto(event.index).index;
-            let revisions = self.range.as_ref().and_then(|_| ring.revisions(event.number));
-            return RingLookup::Found((Arc::clone(event), revisions.copied().map(Box::new)));
+            return RingLookup::Found(Arc::clone(event));
         }
         let next = now.state.position().event.next();
         // The cursor of a watch that starts in the future stays where it is.
@@ -281,17 +228,12 @@ impl Watch {
     /// Returns the event number at which to continue in the ring, or `None` if the ring does not
     /// reach back that far.
     fn next_in(&self, ring: &WatchRing) -> Option<EventNumber> {
-        let next = match self.cursor {
+        match self.cursor {
             Cursor::Number(number) => {
                 Some(self.listener.next_from(number)).filter(|number| ring.holds_from(*number))
             }
             Cursor::Index(index) => ring.reaches_back_to(index).then(|| ring.first_at(index)),
-        };
-        // The revisions of a restored ring are only in the event store.
-        let is_known = |number| {
-            ring.last().is_none_or(|last| number > last.number) || ring.revisions(number).is_some()
-        };
-        next.filter(|number| self.range.is_none() || is_known(*number))
+        }
     }
 
     /// Returns the next event that is older than the ring. Returns `None` if none was found yet:
@@ -302,15 +244,14 @@ impl Watch {
     async fn next_old(
         &mut self,
         notified: Pin<&mut Notified<'_>>,
-    ) -> Result<Option<WithRevisions>, WatchError> {
+    ) -> Result<Option<Arc<Event>>, WatchError> {
         // The ring begins after skipped numbers, so each watch from before them gets here.
         self.cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
         let now = self.past.published.position();
         let behind = self.behind.get_or_insert_with(|| {
             let prefix = self.filter.prefix.clone();
             let source = EventSource::new(self.past.clone(), prefix, self.from_index);
-            let is_of_range = self.range.is_some();
-            Behind::new(if is_of_range { source.with_revisions() } else { source }, None)
+            Behind::new(source, None)
         });
         let cursor = self.cursor;
         if behind.waiting.is_empty() {
@@ -321,8 +262,11 @@ impl Watch {
                 () = self.shutdown.begun() => return Err(WatchError::Shutdown),
             };
             let events = std::mem::take(&mut part.events).into_iter();
-            let wants = wants(&self.filter, self.range.as_deref(), self.from_index);
-            let is_wanted = |(event, _): &WithRevisions| is_next(event, cursor) && wants(event);
+            let is_wanted = |event: &Arc<Event>| {
+                is_next(event, cursor)
+                    && event.index >= self.from_index
+                    && self.filter.passes(event)
+            };
             behind.waiting = events.filter(is_wanted).collect();
             behind.read_upto = behind.read_upto.map(|_| part.reached);
             behind.part = Some(part);
@@ -355,9 +299,9 @@ impl Watch {
     }
 
     /// Updates the position for an event that is returned, if the client may still read it.
-    fn take(&mut self, found: WithRevisions) -> Result<WithRevisions, WatchError> {
+    fn take(&mut self, found: Arc<Event>) -> Result<Arc<Event>, WatchError> {
         self.permit.check(&self.past.published)?;
-        let Event { index, number, time, .. } = *found.0;
+        let Event { index, number, time, .. } = *found;
         self.cursor = Cursor::Number(number.next());
         self.has_begun = true;
         // More events may have the same index.
@@ -366,18 +310,7 @@ impl Watch {
     }
 
     fn wants(&self, event: &Event) -> bool {
-        wants(&self.filter, self.range.as_deref(), self.from_index)(event)
-    }
-}
-
-/// Returns whether a watch returns an event.
-fn wants(filter: &Filter, range: Option<&KeyRange>, from: Index) -> impl Fn(&Event) -> bool {
-    move |event| {
-        event.index >= from
-            && match range {
-                None => filter.passes(event),
-                Some(range) => range_watch::wants(range, event),
-            }
+        event.index >= self.from_index && self.filter.passes(event)
     }
 }
 
@@ -397,7 +330,7 @@ fn upto(index: Index) -> Position {
 }
 
 enum RingLookup {
-    Found(WithRevisions),
+    Found(Arc<Event>),
     /// The ring does not reach back that far.
     Behind,
     Nothing,

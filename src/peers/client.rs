@@ -22,7 +22,7 @@ use super::message::{LeaderHint, Request, Response};
 use super::network::{self, Connect, Stream};
 use super::progress::ProgressLimit;
 use super::protocol;
-use super::refusal::Refusal;
+use super::refusal::PeerRefusal;
 use crate::metrics::Metrics;
 use crate::util::blocking::busy;
 use crate::util::lock::lock;
@@ -392,7 +392,7 @@ pub(crate) fn is_from_expected<T>(answered: &Result<T, CallError>) -> bool {
     match answered {
         Ok(_) => true,
         Err(CallError::Refused { refusal, .. }) => {
-            !matches!(refusal, Refusal::OtherMachine(_) | Refusal::OtherCluster(_))
+            !matches!(refusal, PeerRefusal::OtherMachine(_) | PeerRefusal::OtherCluster(_))
         }
         Err(_) => false,
     }

@@ -13,7 +13,7 @@ use super::error::CallError;
 use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MOST_BYTES, with_limit};
 use super::message::Response;
 use super::network::Stream;
-use super::refusal::Refusal;
+use super::refusal::PeerRefusal;
 
 /// One request on one connection, with its response.
 pub struct Conversation {
@@ -53,12 +53,12 @@ impl Conversation {
         let is_from_another = self.envelope.to != NodeId::NONE && envelope.from != self.envelope.to;
         let instead = || self.invalid(&format!("machine {} answered instead", envelope.from));
         match kind {
-            FrameKind::Refusal => {
+            FrameKind::PeerRefusal => {
                 let refusal = self.decoded(&body)?;
                 // Another machine at this address may state its own identity, but not refuse on
                 // behalf of the machine that was asked.
                 let is_identity =
-                    matches!(refusal, Refusal::OtherMachine(_) | Refusal::OtherCluster(_));
+                    matches!(refusal, PeerRefusal::OtherMachine(_) | PeerRefusal::OtherCluster(_));
                 if is_from_another && !is_identity {
                     return Err(instead());
                 }

@@ -99,7 +99,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::peers::{Refusal, Request, Response};
+    use crate::peers::{PeerRefusal, Request, Response};
     use crate::util::fuzz::fuzz;
 
     fn entry(index: u64) -> Arc<Entry> {
@@ -171,7 +171,7 @@ mod tests {
                 }
             }
             let _answer = decode::<Response>(bytes);
-            let _refusal = decode::<Refusal>(bytes);
+            let _refusal = decode::<PeerRefusal>(bytes);
         });
     }
 }

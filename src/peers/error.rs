@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::frame::FrameError;
-use super::refusal::{ProposalError, Refusal};
+use super::refusal::{PeerRefusal, ProposalError};
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum CallError {
         /// The machine that refused it.
         to: Arc<str>,
         /// Its reason.
-        refusal: Refusal,
+        refusal: PeerRefusal,
     },
 }
 
@@ -42,7 +42,7 @@ impl CallError {
         match self {
             Self::NotSent { .. } => true,
             Self::Refused { refusal, .. } => {
-                !matches!(refusal, Refusal::Proposal(ProposalError::Unknown))
+                !matches!(refusal, PeerRefusal::Proposal(ProposalError::Unknown))
             }
             Self::Lost { .. } => false,
         }

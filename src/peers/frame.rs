@@ -77,7 +77,7 @@ pub(super) enum FrameKind {
     /// The end of a streamed request.
     End = 4,
     /// A refusal, with its reason.
-    Refusal = 5,
+    PeerRefusal = 5,
 }
 
 /// The sender and the receiver of a frame. Zero means "unknown": a machine that joins knows
@@ -291,7 +291,7 @@ pub(super) fn read_header(
         2 => FrameKind::Response,
         3 => FrameKind::Piece,
         4 => FrameKind::End,
-        5 => FrameKind::Refusal,
+        5 => FrameKind::PeerRefusal,
         kind => return Err(FrameError::Kind(kind)),
     };
     let envelope = Envelope {

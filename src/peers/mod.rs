@@ -42,5 +42,5 @@ pub use message::{
 pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
 pub use progress::ProgressLimit;
 pub(crate) use protocol::SAME_PROTOCOL;
-pub use refusal::{ProposalError, Refusal};
+pub use refusal::{PeerRefusal, ProposalError};
 pub use server::{Handler, Incoming, serve, serve_at};

@@ -26,7 +26,7 @@ const SILENT: u8 = 1;
 /// Responds to a frame of another version with an empty refusal, whose header names the version
 /// here.
 pub(super) async fn refuse(stream: &mut (impl Link + ?Sized)) -> io::Result<()> {
-    write_empty(stream, VERSION, FrameKind::Refusal, Envelope::default()).await
+    write_empty(stream, VERSION, FrameKind::PeerRefusal, Envelope::default()).await
 }
 
 /// Returns the version mismatch if the other machine uses version 1. The stream must be new.

@@ -28,7 +28,7 @@ pub enum ProposalError {
 /// Why a machine refuses a request. Texts refer to the refusing machine as "it".
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
-pub enum Refusal {
+pub enum PeerRefusal {
     /// The request is for another cluster.
     #[error("it belongs to cluster {0}")]
     OtherCluster(ClusterId),
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn differing_entry_is_described() {
         let id = |node| LogId { term: Term(4), node: NodeId(node), index: RaftIndex(7) };
-        let text = |found, here| Refusal::Differs { from: NodeId(3), found, here }.to_string();
+        let text = |found, here| PeerRefusal::Differs { from: NodeId(3), found, here }.to_string();
         let (three, same) = (NodeId(3), identified(id(1)));
         assert_eq!(text(id(1), id(1)), format!("machine {three} has other content for {same}"));
         let other = format!(

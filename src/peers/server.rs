@@ -15,7 +15,7 @@ use super::frame::{
 use super::message::{Request, Response};
 use super::network::{self, Stream};
 use super::protocol;
-use super::refusal::Refusal;
+use super::refusal::PeerRefusal;
 use crate::util::blocking::{LONG_BYTES, busy};
 
 /// How long a connection may be idle before a member has used it.
@@ -48,7 +48,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
         &self,
         request: Request,
         incoming: Incoming<'_>,
-    ) -> impl Future<Output = Result<Response, Refusal>> + Send;
+    ) -> impl Future<Output = Result<Response, PeerRefusal>> + Send;
 }
 
 /// A received request, apart from its message.
@@ -195,44 +195,44 @@ async fn answer(
     };
     let (kind, body) = encode(&answer);
     frame::write(stream, kind, envelope, &body).await?;
-    Ok(kind == FrameKind::Refusal)
+    Ok(kind == FrameKind::PeerRefusal)
 }
 
 /// Encodes a response. A refusal may quote the request and so exceed the limit of a frame; it is
 /// replaced by a short one.
-fn encode(answer: &Result<Response, Refusal>) -> (FrameKind, Vec<u8>) {
+fn encode(answer: &Result<Response, PeerRefusal>) -> (FrameKind, Vec<u8>) {
     let (kind, body) = match answer {
         Ok(answer) => (FrameKind::Response, encoding::encode(answer, &[])),
-        Err(refusal) => (FrameKind::Refusal, encoding::encode(refusal, &[])),
+        Err(refusal) => (FrameKind::PeerRefusal, encoding::encode(refusal, &[])),
     };
     if body.len() <= ANSWER_BYTES {
         return (kind, body);
     }
     let text = format!("an answer of {} bytes exceeds the limit of {ANSWER_BYTES}", body.len());
-    (FrameKind::Refusal, encoding::encode(&Refusal::NotUnderstood(text), &[]))
+    (FrameKind::PeerRefusal, encoding::encode(&PeerRefusal::NotUnderstood(text), &[]))
 }
 
 /// Decodes the request of a frame, if the frame is addressed to this machine.
-fn open(frame: &Frame, me: NodeId, cluster: ClusterId) -> Result<(Request, Bytes), Refusal> {
+fn open(frame: &Frame, me: NodeId, cluster: ClusterId) -> Result<(Request, Bytes), PeerRefusal> {
     let Envelope { cluster: of, from: _, to } = frame.envelope;
     // The body is parsed only if the cluster matches or is unknown to the sender, as it is for a
     // machine that joins.
     if of != cluster && of != ClusterId(0) {
-        return Err(Refusal::OtherCluster(cluster));
+        return Err(PeerRefusal::OtherCluster(cluster));
     }
     if to != me && to != NodeId::NONE {
-        return Err(Refusal::OtherMachine(me));
+        return Err(PeerRefusal::OtherMachine(me));
     }
     if frame.kind != FrameKind::Request {
-        return Err(Refusal::NotUnderstood("expected a request".to_owned()));
+        return Err(PeerRefusal::NotUnderstood("expected a request".to_owned()));
     }
     let (request, payload): (Request, _) =
-        encoding::decode(&frame.body).map_err(Refusal::NotUnderstood)?;
+        encoding::decode(&frame.body).map_err(PeerRefusal::NotUnderstood)?;
     if of != cluster && !request.is_for_joining() {
-        return Err(Refusal::OtherCluster(cluster));
+        return Err(PeerRefusal::OtherCluster(cluster));
     }
     if to != me && !request.is_for_anyone() {
-        return Err(Refusal::OtherMachine(me));
+        return Err(PeerRefusal::OtherMachine(me));
     }
     let payload = frame.body.slice_ref(payload);
     Ok((request, payload))
@@ -245,7 +245,12 @@ mod tests {
     const ME: NodeId = NodeId(1);
     const CLUSTER: ClusterId = ClusterId(7);
 
-    fn opened(cluster: u64, to: u64, kind: FrameKind, request: &Request) -> Result<(), Refusal> {
+    fn opened(
+        cluster: u64,
+        to: u64,
+        kind: FrameKind,
+        request: &Request,
+    ) -> Result<(), PeerRefusal> {
         let envelope = Envelope { cluster: ClusterId(cluster), from: NodeId(2), to: NodeId(to) };
         let frame = Frame { kind, envelope, body: encoding::encode(request, &[]).into() };
         open(&frame, ME, CLUSTER).map(drop)
@@ -254,15 +259,15 @@ mod tests {
     /// An unreadable request is quoted in the refusal, which must still fit in a frame.
     #[test]
     fn answer_is_no_longer_than_a_frame() {
-        let short = Err(Refusal::NotUnderstood("what?".to_owned()));
+        let short = Err(PeerRefusal::NotUnderstood("what?".to_owned()));
         let name = "x".repeat(MOST_BYTES - 16);
         let request = encoding::encode(&std::collections::BTreeMap::from([(name, 0)]), &[]);
         let unread = encoding::decode::<Request>(&request).map(drop).unwrap_err();
         assert!(unread.len() > MOST_BYTES, "the error quotes the whole request");
-        for (answer, most) in [(short, 40), (Err(Refusal::NotUnderstood(unread)), 200)] {
+        for (answer, most) in [(short, 40), (Err(PeerRefusal::NotUnderstood(unread)), 200)] {
             let (kind, body) = encode(&answer);
-            assert!(kind == FrameKind::Refusal && body.len() < most, "{} bytes", body.len());
-            assert!(encoding::decode::<Refusal>(&body).is_ok());
+            assert!(kind == FrameKind::PeerRefusal && body.len() < most, "{} bytes", body.len());
+            assert!(encoding::decode::<PeerRefusal>(&body).is_ok());
         }
     }
 
@@ -272,7 +277,7 @@ mod tests {
         let envelope = Envelope { cluster: CLUSTER, from: NodeId(2), to: ME };
         let body = encoding::encode(&"requestOfALaterVersion", &[]).into();
         let opened = open(&Frame { kind: FrameKind::Request, envelope, body }, ME, CLUSTER);
-        assert!(matches!(opened, Err(Refusal::NotUnderstood(_))), "{opened:?}");
+        assert!(matches!(opened, Err(PeerRefusal::NotUnderstood(_))), "{opened:?}");
     }
 
     /// Checks which requests are accepted by cluster and receiver. Zero means "unknown".
@@ -286,8 +291,8 @@ mod tests {
         };
         let join = Request::Join { machine, log_format: etcd_log::LogFormat::FIRST };
         let pre_vote = Request::PreVote { last: None, address: "h:1".into() };
-        let (ok, other_cluster) = (Ok(()), Err(Refusal::OtherCluster(CLUSTER)));
-        let other_machine = Err(Refusal::OtherMachine(ME));
+        let (ok, other_cluster) = (Ok(()), Err(PeerRefusal::OtherCluster(CLUSTER)));
+        let other_machine = Err(PeerRefusal::OtherMachine(ME));
         for (cluster, to, request, expected) in [
             (7, 1, &Request::Barrier, &ok),
             (7, 0, &Request::Barrier, &other_machine),
@@ -305,6 +310,6 @@ mod tests {
             assert_eq!(&found, expected, "{request:?} to {to} of {cluster}");
         }
         let answer = opened(7, 1, FrameKind::Response, &Request::Barrier);
-        assert!(matches!(answer, Err(Refusal::NotUnderstood(_))));
+        assert!(matches!(answer, Err(PeerRefusal::NotUnderstood(_))));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use etcd_log::{ClusterId, NodeId};
 
-use super::{Connect, Connecting, Handler, Incoming, Peers, Refusal, Request, Response, serve};
+use super::{Connect, Connecting, Handler, Incoming, PeerRefusal, Peers, Request, Response, serve};
 
 /// The responses of a mock machine.
 pub trait Respond: Clone + fmt::Debug + Send + Sync + 'static {
@@ -14,7 +14,7 @@ pub trait Respond: Clone + fmt::Debug + Send + Sync + 'static {
         &self,
         request: Request,
         incoming: Incoming<'_>,
-    ) -> impl Future<Output = Result<Response, Refusal>> + Send;
+    ) -> impl Future<Output = Result<Response, PeerRefusal>> + Send;
 }
 
 /// The names under which the machine was dialled, one for each connection.
@@ -50,7 +50,11 @@ impl<R: Respond> Handler for Responding<R> {
         true
     }
 
-    async fn answer(&self, request: Request, incoming: Incoming<'_>) -> Result<Response, Refusal> {
+    async fn answer(
+        &self,
+        request: Request,
+        incoming: Incoming<'_>,
+    ) -> Result<Response, PeerRefusal> {
         self.responds.respond(request, incoming).await
     }
 }

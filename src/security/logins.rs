@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{LogTime, TokenId, TokenOf, UserName};
-use etcd_projections::{Access, later};
+use etcd_projections::{Access, unknown_variant};
 
 use super::credentials::{Credentials, is_password};
 use super::login_throttle::LoginThrottle;
@@ -126,7 +126,7 @@ fn token_user(access: &Access, id: TokenId, secret: &str) -> Option<Principal> {
     match &token.of {
         TokenOf::User(user) => Some(Principal::user(user.clone(), Proof::Token(id))),
         TokenOf::Newcomer => None,
-        of => later(of),
+        of => unknown_variant(of),
     }
 }
 

@@ -113,7 +113,7 @@ mod tests {
         let mut state = State::new(10);
         let alice: UserName = "alice".parse().unwrap();
         let mut apply = |command| {
-            state.apply(&Batch::new(LogTime(1), vec![command]));
+            state.commit(&Batch::new(LogTime(1), vec![command]));
             state.access().clone()
         };
         let hash = |text: &str| SecretHash::from(text.to_owned());
@@ -145,7 +145,7 @@ mod tests {
             name: UserName::GUEST.parse().unwrap(),
             change: UserChange::Add { password: None },
         };
-        state.apply(&Batch::new(LogTime(1), vec![add]));
+        state.commit(&Batch::new(LogTime(1), vec![add]));
         assert_eq!(Principal::Anonymous.name(state.access()).unwrap().as_str(), "guest");
     }
 }

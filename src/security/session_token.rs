@@ -70,8 +70,10 @@ mod tests {
     fn root_with(hash: &str) -> (Access, String) {
         let (mut state, hash) = (State::new(1), SecretHash::from(hash.to_owned()));
         let change = UserChange::Add { password: Some(hash.clone()) };
-        state
-            .apply(&Batch::new(LogTime(0), vec![Command::User { name: UserName::root(), change }]));
+        state.commit(&Batch::new(
+            LogTime(0),
+            vec![Command::User { name: UserName::root(), change }],
+        ));
         let root = Principal::user(UserName::root(), Proof::Password(hash));
         (state.access().clone(), issue_session_token(&root, LogTime(0)).unwrap())
     }

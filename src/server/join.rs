@@ -16,7 +16,7 @@ use etcd_log::{ClusterId, LogFormat, Machine, NodeId};
 use etcd_projections::State;
 
 use crate::peers::{
-    CallError, Connect, FrameError, Peers, Refusal, Request, Response, SAME_PROTOCOL,
+    CallError, Connect, FrameError, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
 };
 use crate::util::error_chain::ErrorChain;
 use crate::util::rate_limit::RateLimit;
@@ -49,7 +49,7 @@ pub enum JoinRefused {
         /// The address that was asked. The refusal may come from its leader.
         through: Arc<str>,
         /// The reason.
-        why: Refusal,
+        why: PeerRefusal,
     },
     /// The address is that of an HTTP server.
     #[error("cannot join: {0} is a client port; -C requires the peer port, 7001 by default")]
@@ -107,7 +107,7 @@ where
     for address in through {
         match ask(address.clone()).await {
             Ok(answer) => return Ok(Some(answer)),
-            Err(CallError::Refused { to, refusal: why @ Refusal::Impossible(_) }) => {
+            Err(CallError::Refused { to, refusal: why @ PeerRefusal::Impossible(_) }) => {
                 return Err(JoinRefused::Refused { through: to, why });
             }
             Err(error) if speaks_http(&error) => {
@@ -163,7 +163,7 @@ impl JoinRequest {
     async fn send(&self, address: String) -> Result<ClusterId, CallError> {
         let Self { peers, request, .. } = self;
         let result = match peers.ask_at(&address, request, LIMIT).await {
-            Err(CallError::Refused { refusal: Refusal::NotLeader(Some(leader)), .. }) => {
+            Err(CallError::Refused { refusal: PeerRefusal::NotLeader(Some(leader)), .. }) => {
                 peers.ask_hinted(&leader, request, LIMIT).await
             }
             result => result.map(|(_, answer)| answer),
@@ -172,7 +172,7 @@ impl JoinRequest {
             Response::Joined { cluster } => Ok(cluster),
             _ => Err(CallError::Refused {
                 to: Arc::from(address),
-                refusal: Refusal::NotUnderstood("unexpected answer".to_owned()),
+                refusal: PeerRefusal::NotUnderstood("unexpected answer".to_owned()),
             }),
         }
     }
@@ -194,9 +194,10 @@ pub(crate) async fn warn_of_other_cluster(
             match peers.ask_at(&address, &Request::Status, TRY_LIMIT).await {
                 // A new machine, which has yet to join.
                 Err(CallError::Refused {
-                    refusal: Refusal::OtherCluster(ClusterId(0)), ..
+                    refusal: PeerRefusal::OtherCluster(ClusterId(0)),
+                    ..
                 }) => {}
-                Err(CallError::Refused { refusal: Refusal::OtherCluster(other), .. }) => {
+                Err(CallError::Refused { refusal: PeerRefusal::OtherCluster(other), .. }) => {
                     tracing::warn!(
                         "ignoring -C {address}: it belongs to cluster {other}, and this directory to cluster {cluster}"
                     );

@@ -22,7 +22,7 @@ use super::error::ServeError;
 use super::join::{JoinRefused, ask_until_answered};
 use super::options::{Options, TlsOptions};
 use crate::node::PeerAutoTls;
-use crate::peers::{CallError, Peers, Refusal, Request, Response, Secret, Sockets};
+use crate::peers::{CallError, PeerRefusal, Peers, Request, Response, Secret, Sockets};
 use crate::security::JoinToken;
 use crate::storage::data_dir::DataDir;
 use crate::tls::issuing::IssuedCertificate;
@@ -146,7 +146,7 @@ fn matching_token(token: &JoinToken, certificates: &[String]) -> Option<Certific
 async fn ask_at(address: &str, token: JoinToken) -> Result<Admitted, CallError> {
     let refused = |why: &str| CallError::Refused {
         to: Arc::from(address),
-        refusal: Refusal::Impossible(why.to_owned()),
+        refusal: PeerRefusal::Impossible(why.to_owned()),
     };
     let peers = |sockets| Peers::new(NodeId::random(), ClusterId(0), Arc::new(sockets));
     let plain = peers(Sockets::Plain);

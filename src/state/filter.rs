@@ -3,7 +3,7 @@
 //! The position from which a watch reads is not part of the filter, but of its cursor.
 
 use etcd_log::KeyPath;
-use etcd_projections::{Change, Event, later};
+use etcd_projections::{Change, Event, unknown_variant};
 
 /// Which events a watch matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Actions {
             Change::Delete { .. } | Change::DeleteDir => self.delete,
             Change::Expire { .. } => self.expire,
             Change::Refresh { .. } => self.refresh,
-            _ => later(change),
+            _ => unknown_variant(change),
         }
     }
 }

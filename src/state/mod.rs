@@ -4,9 +4,8 @@
 pub mod filter;
 pub mod log_clock;
 pub mod published;
-pub mod recent_outcomes;
+pub mod recent_commits;
 pub mod replay;
 #[cfg(test)]
 mod scripts;
-pub mod txn_views;
 pub(crate) mod watch_hub;

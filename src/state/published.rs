@@ -1,13 +1,13 @@
 //! The published state: what this machine has applied, for all readers.
 //!
 //! ```text
-//! entry ─▶ Publisher ─▶ outcomes ─┬─▶ commands that wait for them
+//! entry ─▶ Publisher ─▶ commits ──┬─▶ commands that wait for them
 //!                                 ├─▶ the event store, in memory
 //!                                 └─▶ watches, which are woken
 //!                  └──▶ Published ──▶ reads
 //! ```
 //!
-//! A reader that sees a state can read the outcomes that led to it. Applying waits for none of their
+//! A reader that sees a state can read the commits that led to it. Applying waits for none of their
 //! readers.
 //!
 //! A state does not change while a reader holds it. Before the next entry is applied, it is copied
@@ -22,14 +22,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use etcd_log::{Batch, Check, EventNumber, Index, LogFormat, LogId, LogTime};
-use etcd_projections::{Access, Diverged, Machines, Outcome, Position, State};
+use etcd_projections::{Access, Diverged, Machines, Position, State};
 use tokio::sync::watch;
 
 use super::filter::Filter;
-use super::recent_outcomes::{BeforeEntry, RecentOutcomes, Ticket};
-use super::txn_views::{TxnTicket, TxnViews};
+use super::recent_commits::{Receipt, RecentCommits, Ticket};
 use super::watch_hub::{Listener, WatchHub};
-use crate::storage::events::{EntryOutcomes, EventWriter};
+use crate::storage::events::{EventWriter, Record};
 
 /// A state, and the last entry applied to it.
 #[derive(Clone, Debug)]
@@ -74,8 +73,7 @@ impl Deref for StateGuard {
 #[derive(Debug)]
 pub struct Publisher {
     current: watch::Sender<Arc<Published>>,
-    outcomes: RecentOutcomes,
-    txn_views: TxnViews,
+    commits: RecentCommits,
     hub: WatchHub,
     events: Option<Arc<EventWriter>>,
 }
@@ -84,27 +82,20 @@ pub struct Publisher {
 #[derive(Clone, Debug)]
 pub struct StateReader {
     current: watch::Receiver<Arc<Published>>,
-    pub(super) outcomes: RecentOutcomes,
-    txn_views: TxnViews,
+    commits: RecentCommits,
     hub: WatchHub,
 }
 
 /// Makes both ends, with the state from which a machine starts.
 pub fn channel(state: State, applied: Option<LogId>) -> (Publisher, StateReader) {
-    let (hub, outcomes) = (WatchHub::new(state.position().event), RecentOutcomes::default());
+    let (hub, commits) = (WatchHub::new(state.position().event), RecentCommits::default());
     let (current, receiver) = watch::channel(Arc::new(Published { state, applied }));
-    let txn_views = TxnViews::default();
-    let reader = StateReader {
-        current: receiver,
-        outcomes: outcomes.clone(),
-        txn_views: txn_views.clone(),
-        hub: hub.clone(),
-    };
-    (Publisher { current, outcomes, txn_views, hub, events: None }, reader)
+    let reader = StateReader { current: receiver, commits: commits.clone(), hub: hub.clone() };
+    (Publisher { current, commits, hub, events: None }, reader)
 }
 
 impl Publisher {
-    /// Also sends the outcomes to an event store, if there is one.
+    /// Also sends the commits to an event store, if there is one.
     #[must_use]
     pub fn storing(self, events: Option<Arc<EventWriter>>) -> Self {
         Self { events, ..self }
@@ -115,48 +106,21 @@ impl Publisher {
         StateGuard::new(&self.current.borrow())
     }
 
-    /// Applies an entry with a batch, as [`Self::apply`]. The event store also gets the commands, to
-    /// know what made each change.
-    pub fn apply_batch(&self, entry: LogId, batch: &Batch, takes_long: bool) {
-        let apply = |state: &mut State| state.apply_entry(entry.index, Some(batch));
-        self.advance(entry, Some(batch), takes_long, apply);
-    }
-
-    /// Applies an entry to the state, and wakes the watches that may match its outcomes. New
-    /// readers wait meanwhile, unless `takes_long`.
-    pub fn apply(
-        &self,
-        entry: LogId,
-        takes_long: bool,
-        apply: impl FnOnce(&mut State) -> Vec<Outcome>,
-    ) {
-        self.advance(entry, None, takes_long, apply);
-    }
-
-    fn advance(
-        &self,
-        entry: LogId,
-        batch: Option<&Batch>,
-        takes_long: bool,
-        apply: impl FnOnce(&mut State) -> Vec<Outcome>,
-    ) {
-        let (mut outcomes, mut is_stored) = (Arc::default(), true);
-        let advance = |current: &mut Published| {
-            let before = current.state.position();
-            let before_entry =
-                BeforeEntry { index: before.index, revision: current.state.tree().revision() };
-            outcomes = Arc::new(apply(&mut current.state));
-            current.applied = Some(entry);
-            let revisions = current.state.take_revisions();
-            self.outcomes.note(entry.index, before_entry, &outcomes, &revisions);
-            self.txn_views.note(current.state.take_txn_views(), &outcomes);
-            if let Some(events) = &self.events {
-                let outcomes = EntryOutcomes::from(Arc::clone(&outcomes)).with_revisions(revisions);
-                let outcomes = match batch {
-                    Some(batch) => outcomes.of(batch, entry.node, &current.state),
-                    None => outcomes,
-                };
-                is_stored = events.push(before, outcomes);
+    /// Applies an entry with its batch, if it has one, and wakes the watches that may match its commits.
+    /// New readers wait meanwhile, unless `takes_long`.
+    pub fn apply(&self, entry: LogId, batch: Option<&Batch>, takes_long: bool) {
+        let mut receipts = Vec::with_capacity(batch.map_or(0, |batch| batch.commands.len()));
+        let mut is_stored = true;
+        let mut advance = |Published { state, applied }: &mut Published| {
+            let before = state.bookmark();
+            let sink = |commit, keys_before| receipts.push(Receipt::new(commit, keys_before));
+            state.commit_each(Some(entry.index), batch, sink);
+            *applied = Some(entry);
+            self.commits.note(entry.index, before, &receipts);
+            if let (Some(events), Some(batch)) = (&self.events, batch) {
+                let commits = receipts.iter().map(|receipt| &*receipt.commit);
+                is_stored = events
+                    .push(before.position, Record::of_batch(commits, batch, entry.node, state));
             }
         };
         if takes_long {
@@ -166,7 +130,7 @@ impl Publisher {
         } else {
             self.current.send_modify(|current| advance(Arc::make_mut(current)));
         }
-        self.hub.wake(&outcomes);
+        self.hub.wake(receipts.iter().map(|receipt| &*receipt.commit));
         if let Some(events) = self.events.as_ref().filter(|_| !is_stored) {
             events.warn_dropped();
         }
@@ -252,14 +216,9 @@ impl StateReader {
         self.current.borrow().state.machines().clone()
     }
 
-    /// Begins to keep the outcomes of the entries that are applied from here on.
+    /// Begins to keep the commits of the entries that are applied from here on.
     pub fn take_ticket(&self) -> Ticket {
-        self.outcomes.take_ticket()
-    }
-
-    /// Begins to keep the keys before the transactions that are applied from here on.
-    pub fn take_txn_ticket(&self) -> TxnTicket {
-        self.txn_views.take_ticket()
+        self.commits.take_ticket()
     }
 
     /// Waits for a state that meets a condition. Returns `None` if no more states follow.
@@ -296,7 +255,7 @@ mod tests {
             LogTime(1),
             vec![Command::Sync { cluster: ClusterId(1), format: LogFormat::FIRST }],
         );
-        publisher.apply(LogId::default(), false, |state| state.apply(&batch));
+        publisher.apply(LogId::default(), Some(&batch), false);
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! Replay: applies a stream of committed entries to a state, and returns the outcomes.
+//! Replay: applies a stream of committed entries to a state, and returns the commits.
 //!
 //! Watches older than the ring and recovery use this. The live machine calls the same
-//! [`State::apply_entry`] from Raft's apply path.
+//! [`State::commit_entry`] from Raft's apply path.
 
 use std::sync::Arc;
 
 use etcd_log::{Entry, LogError, RaftIndex};
-use etcd_projections::{BatchRevisions, Diverged, Outcome, State};
+use etcd_projections::{Commit, Diverged, State};
 use tokio_stream::{Stream, StreamExt as _};
 
 /// A state, and the entries that are still to be applied to it.
@@ -38,10 +38,8 @@ pub enum ReplayError {
 pub struct ReplayedEntry {
     /// The entry.
     pub entry: Arc<Entry>,
-    /// The outcomes of its batch; none if it carries no batch.
-    pub outcomes: Vec<Outcome>,
-    /// The revisions around its events.
-    pub revisions: BatchRevisions,
+    /// The commits of its batch; none if it carries no batch.
+    pub commits: Vec<Commit>,
 }
 
 impl<S: Stream<Item = Result<Arc<Entry>, LogError>> + Unpin> Replay<S> {
@@ -63,9 +61,8 @@ impl<S: Stream<Item = Result<Arc<Entry>, LogError>> + Unpin> Replay<S> {
             compared.map_err(|source| ReplayError::Diverged { raft_index, source })?;
         }
         let batch = entry.batch().map(|batch| &**batch);
-        let outcomes = self.state.apply_entry(raft_index, batch);
-        let revisions = self.state.take_revisions();
-        Ok(Some(ReplayedEntry { entry, outcomes, revisions }))
+        let commits = self.state.commit_entry(raft_index, batch);
+        Ok(Some(ReplayedEntry { entry, commits }))
     }
 
     /// Returns the current state.

@@ -1,4 +1,4 @@
-//! Runs the golden scripts of the published state and of the recent outcomes.
+//! Runs the golden scripts of the published state and of the recent commits.
 //!
 //! ```text
 //! set KEY=VALUE… [ttl=S] [long=true]     applies an entry; long: as one that takes long
@@ -13,9 +13,9 @@
 //! place                      shows whether the state is still at the address of the last `place`
 //! drop NAME                  drops a listener, a held state or a ticket
 //! end                        drops the publisher
-//! keep NAME                  takes a ticket for outcomes from here on
-//! of NAME ENTRY [skip=N] [count=N]       shows outcomes of an entry
-//! note N [bytes=N]           notes the outcomes of N entries with one command each
+//! keep NAME                  takes a ticket for commits from here on
+//! of NAME ENTRY [skip=N] [count=N]       shows commits of an entry
+//! note N [bytes=N]           applies N entries, each of which sets a key to a value of that size
 //! check                      makes a check of the current state
 //! compare [entry=N]          compares the state with the check; entry: as one of that entry
 //! ```
@@ -34,17 +34,15 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use etcd_log::{
-    Batch, Check, Command, EventNumber, Index, InvalidKey, KeyPath, LogId, LogTime, RaftIndex, Ttl,
-};
-use etcd_projections::{Change, Event, Outcome, OutcomeKind, Position, State, later};
+use etcd_log::{Batch, Check, Command, Index, InvalidKey, KeyPath, LogId, LogTime, RaftIndex, Ttl};
+use etcd_projections::{Change, Commit, Event, Position, State, unknown_variant};
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::AbortHandle;
 
 use super::filter::Filter;
 use super::published::{self, Published, Publisher, StateReader};
-use super::recent_outcomes::Ticket;
+use super::recent_commits::Ticket;
 use crate::util::lock::lock;
 use crate::util::{limit, scripts_are_tests};
 
@@ -218,13 +216,10 @@ impl Runner {
         let batch = commands.map(|commands| Batch::new(time, commands));
         let id = LogId { index: self.entry, ..LogId::default() };
         self.entry = self.entry.next();
-        let mut shown = String::new();
-        publisher.apply(id, takes_long, |state| {
-            let outcomes = state.apply_entry(id.index, batch.as_ref());
-            shown = lines(outcomes.iter().map(outcome_shown));
-            outcomes
-        });
-        Ok(shown)
+        let (mut ticket, before) = (self.reader.take_ticket(), publisher.now().state.bookmark());
+        publisher.apply(id, batch.as_ref(), takes_long);
+        let commits = ticket.take_after(before).unwrap_or_default();
+        Ok(lines(commits.iter().map(|commit| commit_shown(commit))))
     }
 
     /// Publishes a state of another machine.
@@ -235,7 +230,7 @@ impl Runner {
             let time = LogTime(self.now * 1_000_000_000);
             let key = KeyPath::clean("elsewhere")?;
             let set = Command::Set { key, value: Arc::from("x"), ttl: None };
-            state.apply_entry(self.entry, Some(&Batch::new(time, vec![set])));
+            state.commit_entry(self.entry, Some(&Batch::new(time, vec![set])));
             self.entry = self.entry.next();
         }
         let last = LogId { index: RaftIndex(self.entry.0 - 1), ..LogId::default() };
@@ -319,7 +314,7 @@ impl Runner {
         })
     }
 
-    /// Runs the commands of the recent outcomes.
+    /// Runs the commands of the recent commits.
     fn keep(&mut self, action: &Action) -> Output {
         match action {
             Action::Keep(name) => {
@@ -327,32 +322,23 @@ impl Runner {
             }
             Action::Of { name, entry, skip, count } => {
                 let ticket = self.tickets.get(name).ok_or("no such ticket")?;
-                return Ok(match ticket.results(RaftIndex(*entry), *skip, count.unwrap_or(1)) {
-                    Some(results) => lines(results.iter().map(|it| in_brief(&it.outcome))),
+                return Ok(match ticket.receipts(RaftIndex(*entry), *skip, count.unwrap_or(1)) {
+                    Some(receipts) => lines(receipts.iter().map(|it| commit_shown(&it.commit))),
                     None => "not at hand\n".to_owned(),
                 });
             }
             Action::Note { entries, bytes } => {
+                let value = Arc::from("v".repeat(*bytes));
                 for _ in 0..*entries {
-                    let outcomes = Arc::new(vec![large(*bytes)]);
-                    let (before, revisions) = Default::default();
-                    self.reader.outcomes.note(self.entry, before, &outcomes, &revisions);
-                    self.entry = self.entry.next();
+                    let key = KeyPath::root().child(&self.entry.0.to_string());
+                    let set = Command::Set { key, value: Arc::clone(&value), ttl: None };
+                    self.apply(Some(vec![set]), false)?;
                 }
             }
             other => return Err(format!("nothing to keep: {other:?}").into()),
         }
         Ok(String::new())
     }
-}
-
-/// Makes an outcome with a value of this size.
-fn large(bytes: usize) -> Outcome {
-    let change = Change::Set { value: Arc::from("v".repeat(bytes)), prev: None, deadline: None };
-    let (number, index, key) = (EventNumber(1), Index(1), KeyPath::root());
-    let event = Event { number, index, time: LogTime(1), key, change, by: None };
-    let what = OutcomeKind::Event(Arc::new(event));
-    Outcome::new(Position { index, event: number, time: LogTime(1) }, what)
 }
 
 fn lines(lines: impl Iterator<Item = String>) -> String {
@@ -365,30 +351,21 @@ fn stand(published: &Published) -> String {
     format!("{index} {event}, applied {applied}")
 }
 
-fn in_brief(outcome: &Outcome) -> String {
-    match &outcome.what {
-        OutcomeKind::Event(event) if event.size() > 1000 => "an event of many bytes".to_owned(),
-        OutcomeKind::Event(_) | OutcomeKind::Rejection(_) | OutcomeKind::Tick => {
-            outcome_shown(outcome)
-        }
-    }
-}
-
-fn outcome_shown(outcome: &Outcome) -> String {
-    match &outcome.what {
-        OutcomeKind::Event(event) => {
-            let Event { number, index, key, change, .. } = &**event;
-            let change = match change {
-                Change::Set { value, .. } => format!("set {key}={value}"),
-                Change::Delete { .. } => format!("delete {key}"),
-                Change::DeleteDir => format!("delete directory {key}"),
-                Change::Expire { .. } => format!("expire {key}"),
-                Change::Refresh { .. } => format!("refresh {key}"),
-                change => later(change),
-            };
-            format!("{number} {index} {change}")
-        }
-        OutcomeKind::Rejection(why) => format!("{} refused: {why}", outcome.position.index),
-        OutcomeKind::Tick => "a tick".to_owned(),
-    }
+fn commit_shown(commit: &Commit) -> String {
+    let event = match (&commit.result, commit.events().next()) {
+        (Err(why), _) => return format!("{} refused: {why}", commit.position.index),
+        (Ok(_), None) => return "a tick".to_owned(),
+        (Ok(_), Some(event)) if event.size() > 1000 => return "an event of many bytes".to_owned(),
+        (Ok(_), Some(event)) => event,
+    };
+    let Event { number, index, key, change, .. } = &**event;
+    let change = match change {
+        Change::Set { value, .. } => format!("set {key}={value}"),
+        Change::Delete { .. } => format!("delete {key}"),
+        Change::DeleteDir => format!("delete directory {key}"),
+        Change::Expire { .. } => format!("expire {key}"),
+        Change::Refresh { .. } => format!("refresh {key}"),
+        change => unknown_variant(change),
+    };
+    format!("{number} {index} {change}")
 }

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use etcd_log::EventNumber;
-use etcd_projections::{Change, Event, Outcome, is_reserved};
+use etcd_projections::{Change, Commit, Event, is_reserved};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, watch};
 
@@ -130,21 +130,25 @@ impl WatchHub {
         prefixes.all().map(|(_, entry)| entry.listeners).sum()
     }
 
-    /// Wakes the watches of these outcomes, which must be published already.
-    pub(crate) fn wake(&self, outcomes: &[Outcome]) {
-        let prefixes = lock(&self.inner.prefixes);
-        for outcome in outcomes {
-            let Some(event) = outcome.effect() else { continue };
+    /// Wakes the watches of these commits, which must be published already.
+    pub(crate) fn wake<'c>(&self, commits: impl Iterator<Item = &'c Commit>) {
+        self.wake_for(commits.flat_map(Commit::events).map(|event| &**event));
+    }
+
+    fn wake_for<'e>(&self, events: impl IntoIterator<Item = &'e Event>) {
+        let (prefixes, mut last) = (lock(&self.inner.prefixes), None);
+        for event in events {
+            notify_above(&prefixes.refreshes, event);
             if !matches!(event.change, Change::Refresh { .. }) {
                 prefixes.notify(event);
-            }
-            notify_above(&prefixes.refreshes, event);
-            if is_reserved(&event.key) {
-                self.inner.system.send_replace(());
+                last = Some(event.number);
+                if is_reserved(&event.key) {
+                    self.inner.system.send_replace(());
+                }
             }
         }
-        if let Some(last) = outcomes.last() {
-            self.inner.woken.store(last.position.event.0, Ordering::Release);
+        if let Some(last) = last {
+            self.inner.woken.store(last.0, Ordering::Release);
         }
     }
 
@@ -279,17 +283,15 @@ impl Drop for Listener {
 #[cfg(test)]
 mod tests {
     use etcd_log::{Index, KeyPath, LogTime};
-    use etcd_projections::{OutcomeKind, Position, Rejection};
     use futures_util::FutureExt as _;
 
     use super::*;
 
     fn happens(hub: &WatchHub, number: u64, key: &str) {
         let (number, index, time) = (EventNumber(number), Index(number), LogTime(1));
-        let (key, position) =
-            (KeyPath::clean(key).unwrap(), Position { index, event: number, time });
+        let key = KeyPath::clean(key).unwrap();
         let event = Event { number, index, time, key, change: Change::DeleteDir, by: None };
-        hub.wake(&[Outcome::new(position, OutcomeKind::Event(Arc::new(event)))]);
+        hub.wake_for([&event]);
     }
 
     fn listen(hub: &WatchHub, key: &str, children: bool, newest: u64) -> Listener {
@@ -342,9 +344,7 @@ mod tests {
         let (number, index, time) = (EventNumber(0), Index(1), LogTime(1));
         let (key, change) =
             (KeyPath::clean("/a/x").unwrap(), Change::Refresh { deadline: LogTime(2) });
-        let refresh = Arc::new(Event { number, index, time, key, change, by: None });
-        let what = OutcomeKind::Rejection(Rejection::Refreshed(refresh));
-        hub.wake(&[Outcome::new(Position { index, event: number, time }, what)]);
+        hub.wake_for([&Event { number, index, time, key, change, by: None }]);
         assert_eq!(woken.map(|woken| woken.now_or_never().is_some()), [true, false, false]);
     }
 

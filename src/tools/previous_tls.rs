@@ -37,7 +37,7 @@ impl PreviousTls {
         // Damage after the restored time does not prevent a restore.
         for entry in log.iter(log.first()..RaftIndex(u64::MAX)).map_while(Result::ok) {
             for command in entry.batch().iter().flat_map(|batch| &batch.commands) {
-                match command.wanted() {
+                match command.inner() {
                     Command::Join(it) => drop(machines.insert(Arc::clone(&it.name), it.clone())),
                     Command::Leave { name } => drop(machines.remove(name)),
                     _ => {}

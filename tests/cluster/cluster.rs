@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd::peers::{CallError, Peers, Refusal, Request, Sockets};
+use etcd::peers::{CallError, PeerRefusal, Peers, Request, Sockets};
 use etcd_log::{ClusterId, NodeId};
 
 use crate::support::cluster::Cluster;
@@ -296,9 +296,9 @@ fn invalid_peer_messages_are_refused() {
     }
     let known: ClusterId = cluster.server(0).cluster().parse().unwrap();
     let other = ClusterId(known.0 ^ 1);
-    assert_eq!(refusal(other, None, &address), Refusal::OtherCluster(known));
+    assert_eq!(refusal(other, None, &address), PeerRefusal::OtherCluster(known));
     let wrong = refusal(known, Some(NodeId(5)), &address);
-    assert!(matches!(wrong, Refusal::OtherMachine(_)), "{wrong:?}");
+    assert!(matches!(wrong, PeerRefusal::OtherMachine(_)), "{wrong:?}");
     // A machine whose name is taken gets an error that says so.
     let dir = tempfile::TempDir::new().unwrap();
     let (path, url) = (dir.path().join("x"), address.clone());
@@ -310,7 +310,7 @@ fn invalid_peer_messages_are_refused() {
 
 /// Sends a request to a machine that is expected to have this cluster and node id, and returns the
 /// refusal.
-fn refusal(cluster: ClusterId, node: Option<NodeId>, address: &str) -> Refusal {
+fn refusal(cluster: ClusterId, node: Option<NodeId>, address: &str) -> PeerRefusal {
     let peers = Peers::new(NodeId(7), cluster, Arc::new(Sockets::Plain));
     let asking = async {
         let (request, limit) = (Request::Status, Duration::from_mins(1));

@@ -9,7 +9,7 @@ use std::process::Command as Process;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::peers::{CallError, Peers, Refusal, Request, Response, Sockets, encode_entries};
+use etcd::peers::{CallError, PeerRefusal, Peers, Request, Response, Sockets, encode_entries};
 use etcd_log::{
     Batch, ClusterId, Command, Entry, KeyPath, LogFormat, LogId, LogTime, Machine, NodeId, Payload,
     RaftIndex, Term, Vote,
@@ -39,7 +39,7 @@ impl Forger {
         Self { peers, to, runtime }
     }
 
-    fn ask(&self, request: &Request, entries: &[Arc<Entry>]) -> Result<Response, Refusal> {
+    fn ask(&self, request: &Request, entries: &[Arc<Entry>]) -> Result<Response, PeerRefusal> {
         let payload = encode_entries(entries);
         let answer = self.peers.ask(self.to, request, &payload, LIMIT);
         match self.runtime.block_on(answer) {
@@ -66,9 +66,9 @@ fn forged(id: LogId) -> Arc<Entry> {
     Arc::new(Entry { id, payload: Payload::Batch(Arc::new(batch)) })
 }
 
-fn assert_refused(answer: Result<Response, Refusal>) {
+fn assert_refused(answer: Result<Response, PeerRefusal>) {
     let refusal = answer.unwrap_err();
-    assert!(matches!(refusal, Refusal::Implausible(_)), "{refusal:?}");
+    assert!(matches!(refusal, PeerRefusal::Implausible(_)), "{refusal:?}");
 }
 
 /// Checks that all machines work and have the same state, without the forged key.
@@ -107,7 +107,7 @@ fn append_that_contradicts_committed_entries_is_refused() {
         forger.ask(&append(vote, Some(id(2, 40)), Some(id(2, 40))), &[]),
     ];
     for refused in refused {
-        let Err(Refusal::Differs { from: named, found, here }) = refused else {
+        let Err(PeerRefusal::Differs { from: named, found, here }) = refused else {
             panic!("{refused:?}");
         };
         assert_eq!((named, found.index, found.term), (from, here.index, Term(40)));
@@ -159,7 +159,7 @@ fn removal_notice_is_confirmed_by_the_cluster() {
     for to in 0..3 {
         for from in [NodeId(7), node(&cluster, (to + 1) % 3)] {
             let forger = Forger::new(&cluster, to, from);
-            assert_eq!(forger.ask(&Request::Removed, &[]), Err(Refusal::NotReady));
+            assert_eq!(forger.ask(&Request::Removed, &[]), Err(PeerRefusal::NotReady));
         }
     }
     assert_healthy(&cluster);
@@ -194,7 +194,11 @@ fn requests_of_unknown_machines_are_refused() {
                 Request::Status,
                 Request::Barrier,
             ] {
-                assert_eq!(forger.ask(&request, &[]), Err(Refusal::UnknownMachine), "{request:?}");
+                assert_eq!(
+                    forger.ask(&request, &[]),
+                    Err(PeerRefusal::UnknownMachine),
+                    "{request:?}"
+                );
             }
         }
     }
@@ -345,7 +349,7 @@ fn removed_machine_cannot_announce_a_new_address() {
     let leader = cluster.leader();
     let forger = Forger::new(&cluster, leader, removed);
     let moved = forger.ask(&Request::Move { machine: described.clone() }, &[]);
-    assert!(matches!(moved, Err(Refusal::Removed | Refusal::UnknownMachine)), "{moved:?}");
+    assert!(matches!(moved, Err(PeerRefusal::Removed | PeerRefusal::UnknownMachine)), "{moved:?}");
     // Another member cannot announce it either.
     let forger = Forger::new(&cluster, leader, node(&cluster, 1 - leader));
     assert_refused(forger.ask(&Request::Move { machine: described.clone() }, &[]));
@@ -371,7 +375,7 @@ fn new_machine_cannot_join_with_the_id_of_a_member() {
         let forger = Forger::new(&cluster, leader, from);
         let machine = described.clone();
         let refused = forger.ask(&Request::Join { machine, log_format: LogFormat::NEWEST }, &[]);
-        let why = Refusal::Impossible(format!(
+        let why = PeerRefusal::Impossible(format!(
             "this machine is a member under the name node{}",
             about + 1
         ));

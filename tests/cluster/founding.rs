@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use etcd::peers::{Handler, Incoming, Refusal, Request, Response, serve};
+use etcd::peers::{Handler, Incoming, PeerRefusal, Request, Response, serve};
 use etcd_log::{ClusterId, NodeId};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -198,10 +198,10 @@ impl Handler for NewMachine {
         false
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, Refusal> {
+    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         match request {
             Request::Founding => Ok(Response::New { list: self.list.clone() }),
-            _ => Err(Refusal::NotReady),
+            _ => Err(PeerRefusal::NotReady),
         }
     }
 }

@@ -6,6 +6,7 @@
 mod backup;
 mod cluster;
 mod cluster_faults;
+mod commits;
 mod containers;
 mod damage;
 mod expiry;

@@ -19,7 +19,7 @@ const RING: usize = 10;
 fn checkpoint() -> Checkpoint {
     let key = |path| KeyPath::clean(path).unwrap();
     let mut state = State::new(RING);
-    state.apply(&Batch::new(
+    state.commit(&Batch::new(
         LogTime(7),
         vec![
             Command::Sync { cluster: ClusterId(0xc1), format: LogFormat::FIRST },

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use etcd::peers::{CallError, HistoryRequest, Peers, Refusal, Request, Response, Sockets};
+use etcd::peers::{CallError, HistoryRequest, PeerRefusal, Peers, Request, Response, Sockets};
 use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
 use etcd_log::{EventNumber, Index, KeyPath, NodeId};
 use etcd_projections::{SnapshotItem, State};
@@ -105,7 +105,8 @@ fn diverged_machine_sends_no_events_to_other_machines() {
     };
     eventually("an intact machine answers", || matches!(ask(intact), Ok(Response::History { .. })));
     let answer = ask(follower);
-    let is_refused = matches!(answer, Err(CallError::Refused { refusal: Refusal::NotReady, .. }));
+    let is_refused =
+        matches!(answer, Err(CallError::Refused { refusal: PeerRefusal::NotReady, .. }));
     assert!(is_refused, "{answer:?}");
 }
 

@@ -10,7 +10,6 @@ use etcd::node::{Client, Node, assemble};
 use etcd::security::Principal;
 use etcd::util::clock::Clock;
 use etcd_log::{LeaseId, LogTime, Ttl};
-use etcd_projections::lease;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -66,7 +65,7 @@ impl Machine {
 
     /// Checks that the lease ends soon after its lifetime, and not within it.
     async fn lease_ends_in_time(&self, since: Instant, jump: u64) {
-        while lease(self.node.now().state.tree(), LEASE).is_some() {
+        while self.node.now().state.tree().leases().get(LEASE).is_some() {
             assert!(since.elapsed() < LIFETIME * 3 / 2, "no end after a jump of {jump} s");
             sleep(Duration::from_millis(100)).await;
         }

@@ -56,7 +56,7 @@ fn replay(batches: &[Batch], to: u64) -> State {
         if index >= to {
             break;
         }
-        state.apply(&batch.first(usize::try_from(to - index).unwrap_or(usize::MAX)));
+        state.commit(&batch.first(usize::try_from(to - index).unwrap_or(usize::MAX)));
     }
     state
 }
@@ -88,10 +88,10 @@ fn replay_from_any_checkpoint_leads_to_the_same_state() {
         let whole = describe(&replay(&batches, u64::MAX)).unwrap();
         for at in 0..batches.len() {
             let mut state = State::new(RING);
-            batches[..at].iter().for_each(|batch| drop(state.apply(batch)));
+            batches[..at].iter().for_each(|batch| drop(state.commit(batch)));
             let items: Vec<_> = state.items().collect();
             let mut state = State::from_items(&state.snapshot_header(), items, RING).unwrap();
-            batches[at..].iter().for_each(|batch| drop(state.apply(batch)));
+            batches[at..].iter().for_each(|batch| drop(state.commit(batch)));
             assert_eq!(describe(&state).unwrap(), whole, "checkpoint after batch {at}");
         }
     }
@@ -152,8 +152,8 @@ fn describe(state: &State) -> Result<String, Box<dyn Error>> {
     for machine in state.machines().iter() {
         writeln!(out, "machine {} {} {}", machine.name, machine.peer_url, machine.client_url)?;
     }
-    for first in state.requests().iter() {
-        let (id, changed) = (&first.requested.id, first.changed);
+    for first in state.requests().records() {
+        let (id, changed) = (&first.request.id, first.changed);
         writeln!(out, "request {id} by {}, changed {changed}", first.index)?;
     }
     let position = state.position();

@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use etcd_log::{History, KeyPath, Recording};
-use etcd_projections::{TreeNode, replay_with};
+use etcd_projections::{State, TreeNode};
 use lock::Lock;
 use tempfile::TempDir;
 
@@ -59,11 +59,9 @@ fn replay_of_an_export_leads_to_the_exported_state() {
 fn changes_are_counted_by_key() {
     let log = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recorded/locks.jsonl");
     let mut out = Vec::new();
-    changes::changes(&*fs::read(log).unwrap(), &mut out).unwrap();
+    changes::changes(History::open(log).unwrap().without_end(), &mut out).unwrap();
     let expected = "     8 /lock
      2 /late
-     1 /_etcd/cluster
-     1 /_etcd/machines/node1
      4 refused
 ";
     assert_eq!(String::from_utf8(out).unwrap(), expected);
@@ -77,7 +75,8 @@ fn keys_are_counted_by_directory() {
     directories::directories(History::open(&log).unwrap().without_end(), &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
     let recording = Recording::read(&*fs::read(log).unwrap()).unwrap();
-    let state = replay_with(&recording, |_| {}).unwrap();
+    let mut state = State::new(1);
+    recording.batches.iter().for_each(|batch| drop(state.commit(batch)));
     let mut counted = 0;
     for line in out.lines() {
         let (count, directory) = line.trim_start().split_once(' ').unwrap();
@@ -145,4 +144,9 @@ fn keys_without_a_directory_are_counted() {
     directories::directories(History::open(dir.path()).unwrap().without_end(), &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
     assert!(out.contains(" 1 (no directory)\n") && out.contains(" 1 foo/\n"), "{out}");
+    // Each of these writes is a transaction, and none was refused.
+    let mut out = Vec::new();
+    changes::changes(History::open(dir.path()).unwrap(), &mut out).unwrap();
+    let out = String::from_utf8(out).unwrap();
+    assert!(out.contains(" 1 foo\n") && out.ends_with(" 0 refused\n"), "{out}");
 }

@@ -194,7 +194,7 @@ fn append(dir: &Path, batch: impl FnOnce(&State) -> Batch) {
     let mut last = LogId::default();
     for entry in entries {
         last = entry.id;
-        entry.batch().into_iter().for_each(|batch| drop(state.apply(batch)));
+        entry.batch().into_iter().for_each(|batch| drop(state.commit(batch)));
     }
     let id = LogId { index: last.index.next(), ..last };
     let entry = Entry { id, payload: Payload::Batch(Arc::new(batch(&state))) };

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use etcd::node::{Client, Freshness, Start, WatchError, WriteError};
 use etcd::state::filter::Filter;
+use etcd::state::recent_commits::Receipt;
 use etcd_log::{Command, KeyPath, TestAndSet, Ttl};
-use etcd_projections::{Change, Event, Outcome, OutcomeKind, RecordedOutcome, Rejection, TreeNode};
+use etcd_projections::{Change, Commit, Event, RecordedResult, Refusal, TreeNode};
 
 use super::linearizability::order::{self, IndexedAnswer};
 use super::linearizability::{Answer, Call, Operation};
@@ -170,12 +171,13 @@ async fn ask(
 /// Proposes a command once.
 async fn propose(node: &Client, command: Command) -> Option<(Answer, Option<u64>)> {
     match node.propose(command, LIMIT).await {
-        Ok(outcome) => {
+        Err(WriteError::Denied(_)) => None,
+        Ok(Receipt { commit, .. }) => {
             // Authentication was enabled in between: the write had no effect.
-            if let OutcomeKind::Rejection(Rejection::Denied(_)) = outcome.what {
+            if let Err(Refusal::Denied(_)) = commit.result {
                 return None;
             }
-            let (answer, index) = answer(&outcome);
+            let (answer, index) = answer(&commit);
             Some((answer, Some(index)))
         }
         Err(WriteError::Unknown) => Some((Answer::Unknown, None)),
@@ -200,20 +202,19 @@ async fn get(node: &Client, key: &KeyPath) -> Option<(Answer, Option<u64>)> {
 
 /// Returns the answer, and the index at which the command took effect: for a repeated request that
 /// of the first one.
-fn answer(outcome: &Outcome) -> (Answer, u64) {
-    let index = outcome.position.index.0;
-    match &outcome.what {
-        OutcomeKind::Event(event) => (done(event), index),
-        OutcomeKind::Rejection(Rejection::Repeated(first)) => {
-            let answer = match &first.came {
-                RecordedOutcome::Event(event) => done(event),
-                RecordedOutcome::Refused(rejection) => refused(rejection),
-                RecordedOutcome::LetGo => panic!("responses in the simulation are small"),
+fn answer(commit: &Commit) -> (Answer, u64) {
+    let index = commit.position.index.0;
+    match &commit.result {
+        Ok(_) => (done(commit.changes[0].event()), index),
+        Err(Refusal::Repeated(first)) => {
+            let answer = match &first.result {
+                RecordedResult::Succeeded(event) => done(event),
+                RecordedResult::Refused(refusal) => refused(refusal),
+                RecordedResult::Evicted => panic!("responses in the simulation are small"),
             };
             (answer, first.index.0)
         }
-        OutcomeKind::Rejection(rejection) => (refused(rejection), index),
-        OutcomeKind::Tick => panic!("a command is no tick"),
+        Err(refusal) => (refused(refusal), index),
     }
 }
 
@@ -226,12 +227,12 @@ fn done(event: &Event) -> Answer {
     })
 }
 
-fn refused(rejection: &Rejection) -> Answer {
-    match rejection {
-        Rejection::KeyNotFound => Answer::NotFound,
-        Rejection::KeyExists(_) => Answer::Exists,
-        Rejection::TestFailed { found, .. } => Answer::Found(found.to_string()),
-        other => panic!("unexpected rejection {other:?}"),
+fn refused(refusal: &Refusal) -> Answer {
+    match refusal {
+        Refusal::KeyNotFound => Answer::NotFound,
+        Refusal::KeyExists(_) => Answer::Exists,
+        Refusal::TestFailed { found, .. } => Answer::Found(found.to_string()),
+        other => panic!("unexpected refusal {other:?}"),
     }
 }
 

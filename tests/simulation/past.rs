@@ -74,7 +74,7 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
 async fn write(node: &Client, commands: impl IntoIterator<Item = Command>) -> Option<Index> {
     let mut last = None;
     for command in commands {
-        last = Some(node.propose(command, LIMIT).await.ok()?.position.index);
+        last = Some(node.propose(command, LIMIT).await.ok()?.commit.position.index);
     }
     last
 }
@@ -134,7 +134,7 @@ fn log_of(world: &World, name: &str, newest: Index) -> Option<Vec<Arc<Entry>>> {
 fn replayed(log: &[Arc<Entry>], points: &BTreeSet<Index>) -> BTreeMap<Index, KeyTree> {
     let (mut state, mut found) = (State::new(1), BTreeMap::new());
     let mut apply = |batch: &Batch| {
-        state.apply(batch);
+        state.commit(batch);
         let index = state.position().index;
         if points.contains(&index) {
             found.entry(index).or_insert_with(|| state.tree().clone());

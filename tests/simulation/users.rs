@@ -10,7 +10,7 @@ use etcd::security::{Principal, Proof};
 use etcd_log::{
     Command, Grant, KeyPath, KeyRange, Right, RoleChange, RoleName, UserChange, UserName,
 };
-use etcd_projections::{OutcomeKind, Rejection};
+use etcd_projections::Refusal;
 
 use super::world::World;
 
@@ -101,8 +101,10 @@ pub(crate) async fn run(world: World, machine: Arc<str>, node: Node) {
 /// Whether a user may write; `None` if there is no answer.
 async fn writes(world: &World, user_client: &Client, key: &KeyPath) -> Option<bool> {
     let set = Command::Set { key: key.clone(), value: world.unique().into(), ttl: None };
-    let outcome = user_client.propose(set, LIMIT).await.ok()?;
-    Some(!matches!(outcome.what, OutcomeKind::Rejection(Rejection::Denied(_))))
+    match user_client.propose(set, LIMIT).await {
+        Ok(receipt) => Some(!matches!(receipt.commit.result, Err(Refusal::Denied(_)))),
+        Err(error) => matches!(error, etcd::node::WriteError::Denied(_)).then_some(false),
+    }
 }
 
 /// Whether a user may read; `None` if there is no answer.

@@ -11,12 +11,12 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{Client, RangeChange, WatchError};
+use etcd::node::{Client, WatchError};
 use etcd_log::{
     Comparison, Condition, KeyPath, KeyRange, LeaseId, PutLease, Revision, Target, Ttl, Txn,
     TxnStep,
 };
-use etcd_projections::Change;
+use etcd_projections::{Change, KeyChange};
 
 use super::world::World;
 
@@ -93,9 +93,10 @@ async fn count(world: World, client: Client) {
             continue;
         };
         note(known, read.revision);
-        let (number, modified) = read.before.unwrap().key_value(&keys[0]).map_or((1, 0), |found| {
-            (found.value.parse::<u64>().unwrap() + 1, found.revisions.modified.0.cast_signed())
-        });
+        let (number, modified) =
+            read.keys_before.unwrap().key_value(&keys[0]).map_or((1, 0), |found| {
+                (found.value.parse::<u64>().unwrap() + 1, found.revisions.modified.0.cast_signed())
+            });
         let (range, target) = (KeyRange::of(&keys[0]), Target::Modified(modified));
         let conditions = vec![Condition { range, target, result: Comparison::Equal }];
         let puts = Txn::of(keys.clone().map(|key| put(key, number, PutLease::None)).into());
@@ -103,7 +104,7 @@ async fn count(world: World, client: Client) {
             continue;
         };
         note(read.revision.next(), written.revision);
-        if written.succeeded && !world.v3(|seen| seen.counted.insert(number)) {
+        if written.result.succeeded && !world.v3(|seen| seen.counted.insert(number)) {
             world.violation(format_args!("two transactions have counted to {number}"));
         }
     }
@@ -152,9 +153,9 @@ async fn watch(world: World, name: Arc<str>, client: Client) {
                 return world.violation(format_args!("a watch of v3 on {name} ends: {error}"));
             }
         };
-        for together in changes.chunk_by(|a, b| a.revisions.revision == b.revisions.revision) {
+        for together in changes.chunk_by(|a, b| a.revision() == b.revision()) {
             let (now, applied) = (world.elapsed(), client.revision());
-            let is_early = together[0].revisions.revision > applied;
+            let is_early = together[0].revision() > applied;
             if is_early || !world.v3(|seen| seen.note_changes(&name, together, now)) {
                 let last = world.v3(|seen| seen.watched[&name]);
                 world.violation(format_args!(
@@ -162,7 +163,7 @@ async fn watch(world: World, name: Arc<str>, client: Client) {
                 ));
             }
             for change in together {
-                world.happened(&name, &change.event);
+                world.happened(&name, change.event());
             }
         }
     }
@@ -170,13 +171,13 @@ async fn watch(world: World, name: Arc<str>, client: Client) {
 
 impl Observed {
     /// Notes the changes of one revision. Returns whether they may be the next ones for a machine's watch.
-    fn note_changes(&mut self, name: &Arc<str>, changes: &[RangeChange], now: Duration) -> bool {
+    fn note_changes(&mut self, name: &Arc<str>, changes: &[KeyChange], now: Duration) -> bool {
         let (last, mut number) = self.watched[name];
-        let RangeChange { event, revisions } = &changes[0];
+        let (event, revisions) = (changes[0].event(), changes[0].revisions());
         let mut is_next = revisions.revision > last;
         if COUNTER.contains(&event.key.name()) {
             number += 1;
-            let counts = |change: &RangeChange| matches!(&change.event.change, Change::Set { value, .. } if **value == number.to_string());
+            let counts = |change: &KeyChange| matches!(&change.event().change, Change::Set { value, .. } if **value == number.to_string());
             is_next &= changes.len() == COUNTER.len() && changes.iter().all(counts);
         } else if !matches!(event.change, Change::Set { .. }) {
             self.deleted.entry(event.key.clone()).or_insert(now);

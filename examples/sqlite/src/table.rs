@@ -1,96 +1,78 @@
-//! The table of all keys, and the number of the last applied event. A single transaction updates
+//! The table of all keys, and the bookmark of the last applied commit. A single transaction updates
 //! both, so they are always consistent.
 
-use etcd_log::{ClusterId, EventNumber};
-use etcd_projections::{CLUSTER_KEY, Change, ClusterValue, Event, later};
-use rusqlite::{Connection, OptionalExtension as _, Transaction, params};
+use std::io::{self, Write as _};
+
+use etcd_projections::{Bookmark, Commit, ModelError, ReadModel};
+use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::{Connection, OptionalExtension as _, params};
 
 /// With `synchronous = NORMAL`, a power failure can undo the latest transactions. The next run
-/// applies their events again.
+/// applies their commits again.
 const SCHEMA: &str = "
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = NORMAL;
     CREATE TABLE IF NOT EXISTS keys (
-        key TEXT PRIMARY KEY, value TEXT NOT NULL, command INTEGER NOT NULL, deadline TEXT
+        key TEXT PRIMARY KEY, value NOT NULL, command INTEGER NOT NULL, deadline TEXT
     ) WITHOUT ROWID;
-    CREATE TABLE IF NOT EXISTS position (one INTEGER PRIMARY KEY CHECK (one = 1), event INTEGER);
-    INSERT OR IGNORE INTO position VALUES (1, 0);
+    CREATE TABLE IF NOT EXISTS bookmark (one INTEGER PRIMARY KEY CHECK (one = 1), text TEXT);
 ";
-
-/// The error of a table.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum TableError {
-    /// The database reported an error.
-    #[error(transparent)]
-    Sqlite(#[from] rusqlite::Error),
-    /// An event is missing or duplicated.
-    #[error("event {found} does not follow {last}")]
-    Gap { found: EventNumber, last: EventNumber },
-}
 
 /// A table of keys in a database.
 pub(crate) struct Table {
     database: Connection,
+    /// The last commit that it contained when it was opened.
+    opened_at: Bookmark,
 }
 
 impl Table {
     /// Opens a database, and creates the table if it does not exist.
-    pub(crate) fn open(path: &str) -> Result<Self, TableError> {
+    pub(crate) fn open(path: &str) -> Result<Self, ModelError> {
         let database = Connection::open(path)?;
         database.execute_batch(SCHEMA)?;
-        Ok(Self { database })
+        let stored =
+            database.query_row("SELECT text FROM bookmark", [], |row| row.get::<_, String>(0));
+        let opened_at =
+            stored.optional()?.map(|text| text.parse()).transpose()?.unwrap_or_default();
+        database.execute_batch("BEGIN")?;
+        Ok(Self { database, opened_at })
     }
 
-    /// Returns the number of the last applied event.
-    pub(crate) fn position(&self) -> Result<EventNumber, TableError> {
-        let read = |row: &rusqlite::Row<'_>| row.get::<_, i64>(0);
-        let number = self.database.query_row("SELECT event FROM position", [], read)?;
-        Ok(EventNumber(number.unsigned_abs()))
-    }
-
-    /// Returns the cluster that the keys belong to, which is the value of one of them; `None` if
-    /// the key does not exist yet.
-    pub(crate) fn cluster(&self) -> Result<Option<ClusterId>, TableError> {
-        let read = |row: &rusqlite::Row<'_>| row.get::<_, String>(0);
-        let query = "SELECT value FROM keys WHERE key = ?1";
-        let value = self.database.query_row(query, [CLUSTER_KEY], read).optional()?;
-        Ok(value.and_then(|value| ClusterValue::parse(&value)).map(|value| value.cluster))
-    }
-
-    /// Applies the next events in one transaction. Returns the number of the last one.
-    pub(crate) fn apply(
-        &mut self,
-        events: &[impl AsRef<Event>],
-    ) -> Result<EventNumber, TableError> {
-        let mut last = self.position()?;
-        let transaction = self.database.transaction()?;
-        for event in events.iter().map(AsRef::as_ref) {
-            if !event.follows(last) {
-                return Err(TableError::Gap { found: event.number, last });
-            }
-            apply(&transaction, event)?;
-            last = event.number;
-        }
-        transaction.execute("UPDATE position SET event = ?1", [last.0.cast_signed()])?;
-        transaction.commit()?;
-        Ok(last)
+    fn execute(&self, statement: &str, values: impl rusqlite::Params) -> Result<(), ModelError> {
+        self.database.prepare_cached(statement)?.execute(values)?;
+        Ok(())
     }
 }
 
-fn apply(table: &Transaction<'_>, event: &Event) -> Result<(), rusqlite::Error> {
-    let (key, command) = (event.key.as_str(), event.index.0.cast_signed());
-    match &event.change {
-        Change::Set { value, deadline, .. } => {
-            let deadline = deadline.map(|deadline| deadline.to_string());
-            let set = "INSERT OR REPLACE INTO keys VALUES (?1, ?2, ?3, ?4)";
-            table.prepare_cached(set)?.execute(params![key, &**value, command, deadline])?;
-        }
-        Change::Delete { .. } | Change::Expire { .. } => {
-            table.prepare_cached("DELETE FROM keys WHERE key = ?1")?.execute([key])?;
-        }
-        // Directories have no rows.
-        Change::DeleteDir => {}
-        change => later(change),
+impl ReadModel for Table {
+    fn bookmark(&self) -> Bookmark {
+        self.opened_at
     }
-    Ok(())
+
+    fn apply(&mut self, commit: &Commit) -> Result<(), ModelError> {
+        for change in &commit.changes {
+            let key = change.key().to_string();
+            if let Some(after) = change.after() {
+                let bytes = after.value.to_bytes();
+                let is_text = after.value.to_text().is_some();
+                let value = if is_text { ValueRef::Text(&bytes) } else { ValueRef::Blob(&bytes) };
+                let (value, command) =
+                    (ToSqlOutput::Borrowed(value), commit.position.index.0.cast_signed());
+                let deadline = after.deadline.map(|deadline| deadline.to_string());
+                let set = "INSERT OR REPLACE INTO keys VALUES (?1, ?2, ?3, ?4)";
+                self.execute(set, params![key, value, command, deadline])?;
+            } else if change.before().is_some() {
+                self.execute("DELETE FROM keys WHERE key = ?1", [key])?;
+            }
+        }
+        let Some(refresh) = commit.refresh() else { return Ok(()) };
+        let values = [refresh.key().to_string(), refresh.deadline().to_string()];
+        self.execute("UPDATE keys SET deadline = ?2 WHERE key = ?1", values)
+    }
+
+    fn flush(&mut self, bookmark: Bookmark) -> Result<(), ModelError> {
+        self.execute("INSERT OR REPLACE INTO bookmark VALUES (1, ?1)", [bookmark.to_string()])?;
+        self.database.execute_batch("COMMIT; BEGIN")?;
+        Ok(writeln!(io::stdout(), "{}", bookmark.position.event.0)?)
+    }
 }

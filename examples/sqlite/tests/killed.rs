@@ -14,7 +14,7 @@ use etcd_log::{
     Batch, Command as LogCommand, End, History, KeyPath, LogFormat, LogTime, Machine, NodeId,
     RecordedBatch, RecordedEnd, Ttl,
 };
-use etcd_projections::{Change, Event, OutcomeKind, State, later};
+use etcd_projections::{Bookmark, Change, Event, State, unknown_variant};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
@@ -32,20 +32,21 @@ impl Keys {
     /// The content of the table.
     fn of_table(path: &Path) -> Self {
         let database = Connection::open(path).unwrap();
-        let is_made = "SELECT count(*) FROM sqlite_master WHERE name = 'position'";
+        let is_made = "SELECT count(*) FROM sqlite_master WHERE name = 'bookmark'";
         if database.query_row(is_made, [], |row| row.get::<_, i64>(0)).unwrap() == 0 {
             return Self::default();
         }
-        let event = database.query_row("SELECT event FROM position", [], |row| row.get(0));
+        let text =
+            database.query_row("SELECT text FROM bookmark", [], |row| row.get::<_, String>(0));
         // The process was killed between the two statements that create the table.
-        let event: i64 = event.unwrap_or_default();
+        let event = text.map_or(0, |text| text.parse::<Bookmark>().unwrap().position.event.0);
         let mut rows = database.prepare("SELECT key, value, command FROM keys").unwrap();
         let read = |row: &rusqlite::Row<'_>| {
             let command: i64 = row.get(2)?;
             Ok((row.get(0)?, (row.get(1)?, command.cast_unsigned())))
         };
         let values = rows.query_map([], read).unwrap().map(Result::unwrap).collect();
-        Self { event: event.cast_unsigned(), values }
+        Self { event, values }
     }
 
     /// Applies the events up to this number.
@@ -60,7 +61,7 @@ impl Keys {
                     self.values.remove(&key);
                 }
                 Change::DeleteDir => {}
-                change => later(change),
+                change => unknown_variant(change),
             }
             self.event = event.number.0;
         }
@@ -70,10 +71,9 @@ impl Keys {
 /// The events of a log.
 fn events(log: &Path) -> Vec<Arc<Event>> {
     let mut state = State::new(1);
-    let outcomes = History::open(log).unwrap().into_iter();
-    let outcomes = outcomes.flat_map(|batch| state.replay(&batch.unwrap()).unwrap());
-    let event = |what| if let OutcomeKind::Event(event) = what { Some(event) } else { None };
-    outcomes.filter_map(|outcome| event(outcome.what)).collect()
+    let batches = History::open(log).unwrap().into_iter();
+    let commits = batches.flat_map(|batch| state.commit_next(&batch.unwrap()).unwrap());
+    commits.flat_map(|commit| commit.changes).map(|change| Arc::clone(change.event())).collect()
 }
 
 /// Writes an exported log: keys that are set, deleted, and expire.
@@ -102,7 +102,7 @@ fn export(path: &Path) {
         if commands.len() >= 100 {
             let batch = Batch::new(LogTime(number * 1_000_000), std::mem::take(&mut commands));
             let index = state.position().index.next();
-            state.apply(&batch);
+            state.commit(&batch);
             serde_json::to_writer(&mut out, &RecordedBatch::new(index, &batch)).unwrap();
             writeln!(out).unwrap();
         }

@@ -209,8 +209,8 @@ async fn add_token(client: &Client, request: &mut ApiRequest) -> Result<Response
         (None, false) => return Err(Problem::invalid("Token: User Required")),
         (Some(_), true) => return Err(Problem::invalid("User And Newcomer Cannot Be Combined")),
     };
-    let (token, outcome) = client.add_token(of, fields.ttl()?, limit(&fields)?).await?;
-    Ok(Response::json(json::token(&token, &*outcome.into_event()?)))
+    let (token, receipt) = client.add_token(of, fields.ttl()?, limit(&fields)?).await?;
+    Ok(Response::json(json::token(&token, &*super::write::first_event(&receipt.commit)?)))
 }
 
 /// Rotates the certificate authority of all machines.
@@ -227,8 +227,8 @@ pub(super) async fn propose(
     command: Command,
     fields: &Fields,
 ) -> Result<Response, Problem> {
-    let outcome = client.propose(command, limit(fields)?).await?;
-    Ok(changed(&*outcome.into_event()?))
+    let receipt = client.propose(command, limit(fields)?).await?;
+    Ok(changed(&*super::write::first_event(&receipt.commit)?))
 }
 
 fn limit(fields: &Fields) -> Result<Duration, Problem> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, IdempotentCommand, KeyPath, RequestHash, RequestId, TestAndSet, Ttl};
-use etcd_projections::{Rejection, TreeNode};
+use etcd_projections::{Refusal, TreeNode};
 use tokio::time::Instant;
 
 use super::precondition::Precondition;
@@ -64,9 +64,9 @@ pub(super) async fn execute(
             return Err(if exists { precondition.failed() } else { Problem::not_found() });
         }
     };
-    Ok(written.answer(|rejection| match rejection {
-        Rejection::KeyExists(_) | Rejection::KeyNotFound => precondition.failed(),
-        rejection => rejection.into(),
+    Ok(written.answer(|refusal| match refusal {
+        Refusal::KeyExists(_) | Refusal::KeyNotFound => precondition.failed(),
+        refusal => refusal.into(),
     }))
 }
 
@@ -104,8 +104,8 @@ async fn replace(
         }
         let limit = deadline.saturating_duration_since(Instant::now());
         let written = Write { command, id: None, limit }.propose(client).await?;
-        let Err(Rejection::TestFailed { found, .. }) = written.result else { return Ok(written) };
-        prev_value = found;
+        let Err(Refusal::TestFailed { found, .. }) = written.result else { return Ok(written) };
+        prev_value = found.encoded();
         if Instant::now() >= deadline {
             break;
         }

@@ -102,7 +102,7 @@ mod tests {
         {
             if let Some(format) = format.map(LogFormat) {
                 let sync = Command::Sync { cluster: ClusterId(0xc1), format };
-                state.apply(&Batch::new(LogTime(1), vec![sync]));
+                state.commit(&Batch::new(LogTime(1), vec![sync]));
             }
             let response = respond(&state, &Request::get("/version").body(()).unwrap()).await;
             assert_eq!(response.headers()["x-etcd-cluster-id"], id);

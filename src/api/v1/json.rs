@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chrono::{Local, SecondsFormat};
 use etcd_log::{Index, KeyPath, LogTime, UserName};
-use etcd_projections::{Change, Event, Position, Quota, TreeNode, later};
+use etcd_projections::{Change, Event, Position, Quota, TreeNode, unknown_variant};
 use serde::Serialize;
 
 use super::escapes::to_vec;
@@ -111,7 +111,7 @@ fn event_line(event: &Event, written: fn(LogTime) -> String) -> EventLine<'_> {
             ttl: remaining(*deadline, event.time),
             ..EventLine::new("REFRESH", &event.key, event.index)
         },
-        change => later(change),
+        change => unknown_variant(change),
     }
 }
 

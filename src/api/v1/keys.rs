@@ -1,7 +1,7 @@
 //! `/v1/keys`, `/v1/testAndSet`, `/v1/list`: reading and writing keys.
 
 use etcd_log::{Command, KeyPath, TestAndSet};
-use etcd_projections::{Rejection, is_reserved};
+use etcd_projections::{Refusal, is_reserved};
 
 use super::api_request::ApiRequest;
 use super::idempotency::idempotency_key;
@@ -187,7 +187,7 @@ fn delete(key: KeyPath, fields: &Fields) -> Result<Command, Problem> {
 fn written_key(path: KeyPath, fields: &Fields) -> Result<KeyPath, Problem> {
     let key = fields.exact_or(path)?;
     if is_reserved(&key) {
-        return Err(Rejection::Reserved(key).into());
+        return Err(Refusal::Reserved(key).into());
     }
     if key.as_str().bytes().any(|byte| byte != b'/') {
         return Ok(key);
@@ -203,5 +203,5 @@ fn written_key(path: KeyPath, fields: &Fields) -> Result<KeyPath, Problem> {
     if !key.is_root() && (is_recursive || fields.flag("dir")?) {
         return Ok(key);
     }
-    Err(Rejection::NotAFile(key).into())
+    Err(Refusal::NotAFile(key).into())
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogId, LogTime};
-use etcd_projections::{Child, KeyTree, Position, Rejection, TreeNode, lease};
+use etcd_projections::{Child, KeyTree, Position, Refusal, TreeNode};
 use percent_encoding::utf8_percent_encode;
 
 use super::api_request::ApiRequest;
@@ -90,7 +90,7 @@ impl ListingKind {
                 Some(Response::value(value))
             }
             (Some(TreeNode::Directory), Self::Children { raw: true }) => {
-                Some(Problem::from(Rejection::NotAFile(key.clone())).into_response())
+                Some(Problem::from(Refusal::NotAFile(key.clone())).into_response())
             }
             (Some(file @ TreeNode::File { deadline, .. }), Self::Children { raw: false }) => {
                 // Reading the clock takes longer than looking up the key.
@@ -98,7 +98,7 @@ impl ListingKind {
                 Some(Response::json(json::node(key, file, index, time)))
             }
             (Some(TreeNode::File { .. }), Self::Names) if !tree.is_directory(key) => {
-                Some(Problem::from(Rejection::NotADirectory(key.clone())).into_response())
+                Some(Problem::from(Refusal::NotADirectory(key.clone())).into_response())
             }
             (Some(_), _) => None,
         }
@@ -417,7 +417,7 @@ impl ListingWriter {
 fn with_lease_deadline(key: &KeyPath, view: &View) -> Option<TreeNode> {
     let found = view.tree.key_value(key)?;
     // A view of the past below a directory has today's leases. One that is missing has ended since.
-    let ends = lease(&view.tree, found.lease?).map_or(view.time, |lease| lease.deadline);
+    let ends = view.tree.leases().get(found.lease?).map_or(view.time, |lease| lease.deadline);
     let deadline = Some(found.deadline.map_or(ends, |own| own.min(ends)));
     Some(TreeNode::File { value: Arc::clone(found.value), deadline })
 }
@@ -440,7 +440,7 @@ mod tests {
             let key = key(&format!("/d/{number}/x"));
             commands.extend([set(key.clone()), Command::Delete { key }]);
         }
-        state.apply(&Batch::new(LogTime(1), commands));
+        state.commit(&Batch::new(LogTime(1), commands));
         View::of(&state)
     }
 

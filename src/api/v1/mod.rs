@@ -3,6 +3,7 @@
 mod accounts;
 mod admin;
 pub(super) mod api_request;
+mod commits;
 mod conditional;
 mod escapes;
 mod event_line;
@@ -101,6 +102,10 @@ async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Response, P
         ("/v1/diff", &Method::GET | &Method::HEAD) => {
             Box::pin(past::diff(client, key?, request)).await
         }
+        ("/v1/commits", &Method::GET) if rest.is_empty() => {
+            Box::pin(commits::commits(client, request)).await
+        }
+        ("/v1/commits", _) if rest.is_empty() => Err(Problem::method("GET")),
         ("/v1/list" | "/v1/history" | "/v1/diff", _) => key.and(Err(Problem::method("GET, HEAD"))),
         (_, &Method::POST | &Method::PUT | &Method::DELETE)
             if let Err(problem) = refuse_precondition(request) =>

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use etcd_log::{KeyPath, UserName};
-use etcd_projections::{Event, Rejection, is_reserved};
+use etcd_projections::{Event, Refusal, is_reserved};
 use hyper::Request;
 use tokio::time::Instant;
 
@@ -216,7 +216,7 @@ pub(super) async fn restore(
     fields.allow_only(&RESTORE)?;
     let key = fields.subtree_or_all(key, "Restore")?;
     if is_reserved(&key) {
-        return Err(Rejection::Reserved(key).into());
+        return Err(Refusal::Reserved(key).into());
     }
     let at = fields.point_in_time("at", "At")?.ok_or(Problem::invalid("Restore: At Required"))?;
     let (if_index, ttl) = (fields.if_index()?, fields.ttl_policy()?);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_log::{Index, Restore};
-use etcd_projections::{Denied, Permission, Rejection, later};
+use etcd_projections::{Denied, Permission, Refusal, unknown_variant};
 use hyper::header::{self, HeaderName, HeaderValue};
 
 use crate::api::transport::body::BodyError;
@@ -145,7 +145,7 @@ impl Problem {
             PastError::Changed { key, index: Index(index) } => {
                 Self::new(ErrorCode::Conflict, format!("{subject}: {key} Was Changed By {index}"))
             }
-            PastError::Refused(rejection) => rejection.into(),
+            PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(which) | PastError::Write(WriteError::Unavailable(which)) => {
                 Self::unavailable(which.code(), which.text())
             }
@@ -249,7 +249,7 @@ pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
         Permission::InPerson => {
             format!("Not Permitted: {user} Must Authenticate With A Password Or Certificate")
         }
-        _ => later(wanted),
+        _ => unknown_variant(wanted),
     }
 }
 
@@ -266,67 +266,59 @@ impl From<BodyError> for Problem {
     }
 }
 
-impl From<Rejection> for Problem {
-    fn from(rejection: Rejection) -> Self {
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
         let conflict = ErrorCode::Conflict;
-        let (code, text) = match rejection {
-            Rejection::KeyNotFound => return Self::not_found(),
-            Rejection::RequestForgotten => return WriteError::Unknown.into(),
-            Rejection::Denied(denied) => return denied.into(),
-            Rejection::TestFailed { found, expected } => {
+        let (code, text) = match refusal {
+            Refusal::KeyNotFound => return Self::not_found(),
+            Refusal::RequestForgotten => return WriteError::Unknown.into(),
+            Refusal::Denied(denied) => return denied.into(),
+            Refusal::TestFailed { found, expected } => {
                 (ErrorCode::TestFailed, format!("Test {found}=={expected} fails"))
             }
-            Rejection::NotAFile(key) => (ErrorCode::NotAFile, format!("Not A File: {key}")),
-            Rejection::NotADirectory(key) => {
+            Refusal::NotAFile(key) => (ErrorCode::NotAFile, format!("Not A File: {key}")),
+            Refusal::NotADirectory(key) => {
                 (ErrorCode::NotADirectory, format!("Not A Directory: {key}"))
             }
-            Rejection::NotEmpty(key) => (ErrorCode::NotEmpty, format!("Not Empty: {key}")),
-            Rejection::KeyExists(key) => {
-                (ErrorCode::KeyExists, format!("Key Already Exists: {key}"))
-            }
-            Rejection::InvalidMachine(name) => {
+            Refusal::NotEmpty(key) => (ErrorCode::NotEmpty, format!("Not Empty: {key}")),
+            Refusal::KeyExists(key) => (ErrorCode::KeyExists, format!("Key Already Exists: {key}")),
+            Refusal::InvalidMachine(name) => {
                 (ErrorCode::InvalidRequest, format!("Invalid Machine: {name}"))
             }
-            Rejection::Overtaken { base: Index(base) } => {
+            Refusal::Overtaken { base: Index(base) } => {
                 (conflict, format!("Overtaken: Another Command Was Applied After Index {base}"))
             }
-            Rejection::NothingToDo => (conflict, "Nothing To Do".to_owned()),
-            Rejection::Repeated(first) => {
+            Refusal::NothingToDo => (conflict, "Nothing To Do".to_owned()),
+            Refusal::Repeated(first) => {
                 let index = first.index.0;
                 (conflict, format!("Duplicate Request: Refused At Index {index}, Reason Expired"))
             }
-            Rejection::RequestIdUsed => {
+            Refusal::RequestIdUsed => {
                 (conflict, "Idempotency Key Was Used For Another Command".to_owned())
             }
-            Rejection::RootNeeded => (conflict, "User root With A Password Required".to_owned()),
-            Rejection::TooManyTokens(user) => {
-                (conflict, format!("Too Many Tokens For User {user}"))
-            }
-            Rejection::AccountNotFound(key) => {
-                (ErrorCode::NameNotFound, format!("Not Found: {key}"))
-            }
-            Rejection::Reserved(key) => {
+            Refusal::RootNeeded => (conflict, "User root With A Password Required".to_owned()),
+            Refusal::TooManyTokens(user) => (conflict, format!("Too Many Tokens For User {user}")),
+            Refusal::AccountNotFound(key) => (ErrorCode::NameNotFound, format!("Not Found: {key}")),
+            Refusal::Reserved(key) => {
                 (ErrorCode::Reserved, format!("Reserved For The System: {key}"))
             }
-            Rejection::OverQuota { prefix, most } => {
-                let text = format!("Quota Exceeded: At Most {} Under {prefix}", ByteSize(most));
+            Refusal::OverQuota { prefix, max } => {
+                let text = format!("Quota Exceeded: At Most {} Under {prefix}", ByteSize(max));
                 (ErrorCode::QuotaExceeded, text)
             }
-            Rejection::Refreshed(event) => unreachable!("{} was refreshed", event.key),
             // Only the etcd v3 API sends these commands.
-            Rejection::Executed { .. }
-            | Rejection::Compacted(_)
-            | Rejection::FutureRevision(_)
-            | Rejection::LeaseNotFound(_)
-            | Rejection::LeaseExists(_)
-            | Rejection::LeaseFull(_)
-            | Rejection::TooManyLeases => unreachable!("{rejection}"),
-            Rejection::TreeTooLarge(key) => {
-                let (most, bytes) = (Restore::MOST_CHANGES, Restore::MOST_BYTES.div_ceil(1 << 20));
+            Refusal::Compacted(_)
+            | Refusal::FutureRevision(_)
+            | Refusal::LeaseNotFound(_)
+            | Refusal::LeaseExists(_)
+            | Refusal::LeaseFull(_)
+            | Refusal::TooManyLeases => unreachable!("{refusal}"),
+            Refusal::TreeTooLarge(key) => {
+                let (most, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
                 let text = format!("Delete: {key} Exceeds The Limit, {most} Keys Or {bytes} MiB");
                 (ErrorCode::TooMuch, format!("{text}; Delete The Directories In It First"))
             }
-            _ => later(&rejection),
+            _ => unknown_variant(&refusal),
         };
         Self::new(code, text)
     }
@@ -384,6 +376,7 @@ impl From<WriteError> for Problem {
             WriteError::UpgradeNotFinished(why) => {
                 Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))
             }
+            WriteError::Denied(denied) => Refusal::Denied(denied).into(),
             WriteError::OwnerOnly => Self::owner_only(),
             WriteError::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, NodeId, RequestId};
-use etcd_projections::{Change, Event, FirstAnswer, RecordedOutcome, Rejection};
+use etcd_projections::{Change, Commit, Event, RecordedResult, Refusal, RequestRecord};
 
 use super::json;
 use super::problem::Problem;
@@ -23,9 +23,9 @@ pub(super) struct Write {
 /// The outcome of a write.
 pub(super) struct Written {
     /// The first event or the refresh, or why there is none.
-    pub(super) result: Result<Arc<Event>, Rejection>,
+    pub(super) result: Result<Arc<Event>, Refusal>,
     /// The record of the earlier request that had this outcome, if this one is repeated.
-    first: Option<Arc<FirstAnswer>>,
+    first: Option<Arc<RequestRecord>>,
 }
 
 impl Write {
@@ -44,12 +44,9 @@ impl Write {
             Some(id) => client.once(id, self.command),
             None => self.command,
         };
-        match client.propose(command, self.limit).await?.into_event() {
-            Ok(event) | Err(Rejection::Refreshed(event)) => {
-                Ok(Written { result: Ok(event), first: None })
-            }
-            Err(Rejection::Repeated(first)) => Box::pin(repeated(client, first, self.limit)).await,
-            Err(rejection) => Ok(Written { result: Err(rejection), first: None }),
+        match first_event(&client.propose(command, self.limit).await?.commit) {
+            Err(Refusal::Repeated(first)) => Box::pin(repeated(client, first, self.limit)).await,
+            result => Ok(Written { result, first: None }),
         }
     }
 
@@ -78,31 +75,35 @@ impl Write {
 }
 
 impl Written {
-    /// Returns the answer. `problem` describes a rejection.
-    pub(super) fn answer(self, problem: impl FnOnce(Rejection) -> Problem) -> Response {
+    /// Returns the answer. `problem` describes a refusal.
+    pub(super) fn answer(self, problem: impl FnOnce(Refusal) -> Problem) -> Response {
         let answer = match self.result {
             Ok(event) => changed(&event),
-            Err(rejection) => problem(rejection).into_response(),
+            Err(refusal) => problem(refusal).into_response(),
         };
         if self.first.is_some() { answer.replayed() } else { answer }
     }
 }
 
+/// Returns what the v1 API shows of the commit of one of its commands: the first change, or the refresh.
+pub(super) fn first_event(commit: &Commit) -> Result<Arc<Event>, Refusal> {
+    commit.result.as_ref().map_err(Refusal::clone)?;
+    commit.events().next().cloned().ok_or(Refusal::NothingToDo)
+}
+
 /// Returns the outcome of the first request with the same idempotency key.
 async fn repeated(
     client: &Client,
-    first: Arc<FirstAnswer>,
+    first: Arc<RequestRecord>,
     limit: Duration,
 ) -> Result<Written, Problem> {
-    let result = match &first.came {
-        RecordedOutcome::Event(event) | RecordedOutcome::Refused(Rejection::Refreshed(event)) => {
-            Ok(Arc::clone(event))
-        }
-        RecordedOutcome::Refused(rejection) => Err(rejection.clone()),
-        RecordedOutcome::LetGo => {
+    let result = match &first.result {
+        RecordedResult::Succeeded(event) => Ok(Arc::clone(event)),
+        RecordedResult::Refused(refusal) => Err(refusal.clone()),
+        RecordedResult::Evicted => {
             let event = client.event_again(&first, limit).await;
             let event = event.map_err(|error| Problem::past("Request", error))?;
-            event.ok_or_else(|| Rejection::Repeated(Arc::clone(&first)))
+            event.ok_or_else(|| Refusal::Repeated(Arc::clone(&first)))
         }
     };
     Ok(Written { result, first: Some(first) })

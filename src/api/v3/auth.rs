@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use etcd_log::{Command, UserName};
-use etcd_projections::Rejection;
+use etcd_projections::Refusal;
 use hyper::header::{self, HeaderMap, HeaderName};
 
 use super::Reply;
@@ -92,12 +92,12 @@ pub(super) async fn change(
     client: &Client,
     command: Command,
     limit: Duration,
-    explain: &(dyn Fn(&Rejection) -> Option<Failure> + Sync),
+    explain: &(dyn Fn(&Refusal) -> Option<Failure> + Sync),
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let result = client.submit(command, limit).await?;
-    match result.outcome.into_event() {
-        Ok(_) => Ok(header_only(client, result.revision)),
-        Err(rejection) => Err(explain(&rejection).unwrap_or_else(|| rejection.into())),
+    let commit = client.propose(command, limit).await?.commit;
+    match &commit.result {
+        Ok(_) => Ok(header_only(client, commit.revision)),
+        Err(refusal) => Err(explain(refusal).unwrap_or_else(|| refusal.clone().into())),
     }
 }
 
@@ -112,7 +112,7 @@ pub(super) async fn enable(
     if !access.is_enabled() && !access.user(UserName::ROOT).ok_or(NO_ROOT)?.has(UserName::ROOT) {
         return Err(NO_ROOT_ROLE);
     }
-    let explain = |why: &Rejection| (*why == Rejection::RootNeeded).then_some(NO_ROOT_PASSWORD);
+    let explain = |why: &Refusal| (*why == Refusal::RootNeeded).then_some(NO_ROOT_PASSWORD);
     change(client, Command::Auth { enabled: true }, limit, &explain).await
 }
 

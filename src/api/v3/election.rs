@@ -81,11 +81,11 @@ pub(super) async fn proclaim(
     let leader = request.leader.ok_or(NO_LEADER_KEY)?;
     let key = key_of(&leader.key)?;
     let txn = only_if(&key, Target::Created(leader.rev), put(&key, &request.value, leader.lease));
-    let result = client.execute(txn, &[], limit).await?;
-    if !result.succeeded {
+    let receipt = client.execute(txn, &[], limit).await?;
+    if !receipt.result.succeeded {
         return Err(NOT_LEADER);
     }
-    Ok(header_only(client, result.revision))
+    Ok(header_only(client, receipt.revision))
 }
 
 /// Ends a leadership, unless it has ended.
@@ -97,8 +97,8 @@ pub(super) async fn resign(
     let leader = request.leader.ok_or(NO_LEADER_KEY)?;
     let key = key_of(&leader.key)?;
     let txn = only_if(&key, Target::Created(leader.rev), TxnStep::Delete(KeyRange::of(&key)));
-    let result = client.execute(txn, &[], limit).await?;
-    Ok(header_only(client, result.revision))
+    let receipt = client.execute(txn, &[], limit).await?;
+    Ok(header_only(client, receipt.revision))
 }
 
 /// Returns the key and the value of the leader.
@@ -148,14 +148,14 @@ async fn observe_one(
     send(revision, Some(leader)).await;
     loop {
         for change in watch.next(pending()).await?.unwrap_or_default() {
-            if !matches!(change.event.change, Change::Set { .. }) {
+            if !matches!(change.event().change, Change::Set { .. }) {
                 return Ok(());
             }
-            send(change.revisions.revision, event(&change, false).kv).await;
+            send(change.revision(), event(&change, false).kv).await;
         }
     }
 }
 
 async fn current_leader(queue: &WaitQueue<'_>) -> Result<(Revision, Option<KeyValue>), Failure> {
-    queue.read(|tree| queue.first(tree).map(|first| key_value(&first, false))).await
+    queue.read(|tree| queue.first(tree).map(|first| key_value(&(&first).into(), false))).await
 }

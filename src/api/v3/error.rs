@@ -1,6 +1,6 @@
 //! Errors: etcd's gRPC codes and texts, which clients compare.
 
-use etcd_projections::{Denied, Rejection};
+use etcd_projections::{Denied, Refusal};
 
 use crate::api::transport::grpc::Code::{
     DeadlineExceeded, FailedPrecondition, InvalidArgument, NotFound, OutOfRange, PermissionDenied,
@@ -116,6 +116,7 @@ impl From<WriteError> for Failure {
             WriteError::Unavailable(unavailable) => unavailable.into(),
             WriteError::DiskFull => NO_SPACE,
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
+            WriteError::Denied(denied) => denied.into(),
             WriteError::OwnerOnly => PERMISSION_DENIED,
             WriteError::Unknown => OUTCOME_UNKNOWN,
         }
@@ -126,24 +127,24 @@ impl From<TxnError> for Failure {
     fn from(error: TxnError) -> Self {
         match error {
             TxnError::Write(error) => error.into(),
-            TxnError::Refused(refused) => refused.0.into(),
+            TxnError::Refused(refused) => refused.into(),
         }
     }
 }
 
-impl From<Rejection> for Failure {
-    fn from(rejection: Rejection) -> Self {
-        match rejection {
-            Rejection::KeyNotFound => KEY_NOT_FOUND,
-            Rejection::Compacted(_) => COMPACTED,
-            Rejection::FutureRevision(_) => FUTURE_REVISION,
-            Rejection::LeaseNotFound(_) => LEASE_NOT_FOUND,
-            Rejection::LeaseExists(_) => LEASE_EXISTS,
-            Rejection::Denied(denied) => denied.into(),
-            Rejection::Reserved(_) => PERMISSION_DENIED,
-            Rejection::OverQuota { .. } => NO_SPACE,
-            Rejection::TreeTooLarge(_) => TOO_MANY_OPERATIONS,
-            Rejection::LeaseFull(_) | Rejection::TooManyLeases => TOO_MANY_LEASES,
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::KeyNotFound => KEY_NOT_FOUND,
+            Refusal::Compacted(_) => COMPACTED,
+            Refusal::FutureRevision(_) => FUTURE_REVISION,
+            Refusal::LeaseNotFound(_) => LEASE_NOT_FOUND,
+            Refusal::LeaseExists(_) => LEASE_EXISTS,
+            Refusal::Denied(denied) => denied.into(),
+            Refusal::Reserved(_) => PERMISSION_DENIED,
+            Refusal::OverQuota { .. } => NO_SPACE,
+            Refusal::TreeTooLarge(_) => TOO_MANY_OPERATIONS,
+            Refusal::LeaseFull(_) | Refusal::TooManyLeases => TOO_MANY_LEASES,
             _ => INVALID_KEY,
         }
     }
@@ -154,7 +155,7 @@ impl From<PastError> for Failure {
         match error {
             PastError::Gone { .. } => COMPACTED,
             PastError::NotReached { .. } => FUTURE_REVISION,
-            PastError::Refused(rejection) => rejection.into(),
+            PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(unavailable) => unavailable.into(),
             PastError::Write(error) => error.into(),
             _ => NOT_STORED,

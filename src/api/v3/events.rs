@@ -1,11 +1,10 @@
 //! The events in the answers to a watch: its filters, and the fragments of a large answer.
 
-use etcd_log::{Revision, decode_value};
-use etcd_projections::{Change, KeyRevisions, later};
+use etcd_log::Revision;
+use etcd_projections::{Change, KeyChange};
 
-use super::range::signed;
+use super::range::{key_value, signed};
 use super::wire::{Event, EventType, FilterType, KeyValue, WatchCreateRequest};
-use crate::node::RangeChange;
 
 /// The size of a fragment of several events at most. It leaves room for their other fields in a message
 /// of 2 MiB.
@@ -38,10 +37,10 @@ impl Options {
     }
 
     /// Returns the wanted changes, in several parts if they are large and the client accepts fragments.
-    pub(super) fn split(self, changes: &[RangeChange]) -> Vec<Fragment<'_>> {
+    pub(super) fn split(self, changes: &[KeyChange]) -> Vec<Fragment<'_>> {
         let mut parts: Vec<Fragment<'_>> = Vec::new();
         for change in changes.iter().filter(|change| self.wants(change)) {
-            let bytes = change.event.size();
+            let bytes = change.event().size();
             match parts.last_mut() {
                 Some(last) if !self.fragment || last.bytes + bytes <= FRAGMENT_BYTES => {
                     last.changes.push(change);
@@ -53,12 +52,12 @@ impl Options {
         parts
     }
 
-    fn shows_previous(self, change: &RangeChange) -> bool {
-        self.prev_kv && Some(change.revisions.revision) > self.compacted
+    fn shows_previous(self, change: &KeyChange) -> bool {
+        self.prev_kv && Some(change.revision()) > self.compacted
     }
 
-    fn wants(self, change: &RangeChange) -> bool {
-        let is_put = matches!(change.event.change, Change::Set { .. });
+    fn wants(self, change: &KeyChange) -> bool {
+        let is_put = matches!(change.event().change, Change::Set { .. });
         if is_put { self.has_puts } else { self.has_deletes }
     }
 }
@@ -66,7 +65,7 @@ impl Options {
 /// The changes of one answer.
 #[derive(Default)]
 pub(super) struct Fragment<'c> {
-    changes: Vec<&'c RangeChange>,
+    changes: Vec<&'c KeyChange>,
     /// Their approximate size.
     pub(super) bytes: usize,
 }
@@ -78,29 +77,13 @@ impl Fragment<'_> {
 }
 
 /// Converts a change.
-pub(super) fn event(change: &RangeChange, has_previous: bool) -> Event {
-    let (key, revisions) = (change.event.key.as_str().as_bytes(), &change.revisions);
-    let key_value = |value: &str, KeyRevisions { created, modified, version }, lease| KeyValue {
-        key: key.to_vec(),
-        create_revision: signed(created.0),
-        mod_revision: signed(modified.0),
-        version: signed(version),
-        value: decode_value(value).into_owned(),
-        lease: Option::map_or(lease, 0, super::lease::id_of),
+pub(super) fn event(change: &KeyChange, has_previous: bool) -> Event {
+    let prev_kv = has_previous.then(|| change.before()).flatten().map(|it| key_value(&it, false));
+    let (kind, kv) = if let Some(after) = change.after() {
+        (EventType::Put, key_value(&after, false))
+    } else {
+        let (key, mod_revision) = (change.key().as_bytes().to_vec(), signed(change.revision().0));
+        (EventType::Delete, KeyValue { key, mod_revision, ..KeyValue::default() })
     };
-    let (kind, kv, prev) = match &change.event.change {
-        Change::Set { value, prev, .. } => {
-            let now = revisions.after_set(prev.is_some());
-            (EventType::Put, key_value(value, now, revisions.lease), prev.as_ref())
-        }
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => {
-            let mod_revision = signed(revisions.revision.0);
-            let kv = KeyValue { key: key.to_vec(), mod_revision, ..Default::default() };
-            (EventType::Delete, kv, Some(prev))
-        }
-        change => later(change),
-    };
-    let prev_kv = prev.filter(|_| has_previous);
-    let prev_kv = prev_kv.map(|prev| key_value(prev, revisions.replaced, revisions.released));
     Event { kind: kind as i32, kv: Some(kv), prev_kv }
 }

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use etcd_log::{KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, encode_value};
-use etcd_projections::{KeyTree, Permission, check_readable};
+use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, encode_value};
+use etcd_projections::Permission;
 
 use super::Reply;
 use super::lease::lease_id;
-use super::range::{
-    AnswerLimits, Query, directory_of, guarded_range, key_value, range_of, signed, size_of_answer,
-};
+use super::range::{AnswerLimits, Query, directory_of, guarded_range, key_value, range_of, signed};
 use super::txn;
+use super::txn_response::Responder;
 use super::wire::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
@@ -58,7 +57,7 @@ pub(super) async fn range(
         let current = tree.revision();
         match wanted.map(Revision).filter(|wanted| *wanted != current) {
             Some(wanted) => {
-                check_readable(tree, wanted)?;
+                tree.check_readable(wanted)?;
                 (current, None)
             }
             None => (current, query.answer(tree, range.as_ref(), AnswerLimits::SMALL)),
@@ -87,19 +86,12 @@ pub(super) async fn put(
     limit: Duration,
 ) -> Result<Reply<PutResponse>, Failure> {
     let (step, key) = put_step(&request)?;
-    let (mut steps, mut reads) = (vec![step], Vec::new());
-    if request.prev_kv {
-        reads.push(KeyRange::of(&key));
-        steps.insert(0, TxnStep::Read);
-    }
-    let result = client.execute(Txn::of(steps), &reads, limit).await?;
-    let prev_kv = if request.prev_kv {
-        let before = result.before.ok_or(error::OUTCOME_UNKNOWN)?;
-        before.key_value(&key).map(|found| key_value(&found, false))
-    } else {
-        None
-    };
-    Ok(PutResponse { header: header(client, result.revision), prev_kv }.into())
+    let reads = request.prev_kv.then(|| KeyRange::of(&key));
+    let receipt = client.execute(Txn::of(vec![step]), reads.as_slice(), limit).await?;
+    let before =
+        receipt.changes().next().filter(|_| request.prev_kv).and_then(|change| change.before());
+    let prev_kv = before.map(|before| key_value(&before, false));
+    Ok(PutResponse { header: header(client, receipt.revision), prev_kv }.into())
 }
 
 /// Converts a key that is to be written.
@@ -144,44 +136,14 @@ pub(super) async fn delete_range(
         client.require(&[Permission::WriteRange(guarded())], limit).await?;
     }
     let reads: Vec<_> = request.prev_kv.then(guarded).into_iter().collect();
-    let delete = range.clone().map(TxnStep::Delete);
-    let txn = Txn::of([TxnStep::Read].into_iter().chain(delete).collect());
-    let result = client.execute(txn, &reads, limit).await?;
-    let before = result.before.ok_or(error::OUTCOME_UNKNOWN)?;
-    let mut permit = None;
-    let answer = match deleted(&before, range.as_ref(), request.prev_kv, AnswerLimits::SMALL) {
-        Err(_) => {
-            // The keys are deleted, whether this is possible or not.
-            permit = client.large_permit(limit).await.map_err(|_| error::OUTCOME_UNKNOWN)?;
-            busy(true, || deleted(&before, range.as_ref(), request.prev_kv, AnswerLimits::LARGE))
-                .map_err(|_| error::OUTCOME_UNKNOWN)?
-        }
-        Ok(answer) => answer,
-    };
-    let header = header(client, result.revision);
-    Ok(Reply::large(DeleteRangeResponse { header, ..answer }, permit))
-}
-
-/// Returns the answer to a deletion from the keys before it, without a header.
-pub(super) fn deleted(
-    before: &KeyTree,
-    range: Option<&KeyRange>,
-    returns_values: bool,
-    most: AnswerLimits,
-) -> Result<DeleteRangeResponse, Failure> {
-    let found = range.into_iter().flat_map(|range| before.range(range));
-    let (mut response, mut bytes) = (DeleteRangeResponse::default(), 0);
-    for (count, found) in found.enumerate() {
-        response.deleted += 1;
-        if returns_values {
-            bytes += size_of_answer(&found, false);
-            response.prev_kvs.push(key_value(&found, false));
-        }
-        if count >= most.keys || bytes > most.bytes {
-            return Err(error::ANSWER_TOO_LARGE);
-        }
-    }
-    Ok(response)
+    let txn = Txn::of(range.map(TxnStep::Delete).into_iter().collect());
+    let receipt = client.execute(txn, &reads, limit).await?;
+    let mut responder = Responder::new(client, &receipt, limit);
+    // The keys are deleted, whether a response is possible or not.
+    let response = responder.deleted(receipt.changes().count(), request.prev_kv).await;
+    let response = response.map_err(|_| error::OUTCOME_UNKNOWN)?;
+    Ok(responder
+        .reply(DeleteRangeResponse { header: header(client, receipt.revision), ..response }))
 }
 
 /// Executes a transaction.
@@ -193,15 +155,17 @@ pub(super) async fn txn(
     let converted = txn::convert(&request)?;
     let reads = txn::reads(&request);
     client.require(&txn::empty_deletions(&request), limit).await?;
-    let result = if txn::has_writes(&converted) {
-        client.execute(converted.clone(), &reads, limit).await?
+    let has_writes = txn::has_writes(&converted);
+    let receipt = if has_writes {
+        client.execute(converted, &reads, limit).await?
     } else {
         client.evaluate(&converted, &reads, limit).await?
     };
-    let header = header(client, result.revision);
-    let Reply { message, permit } =
-        txn::answer(client, &request, &converted, result, limit).await?;
-    Ok(Reply::large(TxnResponse { header, ..message }, permit))
+    let mut responder = Responder::new(client, &receipt, limit);
+    // If the transaction has written, an error must not suggest that it failed.
+    let response = responder.txn(&request, &receipt.result).await;
+    let response = response.map_err(|it| if has_writes { error::OUTCOME_UNKNOWN } else { it })?;
+    Ok(responder.reply(TxnResponse { header: header(client, receipt.revision), ..response }))
 }
 
 /// Makes earlier revisions unreadable.
@@ -214,7 +178,10 @@ pub(super) async fn compact(
         client.require(&[Permission::Everything], limit).await?;
         return Err(error::COMPACTED);
     };
-    Ok(header_only(client, client.compact(Revision(revision), limit).await?))
+    Ok(header_only(
+        client,
+        client.commit(Command::Compact { revision: Revision(revision) }, limit).await?,
+    ))
 }
 
 /// A message with the permit of a large one, until it is sent.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_log::{Alarm, AlarmKind, Command, KeyPath, KeyRange, NodeId, Revision};
-use etcd_projections::{KeyRevisions, KeyTree, Rejection, check_readable, compacted, later};
+use etcd_projections::{KeyRevisions, KeyTree, Refusal, compacted, unknown_variant};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::kv::header;
@@ -131,12 +131,12 @@ pub(super) async fn alarm(
     } else if let Some(kind) = kind {
         let alarm = Alarm { machine: NodeId(request.member_id), kind };
         let raised = action == AlarmAction::Activate;
-        let result = client.submit(Command::Alarm { alarm, raised }, limit).await?;
-        revision = Some(result.revision);
-        match result.outcome.into_event() {
-            Err(Rejection::NothingToDo) if !raised => {}
-            Ok(_) | Err(Rejection::NothingToDo) => alarms.push(alarm),
-            Err(rejection) => return Err(rejection.into()),
+        let commit = client.propose(Command::Alarm { alarm, raised }, limit).await?.commit;
+        revision = Some(commit.revision);
+        match commit.result.clone() {
+            Err(Refusal::NothingToDo) if !raised => {}
+            Ok(_) | Err(Refusal::NothingToDo) => alarms.push(alarm),
+            Err(refusal) => return Err(refusal.into()),
         }
     } else {
         client.require_root(Freshness::Linearizable, limit).await?;
@@ -149,7 +149,7 @@ fn alarm_member(Alarm { machine, kind }: Alarm) -> AlarmMember {
     let alarm = match kind {
         AlarmKind::NoSpace => AlarmType::NoSpace,
         AlarmKind::Corrupt => AlarmType::Corrupt,
-        kind => later(&kind),
+        kind => unknown_variant(&kind),
     };
     AlarmMember { member_id: machine.0, alarm: alarm as i32 }
 }
@@ -190,7 +190,7 @@ pub(super) async fn hash(
     let revision =
         if request.revision > 0 { Revision(request.revision.cast_unsigned()) } else { current };
     if revision != current {
-        check_readable(&view.tree, revision)?;
+        view.tree.check_readable(revision)?;
         // Calls that each hold a read permit and wait for another would block each other.
         drop(view);
         view = client.view_at_revision(revision, &KeyPath::top(), limit).await?;

@@ -27,6 +27,7 @@ mod roles;
 mod snapshot;
 mod streams;
 mod txn;
+mod txn_response;
 mod users;
 mod watch;
 mod wire;

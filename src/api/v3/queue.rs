@@ -24,7 +24,7 @@ use super::watch::count_watch;
 use super::wire::LeaseGrantRequest;
 use super::{DEFAULT_TIMEOUT, error};
 use crate::api::transport::grpc::{Code, Failure};
-use crate::node::{Client, Freshness, RangeWatch, TxnError, TxnResult};
+use crate::node::{Client, Freshness, RangeWatch, TxnError, TxnReceipt};
 use crate::util::blocking::busy;
 use crate::util::task;
 
@@ -91,14 +91,15 @@ impl<'c> WaitQueue<'c> {
     async fn take_place(&self, key: &KeyPath, put: TxnStep) -> Result<Waiter, Failure> {
         let (client, key, reads, limit) =
             (self.client.clone(), key.clone(), [self.keys.clone()], self.limit);
-        let txn = Txn::of(vec![TxnStep::Read, put]);
+        let txn = Txn::of(vec![put]);
         let (sender, taken) = oneshot::channel();
         task::spawn(async move {
             let result = client.execute(txn, &reads, limit).await;
-            let waiter = |TxnResult { revision, before, .. }| {
+            let waiter = |receipt: TxnReceipt| {
                 // A key that existed before may hold the lock.
-                let is_waiting = before.is_some_and(|before| before.key_value(&key).is_none());
-                Waiter { client, key, modified: revision, is_waiting }
+                let is_waiting =
+                    receipt.changes().next().is_some_and(|change| change.before().is_none());
+                Waiter { client, key, modified: receipt.revision, is_waiting }
             };
             let _gone = sender.send(result.map(waiter));
         });

@@ -5,8 +5,8 @@
 
 use std::cmp::Ordering;
 
-use etcd_log::{KeyPath, KeyRange, Revision, decode_value};
-use etcd_projections::{self as projections, KeyTree};
+use etcd_log::{KeyPath, KeyRange, Revision};
+use etcd_projections::{self as projections, KeyState, KeyTree};
 
 use super::error;
 use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
@@ -163,7 +163,7 @@ impl Query {
         if bytes > most.bytes {
             return None;
         }
-        let kvs = found.iter().map(|found| key_value(found, self.keys_only)).collect();
+        let kvs = found.iter().map(|found| key_value(&found.into(), self.keys_only)).collect();
         Some(RangeResponse { header: None, kvs, more, count: signed(count as u64) })
     }
 
@@ -175,7 +175,10 @@ impl Query {
                 SortTarget::Version => one.version.cmp(&other.version),
                 SortTarget::Create => one.created.cmp(&other.created),
                 SortTarget::Mod => one.modified.cmp(&other.modified),
-                SortTarget::Value => decode_value(left.value).cmp(&decode_value(right.value)),
+                SortTarget::Value => {
+                    let [left, right] = [left, right].map(|it| KeyState::from(it).value);
+                    left.to_bytes().cmp(&right.to_bytes())
+                }
             }
         };
         let is_descending = self.order == SortOrder::Descend;
@@ -190,10 +193,10 @@ pub(super) fn size_of_answer(found: &projections::KeyValue<'_>, keys_only: bool)
 }
 
 /// Converts a key with its value.
-pub(super) fn key_value(found: &projections::KeyValue<'_>, keys_only: bool) -> KeyValue {
-    let value = if keys_only { Vec::new() } else { decode_value(found.value).into_owned() };
+pub(super) fn key_value(found: &KeyState, keys_only: bool) -> KeyValue {
+    let value = if keys_only { Vec::new() } else { found.value.to_bytes().into_owned() };
     KeyValue {
-        key: found.key.as_str().as_bytes().to_vec(),
+        key: found.key.as_bytes().to_vec(),
         create_revision: signed(found.revisions.created.0),
         mod_revision: signed(found.revisions.modified.0),
         version: signed(found.revisions.version),

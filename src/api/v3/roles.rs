@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_log::{Command, Grant, KeyRange, Right, RoleChange, UserChange, UserName};
-use etcd_projections::Rejection;
+use etcd_projections::Refusal;
 
 use super::Reply;
 use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED};
@@ -102,11 +102,11 @@ pub(super) async fn delete(
         if let Some(root) = user.roles.iter().find(|role| role.as_str() == ROOT) {
             let revoke =
                 Command::User { name: name.clone(), change: UserChange::Revoke(root.clone()) };
-            let result = client.submit(revoke, limit).await?;
-            if let Err(Rejection::Denied(denied)) = result.outcome.into_event() {
+            let commit = client.propose(revoke, limit).await?.commit;
+            if let Err(Refusal::Denied(denied)) = commit.result.clone() {
                 return Err(denied.into());
             }
-            revision = result.revision;
+            revision = commit.revision;
         }
     }
     Ok(header_only(client, revision))
@@ -134,7 +134,7 @@ pub(super) async fn revoke(
     request: RevokeRequest,
     limit: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    // The log has the same rejection for a missing role and for a missing right.
+    // The log has the same refusal for a missing role and for a missing right.
     if client.accounts(Accounts::All, limit).await?.role(&request.role).is_none() {
         return Err(if request.role == ROOT { ROOT_IS_NEEDED } else { ROLE_NOT_FOUND });
     }
@@ -193,9 +193,9 @@ async fn change(
     }
     let invalid = if change == RoleChange::Add { INVALID_NAME } else { ROLE_NOT_FOUND };
     let name = auth::name_of(client, name, invalid, limit).await?;
-    let explain = |why: &Rejection| match why {
-        Rejection::KeyExists(_) => Some(ROLE_EXISTS),
-        Rejection::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
+    let explain = |why: &Refusal| match why {
+        Refusal::KeyExists(_) => Some(ROLE_EXISTS),
+        Refusal::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
         _ => None,
     };
     auth::change(client, Command::Role { name, change }, limit, &explain).await

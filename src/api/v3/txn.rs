@@ -1,33 +1,20 @@
-//! Transactions: their checks, their form in the log, and their answers.
+//! Transactions: their checks, and their form in the log. `txn_response` makes their responses.
 //!
-//! ```text
-//! request ─▶ checks ─▶ command ─▶ log ─▶ succeeded, and the keys before it ─▶ answer
-//! ```
-//!
-//! The log does not contain the reads. To answer, the chosen steps are repeated on a copy of the keys
-//! before the transaction, so that a read sees the writes before it.
+//! The log does not contain the reads, but for a mark.
 
 use std::collections::HashSet;
-use std::sync::Arc;
-use std::time::Duration;
 
-use etcd_log::{
-    Comparison, Condition, KeyRange, PutLease, Revision, Target, Txn, TxnStep, encode_value,
-};
-use etcd_projections::{self as projections, KeyTree, Permission};
-use prost::Message as _;
+use etcd_log::{Comparison, Condition, KeyRange, Revision, Target, Txn, TxnStep, encode_value};
+use etcd_projections::Permission;
 
-use super::kv::{deleted, put_step};
-use super::range::{AnswerLimits, Query, directory_of, guarded_range, key_value, range_of, signed};
+use super::error;
+use super::kv::put_step;
+use super::range::{Query, guarded_range, range_of};
 use super::wire::{
-    Compare, CompareResult, CompareTarget, DeleteRangeResponse, PutResponse, RangeRequest,
-    RangeResponse, Request, RequestOp, Response, ResponseHeader, ResponseOp, TargetUnion,
-    TxnRequest, TxnResponse,
+    Compare, CompareResult, CompareTarget, RangeRequest, Request, RequestOp, TargetUnion,
+    TxnRequest,
 };
-use super::{Reply, error};
 use crate::api::transport::grpc::Failure;
-use crate::node::{Client, ReadPermit, TxnResult};
-use crate::util::blocking::busy;
 
 /// The maximum number of conditions, and of steps in each branch. A nested transaction has what the
 /// one around it leaves.
@@ -114,37 +101,28 @@ fn condition(compare: &Compare) -> Result<Condition, Failure> {
     Ok(Condition { range, target, result })
 }
 
-/// Adds an operation to the steps of the log, with a mark if its answer has keys.
+/// Adds an operation to the steps of the log, with a mark if it reads a range.
 fn add_step(
     steps: &mut Vec<TxnStep>,
     operation: &RequestOp,
     (left, levels): (usize, usize),
 ) -> Result<(), Failure> {
-    let mark = |steps: &mut Vec<TxnStep>| {
-        if !steps.contains(&TxnStep::Read) {
-            steps.push(TxnStep::Read);
-        }
-    };
     match operation.request.as_ref() {
         Some(Request::Range(request)) => {
             if request.key.is_empty() {
                 return Err(error::EMPTY_KEY);
             }
             Query::of(request)?;
-            mark(steps);
+            if !steps.contains(&TxnStep::Read) {
+                steps.push(TxnStep::Read);
+            }
             steps.extend(past_revision(request).map(TxnStep::ReadAt));
         }
-        Some(Request::Put(request)) => {
-            if request.prev_kv {
-                mark(steps);
-            }
-            steps.push(put_step(request)?.0);
-        }
+        Some(Request::Put(request)) => steps.push(put_step(request)?.0),
         Some(Request::DeleteRange(request)) => {
             if request.key.is_empty() {
                 return Err(error::EMPTY_KEY);
             }
-            mark(steps);
             let range = range_of(&request.key, &request.range_end);
             steps.extend(range.map(TxnStep::Delete));
         }
@@ -157,7 +135,7 @@ fn add_step(
 }
 
 /// Returns the revision of a read of the past.
-fn past_revision(request: &RangeRequest) -> Option<Revision> {
+pub(super) fn past_revision(request: &RangeRequest) -> Option<Revision> {
     u64::try_from(request.revision).ok().filter(|revision| *revision > 0).map(Revision)
 }
 
@@ -246,178 +224,4 @@ pub(super) fn has_writes(txn: &Txn) -> bool {
         TxnStep::Txn(txn) => has_writes(txn),
         _ => false,
     })
-}
-
-/// Makes the answer to an executed transaction, without its header. It may have a permit.
-pub(super) async fn answer(
-    client: &Client,
-    request: &TxnRequest,
-    txn: &Txn,
-    result: TxnResult,
-    limit: Duration,
-) -> Result<Reply<TxnResponse>, Failure> {
-    let TxnResult { succeeded, revision, before } = result;
-    let branch = if succeeded { &request.success } else { &request.failure };
-    let has_reads = !branch
-        .iter()
-        .all(|operation| matches!(&operation.request, Some(Request::Put(put)) if !put.prev_kv));
-    let before = match before {
-        Some(before) => before,
-        None if has_reads => return Err(error::OUTCOME_UNKNOWN),
-        None => KeyTree::default(),
-    };
-    let (now, has_written) = (before.clone(), false);
-    let mut answers =
-        TxnAnswer { client, before, now, revision, has_written, limit, permit: None, bytes: 0 };
-    match answers.txn(request, txn, succeeded).await {
-        Ok(message) => Ok(Reply::large(message, answers.permit)),
-        // The transaction has written, so this error must not suggest that it failed.
-        Err(_) if has_writes(txn) => Err(error::OUTCOME_UNKNOWN),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Answers the operations of a transaction one after the other.
-struct TxnAnswer<'c> {
-    client: &'c Client,
-    /// The keys before the transaction.
-    before: KeyTree,
-    /// The keys after the operations so far.
-    now: KeyTree,
-    /// The revision after the transaction.
-    revision: Revision,
-    /// Whether the operations so far have changed a key.
-    has_written: bool,
-    limit: Duration,
-    /// The permit of a large answer.
-    permit: Option<ReadPermit>,
-    /// The size of the answers so far.
-    bytes: usize,
-}
-
-impl TxnAnswer<'_> {
-    async fn txn(
-        &mut self,
-        request: &TxnRequest,
-        txn: &Txn,
-        succeeded: bool,
-    ) -> Result<TxnResponse, Failure> {
-        let (operations, steps) = if succeeded {
-            (&request.success, &txn.then)
-        } else {
-            (&request.failure, &txn.otherwise)
-        };
-        let mut nested = steps.iter().filter_map(|step| match step {
-            TxnStep::Txn(txn) => Some(txn),
-            _ => None,
-        });
-        let mut responses = Vec::with_capacity(operations.len());
-        for operation in operations {
-            let response = match &operation.request {
-                Some(Request::Range(request)) => Some(Response::Range(self.range(request).await?)),
-                Some(Request::Put(request)) => {
-                    let (step, key) = put_step(request)?;
-                    let found = self.now.key_value(&key);
-                    let prev_kv = found.as_ref().filter(|_| request.prev_kv);
-                    let prev_kv = prev_kv.map(|found| key_value(found, false));
-                    self.bytes += prev_kv.as_ref().map_or(0, |found| found.value.len());
-                    let kept = found.map(|found| (Arc::clone(found.value), found.lease)).unzip();
-                    if let TxnStep::Put { value, lease, .. } = step
-                        && let Some(value) = value.or(kept.0)
-                    {
-                        let lease = match lease {
-                            PutLease::None => None,
-                            PutLease::Keep => kept.1.flatten(),
-                            PutLease::Lease(lease) => Some(lease),
-                        };
-                        self.now.set_value(&key, value, lease, self.revision);
-                    }
-                    self.has_written = true;
-                    if self.bytes > AnswerLimits::SMALL.bytes && self.most().await?.bytes == 0 {
-                        return Err(error::ANSWER_TOO_LARGE);
-                    }
-                    Some(Response::Put(PutResponse { header: self.header(), prev_kv }))
-                }
-                Some(Request::DeleteRange(request)) => {
-                    let range = range_of(&request.key, &request.range_end);
-                    let deleted = self.deleted(range.as_ref(), request.prev_kv).await?;
-                    self.bytes += deleted.encoded_len();
-                    self.now.remove_range(range.as_ref());
-                    self.has_written |= deleted.deleted > 0;
-                    let header = self.header();
-                    Some(Response::DeleteRange(DeleteRangeResponse { header, ..deleted }))
-                }
-                Some(Request::Txn(request)) => {
-                    let txn = nested.next().expect("each nested transaction was converted");
-                    let succeeded = projections::holds(&self.before, txn);
-                    Some(Response::Txn(Box::pin(self.txn(request, txn, succeeded)).await?))
-                }
-                None => None,
-            };
-            responses.push(ResponseOp { response });
-        }
-        Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
-    }
-
-    async fn deleted(
-        &mut self,
-        range: Option<&KeyRange>,
-        returns_values: bool,
-    ) -> Result<DeleteRangeResponse, Failure> {
-        if self.bytes <= AnswerLimits::SMALL.bytes
-            && let Ok(deleted) = deleted(&self.now, range, returns_values, AnswerLimits::SMALL)
-        {
-            return Ok(deleted);
-        }
-        let most = self.most().await?;
-        busy(true, || deleted(&self.now, range, returns_values, most))
-    }
-
-    /// Takes a permit for a large answer, unless there is one. Returns how large the next part may be.
-    async fn most(&mut self) -> Result<AnswerLimits, Failure> {
-        if self.permit.is_none() {
-            self.permit = self.client.large_permit(self.limit).await?;
-        }
-        Ok(AnswerLimits {
-            bytes: AnswerLimits::LARGE.bytes.saturating_sub(self.bytes),
-            ..AnswerLimits::LARGE
-        })
-    }
-
-    async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
-        let (query, range) = (Query::of(request)?, range_of(&request.key, &request.range_end));
-        let before = self.before.revision();
-        let past = past_revision(request).filter(|wanted| *wanted < before);
-        let is_before = past_revision(request) == Some(before);
-        let tree = if is_before { &self.before } else { &self.now };
-        if past.is_none()
-            && let Some(answer) = query.answer(tree, range.as_ref(), AnswerLimits::SMALL)
-        {
-            self.bytes += answer.encoded_len();
-            if self.bytes > AnswerLimits::SMALL.bytes && self.most().await?.bytes == 0 {
-                return Err(error::ANSWER_TOO_LARGE);
-            }
-            return Ok(RangeResponse { header: self.header(), ..answer });
-        }
-        let most = self.most().await?;
-        let tree = if is_before { &self.before } else { &self.now };
-        let answer = match (past, &range) {
-            (Some(revision), Some(found)) => {
-                let directory = directory_of(found);
-                let view = self.client.view_at_revision(revision, &directory, self.limit).await?;
-                query.answer(&view.tree, range.as_ref(), most)
-            }
-            _ => busy(true, || query.answer(tree, range.as_ref(), most)),
-        };
-        let answer = answer.ok_or(error::ANSWER_TOO_LARGE)?;
-        self.bytes += answer.encoded_len();
-        Ok(RangeResponse { header: self.header(), ..answer })
-    }
-
-    /// Returns the header of an answer within the transaction.
-    #[expect(clippy::unnecessary_wraps, reason = "messages have it as an optional field")]
-    fn header(&self) -> Option<ResponseHeader> {
-        let revision = if self.has_written { self.revision } else { self.before.revision() };
-        Some(ResponseHeader { revision: signed(revision.0), ..ResponseHeader::default() })
-    }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_log::{Command, SecretHash, UserChange, UserName};
-use etcd_projections::{Account, Rejection};
+use etcd_projections::{Account, Refusal};
 
 use super::Reply;
 use super::auth::{self, INVALID_NAME, ROOT_IS_NEEDED, name_of};
@@ -178,12 +178,12 @@ async fn change(
     let name: UserName = name_of(client, name, USER_NOT_FOUND, limit).await?;
     let (user, revokes) =
         (Account::User(name.clone()).key(), matches!(change, UserChange::Revoke(_)));
-    let explain = |why: &Rejection| match why {
-        Rejection::KeyExists(_) => Some(USER_EXISTS),
-        Rejection::AccountNotFound(key) if *key == user => Some(USER_NOT_FOUND),
-        Rejection::AccountNotFound(_) if revokes => Some(ROLE_NOT_GRANTED),
-        Rejection::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
-        Rejection::RootNeeded => Some(ROOT_IS_NEEDED),
+    let explain = |why: &Refusal| match why {
+        Refusal::KeyExists(_) => Some(USER_EXISTS),
+        Refusal::AccountNotFound(key) if *key == user => Some(USER_NOT_FOUND),
+        Refusal::AccountNotFound(_) if revokes => Some(ROLE_NOT_GRANTED),
+        Refusal::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
+        Refusal::RootNeeded => Some(ROOT_IS_NEEDED),
         _ => None,
     };
     auth::change(client, Command::User { name, change }, limit, &explain).await

@@ -17,6 +17,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use etcd_log::{KeyRange, Revision};
+use etcd_projections::KeyChange;
 use futures_util::StreamExt as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::{AbortHandle, Id as TaskId, JoinSet};
@@ -28,7 +29,7 @@ use super::kv::header;
 use super::range::{directory_of, range_of, signed};
 use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 use crate::api::transport::grpc::{Answers, Failure, Requests};
-use crate::node::{Client, RangeChange, RangeWatch, WatchError};
+use crate::node::{Client, RangeWatch, WatchError};
 use crate::util::{memory, task};
 
 /// The id in answers that concern no watch.
@@ -138,7 +139,7 @@ impl Watched {
 struct WatchResult {
     id: i64,
     watch: RangeWatch,
-    changes: Result<Option<Vec<RangeChange>>, WatchError>,
+    changes: Result<Option<Vec<KeyChange>>, WatchError>,
 }
 
 impl WatchStream<'_> {
@@ -330,10 +331,10 @@ impl WatchStream<'_> {
         id: i64,
         watched: &mut Watched,
         watch: &mut RangeWatch,
-        mut changes: Vec<RangeChange>,
+        mut changes: Vec<KeyChange>,
     ) -> Result<bool, WatchError> {
         let Some(last) = changes.last() else { return Ok(true) };
-        watched.sent = last.revisions.revision;
+        watched.sent = last.revision();
         let (options, mut is_unfinished) = (watched.options, false);
         loop {
             let (header, continues) =
@@ -361,7 +362,7 @@ impl WatchStream<'_> {
                 return Ok(true);
             }
             changes = watch.next(pending()).await?.unwrap_or_default();
-            watched.sent = changes.last().map_or(watched.sent, |last| last.revisions.revision);
+            watched.sent = changes.last().map_or(watched.sent, |last| last.revision());
         }
     }
 

@@ -45,21 +45,21 @@ fn append(
     previous: Option<LogId>,
     entries: &[Entry],
     committed: Option<LogId>,
-) -> Result<Option<LogId>, Refusal> {
+) -> Result<Option<LogId>, PeerRefusal> {
     let (validator, known) = validator(&log());
     let vote = vote(5, OTHER, true);
     validator.append(&known, &Append { from: OTHER, vote, previous, committed, entries })
 }
 
-fn differs_at<T: std::fmt::Debug>(result: Result<T, Refusal>, at: LogId) {
+fn differs_at<T: std::fmt::Debug>(result: Result<T, PeerRefusal>, at: LogId) {
     let here = |index: u64| id(index, [1, 1, 3, 4, 4][usize::try_from(index).unwrap()]);
-    let expected = Refusal::Differs { from: OTHER, found: at, here: here(at.index.0) };
+    let expected = PeerRefusal::Differs { from: OTHER, found: at, here: here(at.index.0) };
     assert_eq!(result.unwrap_err(), expected);
 }
 
-fn assert_implausible<T: std::fmt::Debug>(result: Result<T, Refusal>) {
+fn assert_implausible<T: std::fmt::Debug>(result: Result<T, PeerRefusal>) {
     let refusal = result.unwrap_err();
-    assert!(matches!(refusal, Refusal::Implausible(_)), "{refusal:?}");
+    assert!(matches!(refusal, PeerRefusal::Implausible(_)), "{refusal:?}");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn entry_with_the_same_id_and_another_content_is_refused() {
 fn entries_that_do_not_follow_each_other_are_refused() {
     for entries in [&[entry(6, 5)][..], &[entry(5, 5), entry(7, 5)]] {
         let refused = append(Some(id(4, 4)), entries, None);
-        assert!(matches!(refused, Err(Refusal::NotUnderstood(_))), "{refused:?}");
+        assert!(matches!(refused, Err(PeerRefusal::NotUnderstood(_))), "{refused:?}");
     }
     // Terms that decrease, or are later than the leader's.
     assert_implausible(append(Some(id(4, 4)), &[entry(5, 3)], None));
@@ -126,9 +126,9 @@ fn only_present_entries_are_committed() {
     differs_at(commits(Some(id(4, 4)), &[], id(1, 4)), id(1, 4));
     // An index far ahead, of an early term.
     let early = commits(Some(id(4, 4)), &[], id(1000, 1));
-    assert!(matches!(early, Err(Refusal::Differs { .. })), "{early:?}");
+    assert!(matches!(early, Err(PeerRefusal::Differs { .. })), "{early:?}");
     let other = commits(Some(id(4, 4)), &[entry(5, 5)], id(5, 4));
-    assert!(matches!(other, Err(Refusal::Differs { .. })), "{other:?}");
+    assert!(matches!(other, Err(PeerRefusal::Differs { .. })), "{other:?}");
 }
 
 /// Purged entries cannot be compared, but their terms are.
@@ -149,7 +149,7 @@ fn purged_entries_are_checked_by_their_term() {
         [(id(5, 4), &[entry(6, 4)][..]), (id(7, 2), &[entry(8, 2), entry(9, 2)]), (id(9, 2), &[])]
     {
         let refused = append(Some(previous), entries);
-        assert!(matches!(refused, Err(Refusal::Differs { .. })), "{refused:?}");
+        assert!(matches!(refused, Err(PeerRefusal::Differs { .. })), "{refused:?}");
     }
 }
 
@@ -184,7 +184,7 @@ fn vote_must_name_its_sender_and_a_plausible_term() {
     for (leads, one) in [(false, "a candidate"), (true, "a leader")] {
         let refusal = validate(vote(5, OTHER, leads), !leads).unwrap_err();
         let text = format!("machine {OTHER} cannot send this request as {one}");
-        assert_eq!(refusal, Refusal::Implausible(text));
+        assert_eq!(refusal, PeerRefusal::Implausible(text));
     }
     // openraft would lead without an election.
     assert_implausible(validate(vote(5, ME, true), true));
@@ -214,7 +214,7 @@ fn checkpoint_that_goes_back_or_differs_is_refused() {
     differs_at(offer(id(1, 5)), id(1, 5));
     assert_implausible(offer(id(9, 6)));
     let early = offer(id(9, 1));
-    assert!(matches!(early, Err(Refusal::Differs { .. })), "{early:?}");
+    assert!(matches!(early, Err(PeerRefusal::Differs { .. })), "{early:?}");
 }
 
 #[test]

@@ -138,7 +138,7 @@ impl Runner {
 
     /// Applies a command of the log.
     fn apply(&mut self, command: Command) {
-        self.state.apply(&Batch::new(LogTime(0), vec![command]));
+        self.state.commit(&Batch::new(LogTime(0), vec![command]));
     }
 
     fn log_shown(&self) -> String {

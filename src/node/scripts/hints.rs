@@ -7,7 +7,7 @@ use etcd_log::{ClusterId, NodeId};
 
 use super::RING;
 use super::world::{World, id};
-use crate::peers::{Handler, Incoming, LeaderHint, Refusal, Request, Response};
+use crate::peers::{Handler, Incoming, LeaderHint, PeerRefusal, Request, Response};
 use crate::util::limit;
 
 /// A member that reports this leader to every request.
@@ -27,12 +27,12 @@ impl Handler for Hinting {
         true
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, Refusal> {
+    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         match request {
             Request::PreVote { .. } => {
                 Ok(Response::PreVote { granted: false, following: Some(self.leader.clone()) })
             }
-            _ => Err(Refusal::NotReady),
+            _ => Err(PeerRefusal::NotReady),
         }
     }
 }

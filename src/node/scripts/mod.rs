@@ -59,8 +59,8 @@ use test_each_file::test_each_path;
 use tokio::task::AbortHandle;
 
 use super::Node;
-use super::permit::authored;
 use crate::past::{RangeWatch, Seen, Start, Watch};
+use crate::replica::authored;
 use crate::security::Principal;
 use crate::state::filter::{Actions, Filter};
 use crate::storage::checkpoint::Checkpoint;

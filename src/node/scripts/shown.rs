@@ -5,42 +5,41 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use etcd_log::{Command, Entry, LogTime, Payload, TestAndSet, Ttl};
-use etcd_projections::{Change, Event, Outcome, OutcomeKind, Rejection, later};
+use etcd_projections::{Change, Event, unknown_variant};
 
 use crate::consensus::{Consensus, Role};
 use crate::node::WriteError;
+use crate::state::recent_commits::Receipt;
 
 /// A batch with more commands than this is summarized.
 const NAMED: usize = 6;
 
 /// Formats the response to a write.
-pub(super) fn answer(answer: &Result<Outcome, WriteError>) -> String {
+pub(super) fn answer(answer: &Result<Receipt, WriteError>) -> String {
     match answer {
-        Ok(outcome) => match &outcome.what {
-            OutcomeKind::Event(_)
-            | OutcomeKind::Tick
-            | OutcomeKind::Rejection(Rejection::Executed { .. }) => {
-                format!("done at {}", outcome.position.index)
-            }
-            OutcomeKind::Rejection(why) => format!("refused at {}: {why}", outcome.position.index),
+        Ok(Receipt { commit, .. }) => match &commit.result {
+            Ok(_) => format!("done at {}", commit.position.index),
+            Err(why) => format!("refused at {}: {why}", commit.position.index),
         },
         Err(error) => error.to_string(),
     }
 }
 
 /// Formats the responses to many writes, with one line for equal ones in a row.
-pub(super) fn answers(answers: &[Result<Outcome, WriteError>]) -> Vec<String> {
+pub(super) fn answers(answers: &[Result<Receipt, WriteError>]) -> Vec<String> {
     let alike =
-        |one: &Result<Outcome, WriteError>, other: &Result<Outcome, WriteError>| match (one, other)
+        |one: &Result<Receipt, WriteError>, other: &Result<Receipt, WriteError>| match (one, other)
         {
-            (Ok(one), Ok(other)) => one.position.index.0 + 1 == other.position.index.0,
+            (Ok(one), Ok(other)) => {
+                one.commit.position.index.0 + 1 == other.commit.position.index.0
+            }
             (Err(one), Err(other)) => one == other,
             (Ok(_), Err(_)) | (Err(_), Ok(_)) => false,
         };
-    let line = |alike: &[Result<Outcome, WriteError>]| {
+    let line = |alike: &[Result<Receipt, WriteError>]| {
         let (first, last) = (&alike[0], &alike[alike.len() - 1]);
         let upto = last.as_ref().ok().filter(|_| alike.len() > 1);
-        let upto = upto.map_or(String::new(), |last| format!(" to {}", last.position.index));
+        let upto = upto.map_or(String::new(), |last| format!(" to {}", last.commit.position.index));
         format!("{} of them {}{upto}", alike.len(), answer(first))
     };
     answers.chunk_by(alike).map(line).collect()
@@ -107,7 +106,7 @@ fn command(command: &Command) -> String {
         Command::Lease { id, .. } => format!("lease {id}"),
         Command::ExtendLeases { .. } => "extend leases".to_owned(),
         Command::Auth { enabled } => format!("auth {enabled}"),
-        command => later(command),
+        command => unknown_variant(command),
     }
 }
 
@@ -120,7 +119,7 @@ pub(super) fn event(event: &Event) -> String {
         Change::DeleteDir => format!("delete directory {key}"),
         Change::Expire { .. } => format!("expire {key}"),
         Change::Refresh { .. } => format!("refresh {key}"),
-        change => later(change),
+        change => unknown_variant(change),
     };
     format!("{number} {index} {change}")
 }

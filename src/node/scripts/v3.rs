@@ -17,7 +17,7 @@ use etcd_log::{Command, KeyPath, KeyRange, LeaseId, PutLease, Revision, Ttl, Txn
 
 use super::action::Action;
 use super::{LIMIT, Output, Runner, lines};
-use crate::node::{Client, RangeChange, RangeWatch};
+use crate::node::{Client, RangeWatch};
 use crate::security::Principal;
 
 const TIMEOUT: Duration = Duration::from_millis(LIMIT);
@@ -102,7 +102,7 @@ impl Runner {
 }
 
 /// Formats changes that were returned together, each as its key and revision.
-fn together<'c>(changes: impl Iterator<Item = &'c RangeChange>) -> String {
-    let shown = changes.map(|it| format!("{}@{}", it.event.key, it.revisions.revision.0));
+fn together<'c>(changes: impl Iterator<Item = &'c etcd_projections::KeyChange>) -> String {
+    let shown = changes.map(|it| format!("{}@{}", it.key(), it.revision().0));
     shown.collect::<Vec<_>>().join(" ")
 }

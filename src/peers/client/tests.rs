@@ -3,7 +3,7 @@
 use super::*;
 use crate::peers::hints::HINT_BYTES;
 use crate::peers::testing::{Respond, peers_and_dialled, peers_with};
-use crate::peers::{Appended, Incoming, Refusal};
+use crate::peers::{Appended, Incoming, PeerRefusal};
 use crate::util::limit;
 
 const LIMIT: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ impl Respond for Busy {
         &self,
         _request: Request,
         mut incoming: Incoming<'_>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         incoming.busy(tokio::time::sleep(BUSY)).await;
         Ok(Response::Appended(Appended::All))
     }
@@ -86,8 +86,8 @@ async fn hint_is_limited_and_not_stored() {
 struct Removing;
 
 impl Respond for Removing {
-    async fn respond(&self, _: Request, _: Incoming<'_>) -> Result<Response, Refusal> {
-        Err(Refusal::Removed)
+    async fn respond(&self, _: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
+        Err(PeerRefusal::Removed)
     }
 }
 
@@ -101,12 +101,12 @@ async fn hinted_address_must_belong_to_the_leader() {
         address: Arc::from(format!("elsewhere{number}:1")),
     };
     let result = peers.ask_hinted(&hint(2, 0), &request, LIMIT).await;
-    assert!(matches!(result, Err(CallError::Refused { refusal: Refusal::Removed, .. })));
+    assert!(matches!(result, Err(CallError::Refused { refusal: PeerRefusal::Removed, .. })));
     // Machine 2 responds at every address, where machine 3 is expected.
     for number in 0..100 {
         let result = peers.ask_hinted(&hint(3, number), &request, LIMIT).await;
         let is_refused =
-            matches!(result, Err(CallError::Refused { refusal: Refusal::Removed, .. }));
+            matches!(result, Err(CallError::Refused { refusal: PeerRefusal::Removed, .. }));
         assert!(result.is_err() && !is_refused, "{result:?}");
     }
     assert!(dialled.lock().unwrap().len() < 10, "the number of addresses is limited");
@@ -121,7 +121,7 @@ impl Respond for ForeverBusy {
         &self,
         _request: Request,
         mut incoming: Incoming<'_>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, PeerRefusal> {
         incoming.busy(std::future::pending()).await
     }
 }

@@ -56,7 +56,7 @@ use futures_util::future::join_all;
 use super::join::{JoinRefused, JoinRequest, PAUSES, speaks_http};
 use super::listen::Listeners;
 use crate::api::NewMachine;
-use crate::peers::{CallError, Connect, Peers, Refusal, Request, Response, SAME_PROTOCOL};
+use crate::peers::{CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL};
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
@@ -175,7 +175,7 @@ impl<'a> Search<'a> {
         let ask = |request| async move { self.peers.ask_at(address, &request, ANSWER_LIMIT).await };
         let asked = match ask(Request::Founding).await {
             // An earlier version. As a member, it refuses any other request with its cluster id.
-            Err(CallError::Refused { refusal: Refusal::NotUnderstood(_), .. }) => {
+            Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => {
                 ask(Request::Status).await
             }
             asked => asked,
@@ -186,9 +186,9 @@ impl<'a> Search<'a> {
             }
             Ok(_) => Err(CallError::Refused {
                 to: Arc::from(address),
-                refusal: Refusal::NotUnderstood("unexpected answer".to_owned()),
+                refusal: PeerRefusal::NotUnderstood("unexpected answer".to_owned()),
             }),
-            Err(CallError::Refused { refusal: Refusal::OtherCluster(cluster), .. })
+            Err(CallError::Refused { refusal: PeerRefusal::OtherCluster(cluster), .. })
                 if cluster != ClusterId(0) =>
             {
                 Ok(FoundingAnswer::Member(cluster))

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::iter::empty;
 
 use etcd_log::{KeyRange, LeaseId, LogTime, Revision, decode_value};
-use etcd_projections::{KeyRevisions, KeyTree, KeyValue, lease, leases};
+use etcd_projections::{KeyRevisions, KeyTree, KeyValue};
 use prost::Message as _;
 use ring::digest::{Context, SHA256};
 
@@ -32,8 +32,8 @@ pub(crate) struct SnapshotWriter<'t> {
 impl<'t> SnapshotWriter<'t> {
     /// Plans a snapshot. A key with a TTL of the v1 API gets a lease for what remains of it at `now`.
     pub(crate) fn new(tree: &'t KeyTree, now: LogTime) -> io::Result<Self> {
-        let lifetime = |id| Some((id, lease(tree, id)?.ttl.get()));
-        let mut leases: BTreeMap<_, _> = leases(tree).filter_map(lifetime).collect();
+        let lifetime = |id| Some((id, tree.leases().get(id)?.ttl.get()));
+        let mut leases: BTreeMap<_, _> = tree.leases().ids().filter_map(lifetime).collect();
         let mut keys: Vec<_> = tree.range(&KeyRange::all()).collect();
         keys.sort_by_key(|found| found.revisions.modified);
         let mut by_lifetime = BTreeMap::new();

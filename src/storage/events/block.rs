@@ -1,4 +1,4 @@
-//! A block: consecutive outcomes, compressed, with a head that tells which positions and keys they
+//! A block: consecutive records, compressed, with a head that tells which positions and keys they
 //! cover.
 //!
 //! The head and the filter have one checksum, the body has another. So a reader that skips a block
@@ -7,14 +7,14 @@
 use std::io;
 
 use etcd_log::{EventNumber, Index, LogTime};
-use etcd_projections::{EventRevisions, Outcome, Position};
+use etcd_projections::Position;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use zstd::bulk::Compressor;
 
+use super::encoding::{self, Records};
 use super::filter::KeySet;
-use super::origin::Origin;
-use super::record::{self, Interest, Records, StoredOutcome};
-use super::{BLOCK_BYTES, BLOCK_OUTCOMES};
+use super::record::{Interest, Record};
+use super::{BLOCK_BYTES, BLOCK_RECORDS};
 
 /// The length of a block's head without the filter.
 pub(super) const HEAD: usize = 80;
@@ -37,9 +37,9 @@ pub(super) struct BlockPlace {
     pub(super) length: u32,
     /// The length of its filter.
     pub(super) filter: u32,
-    /// The position before its first outcome.
+    /// The position before its first record.
     pub(super) before: Position,
-    /// The position of its last outcome.
+    /// The position of its last record.
     pub(super) after: Position,
 }
 
@@ -69,7 +69,7 @@ impl BlockHeader {
         let length =
             u32::try_from(length).map_err(|_| format!("block of {length} bytes is too long"))?;
         if before >= after || count == 0 || raw > MOST_RAW_BYTES {
-            return Err(format!("block of {count} outcomes and {raw} bytes ends at {after:?}"));
+            return Err(format!("block of {count} records and {raw} bytes ends at {after:?}"));
         }
         let place = BlockPlace { offset, length, filter, before, after };
         Ok(Self { place, raw, count, body_sum: u64_at(bytes, 24) })
@@ -100,13 +100,13 @@ impl BlockHeader {
         Err(format!("block body has hash {found:016x}, expected {expected:016x}"))
     }
 
-    /// Decodes the outcomes of interest from a body, each with the position before it. The error is
+    /// Decodes the records of interest from a body, each with the position before it. The error is
     /// the reason.
     pub(super) fn decode(
         &self,
         body: &[u8],
         interest: &Interest,
-    ) -> Result<Vec<(Position, StoredOutcome)>, String> {
+    ) -> Result<Vec<(Position, Record)>, String> {
         self.check_body(body)?;
         let raw = zstd::bulk::decompress(body, self.raw as usize);
         let raw = raw.map_err(|error| format!("cannot decompress block: {error}"))?;
@@ -120,7 +120,7 @@ impl BlockHeader {
             count += 1;
         }
         if (count, records.position) != (self.count, self.place.after) {
-            return Err(format!("block has {count} outcomes and ends at {:?}", records.position));
+            return Err(format!("block has {count} records and ends at {:?}", records.position));
         }
         Ok(found)
     }
@@ -161,15 +161,15 @@ impl BlockBuilder {
         (self.count, self.weight) = (0, 0);
     }
 
-    /// Adds the next outcome.
-    pub(super) fn push(&mut self, outcome: &Outcome, origin: &Origin, revisions: EventRevisions) {
-        if let Some(event) = outcome.effect() {
+    /// Adds the next record.
+    pub(super) fn push(&mut self, record: &Record) {
+        if let Some(event) = record.event() {
             self.keys.add(&event.key);
         }
-        record::encode(&mut self.raw, self.after, outcome, (origin, revisions));
-        self.after = outcome.position;
+        encoding::encode(&mut self.raw, self.after, record);
+        self.after = record.position;
         self.count += 1;
-        self.weight += record::weight(outcome);
+        self.weight += encoding::weight(record);
     }
 
     /// Returns whether the block has reached its size.
@@ -177,7 +177,7 @@ impl BlockBuilder {
         is_block(self.count, self.weight)
     }
 
-    /// Returns the position of the last outcome.
+    /// Returns the position of the last record.
     pub(super) fn position(&self) -> Position {
         self.after
     }
@@ -206,9 +206,9 @@ impl BlockBuilder {
     }
 }
 
-/// Returns whether this many outcomes, with this many bytes of records, fill a block.
+/// Returns whether this many records, with this many bytes of records, fill a block.
 pub(super) fn is_block(count: usize, weight: usize) -> bool {
-    count >= BLOCK_OUTCOMES || weight >= BLOCK_BYTES
+    count >= BLOCK_RECORDS || weight >= BLOCK_BYTES
 }
 
 fn length(length: usize) -> io::Result<u32> {

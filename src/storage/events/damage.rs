@@ -1,4 +1,4 @@
-//! Tests of damaged, missing and outdated files: the store never returns a wrong outcome.
+//! Tests of damaged, missing and outdated files: the store never returns a wrong record.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use etcd_projections::Position;
 use super::files::Repair;
 use super::fixtures::{CLUSTER, fixed_history, open, push, read_all, record, recorder, stored};
 use super::store::repair;
-use super::{EventStore, Interest, StoredOutcome};
+use super::{EventStore, Interest, Record};
 use crate::storage::disk_space::DiskSpace;
 
-/// Creates a small file of a few blocks, closed or not. Returns its path and its outcomes.
-fn small_file(dir: &Path, is_closed: bool) -> (PathBuf, Vec<StoredOutcome>) {
+/// Creates a small file of a few blocks, closed or not. Returns its path and its records.
+fn small_file(dir: &Path, is_closed: bool) -> (PathBuf, Vec<Record>) {
     let history = fixed_history(12);
     let store = open(dir, &history);
     let mut recorder = recorder(&store);
@@ -29,8 +29,8 @@ fn small_file(dir: &Path, is_closed: bool) -> (PathBuf, Vec<StoredOutcome>) {
     (file.path().to_owned(), stored(&history))
 }
 
-/// Reads a directory's outcomes, for a machine whose position is the end of `all`.
-fn read(dir: &Path, all: &[StoredOutcome]) -> Vec<StoredOutcome> {
+/// Reads a directory's records, for a machine whose position is the end of `all`.
+fn read(dir: &Path, all: &[Record]) -> Vec<Record> {
     let newest = all[all.len() - 1].position;
     let store = EventStore::open(dir, CLUSTER, newest).unwrap();
     let (found, gap) = read_all(store.after(Position::default(), Interest::All), 300);
@@ -56,7 +56,7 @@ fn flipped_byte_is_detected() {
             fs::write(&path, &flipped).unwrap();
             let found = read(dir.path(), &all);
             assert!(all.starts_with(&found), "byte {at}");
-            // A damaged table loses no outcomes: the file is scanned instead.
+            // A damaged table loses no records: the file is scanned instead.
             let is_in_table = is_closed && at > bytes.len() - 200;
             assert!(!is_in_table || found.len() == all.len(), "byte {at} of {}", bytes.len());
         }
@@ -157,7 +157,7 @@ fn events_beyond_the_memory_limit_are_a_gap() {
     assert_eq!(gap.unwrap().at, ranges[0].end);
 }
 
-/// The block may contain outcomes of a wrong state that was detected after the block was started.
+/// The block may contain records of a wrong state that was detected after the block was started.
 #[test]
 fn block_of_an_earlier_epoch_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
@@ -171,7 +171,7 @@ fn block_of_an_earlier_epoch_is_rejected() {
     assert!(store.files().add_block(&source, start, &file, block));
 }
 
-/// The files contain these outcomes from before the restart, but the ones applied since were
+/// The files contain these records from before the restart, but the ones applied since were
 /// dropped, so the files were not compared with the log.
 #[test]
 fn dropped_events_are_not_read_from_old_files() {
@@ -198,8 +198,8 @@ fn gap_between_events_is_filled() {
     push(&store, &history[40..]);
     recorder(&store).finish();
     let mut filler = store.fill(history[20].0, DiskSpace::default()).unwrap();
-    for (at, outcomes) in &history[20..40] {
-        filler.push(*at, outcomes.clone());
+    for (at, records) in &history[20..40] {
+        filler.push(*at, records.clone());
     }
     filler.finish();
     let (found, gap) = read_all(store.after(Position::default(), Interest::All), 300);

@@ -16,7 +16,7 @@ use super::block::{
 };
 use super::filter::may_hold;
 use super::open_files::{NamedFile, OpenFiles};
-use super::record::{Interest, StoredOutcome};
+use super::record::{Interest, Record};
 
 const MAGIC: &[u8; 8] = b"etcdevts";
 const END: &[u8; 8] = b"etcdends";
@@ -73,7 +73,7 @@ fn path(dir: &Path, before: Position) -> PathBuf {
 }
 
 impl EventFile {
-    /// Creates a file for the outcomes after a position.
+    /// Creates a file for the records after a position.
     pub(super) fn create(
         dir: &Path,
         open_files: &OpenFiles,
@@ -147,13 +147,13 @@ impl EventFile {
         fs::remove_file(self.path()).map_err(IoError::at("remove", self.path()))
     }
 
-    /// Reads the outcomes of interest from a block, each with the position before it. The body is
+    /// Reads the records of interest from a block, each with the position before it. The body is
     /// not read if the filter excludes the key.
-    pub(super) fn outcomes(
+    pub(super) fn records(
         &self,
         place: &BlockPlace,
         interest: &Interest,
-    ) -> Result<Vec<(Position, StoredOutcome)>, FileFault> {
+    ) -> Result<Vec<(Position, Record)>, FileFault> {
         let wrong = |what| self.damaged(place.offset, what);
         let bytes = self.read(place.offset, place.head_length())?;
         let head = BlockHeader::check(&bytes, place.offset).map_err(wrong)?;
@@ -254,7 +254,7 @@ fn header(cluster: ClusterId, before: Position) -> [u8; HEADER] {
     header
 }
 
-/// Returns the position before the first outcome. The error tells what is wrong with the header.
+/// Returns the position before the first record. The error tells what is wrong with the header.
 fn check_header(header: &[u8], cluster: ClusterId) -> Result<Position, String> {
     if header.len() < HEADER || header[..8] != *MAGIC {
         return Err("not a file of events".to_owned());

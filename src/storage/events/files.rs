@@ -1,4 +1,4 @@
-//! The index of event files by position. No two files contain the same outcome.
+//! The index of event files by position. No two files contain the same record.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::block::BlockPlace;
 use super::file::{EventFile, end_of};
 use super::pending::NextBlock;
 
-/// The event files, by the position before their first outcome.
+/// The event files, by the position before their first record.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     runs: BTreeMap<Position, Run>,
@@ -30,7 +30,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Returns the position of the last outcome.
+    /// Returns the position of the last record.
     fn after(&self) -> Position {
         self.blocks.last().expect("empty files are not added").after
     }
@@ -63,7 +63,7 @@ impl Files {
         self.epoch
     }
 
-    /// Adds a block with the outcomes of `source` to the file that begins at `start`. Returns
+    /// Adds a block with the records of `source` to the file that begins at `start`. Returns
     /// `false` if the block must not be used: because events were discarded since, the file has
     /// changed, or other blocks cover its positions.
     pub(super) fn add_block(
@@ -100,13 +100,13 @@ impl Files {
         self.runs.get(&start).map_or(&[], |run| &run.blocks)
     }
 
-    /// Returns the block with the outcome after a position.
+    /// Returns the block with the record after a position.
     pub(super) fn following(&self, position: Position) -> Option<(EventFile, BlockPlace)> {
         let (_, run) = self.runs.range(..=position).next_back()?;
         run.find(|block| block.before <= position, |block| position < block.after)
     }
 
-    /// Returns the block with the outcome that ends at a position, or with the last outcome before
+    /// Returns the block with the record that ends at a position, or with the last record before
     /// it.
     pub(super) fn leading_to(&self, position: Position) -> Option<(EventFile, BlockPlace)> {
         let (_, run) = self.run_before(position)?;
@@ -170,7 +170,7 @@ impl Files {
         self.runs.remove(&start).map(|run| Repair::Remove(run.file))
     }
 
-    /// Discards the files whose outcomes all precede a command. Returns the repairs that they need.
+    /// Discards the files whose records all precede a command. Returns the repairs that they need.
     pub(super) fn remove_before(&mut self, index: Index) -> Vec<Repair> {
         let old = self.runs.iter().take_while(|(_, run)| run.after().index < index);
         let old: Vec<_> = old.map(|(start, _)| *start).collect();
@@ -182,12 +182,12 @@ impl Files {
         std::mem::take(&mut self.repairs)
     }
 
-    /// Discards every block with an outcome after a command.
+    /// Discards every block with a record after a command.
     pub(super) fn discard_after_index(&mut self, index: Index) {
         self.discard_where(|block| block.after.index > index);
     }
 
-    /// Discards every block with an outcome after a position.
+    /// Discards every block with a record after a position.
     pub(super) fn discard_after(&mut self, position: Position) {
         self.discard_where(|block| block.after > position);
     }

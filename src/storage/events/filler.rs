@@ -1,14 +1,14 @@
-//! Filling gaps in the event store with the outcomes of a replay.
+//! Filling gaps in the event store with the records of a replay.
 
 use etcd_log::IoError;
 use etcd_projections::Position;
 
-use super::origin::EntryOutcomes;
+use super::record::Record;
 use super::recorder::{MARGIN, Recorder};
 use super::store::EventStore;
 use crate::storage::disk_space::DiskSpace;
 
-/// Stores the outcomes of a replay where they are missing. They must be right.
+/// Stores the records of a replay where they are missing. They must be right.
 pub struct EventFiller {
     store: EventStore,
     recorder: Recorder,
@@ -33,25 +33,24 @@ impl EventFiller {
         disk.has_space_besides_reserve(MARGIN)
     }
 
-    /// Adds outcomes that follow `before`. Returns whether more can be read now. May block on disk
+    /// Adds records that follow `before`. Returns whether more can be read now. May block on disk
     /// writes.
-    pub fn push(&mut self, before: Position, outcomes: impl Into<EntryOutcomes>) -> bool {
-        let outcomes = outcomes.into();
-        if !self.store.pending().has_room(&outcomes) {
-            // Outcomes that are dropped would also discard later ones in files.
+    pub fn push(&mut self, before: Position, records: Vec<Record>) -> bool {
+        if !self.store.pending().has_room(&records) {
+            // Records that are dropped would also discard later ones in files.
             self.recorder.finish();
             if self.store.pending().ranges().next().is_some() {
                 return false;
             }
         }
-        let has_block = self.store.push(before, outcomes).has_block;
+        let has_block = self.store.push(before, records).has_block;
         if has_block {
             self.recorder.run();
         }
         has_block
     }
 
-    /// Stores the last outcomes.
+    /// Stores the last records.
     pub fn finish(mut self) {
         self.recorder.finish();
     }

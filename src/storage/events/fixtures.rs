@@ -4,17 +4,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use etcd_log::{Batch, ClusterId, Command, KeyPath, LogTime, TestAndSet, Ttl};
-use etcd_projections::{Outcome, Position, State};
+use etcd_projections::{Position, State};
 use proptest::prelude::*;
 
 use super::recorder::Recorder;
-use super::{Chunk, EventReader, EventStore, Gap, StoredOutcome};
+use super::{Chunk, EventReader, EventStore, Gap, Record};
 use crate::storage::disk_space::DiskSpace;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 
-/// The outcomes of each entry of a log, with the position before them.
-pub(crate) type History = Vec<(Position, Vec<Outcome>)>;
+/// The records of each entry of a log, with the position before them.
+pub(crate) type History = Vec<(Position, Vec<Record>)>;
 
 fn key() -> impl Strategy<Value = KeyPath> {
     proptest::collection::vec(proptest::sample::select(vec!["a", "b", "ab", "ß"]), 1..4)
@@ -59,10 +59,14 @@ pub(crate) fn log() -> impl Strategy<Value = Vec<Batch>> {
     })
 }
 
-/// Applies a log, and returns its outcomes.
+/// Applies a log, and returns its records.
 pub(super) fn history(log: &[Batch]) -> History {
     let mut state = State::new(10);
-    log.iter().map(|batch| (state.position(), state.apply(batch))).collect()
+    let apply = |batch| {
+        let (before, commits) = (state.position(), state.commit(batch));
+        (before, Record::of_batch(&commits, batch, etcd_log::NodeId(1), &state))
+    };
+    log.iter().map(apply).collect()
 }
 
 /// Returns a fixed history of this many entries.
@@ -79,13 +83,13 @@ pub(super) fn fixed_history(entries: u64) -> History {
     history(&(1..=entries).map(batch).collect::<Vec<_>>())
 }
 
-/// Returns all outcomes of a history, as the store returns them.
-pub(super) fn stored(history: &[(Position, Vec<Outcome>)]) -> Vec<StoredOutcome> {
-    history.iter().flat_map(|(_, outcomes)| outcomes).map(StoredOutcome::from).collect()
+/// Returns all records of a history, as the store returns them.
+pub(super) fn stored(history: &[(Position, Vec<Record>)]) -> Vec<Record> {
+    history.iter().flat_map(|(_, records)| records).cloned().collect()
 }
 
 /// Opens a store for a machine at the beginning of a history.
-pub(crate) fn open(dir: &Path, history: &[(Position, Vec<Outcome>)]) -> EventStore {
+pub(crate) fn open(dir: &Path, history: &[(Position, Vec<Record>)]) -> EventStore {
     let at = history.first().map_or(Position::default(), |(before, _)| *before);
     EventStore::open(dir, CLUSTER, at).unwrap()
 }
@@ -94,19 +98,19 @@ pub(super) fn recorder(store: &EventStore) -> Recorder {
     Recorder::new(store.clone(), DiskSpace::default(), Position::default()).unwrap()
 }
 
-pub(crate) fn push(store: &EventStore, history: &[(Position, Vec<Outcome>)]) {
-    for (before, outcomes) in history {
-        store.push(*before, outcomes.clone());
+pub(crate) fn push(store: &EventStore, history: &[(Position, Vec<Record>)]) {
+    for (before, records) in history {
+        store.push(*before, records.clone());
     }
 }
 
-/// Writes all pending outcomes of a store to files.
+/// Writes all pending records of a store to files.
 pub(crate) fn flush_all(store: &EventStore) {
     recorder(store).finish();
 }
 
 /// Pushes a history, and writes it to files.
-pub(super) fn record(dir: &Path, history: &[(Position, Vec<Outcome>)]) -> EventStore {
+pub(super) fn record(dir: &Path, history: &[(Position, Vec<Record>)]) -> EventStore {
     let store = open(dir, history);
     push(&store, history);
     recorder(&store).finish();
@@ -114,7 +118,7 @@ pub(super) fn record(dir: &Path, history: &[(Position, Vec<Outcome>)]) -> EventS
 }
 
 /// Reads to the end or to a gap.
-pub(super) fn read_all(mut reader: EventReader, bytes: usize) -> (Vec<StoredOutcome>, Option<Gap>) {
+pub(super) fn read_all(mut reader: EventReader, bytes: usize) -> (Vec<Record>, Option<Gap>) {
     let mut found = Vec::new();
     loop {
         match reader.next(bytes) {

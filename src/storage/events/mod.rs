@@ -1,4 +1,4 @@
-//! The event store: the outcomes of all commands and expiries on disk, so that reading history
+//! The event store: the commits on disk, so that reading history
 //! needs no replay of the log.
 //!
 //! It is a cache that every machine writes while it applies the log. Losing it costs time, not
@@ -16,7 +16,7 @@
 //! ```text
 //! events/00000000000000000512-977-3f1a94c07be2d581.events
 //!        └ index              │   └ random
-//!                             └ event number, both before the first outcome
+//!                             └ event number, both before the first record
 //!
 //! etcdevts │ format, 0 │ cluster │ position │ sum │ block │ block │ … │ table
 //!    8          8           8         24       8
@@ -31,11 +31,11 @@
 //!
 //! * Numbers are little-endian. A position consists of an index, an event number and a logged time.
 //!   Sums are xxh3-64; the sum of a block's head uses the block's offset as seed.
-//! * A file contains one contiguous run of outcomes: each block begins where the previous one ends.
-//!   No two files contain the same outcome.
+//! * A file contains one contiguous run of records: each block begins where the previous one ends.
+//!   No two files contain the same record.
 //! * The filter tells for which keys a block contains *no* events, at or below the key
 //!   (`filter.rs`).
-//! * The body is compressed. `record.rs` describes its contents.
+//! * The body is compressed. `encoding.rs` describes its contents.
 //! * The table is written when the file is closed, so that opening the file takes one read. A file
 //!   without a table is scanned, and truncated at the first invalid block.
 //!
@@ -43,6 +43,7 @@
 //! (the log decides).
 
 mod block;
+mod encoding;
 mod file;
 mod files;
 mod filler;
@@ -67,17 +68,17 @@ mod properties;
 
 pub use file::FORMAT;
 pub use filler::EventFiller;
-pub use origin::{EntryOutcomes, Origin};
+pub use origin::Origin;
 pub use reader::{Chunk, EventReader, Gap};
-pub use record::{Interest, StoredOutcome, StoredWhat};
+pub use record::{Interest, Record, RecordKind};
 pub use store::EventStore;
 pub use writer::EventWriter;
 
 /// The approximate bytes of records in a block. A reader that seeks decodes one block.
 const BLOCK_BYTES: usize = 128 << 10;
 
-/// The maximum number of outcomes in a block: decoding that many takes about a millisecond.
-const BLOCK_OUTCOMES: usize = 4096;
+/// The maximum number of records in a block: decoding that many takes about a millisecond.
+const BLOCK_RECORDS: usize = 4096;
 
 /// The size at which a file is closed. Retention deletes whole files.
 const FILE_BYTES: u64 = 64 << 20;

@@ -1,6 +1,6 @@
-//! Outcomes that were applied but are not in a file yet.
+//! Records that were applied but are not in a file yet.
 //!
-//! Their total size is limited. When the limit is reached, new outcomes are dropped, which leaves a
+//! Their total size is limited. When the limit is reached, new records are dropped, which leaves a
 //! gap, until half of the space is free again.
 
 use std::collections::VecDeque;
@@ -8,62 +8,46 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use etcd_log::Index;
-use etcd_projections::{EventRevisions, Outcome, OutcomeKind, Position, Rejection};
+use etcd_projections::Position;
 
 use super::block::is_block;
-use super::origin::{EntryOutcomes, Origin};
-use super::record::{StoredOutcome, weight};
+use super::encoding::weight;
+use super::record::Record;
 
 /// The approximate limit, in bytes.
 const MOST_BYTES: usize = 64 << 20;
 
-/// The consecutive outcomes of one log entry.
+/// The consecutive records of one log entry.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// The position before the first outcome.
+    /// The position before the first record.
     pub(super) before: Position,
-    /// The position of the last outcome.
+    /// The position of the last record.
     pub(super) after: Position,
-    entry: EntryOutcomes,
+    records: Vec<Record>,
     weight: usize,
     bytes: usize,
 }
 
 impl Batch {
-    /// Returns the outcomes after a position.
-    pub(super) fn outcomes_after(&self, position: Position) -> &[Outcome] {
-        let known = self.outcomes().partition_point(|outcome| outcome.position <= position);
-        &self.outcomes()[known..]
+    /// Returns the records after a position.
+    pub(super) fn records_after(&self, position: Position) -> &[Record] {
+        let known = self.records().partition_point(|record| record.position <= position);
+        &self.records()[known..]
     }
 
-    /// Returns all outcomes.
-    pub(super) fn outcomes(&self) -> &[Outcome] {
-        &self.entry.outcomes
-    }
-
-    /// Returns the origin of one of the outcomes.
-    pub(super) fn origin(&self, outcome: &Outcome) -> Origin {
-        self.entry.origin(self.before.index, outcome)
-    }
-
-    /// Returns one of the outcomes in the form in which it is stored.
-    pub(super) fn stored(&self, outcome: &Outcome) -> StoredOutcome {
-        let (origin, revisions) = (self.origin(outcome), self.revisions(outcome));
-        StoredOutcome { origin, revisions, ..StoredOutcome::from(outcome) }
-    }
-
-    /// Returns the revisions around one of the outcomes.
-    pub(super) fn revisions(&self, outcome: &Outcome) -> EventRevisions {
-        self.entry.revisions(outcome)
+    /// Returns all records.
+    pub(super) fn records(&self) -> &[Record] {
+        &self.records
     }
 }
 
-/// Consecutive outcomes for the next block, possibly a few more than fit.
+/// Consecutive records for the next block, possibly a few more than fit.
 pub(super) struct NextBlock {
     pub(super) batches: Vec<Arc<Batch>>,
     /// Whether they can be written now: they fill a block, or a gap follows.
     pub(super) is_complete: bool,
-    /// The epoch before the outcomes were read. If events are discarded after that, they may be
+    /// The epoch before the records were read. If events are discarded after that, they may be
     /// among these, and the block must not be used.
     epoch: u64,
 }
@@ -75,18 +59,18 @@ impl NextBlock {
     }
 }
 
-/// The outcomes that are not in a file yet.
+/// The records that are not in a file yet.
 #[derive(Debug)]
 pub(super) struct Pending {
     batches: VecDeque<Arc<Batch>>,
-    /// The position of the last applied outcome, including dropped ones.
+    /// The position of the last applied record, including dropped ones.
     newest: Position,
     count: usize,
     weight: usize,
     bytes: usize,
     most_bytes: usize,
     is_full: bool,
-    /// A request to write all outcomes to files, even if they do not fill a block, and to delete
+    /// A request to write all records to files, even if they do not fill a block, and to delete
     /// the history before this command.
     flush_request: Option<Index>,
 }
@@ -112,68 +96,67 @@ impl Pending {
         self.most_bytes = bytes;
     }
 
-    /// Adds outcomes that follow `before`. Returns `false` if they were dropped because the buffer
+    /// Adds records that follow `before`. Returns `false` if they were dropped because the buffer
     /// is full; the rest must be written to files soon.
-    pub(super) fn push(&mut self, before: Position, entry: EntryOutcomes) -> bool {
-        let outcomes = &entry.outcomes;
-        let Some(last) = outcomes.last() else { return true };
+    pub(super) fn push(&mut self, before: Position, records: Vec<Record>) -> bool {
+        let Some(last) = records.last() else { return true };
         let after = last.position;
         self.newest = after;
-        let bytes = memory(&entry);
+        let bytes = memory(&records);
         let most = if self.is_full { self.most_bytes / 2 } else { self.most_bytes };
         self.is_full = self.bytes + bytes > most && !self.batches.is_empty();
         if self.is_full {
-            // Files are used only up to the first pending outcome, so none may stay here before a
+            // Files are used only up to the first pending record, so none may stay here before a
             // gap.
             self.flush_request.get_or_insert_default();
             return false;
         }
-        let weight = outcomes.iter().map(weight).sum();
-        self.count += outcomes.len();
+        let weight = records.iter().map(weight).sum();
+        self.count += records.len();
         self.weight += weight;
         self.bytes += bytes;
-        self.batches.push_back(Arc::new(Batch { before, after, entry, weight, bytes }));
+        self.batches.push_back(Arc::new(Batch { before, after, records, weight, bytes }));
         true
     }
 
-    /// Returns whether the last outcomes were dropped.
+    /// Returns whether the last records were dropped.
     pub(super) fn is_full(&self) -> bool {
         self.is_full
     }
 
-    /// Moves to a position without outcomes.
+    /// Moves to a position without records.
     pub(super) fn jump(&mut self, position: Position) {
         self.newest = position;
         if !self.batches.is_empty() {
-            // Files are used only up to the first pending outcome.
+            // Files are used only up to the first pending record.
             self.flush_request.get_or_insert_default();
         }
     }
 
     /// Returns whether there is room for an entry.
-    pub(super) fn has_room(&self, entry: &EntryOutcomes) -> bool {
+    pub(super) fn has_room(&self, entry: &[Record]) -> bool {
         self.bytes + memory(entry) <= self.most_bytes
     }
 
-    /// Removes the outcomes up to a position, once they are in files.
+    /// Removes the records up to a position, once they are in files.
     pub(super) fn drop_stored(&mut self, position: Position) {
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.after <= position) {
-            self.count -= batch.outcomes().len();
+            self.count -= batch.records().len();
             self.weight -= batch.weight;
             self.bytes -= batch.bytes;
         }
     }
 
-    /// Discards every batch with an outcome after a command.
+    /// Discards every batch with a record after a command.
     pub(super) fn discard_after_index(&mut self, index: Index) {
         while let Some(batch) = self.batches.pop_back_if(|batch| batch.after.index > index) {
-            self.count -= batch.outcomes().len();
+            self.count -= batch.records().len();
             self.weight -= batch.weight;
             self.bytes -= batch.bytes;
         }
     }
 
-    /// Requests that all outcomes are written to files, and that the history before a command is
+    /// Requests that all records are written to files, and that the history before a command is
     /// deleted.
     pub(super) fn request_flush(&mut self, oldest: Index) {
         self.flush_request = Some(oldest);
@@ -189,23 +172,23 @@ impl Pending {
         self.flush_request.take()
     }
 
-    /// Returns whether there are enough outcomes for a block.
+    /// Returns whether there are enough records for a block.
     pub(super) fn has_block(&self) -> bool {
         is_block(self.count, self.weight)
     }
 
-    /// Returns the position of the last applied outcome.
+    /// Returns the position of the last applied record.
     pub(super) fn newest(&self) -> Position {
         self.newest
     }
 
     /// Returns the position up to which files are used. Later parts of files have not been compared
-    /// with the pending outcomes yet.
+    /// with the pending records yet.
     pub(super) fn first(&self) -> Position {
         self.batches.front().map_or(self.newest, |batch| batch.before)
     }
 
-    /// Returns the outcomes after a position for the next block. `epoch` is the current one of the
+    /// Returns the records after a position for the next block. `epoch` is the current one of the
     /// files: it has to be read first.
     pub(super) fn next_block(&self, position: Position, epoch: u64) -> NextBlock {
         let (mut count, mut bytes) = (0, 0);
@@ -215,9 +198,9 @@ impl Pending {
             if !follows || is_block(count, bytes) {
                 return NextBlock { batches, is_complete: true, epoch };
             }
-            let new = batch.outcomes_after(position);
+            let new = batch.records_after(position);
             count += new.len();
-            bytes += if new.len() < batch.outcomes().len() {
+            bytes += if new.len() < batch.records().len() {
                 new.iter().map(weight).sum()
             } else {
                 batch.weight
@@ -227,13 +210,13 @@ impl Pending {
         NextBlock { batches, is_complete: is_block(count, bytes), epoch }
     }
 
-    /// Returns the batch with the outcome after a position.
+    /// Returns the batch with the record after a position.
     pub(super) fn following(&self, position: Position) -> Option<Arc<Batch>> {
         let at = self.batches.partition_point(|batch| batch.after <= position);
         self.batches.get(at).filter(|batch| batch.before <= position).cloned()
     }
 
-    /// Returns the batch with the outcome that ends at a position.
+    /// Returns the batch with the record that ends at a position.
     pub(super) fn leading_to(&self, position: Position) -> Option<Arc<Batch>> {
         let at = self.batches.partition_point(|batch| batch.after < position);
         self.batches.get(at).filter(|batch| batch.before < position).cloned()
@@ -252,20 +235,6 @@ impl Pending {
 }
 
 /// Returns the approximate memory use of an entry.
-fn memory(entry: &EntryOutcomes) -> usize {
-    entry.origin_bytes() + entry.outcomes.iter().map(memory_of).sum::<usize>()
-}
-
-/// Returns the approximate memory use of an outcome.
-fn memory_of(outcome: &Outcome) -> usize {
-    let more = match &outcome.what {
-        OutcomeKind::Event(event) | OutcomeKind::Rejection(Rejection::Refreshed(event)) => {
-            event.size()
-        }
-        OutcomeKind::Rejection(Rejection::TestFailed { found, expected }) => {
-            found.len() + expected.len()
-        }
-        OutcomeKind::Rejection(_) | OutcomeKind::Tick => 0,
-    };
-    size_of::<Outcome>() + more
+fn memory(entry: &[Record]) -> usize {
+    entry.iter().map(Record::size).sum()
 }

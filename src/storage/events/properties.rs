@@ -1,34 +1,30 @@
-//! Property tests: for any history and any layout of files, a reader returns exactly the outcomes.
+//! Property tests: for any history and any layout of files, a reader returns exactly the records.
 
 use std::fs;
 
 use etcd_log::{EventNumber, Index, LogTime};
-use etcd_projections::{Outcome, Position};
+use etcd_projections::Position;
 use proptest::prelude::*;
 use proptest::sample::Index as Any;
 
 use super::fixtures::{history, log, open, prefix, push, read_all, record, recorder, stored};
-use super::{EventStore, Interest, StoredOutcome};
+use super::{EventStore, Interest, Record};
 use crate::storage::disk_space::DiskSpace;
 
 fn interest() -> impl Strategy<Value = Interest> {
     prop_oneof![1 => Just(Interest::All), 4 => prefix().prop_map(Interest::Below)]
 }
 
-fn wanted(
-    all: &[StoredOutcome],
-    interest: &Interest,
-    fits: impl Fn(Position) -> bool,
-) -> Vec<StoredOutcome> {
+fn wanted(all: &[Record], interest: &Interest, fits: impl Fn(Position) -> bool) -> Vec<Record> {
     let wanted = all.iter().filter(|stored| interest.wants(stored) && fits(stored.position));
     wanted.cloned().collect()
 }
 
 /// Writes a history to small files. `ends` tells after which entries a block ends, in a cycle.
-/// Outcomes after the last block stay in memory.
+/// Records after the last block stay in memory.
 fn divided(
     dir: &std::path::Path,
-    history: &[(Position, Vec<Outcome>)],
+    history: &[(Position, Vec<Record>)],
     ends: &[bool],
 ) -> EventStore {
     let store = open(dir, history);
@@ -47,9 +43,9 @@ fn divided(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Reading forward and backward from any position returns all outcomes of interest, in order.
+    /// Reading forward and backward from any position returns all records of interest, in order.
     #[test]
-    fn readers_return_all_outcomes_in_order(
+    fn readers_return_all_records_in_order(
         log in log(),
         ends in proptest::collection::vec(any::<bool>(), 1..8),
         interest in interest(),
@@ -110,7 +106,7 @@ proptest! {
         let newest = all.last().map_or(Position::default(), |last| last.position);
         for index in 0..=newest.index.0 + 1 {
             // A command may have several events, and keys may expire after them.
-            let is_of = |it: &&StoredOutcome| it.position.index.0 == index && !it.is_from_clock();
+            let is_of = |it: &&Record| it.position.index.0 == index && !it.is_from_clock();
             let last = all.iter().rfind(is_of).map(|it| it.position);
             let expected = if index == 0 { Some(Position::default()) } else { last };
             prop_assert_eq!(store.position_at_index(Index(index)), expected);
@@ -169,7 +165,7 @@ proptest! {
         prop_assert_eq!((found, gap), (stored(&other), None));
     }
 
-    /// Dropped outcomes are a gap for readers in both directions, until a replay fills it.
+    /// Dropped records are a gap for readers in both directions, until a replay fills it.
     #[test]
     fn gaps_are_reported_and_filled(log in log(), first in any::<Any>(), second in any::<Any>()) {
         let dir = tempfile::tempdir().unwrap();
@@ -194,8 +190,8 @@ proptest! {
         }
         // A replay of that part of the log fills the gap.
         let mut filler = store.fill(history[from].0, DiskSpace::default()).unwrap();
-        for (before, outcomes) in &history[from..] {
-            filler.push(*before, outcomes.clone());
+        for (before, records) in &history[from..] {
+            filler.push(*before, records.clone());
         }
         filler.finish();
         let (found, gap) = read_all(store.after(Position::default(), Interest::All), 1000);

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use etcd_projections::Position;
 
-use super::record::{Interest, StoredOutcome};
+use super::record::{Interest, Record};
 use super::store::{EventStore, Source};
 
 /// The number of blocks without results after which a reader reports its progress.
@@ -20,13 +20,13 @@ const MOST_BLOCKS: usize = 64;
 /// A part of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// The outcomes of interest, in reading order; possibly none.
-    pub stored: Vec<StoredOutcome>,
+    /// The records of interest, in reading order; possibly none.
+    pub stored: Vec<Record>,
     /// The position up to which, or down to which, everything has been read.
     pub reached: Position,
 }
 
-/// The next outcomes are not in the store. Replaying the log restores them.
+/// The next records are not in the store. Replaying the log restores them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the events at command {}, event {} are not stored", at.index, at.event)]
 pub struct Gap {
@@ -41,9 +41,9 @@ pub struct EventReader {
     interest: Interest,
     is_forward: bool,
     reached: Position,
-    /// The unread outcomes of the current block in reading order, each with the position reached
+    /// The unread records of the current block in reading order, each with the position reached
     /// after it.
-    rest: VecDeque<(Position, StoredOutcome)>,
+    rest: VecDeque<(Position, Record)>,
     /// The position reached at the end of the current block.
     end: Position,
 }
@@ -59,13 +59,13 @@ impl EventReader {
         Self { store, interest, is_forward, reached: from, rest, end: from }
     }
 
-    /// Returns the next outcomes, of about `most_bytes` in total; at least one, unless many blocks
+    /// Returns the next records, of about `most_bytes` in total; at least one, unless many blocks
     /// contain none of interest. Returns `None` at the end; when reading forward, more may follow
     /// later.
     ///
     /// # Errors
     ///
-    /// If the next outcomes are not in the store, or cannot be read.
+    /// If the next records are not in the store, or cannot be read.
     pub fn next(&mut self, most_bytes: usize) -> Result<Option<Chunk>, Gap> {
         let begun = self.reached;
         for _ in 0..MOST_BLOCKS {
@@ -111,9 +111,9 @@ impl EventReader {
             (Source::End, _) => return Ok(false),
             (Source::Nowhere, _) => return Err(gap),
             (Source::Memory(batch), _) => {
-                let stored = batch.outcomes_after(at).iter().map(|outcome| batch.stored(outcome));
-                let stored = stored.filter(|stored| self.interest.wants(stored));
-                self.rest = stored.map(|stored| (stored.position, stored)).collect();
+                let stored =
+                    batch.records_after(at).iter().filter(|stored| self.interest.wants(stored));
+                self.rest = stored.map(|stored| (stored.position, stored.clone())).collect();
                 self.end = batch.after;
             }
             (Source::File(file, block), limit) => {
@@ -136,10 +136,10 @@ impl EventReader {
             Source::Nowhere => return Err(gap),
             Source::Memory(batch) => {
                 let mut before = batch.before;
-                let with_before = batch.outcomes().iter().map(|outcome| {
-                    (std::mem::replace(&mut before, outcome.position), batch.stored(outcome))
+                let with_before = batch.records().iter().map(|record| {
+                    (std::mem::replace(&mut before, record.position), record.clone())
                 });
-                let wanted = |(_, stored): &(_, StoredOutcome)| {
+                let wanted = |(_, stored): &(_, Record)| {
                     stored.position <= at && self.interest.wants(stored)
                 };
                 let found: Vec<_> = with_before.filter(wanted).collect();

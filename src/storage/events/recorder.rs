@@ -1,7 +1,7 @@
-//! The recorder: writes pending outcomes to event files, one block at a time.
+//! The recorder: writes pending records to event files, one block at a time.
 //!
 //! ```text
-//! next pending outcome is     action
+//! next pending record is     action
 //! ─────────────────────────────────────────────────────────────────────────────
 //! already in a file           compare: skip it if equal, else discard the rest of the file
 //! not in a file               write a block, up to the start of the next file
@@ -29,12 +29,12 @@ use crate::util::rate_limit::RateLimit;
 /// The disk space that must stay free in addition to the reserve, in bytes.
 pub(super) const MARGIN: u64 = 64 << 20;
 
-/// Writes pending outcomes to files.
+/// Writes pending records to files.
 pub(super) struct Recorder {
     store: EventStore,
     disk: DiskSpace,
     builder: BlockBuilder,
-    /// The position up to which outcomes are processed.
+    /// The position up to which records are processed.
     at: Position,
     open: Option<OpenFile>,
     file_bytes: u64,
@@ -44,7 +44,7 @@ pub(super) struct Recorder {
 /// The file that is being written.
 struct OpenFile {
     file: EventFile,
-    /// The position before its first outcome.
+    /// The position before its first record.
     start: Position,
     /// The offset of the next block.
     end: u64,
@@ -58,17 +58,17 @@ impl OpenFile {
     }
 }
 
-/// The next step: outcomes to compare with a file, or to write.
+/// The next step: records to compare with a file, or to write.
 struct RecordStep {
     block: NextBlock,
-    /// The existing block that contains the first outcome, if there is one.
+    /// The existing block that contains the first record, if there is one.
     known: Option<(EventFile, BlockPlace)>,
     /// The start of the next file.
     limit: Option<Position>,
 }
 
 impl Recorder {
-    /// Creates a recorder for outcomes after a position. It writes only while the disk has free
+    /// Creates a recorder for records after a position. It writes only while the disk has free
     /// space.
     pub(super) fn new(store: EventStore, disk: DiskSpace, at: Position) -> Result<Self, IoError> {
         let builder = BlockBuilder::new().map_err(IoError::at("compress", &store.dir))?;
@@ -82,8 +82,8 @@ impl Recorder {
         self.file_bytes = bytes;
     }
 
-    /// Writes all full blocks. If a flush was requested, writes all outcomes, and deletes the
-    /// history that is no longer retained. Without disk space, the outcomes stay in memory, where
+    /// Writes all full blocks. If a flush was requested, writes all records, and deletes the
+    /// history that is no longer retained. Without disk space, the records stay in memory, where
     /// they can be read, and the result is `false`: it has to run again.
     pub(super) fn run(&mut self) -> bool {
         self.store.repair_files();
@@ -107,7 +107,7 @@ impl Recorder {
         true
     }
 
-    /// Writes all outcomes, and closes the last file.
+    /// Writes all records, and closes the last file.
     pub(super) fn finish(&mut self) {
         self.store.pending().request_flush(Index(0));
         self.run();
@@ -118,7 +118,7 @@ impl Recorder {
         let block = self.store.next_block(self.at);
         let at = self.at.max(block.batches.first()?.before);
         if at != self.at {
-            // The outcomes in between were dropped.
+            // The records in between were dropped.
             self.close();
             self.at = at;
         }
@@ -127,18 +127,18 @@ impl Recorder {
         Some(RecordStep { block, known, limit })
     }
 
-    /// Compares outcomes with the existing block that covers their positions. If they differ,
-    /// discards the block and writes the outcomes again. The older part of the discarded block
+    /// Compares records with the existing block that covers their positions. If they differ,
+    /// discards the block and writes the records again. The older part of the discarded block
     /// becomes a gap.
     fn compare(&mut self, batches: &[Arc<Batch>], file: &EventFile, block: &BlockPlace) {
-        // The next outcomes are in another file.
+        // The next records are in another file.
         self.close();
         let Some(known) = self.store.read(file, block, &Interest::All) else { return };
         let at = self.at;
         let mut known = known.into_iter().map(|(_, stored)| stored).filter(|it| it.position > at);
-        for outcome in batches.iter().flat_map(|batch| batch.outcomes_after(at)) {
+        for record in batches.iter().flat_map(|batch| batch.records_after(at)) {
             match known.next() {
-                Some(known) if known.is_of(outcome) => self.at = outcome.position,
+                Some(known) if known.agrees_with(record) => self.at = record.position,
                 Some(_) => {
                     let what = format!("events differ from the log after {:?}", self.at);
                     let (path, offset) = (file.path().to_owned(), block.offset);
@@ -157,19 +157,16 @@ impl Recorder {
     fn write_block(&mut self, next_step: &RecordStep) {
         self.builder.begin(self.at);
         let batches = &next_step.block.batches;
-        let outcomes = batches.iter().flat_map(|batch| {
-            batch.outcomes_after(self.at).iter().map(move |outcome| (batch, outcome))
-        });
-        for (batch, outcome) in outcomes {
-            if let Some(limit) = next_step.limit.filter(|limit| outcome.position > *limit) {
-                // No outcome ends at the start of the next file, so that file belongs to another
+        for record in batches.iter().flat_map(|batch| batch.records_after(self.at)) {
+            if let Some(limit) = next_step.limit.filter(|limit| record.position > *limit) {
+                // No record ends at the start of the next file, so that file belongs to another
                 // history.
                 let removed = self.store.files().remove(limit);
                 removed.into_iter().for_each(repair);
                 return;
             }
-            self.builder.push(outcome, &batch.origin(outcome), batch.revisions(outcome));
-            if self.builder.is_full() || next_step.limit == Some(outcome.position) {
+            self.builder.push(record);
+            if self.builder.is_full() || next_step.limit == Some(record.position) {
                 break;
             }
         }

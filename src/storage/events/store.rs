@@ -1,7 +1,7 @@
-//! The event store: a single view of the files and of the outcomes in memory.
+//! The event store: a single view of the files and of the records in memory.
 //!
-//! Files are used only up to the first pending outcome. The recorder compares the rest with the
-//! outcomes in memory before those are dropped, so the files never override what this machine has
+//! Files are used only up to the first pending record. The recorder compares the rest with the
+//! records in memory before those are dropped, so the files never override what this machine has
 //! applied.
 
 use std::fs;
@@ -11,16 +11,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime, Revision};
-use etcd_projections::{Change, Position, is_reserved};
+use etcd_projections::{KeyChange, Position};
 
 use super::block::BlockPlace;
 use super::file::{EventFile, FileFault};
 use super::files::{Files, Repair, Run};
 use super::open_files::OpenFiles;
-use super::origin::EntryOutcomes;
 use super::pending::{Batch, NextBlock, Pending};
 use super::reader::EventReader;
-use super::record::{Interest, StoredOutcome, StoredWhat};
+use super::record::{Interest, Record};
 use super::verified::VerifiedIndex;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
@@ -39,16 +38,16 @@ pub struct EventStore {
     is_failing: Arc<AtomicBool>,
 }
 
-/// The result of adding outcomes.
+/// The result of adding records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PushResult {
     /// Whether there was space for them. If not, they were dropped.
     pub(super) is_accepted: bool,
-    /// Whether there are now enough outcomes for a block.
+    /// Whether there are now enough records for a block.
     pub(super) has_block: bool,
 }
 
-/// The place of the outcomes next to a position.
+/// The place of the records next to a position.
 pub(super) enum Source {
     /// In memory.
     Memory(Arc<Batch>),
@@ -99,7 +98,7 @@ impl EventStore {
         Ok(Self { dir, cluster, open_files, files, pending, verified, is_failing })
     }
 
-    /// Returns whether the store has no gap between a command and the newest outcome.
+    /// Returns whether the store has no gap between a command and the newest record.
     pub fn reaches_back_to(&self, index: Index) -> bool {
         let newest = self.newest();
         let last = self.ranges().pop().filter(|range| range.end == newest);
@@ -107,7 +106,7 @@ impl EventStore {
     }
 
     /// Returns the ranges of positions without gaps, oldest first. The start of a range is the
-    /// position before its first outcome.
+    /// position before its first record.
     pub fn ranges(&self) -> Vec<Range<Position>> {
         let (first, pending) = {
             let pending = self.pending();
@@ -141,17 +140,17 @@ impl EventStore {
         self.files().bytes()
     }
 
-    /// Returns a reader of the outcomes after a position, oldest first.
+    /// Returns a reader of the records after a position, oldest first.
     pub fn after(&self, position: Position, interest: Interest) -> EventReader {
         EventReader::new(self.clone(), position, interest, true)
     }
 
-    /// Returns a reader of the outcomes up to a position, newest first.
+    /// Returns a reader of the records up to a position, newest first.
     pub fn before(&self, position: Position, interest: Interest) -> EventReader {
         EventReader::new(self.clone(), position.min(self.newest()), interest, false)
     }
 
-    /// Returns the position of the last applied outcome.
+    /// Returns the position of the last applied record.
     pub fn newest(&self) -> Position {
         self.pending().newest()
     }
@@ -166,13 +165,13 @@ impl EventStore {
         self.around_index(index).and_then(|(_, first)| self.end_of_command(first))
     }
 
-    /// Returns the position after a command whose first outcome ends at `first`. A restore has
-    /// several outcomes.
+    /// Returns the position after a command whose first record ends at `first`. A restore has
+    /// several records.
     fn end_of_command(&self, first: Position) -> Option<Position> {
         let (mut end, mut reader) = (first, self.after(first, Interest::All));
         while let Some(chunk) = reader.next(1).ok()? {
             for stored in chunk.stored {
-                // An outcome without an index of its own belongs to the same command, or to the
+                // A record without an index of its own belongs to the same command, or to the
                 // clock.
                 if stored.position.index > first.index || stored.is_from_clock() {
                     return Some(end);
@@ -225,13 +224,13 @@ impl EventStore {
                 low.midpoint(high)
             };
             let event = self.event(EventNumber(middle))?;
-            if event.revisions.revision <= revision {
-                (low, found) = (middle, event.position);
+            if event.revision() <= revision {
+                (low, found) = (middle, event.event().position());
                 if is_estimate {
                     break;
                 }
             } else {
-                (high, high_revision) = (middle, event.revisions.revision.0);
+                (high, high_revision) = (middle, event.revision().0);
             }
             is_estimate = !is_estimate;
         }
@@ -240,30 +239,28 @@ impl EventStore {
 
     /// Returns the revision after an event; `None` if it is not in the store.
     pub fn revision_at(&self, number: EventNumber) -> Option<Revision> {
-        Some(self.event(number)?.revisions.revision)
+        Some(self.event(number)?.revision())
     }
 
     /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
     /// not in the store. It must be the first of its command.
     pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
-        let StoredOutcome { what, revisions, .. } = self.event(number)?;
-        let is_change = matches!(what, StoredWhat::Event(event, _)
-            if !is_reserved(&event.key) && event.change != Change::DeleteDir);
-        Some(if is_change { revisions.revision } else { revisions.revision.next() })
+        let change = self.event(number)?;
+        Some(if change.is_internal() { change.revision().next() } else { change.revision() })
     }
 
     /// Returns an event; `None` if it is not in the store.
-    fn event(&self, number: EventNumber) -> Option<StoredOutcome> {
+    fn event(&self, number: EventNumber) -> Option<KeyChange> {
         let mut reader = self.after(self.position_before_event(number)?, Interest::All);
         let chunk = reader.next(1).ok()??;
-        chunk.stored.into_iter().next()
+        chunk.stored.first()?.change().cloned()
     }
 
     fn around_index(&self, index: Index) -> Option<(Position, Position)> {
         self.around(|position| position.index >= index, |files| files.at_index(index))
     }
 
-    /// Returns the position of the first outcome for which `has_come` holds, and the position
+    /// Returns the position of the first record for which `has_come` holds, and the position
     /// before it. `has_come` must hold for all later positions too.
     fn around(
         &self,
@@ -275,9 +272,9 @@ impl EventStore {
             (pending.first_that(|batch| has_come(&batch.after)), pending.first())
         };
         if let Some(batch) = batch.filter(|batch| !has_come(&batch.before)) {
-            let at = batch.outcomes().partition_point(|outcome| !has_come(&outcome.position));
-            let before = at.checked_sub(1).map_or(batch.before, |at| batch.outcomes()[at].position);
-            return Some((before, batch.outcomes()[at].position));
+            let at = batch.records().partition_point(|record| !has_come(&record.position));
+            let before = at.checked_sub(1).map_or(batch.before, |at| batch.records()[at].position);
+            return Some((before, batch.records()[at].position));
         }
         let (file, block) = find(&self.files())?;
         let mut records = self.read(&file, &block, &Interest::All)?.into_iter();
@@ -298,7 +295,7 @@ impl EventStore {
         };
         let is_then = |position: &Position| position.time <= time;
         if let Some(batch) = batch {
-            let positions = batch.outcomes().iter().map(|outcome| outcome.position);
+            let positions = batch.records().iter().map(|record| record.position);
             return Some(positions.take_while(is_then).last().unwrap_or(batch.before));
         }
         let (file, block) = self.files().at_time(time)?;
@@ -308,7 +305,7 @@ impl EventStore {
         (last <= first).then_some(last)
     }
 
-    /// Deletes the files whose outcomes all precede a command.
+    /// Deletes the files whose records all precede a command.
     pub fn remove_before(&self, index: Index) {
         let repairs = self.files().remove_before(index);
         repairs.into_iter().for_each(repair);
@@ -327,34 +324,33 @@ impl EventStore {
         }
     }
 
-    /// Discards the outcomes that no state check has verified: the state that they came from may be
+    /// Discards the records that no state check has verified: the state that they came from may be
     /// wrong. A replay of the log restores them.
     pub(super) fn discard_unverified(&self) {
         self.discard_after_index(self.verified.get());
     }
 
-    /// Discards the outcomes after a command.
+    /// Discards the records after a command.
     pub(super) fn discard_after_index(&self, index: Index) {
         self.pending().discard_after_index(index);
         self.files().discard_after_index(index);
     }
 
-    /// Adds outcomes that follow `before`. Does not access the disk.
-    pub(super) fn push(&self, before: Position, outcomes: impl Into<EntryOutcomes>) -> PushResult {
-        let outcomes = outcomes.into();
+    /// Adds records that follow `before`. Does not access the disk.
+    pub(super) fn push(&self, before: Position, records: Vec<Record>) -> PushResult {
         let (was_full, is_accepted, has_block) = {
             let pending = &mut self.pending();
-            (pending.is_full(), pending.push(before, outcomes), pending.has_block())
+            (pending.is_full(), pending.push(before, records), pending.has_block())
         };
         if !is_accepted && !was_full {
-            // Files may contain outcomes for this position from before a restart. With the new ones
+            // Files may contain records for this position from before a restart. With the new ones
             // dropped, they cannot be compared.
             self.files().discard_after(before);
         }
         PushResult { is_accepted, has_block }
     }
 
-    /// Returns the pending outcomes after a position for the next block.
+    /// Returns the pending records after a position for the next block.
     pub(super) fn next_block(&self, position: Position) -> NextBlock {
         let epoch = self.files().epoch();
         let pending = self.pending();
@@ -372,7 +368,7 @@ impl EventStore {
         self.files().epoch()
     }
 
-    /// Returns the source of the outcome after a position, and the position up to which files are
+    /// Returns the source of the record after a position, and the position up to which files are
     /// used.
     pub(super) fn following(&self, position: Position) -> (Source, Position) {
         let (batch, first, newest) = {
@@ -390,7 +386,7 @@ impl EventStore {
         (source, first)
     }
 
-    /// Returns the source of the outcome that ends at a position.
+    /// Returns the source of the record that ends at a position.
     pub(super) fn leading_to(&self, position: Position) -> Source {
         let (batch, first) = {
             let pending = self.pending();
@@ -406,15 +402,15 @@ impl EventStore {
         }
     }
 
-    /// Reads the outcomes of interest from a block. A damaged block is logged and becomes a gap.
+    /// Reads the records of interest from a block. A damaged block is logged and becomes a gap.
     pub(super) fn read(
         &self,
         file: &EventFile,
         block: &BlockPlace,
         interest: &Interest,
-    ) -> Option<Vec<(Position, StoredOutcome)>> {
-        match file.outcomes(block, interest) {
-            Ok(outcomes) => Some(outcomes),
+    ) -> Option<Vec<(Position, Record)>> {
+        match file.records(block, interest) {
+            Ok(records) => Some(records),
             Err(error) => {
                 self.discard_damaged(file, block, &error);
                 None
@@ -434,7 +430,7 @@ impl EventStore {
         }
     }
 
-    /// Returns a store of the same files with its own pending outcomes, for a replay that starts at
+    /// Returns a store of the same files with its own pending records, for a replay that starts at
     /// a position.
     pub(super) fn for_replay(&self, position: Position) -> Self {
         Self { pending: Arc::new(Mutex::new(Pending::new(position))), ..self.clone() }
@@ -445,7 +441,7 @@ impl EventStore {
         lock(&self.files)
     }
 
-    /// Locks the pending outcomes. Hold it only briefly: the apply path waits for it.
+    /// Locks the pending records. Hold it only briefly: the apply path waits for it.
     pub(super) fn pending(&self) -> MutexGuard<'_, Pending> {
         lock(&self.pending)
     }

@@ -1,9 +1,9 @@
-//! The revisions and leases in the record of an event, from log format 7 on: see `record`.
+//! The revisions and leases in the record of an event, from log format 7 on: see `encoding`.
 
 use etcd_log::{EventNumber, LeaseId, Revision};
-use etcd_projections::{Change, EventRevisions, KeyRevisions, Outcome};
+use etcd_projections::{Change, EventRevisions, KeyChange, KeyRevisions};
 
-use super::record::{Malformed, ORIGIN, number};
+use super::encoding::{Malformed, ORIGIN, number};
 
 /// Marks revisions, which have no length.
 pub(super) const REVISIONS: u8 = 4;
@@ -41,8 +41,8 @@ impl StoredRevisions {
 }
 
 /// Appends the revisions around an event, and its leases, if there are any.
-pub(super) fn encode_revisions(out: &mut Vec<u8>, outcome: &Outcome, revisions: EventRevisions) {
-    let EventRevisions { revision, replaced, released, lease } = revisions;
+pub(super) fn encode_revisions(out: &mut Vec<u8>, change: &KeyChange) {
+    let EventRevisions { revision, replaced, released, lease } = change.revisions();
     let KeyRevisions { created, modified, version } = replaced;
     if released.is_some() || lease.is_some() {
         out.extend([ORIGIN, LEASES]);
@@ -51,12 +51,8 @@ pub(super) fn encode_revisions(out: &mut Vec<u8>, outcome: &Outcome, revisions: 
         }
     }
     out.extend([ORIGIN, REVISIONS]);
-    number(out, outcome.position.event.0.wrapping_sub(revision.0));
-    let change = outcome.effect().map(|event| &event.change);
-    if !matches!(
-        change,
-        Some(Change::Set { prev: Some(_), .. } | Change::Delete { .. } | Change::Expire { .. })
-    ) {
+    number(out, change.event().number.0.wrapping_sub(revision.0));
+    if matches!(change.event().change, Change::Set { prev: None, .. } | Change::DeleteDir) {
         return number(out, 0);
     }
     number(out, version);

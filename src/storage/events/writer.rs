@@ -7,7 +7,7 @@ use etcd_projections::Position;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::origin::EntryOutcomes;
+use super::record::Record;
 use super::recorder::Recorder;
 use super::store::{EventStore, PushResult};
 use crate::storage::disk_space::DiskSpace;
@@ -15,10 +15,10 @@ use crate::util::blocking::blocking;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
-/// The interval at which the disk space is checked while outcomes wait for it.
+/// The interval at which the disk space is checked while records wait for it.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Accepts outcomes as they are applied. A task writes them to files, and writes the rest when the
+/// Accepts records as they are applied. A task writes them to files, and writes the rest when the
 /// writer is dropped.
 #[derive(Debug)]
 pub struct EventWriter {
@@ -28,7 +28,7 @@ pub struct EventWriter {
 }
 
 impl EventWriter {
-    /// Starts the task that writes outcomes to files while the disk has free space.
+    /// Starts the task that writes records to files while the disk has free space.
     ///
     /// # Errors
     ///
@@ -46,7 +46,7 @@ impl EventWriter {
                 let is_open = if is_done {
                     wakes.recv().await.is_some()
                 } else {
-                    // Retry on a timer: new outcomes free no disk space, and it may become free without any.
+                    // Retry on a timer: new records free no disk space, and it may become free without any.
                     let closed = async { while wakes.recv().await.is_some() {} };
                     timeout(SPACE_INTERVAL, closed).await.is_err()
                 };
@@ -60,17 +60,17 @@ impl EventWriter {
         Ok(Self { store, wake, warning_limit: RateLimit::default() })
     }
 
-    /// Adds outcomes that follow `before`. Never waits: if the buffer is full, they are dropped,
+    /// Adds records that follow `before`. Never waits: if the buffer is full, they are dropped,
     /// and the result is `false`.
-    pub fn push(&self, before: Position, outcomes: impl Into<EntryOutcomes>) -> bool {
-        let PushResult { is_accepted, has_block } = self.store.push(before, outcomes);
+    pub fn push(&self, before: Position, records: Vec<Record>) -> bool {
+        let PushResult { is_accepted, has_block } = self.store.push(before, records);
         if has_block || !is_accepted {
             self.wake();
         }
         is_accepted
     }
 
-    /// Logs that outcomes were dropped.
+    /// Logs that records were dropped.
     pub fn warn_dropped(&self) {
         if self.warning_limit.is_due() {
             tracing::warn!(
@@ -79,8 +79,8 @@ impl EventWriter {
         }
     }
 
-    /// Moves to a position without outcomes, after installing another machine's checkpoint.
-    /// Discards the outcomes since the last state check, because the replaced state may have been
+    /// Moves to a position without records, after installing another machine's checkpoint.
+    /// Discards the records since the last state check, because the replaced state may have been
     /// wrong.
     pub fn jump(&self, position: Position, checked: Option<Index>) {
         self.discard_unverified(checked);
@@ -88,15 +88,15 @@ impl EventWriter {
         self.wake();
     }
 
-    /// Discards the outcomes since the last state check.
+    /// Discards the records since the last state check.
     pub fn discard_unverified(&self, checked: Option<Index>) {
         self.store.confirm(checked);
         self.store.discard_unverified();
         self.wake();
     }
 
-    /// Requests that all outcomes are written to files soon, and that files are deleted whose
-    /// outcomes all precede the command `oldest`. `checked` is the last verified command.
+    /// Requests that all records are written to files soon, and that files are deleted whose
+    /// records all precede the command `oldest`. `checked` is the last verified command.
     pub fn flush(&self, oldest: Index, checked: Option<Index>) {
         self.store.confirm(checked);
         self.store.pending().request_flush(oldest);
@@ -126,8 +126,8 @@ mod tests {
         let writer = EventWriter::start(store.clone(), DiskSpace::default()).unwrap();
         let all = || read_all(store.after(Position::default(), Interest::All), 1000);
         let is_in_files = || store.pending().ranges().next().is_none();
-        for (at, (before, outcomes)) in history.iter().enumerate() {
-            writer.push(*before, outcomes.clone());
+        for (at, (before, records)) in history.iter().enumerate() {
+            writer.push(*before, records.clone());
             assert_eq!(all(), (stored(&history[..=at]), None));
         }
         assert!(store.bytes() == 0 && !is_in_files(), "too few events for a block");
@@ -146,8 +146,8 @@ mod tests {
         let (store, disk) = (open(dir.path(), &history), DiskSpace::default());
         disk.set_free(0);
         let writer = EventWriter::start(store.clone(), disk.clone()).unwrap();
-        for (before, outcomes) in &history {
-            writer.push(*before, outcomes.clone());
+        for (before, records) in &history {
+            writer.push(*before, records.clone());
         }
         writer.flush(Index(0), None);
         tokio::time::sleep(10 * SPACE_INTERVAL).await;
@@ -168,8 +168,8 @@ mod tests {
         let store = open(dir.path(), &history);
         store.pending().set_limit(10_000);
         let writer = EventWriter::start(store.clone(), DiskSpace::default()).unwrap();
-        for (before, outcomes) in &history {
-            writer.push(*before, outcomes.clone());
+        for (before, records) in &history {
+            writer.push(*before, records.clone());
         }
         let all = || read_all(store.after(Position::default(), Interest::All), 1000);
         assert!(all().1.is_some(), "the limit leaves a gap");
@@ -177,14 +177,14 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let mut filler = store.fill(Position::default(), DiskSpace::default()).unwrap();
-        for (before, outcomes) in &history {
-            filler.push(*before, outcomes.clone());
+        for (before, records) in &history {
+            filler.push(*before, records.clone());
         }
         filler.finish();
         assert_eq!(all(), (stored(&history), None));
     }
 
-    /// Outcomes of a wrong state are in files and in memory.
+    /// Records of a wrong state are in files and in memory.
     #[tokio::test]
     async fn unverified_events_are_discarded() {
         limit::begin();
@@ -192,8 +192,8 @@ mod tests {
         let history = fixed_history(20);
         let store = open(dir.path(), &history);
         let writer = EventWriter::start(store.clone(), DiskSpace::default()).unwrap();
-        for (at, (before, outcomes)) in history.iter().enumerate() {
-            writer.push(*before, outcomes.clone());
+        for (at, (before, records)) in history.iter().enumerate() {
+            writer.push(*before, records.clone());
             if at == 9 {
                 writer.flush(Index(0), None);
                 while store.pending().ranges().next().is_some() {
@@ -216,8 +216,8 @@ mod tests {
         let open = |at| EventStore::open(dir.path(), CLUSTER, at).unwrap();
         let store = open(before);
         let writer = EventWriter::start(store.clone(), DiskSpace::default()).unwrap();
-        for (before, outcomes) in &history[5..] {
-            writer.push(*before, outcomes.clone());
+        for (before, records) in &history[5..] {
+            writer.push(*before, records.clone());
         }
         writer.flush(Index(0), None);
         while store.pending().ranges().next().is_some() {

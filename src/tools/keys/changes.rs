@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use etcd_log::{Index, KeyPath};
-use etcd_projections::{Change, Event, later};
+use etcd_projections::{Change, Event, unknown_variant};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of waiting changes, and the bytes of their values, from which on no further events are
@@ -45,7 +45,7 @@ impl Changes {
             Change::Delete { .. } => ("DELETE", None),
             Change::Expire { .. } => ("EXPIRE", None),
             Change::DeleteDir => return,
-            change => later(change),
+            change => unknown_variant(change),
         };
         self.add(KeyChange { key: event.key.clone(), action, value, index: event.index });
     }

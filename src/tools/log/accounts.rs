@@ -5,7 +5,7 @@ use std::fmt;
 use etcd_log::{
     KeyRange, Right, RoleChange, RoleName, TokenChange, TokenId, TokenOf, UserChange, UserName,
 };
-use etcd_projections::later;
+use etcd_projections::unknown_variant;
 
 /// The text of a change of a user.
 pub(super) struct UserText<'a>(pub(super) &'a UserName, pub(super) &'a UserChange);
@@ -26,7 +26,7 @@ impl fmt::Display for UserText<'_> {
             UserChange::Grant(role) => write!(f, "grant role {role} to user {user}"),
             UserChange::Revoke(role) => write!(f, "revoke role {role} from user {user}"),
             UserChange::Remove => write!(f, "remove user {user}"),
-            _ => later(change),
+            _ => unknown_variant(change),
         }
     }
 }
@@ -51,7 +51,7 @@ impl fmt::Display for RoleText<'_> {
                 write!(f, "revoke access to {} from role {role}", ranges(revoked))
             }
             RoleChange::Remove => write!(f, "remove role {role}"),
-            _ => later(change),
+            _ => unknown_variant(change),
         }
     }
 }
@@ -64,12 +64,12 @@ impl fmt::Display for TokenText<'_> {
                 match of {
                     TokenOf::User(user) => write!(f, "add token {id} for user {user}")?,
                     TokenOf::Newcomer => write!(f, "add join token {id}")?,
-                    _ => later(of),
+                    _ => unknown_variant(of),
                 }
                 ttl.map_or(Ok(()), |ttl| write!(f, " for {ttl} s"))
             }
             TokenChange::Remove => write!(f, "remove token {id}"),
-            _ => later(change),
+            _ => unknown_variant(change),
         }
     }
 }

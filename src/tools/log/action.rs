@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use etcd_log::Command;
-use etcd_projections::{Change, Event, Outcome, OutcomeKind, later};
+use etcd_projections::{Change, Event, unknown_variant};
 
 /// The action of a command or an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,19 +96,7 @@ impl Action {
             Command::As(asked) => Self::of_command(&asked.command),
             Command::By(authored) => Self::of_command(&authored.command),
             Command::From(addressed) => Self::of_command(&addressed.command),
-            _ => later(command),
-        }
-    }
-
-    /// Returns the action of an outcome without a command of its own: an expiry, or a further event
-    /// of the command before it, which has the action `last`.
-    pub(super) fn of_outcome(outcome: &Outcome, last: Option<Self>) -> Option<Self> {
-        match &outcome.what {
-            OutcomeKind::Event(event) if matches!(event.change, Change::Expire { .. }) => {
-                Some(Self::Expire)
-            }
-            OutcomeKind::Event(_) => last,
-            OutcomeKind::Rejection(_) | OutcomeKind::Tick => None,
+            _ => unknown_variant(command),
         }
     }
 
@@ -119,7 +107,7 @@ impl Action {
             Change::Delete { .. } | Change::DeleteDir => Self::Delete,
             Change::Expire { .. } => Self::Expire,
             Change::Refresh { .. } => Self::Refresh,
-            change => later(change),
+            change => unknown_variant(change),
         }
     }
 

@@ -12,12 +12,12 @@ use std::fmt::Display;
 use std::io::Write;
 
 use etcd_log::{KeyPath, Payload};
-use etcd_projections::{Change, KeyTree, Outcome, OutcomeKind, Position, TreeNode, later};
+use etcd_projections::{Change, Event, KeyTree, Position, TreeNode, unknown_variant};
 use serde::Serialize;
 
 use super::ToolError;
 use super::progress::Progress;
-use super::show::{CommandOutcome, command_outcomes};
+use super::show::{CommitLine, commit_lines};
 use super::source::{LogPath, Source};
 use super::style::OutputStyle;
 use super::text::write_json;
@@ -78,14 +78,14 @@ pub fn bisect(
     if state.holds() {
         return Err(ToolError::HoldsAlready { what: condition.to_string(), oldest: begun.index });
     }
-    let (mut before, mut replayed) = (begun, 0);
+    let mut replayed = 0;
     while let Some(step) = walk.next(None)? {
         let Payload::Batch(batch) = &step.payload else { continue };
-        for shown in command_outcomes(batch, before, &step.outcomes) {
+        for shown in commit_lines(batch, &step.commits) {
             replayed += u64::from(shown.command.is_some());
-            state.follow(shown.outcome);
+            shown.event.into_iter().for_each(|event| state.follow(event));
             if state.holds() {
-                let position = shown.outcome.position;
+                let position = shown.position;
                 let found = BisectResult { position, replayed, checkpoints: search.checkpoints };
                 return if json {
                     write_json(out, &found)
@@ -94,15 +94,14 @@ pub fn bisect(
                 };
             }
         }
-        before = walk.position();
     }
-    Err(ToolError::NeverHolds { what: condition.to_string(), last: before.index })
+    Err(ToolError::NeverHolds { what: condition.to_string(), last: walk.position().index })
 }
 
 impl BisectResult {
     fn write(
         &self,
-        shown: &CommandOutcome<'_>,
+        shown: &CommitLine<'_>,
         style: OutputStyle,
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
@@ -204,9 +203,8 @@ impl<'a> ConditionState<'a> {
         }
     }
 
-    /// Updates the value with the next outcome.
-    fn follow(&mut self, outcome: &Outcome) {
-        let OutcomeKind::Event(event) = &outcome.what else { return };
+    /// Updates the value with the next event.
+    fn follow(&mut self, event: &Event) {
         let is_at = |key: &KeyPath| event.key == *key;
         match (self.condition, &event.change) {
             (Condition::Holds { key, value: wanted }, Change::Set { value, .. }) if is_at(key) => {
@@ -228,7 +226,7 @@ impl<'a> ConditionState<'a> {
                     Change::Set { prev: None, .. } => self.count += 1,
                     Change::Delete { .. } | Change::Expire { .. } => self.count -= 1,
                     Change::Set { .. } | Change::DeleteDir | Change::Refresh { .. } => {}
-                    _ => later(change),
+                    _ => unknown_variant(change),
                 }
             }
             _ => {}

@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::ToolError;
 use super::bisect::{usable, walk_from, write_effort};
 use super::progress::Progress;
-use super::show::command_outcomes;
+use super::show::commit_lines;
 use super::source::{LogPath, Source};
 use super::style::OutputStyle;
 use super::text::write_json;
@@ -98,13 +98,11 @@ fn show_next(
     style: OutputStyle,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let mut before = walk.position();
     while let Some(step) = walk.next(Some(Bound::Index(index)))? {
         if let etcd_log::Payload::Batch(batch) = &step.payload {
-            command_outcomes(batch, before, &step.outcomes)
+            commit_lines(batch, &step.commits)
                 .try_for_each(|shown| shown.write_text(style, out))?;
         }
-        before = walk.position();
     }
     Ok(())
 }

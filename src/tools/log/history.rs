@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use etcd_log::{KeyPath, Payload, UserName};
-use etcd_projections::{Event, Outcome, OutcomeKind, State};
+use etcd_projections::Event;
 
 use super::ToolError;
 use super::progress::Progress;
@@ -13,9 +13,8 @@ use super::source::{LogPath, Source};
 use super::span::Span;
 use super::style::OutputStyle;
 use super::text::{write_event, write_lines};
-use super::walk::AppliedEntry;
 use crate::api::v1::json;
-use crate::storage::events::{EntryOutcomes, Origin};
+use crate::storage::events::{Origin, Record};
 use crate::util::point_in_time::PointInTime;
 
 /// The arguments of `history`.
@@ -79,15 +78,16 @@ pub fn history(
     let mut walk = span.walk(walk)?;
     let mut left = query.limit.unwrap_or(usize::MAX);
     let mut newest = Newest { most: left, events: VecDeque::new() };
-    let (mut last, mut has_events) = (walk.reached().index, false);
+    let mut has_events = false;
     while let Some(step) = walk.next()? {
-        let origins = origins_of(&step, walk.state());
-        let wanted = step.outcomes.iter().filter(|outcome| span.has_begun(outcome.position));
-        for outcome in wanted {
-            let event = event_of(outcome).filter(|event| query.matches(event));
-            let Some(event) = event else { continue };
+        let Payload::Batch(batch) = &step.payload else { continue };
+        let node = step.id.map(|id| id.node).unwrap_or_default();
+        let records = Record::of_batch(&step.commits, batch, node, walk.state());
+        for record in records.iter().filter(|record| span.has_begun(record.position)) {
+            let event = record.change().map(|change| change.event());
+            let Some(event) = event.filter(|event| query.matches(event)) else { continue };
             has_events = true;
-            let origin = origins.origin(last, outcome);
+            let origin = record.origin.clone();
             if query.reverse {
                 newest.keep(event, origin);
             } else if left > 0 {
@@ -95,7 +95,6 @@ pub fn history(
                 query.write(event, &origin, out)?;
             }
         }
-        last = walk.reached().index;
         if left == 0 {
             return Ok(has_events);
         }
@@ -104,15 +103,6 @@ pub fn history(
     let mut events = newest.events.iter().rev();
     events.try_for_each(|(event, origin)| query.write(event, origin, out))?;
     Ok(has_events)
-}
-
-/// Returns what tells the origins of an entry's events. `state` must include the entry.
-fn origins_of(step: &AppliedEntry, state: &State) -> EntryOutcomes {
-    let (nothing, node) = (EntryOutcomes::default(), step.id.map(|id| id.node).unwrap_or_default());
-    match &step.payload {
-        Payload::Batch(batch) => nothing.of(batch, node, state),
-        Payload::Blank | Payload::Membership(_) => nothing,
-    }
 }
 
 /// The newest events so far, up to a maximum number.
@@ -127,13 +117,6 @@ impl Newest {
         if self.events.len() > self.most {
             self.events.pop_front();
         }
-    }
-}
-
-fn event_of(outcome: &Outcome) -> Option<&Arc<Event>> {
-    match &outcome.what {
-        OutcomeKind::Event(event) => Some(event),
-        OutcomeKind::Rejection(_) | OutcomeKind::Tick => None,
     }
 }
 

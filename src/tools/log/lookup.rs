@@ -3,7 +3,7 @@
 //! This is a replay of its own, which an absolute path other than `/` does not need.
 
 use etcd_log::KeyPath;
-use etcd_projections::{KeyTree, OutcomeKind};
+use etcd_projections::KeyTree;
 
 use super::ToolError;
 use super::progress::Progress;
@@ -51,11 +51,9 @@ fn survey(log: &LogPath, keys: &[&KeyPath]) -> Result<(Vec<bool>, KeyTree), Tool
     let mut existed: Vec<_> = keys.iter().map(|key| has_value(walk.state().tree(), key)).collect();
     // The command itself reports damage, if it reads that far.
     while let Ok(Some(step)) = walk.next(None) {
-        for outcome in &step.outcomes {
-            if let OutcomeKind::Event(event) = &outcome.what {
-                for (key, existed) in keys.iter().zip(&mut existed) {
-                    *existed |= key.covers(&event.key);
-                }
+        for change in step.commits.iter().flat_map(|commit| &commit.changes) {
+            for (key, existed) in keys.iter().zip(&mut existed) {
+                *existed |= key.covers(&change.event().key);
             }
         }
     }

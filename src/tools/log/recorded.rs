@@ -117,7 +117,7 @@ impl Recorded {
             self.first_name = batch.commands.iter().find_map(name_of);
         }
         let next = IndexedBatch { index: index.next(), entry: None, batch: Arc::clone(&batch) };
-        self.state.replay(&next).map_err(|error| self.differs(error))?;
+        self.state.commit_next(&next).map_err(|error| self.differs(error))?;
         Ok(batch)
     }
 

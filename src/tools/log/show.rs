@@ -10,7 +10,8 @@ use etcd_log::{
     UserName,
 };
 use etcd_projections::{
-    Account, Outcome, OutcomeKind, Position, Rejection, later, lease_key, machine_key, quota_key,
+    Account, Change, Commit, Event, Position, Refusal, Success, lease_key, machine_key, quota_key,
+    unknown_variant,
 };
 use serde::Serialize;
 
@@ -20,8 +21,9 @@ use super::proposers::Proposers;
 use super::source::{LogPath, Source};
 use super::span::{Span, report_last};
 use super::style::OutputStyle;
-use super::text::{CommandText, EventText, OutcomeText, write_json};
+use super::text::{CommandText, EventText, ResultText, write_json};
 use super::walk::AppliedEntry;
+use crate::storage::events::{Origin, Record};
 use crate::util::point_in_time::PointInTime;
 
 /// The arguments of `show`.
@@ -91,16 +93,14 @@ pub fn show(from: &LogPath, selection: &Selection, out: &mut dyn Write) -> Resul
     let mut walk = span.walk(source.walk(1)?)?;
     let called = selection.machine.as_deref();
     let proposers = called.map(|_| Proposers::of(&source, walk.state())).transpose()?;
-    let mut before = walk.reached();
     while let Some(step) = walk.next()? {
         let node = step.id.map(|id| id.node);
         let is_called = |proposers: &Proposers| proposers.is(node, called.unwrap_or_default());
         if proposers.as_ref().is_none_or(is_called)
             && selection.leader.is_none_or(|leader| Some(leader) == node)
         {
-            show_step(&step, before, (selection, &span), out)?;
+            show_step(&step, (selection, &span), out)?;
         }
-        before = walk.reached();
     }
     walk.check_end()
 }
@@ -119,14 +119,13 @@ fn span(source: &Source, selection: &Selection) -> Result<Span, ToolError> {
 
 fn show_step(
     step: &AppliedEntry,
-    before: Position,
     (selection, span): (&Selection, &Span),
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     match (&step.payload, step.id) {
         (Payload::Batch(batch), _) => {
-            for shown in command_outcomes(batch, before, &step.outcomes) {
-                if span.has_begun(shown.outcome.position)
+            for shown in commit_lines(batch, &step.commits) {
+                if span.has_begun(shown.position)
                     && selection.matches(shown.key.as_ref(), shown.action, shown.by())
                 {
                     shown.write(step.id, selection, out)?;
@@ -139,43 +138,52 @@ fn show_step(
     }
 }
 
-/// An outcome of a batch, with the command if it is the command's first outcome.
-pub(super) struct CommandOutcome<'a> {
+/// A line about a commit: its command with the first change, a further change, or a tick.
+pub(super) struct CommitLine<'a> {
+    /// The position after it.
+    pub(super) position: Position,
+    /// The command, in the first line of its commit.
     pub(super) command: Option<&'a Command>,
-    pub(super) outcome: &'a Outcome,
+    pub(super) result: &'a Result<Success, Refusal>,
+    pub(super) event: Option<&'a Event>,
     pub(super) key: Option<KeyPath>,
     /// `None` if only time passed.
     pub(super) action: Option<Action>,
 }
 
-/// Combines the outcomes of a batch with its commands. `before` is the position before the batch.
-pub(super) fn command_outcomes<'a>(
+/// Returns the lines about the commits of a batch.
+pub(super) fn commit_lines<'a>(
     batch: &'a Batch,
-    before: Position,
-    outcomes: &'a [Outcome],
-) -> impl Iterator<Item = CommandOutcome<'a>> {
+    commits: &'a [Commit],
+) -> impl Iterator<Item = CommitLine<'a>> {
     let mut commands = batch.commands.iter();
-    // An expiry, or a further event of a command, has the same index as the outcome before it.
-    let (mut last, mut last_action) = (before.index, None);
-    outcomes.iter().map(move |outcome| {
-        let is_answer = std::mem::replace(&mut last, outcome.position.index) < last;
-        let command = if is_answer { commands.next() } else { None };
-        let key = command.map_or_else(|| key_of_event(outcome), key_of_command);
-        last_action = command.map(Action::of_command).or(last_action);
-        let action =
-            if command.is_some() { last_action } else { Action::of_outcome(outcome, last_action) };
-        CommandOutcome { command, outcome, key, action }
+    commits.iter().flat_map(move |commit| {
+        let mut command = if commit.is_of_command() { commands.next() } else { None };
+        let action = command.map(Action::of_command);
+        Record::of(commit, Origin::default()).scan(commit.changes.iter(), move |changes, record| {
+            let event =
+                record.change().and_then(|_| changes.next()).map(|change| &**change.event());
+            let is_expiry =
+                event.is_some_and(|event| matches!(event.change, Change::Expire { .. }));
+            let command = command.take();
+            let key = command.map_or_else(|| event.map(|event| event.key.clone()), key_of_command);
+            let action = if is_expiry { Some(Action::Expire) } else { action };
+            Some(CommitLine {
+                position: record.position,
+                command,
+                result: &commit.result,
+                event,
+                key,
+                action,
+            })
+        })
     })
 }
 
-impl CommandOutcome<'_> {
+impl CommitLine<'_> {
     /// Returns the user who sent the command.
     fn by(&self) -> Option<&UserName> {
-        match (self.command, &self.outcome.what) {
-            (Some(command), _) => command.authored().0,
-            (None, OutcomeKind::Event(event)) => event.by.as_ref(),
-            (None, OutcomeKind::Rejection(_) | OutcomeKind::Tick) => None,
-        }
+        self.command.map_or_else(|| self.event?.by.as_ref(), |command| command.authored().0)
     }
 
     fn write(
@@ -185,7 +193,7 @@ impl CommandOutcome<'_> {
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
         if selection.json {
-            return write_json(out, &EntryLine::new(id, self.command, self.outcome));
+            return write_json(out, &EntryLine::new(id, self));
         }
         self.write_text(selection.style, out)
     }
@@ -196,13 +204,13 @@ impl CommandOutcome<'_> {
         style: OutputStyle,
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
-        let Position { index, time, .. } = self.outcome.position;
-        let outcome_text = OutcomeText(self.outcome);
+        let Position { index, time, .. } = self.position;
+        let result_text = ResultText(self.result, self.event);
         if let Some(command) = self.command {
-            let text = format_args!("{}{outcome_text}", CommandText(command));
+            let text = format_args!("{}{result_text}", CommandText(command));
             style.line(out, Some(index), time, &text)?;
-        } else if let OutcomeKind::Event(event) = &self.outcome.what {
-            style.line(out, None, time, &format_args!("{}{outcome_text}", EventText(event)))?;
+        } else if let Some(event) = self.event {
+            style.line(out, None, time, &format_args!("{}{result_text}", EventText(event)))?;
         }
         Ok(())
     }
@@ -250,7 +258,7 @@ struct EntryLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     command: Option<Cow<'a, Command>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    event: Option<&'a etcd_projections::Event>,
+    event: Option<&'a Event>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refused: Option<String>,
     /// The address of the client, if the command has no user.
@@ -259,14 +267,10 @@ struct EntryLine<'a> {
 }
 
 impl<'a> EntryLine<'a> {
-    fn new(id: Option<LogId>, command: Option<&'a Command>, outcome: &'a Outcome) -> Self {
-        let (event, refused) = match &outcome.what {
-            OutcomeKind::Event(event) => (Some(&**event), None),
-            OutcomeKind::Rejection(Rejection::Refreshed(_) | Rejection::Executed { .. })
-            | OutcomeKind::Tick => (None, None),
-            OutcomeKind::Rejection(rejection) => (None, Some(rejection.to_string())),
-        };
-        let Position { index, time, .. } = outcome.position;
+    fn new(id: Option<LogId>, line: &CommitLine<'a>) -> Self {
+        let CommitLine { position, command, result, event, .. } = *line;
+        let refused = result.as_ref().err().map(Refusal::to_string);
+        let Position { index, time, .. } = position;
         let (raft, term) = (id.map(|id| id.index.0), id.map(|id| id.term.0));
         let node = id.map(|id| id.node);
         let client = command.and_then(Command::address);
@@ -310,13 +314,6 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::Skip {} => None,
         Command::Lease { id, .. } => Some(lease_key(*id)),
         Command::Join(Machine { name, .. }) | Command::Leave { name } => machine_key(name),
-        _ => later(command),
-    }
-}
-
-fn key_of_event(outcome: &Outcome) -> Option<KeyPath> {
-    match &outcome.what {
-        OutcomeKind::Event(event) => Some(event.key.clone()),
-        OutcomeKind::Rejection(_) | OutcomeKind::Tick => None,
+        _ => unknown_variant(command),
     }
 }

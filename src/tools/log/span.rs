@@ -137,14 +137,9 @@ impl SpanWalk {
         let is_skip = matches!(&step.payload, Payload::Batch(batch) if batch.is_skip());
         let first =
             |at: Position| if is_skip { self.reached.after_command(at.time, true) } else { at };
-        step.outcomes.retain(|outcome| !self.span.is_over(first(outcome.position)));
-        self.reached = step.outcomes.last().map_or(self.reached, |last| last.position);
+        step.commits.retain(|commit| !self.span.is_over(first(commit.position)));
+        self.reached = step.commits.last().map_or(self.reached, |last| last.position);
         Ok(Some(step))
-    }
-
-    /// Returns the last position inside the span.
-    pub(super) fn reached(&self) -> Position {
-        self.reached
     }
 
     /// Returns the current state.
@@ -199,7 +194,7 @@ mod tests {
         for second in 1..=10 {
             let key = KeyPath::clean("/a").unwrap();
             let set = Command::Set { key, value: "1".into(), ttl: Ttl::new(0) };
-            state.apply(&Batch::new(LogTime(second * 1_000_000_000), vec![set]));
+            state.commit(&Batch::new(LogTime(second * 1_000_000_000), vec![set]));
         }
         Walk::new(state, Box::new(std::iter::empty()))
     }

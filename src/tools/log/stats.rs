@@ -14,13 +14,12 @@ use std::io::Write;
 
 use chrono::SecondsFormat;
 use etcd_log::{KeyPath, LogTime, Payload};
-use etcd_projections::{OutcomeKind, Rejection};
 use serde::Serialize;
 
 use super::ToolError;
 use super::action::Action;
 use super::progress::Progress;
-use super::show::{CommandOutcome, command_outcomes};
+use super::show::{CommitLine, commit_lines};
 use super::source::{LogPath, Source};
 use super::style::OutputStyle;
 use super::text::write_json;
@@ -89,12 +88,11 @@ pub fn stats(
 ) -> Result<(), ToolError> {
     let source = Source::open(from)?;
     let mut walk = source.walk(1)?.shown(Progress::of("stats", &source));
-    let (mut stats, mut before) = (Stats::default(), walk.position());
+    let mut stats = Stats::default();
     while let Some(step) = walk.next(None)? {
         if let Payload::Batch(batch) = &step.payload {
-            command_outcomes(batch, before, &step.outcomes).for_each(|shown| stats.take(&shown));
+            commit_lines(batch, &step.commits).for_each(|shown| stats.take(&shown));
         }
-        before = walk.position();
     }
     if stats.commands == 0 {
         return Err(ToolError::Nothing(source.path().to_owned()));
@@ -105,24 +103,16 @@ pub fn stats(
 }
 
 impl Stats {
-    fn take(&mut self, shown: &CommandOutcome<'_>) {
+    fn take(&mut self, shown: &CommitLine<'_>) {
         let key = shown.key.as_ref().map(KeyPath::as_str);
-        self.count_outcome(shown);
+        self.events += u64::from(shown.event.is_some());
+        self.refused += u64::from(shown.result.is_err());
         if let (Some(command), Some(action)) = (shown.command, shown.action) {
-            self.count(shown.outcome.position.time, action, command.written_size() as u64);
+            self.count(shown.position.time, action, command.written_size() as u64);
             self.count_key(key);
         } else if shown.action == Some(Action::Expire) {
             self.expired += 1;
             self.count_key(key);
-        }
-    }
-
-    fn count_outcome(&mut self, shown: &CommandOutcome<'_>) {
-        match &shown.outcome.what {
-            OutcomeKind::Event(_) => self.events += 1,
-            OutcomeKind::Rejection(Rejection::Refreshed(_) | Rejection::Executed { .. })
-            | OutcomeKind::Tick => {}
-            OutcomeKind::Rejection(_) => self.refused += 1,
         }
     }
 

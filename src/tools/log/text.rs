@@ -8,7 +8,7 @@ use etcd_log::{
     AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, LeaseChange, LeaseId,
     Machine, Restore, TestAndSet, Ttl,
 };
-use etcd_projections::{Change, Event, Outcome, OutcomeKind, Rejection, later};
+use etcd_projections::{Change, Event, Refusal, Success, unknown_variant};
 use serde::Serialize;
 use serde_json::Serializer;
 use serde_json::ser::Formatter;
@@ -119,7 +119,7 @@ impl fmt::Display for CommandText<'_> {
             }
             Command::Auth { enabled: true } => f.write_str("auth enable"),
             Command::Auth { enabled: false } => f.write_str("auth disable"),
-            command => later(command),
+            command => unknown_variant(command),
         }
     }
 }
@@ -134,7 +134,7 @@ impl fmt::Display for LeaseText {
             LeaseChange::Grant(ttl) => write!(f, "grant lease {id} for {ttl} s"),
             LeaseChange::KeepAlive => write!(f, "keep lease {id} alive"),
             LeaseChange::Revoke => write!(f, "revoke lease {id}"),
-            change => later(change),
+            change => unknown_variant(change),
         }
     }
 }
@@ -151,24 +151,24 @@ impl fmt::Display for EventText<'_> {
             Change::DeleteDir => write!(f, "delete directory {key}"),
             Change::Expire { .. } => write!(f, "expire {key}"),
             Change::Refresh { .. } => write!(f, "refresh {key}"),
-            change => later(change),
+            change => unknown_variant(change),
         }
     }
 }
 
-/// The text of a command's outcome, to append to the command.
-pub(super) struct OutcomeText<'a>(pub(super) &'a Outcome);
+/// The text of a command's result or of one of its events, to append to the command.
+pub(super) struct ResultText<'a>(
+    pub(super) &'a Result<Success, Refusal>,
+    pub(super) Option<&'a Event>,
+);
 
-impl fmt::Display for OutcomeText<'_> {
+impl fmt::Display for ResultText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0.what {
-            OutcomeKind::Event(event) => PreviousText(event).fmt(f),
-            OutcomeKind::Rejection(Rejection::Executed { succeeded: false, .. }) => {
-                f.write_str(", conditions failed")
-            }
-            OutcomeKind::Rejection(Rejection::Refreshed(_) | Rejection::Executed { .. })
-            | OutcomeKind::Tick => Ok(()),
-            OutcomeKind::Rejection(rejection) => write!(f, ", refused: {}", Printable(rejection)),
+        match (self.0, self.1) {
+            (_, Some(event)) => PreviousText(event).fmt(f),
+            (Ok(Success::Txn(txn)), None) if !txn.succeeded => f.write_str(", conditions failed"),
+            (Ok(_), None) => Ok(()),
+            (Err(refusal), None) => write!(f, ", refused: {}", Printable(refusal)),
         }
     }
 }
@@ -184,7 +184,7 @@ impl fmt::Display for PreviousText<'_> {
             Change::Set { prev: Some(prev), .. }
             | Change::Delete { prev, .. }
             | Change::Expire { prev, .. } => write!(f, ", was {prev:?}"),
-            change => later(change),
+            change => unknown_variant(change),
         }
     }
 }

@@ -8,10 +8,9 @@
 //! because the machine is writing to the segments.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 
 use etcd_log::{Index, IoError, LogError, LogTime};
-use etcd_projections::{FirstAnswer, Position, Skipped, State, WatchRing};
+use etcd_projections::{Position, RequestRecord, Skipped, State, WatchRing};
 use serde::Serialize;
 
 use super::ToolError;
@@ -226,7 +225,8 @@ fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Resul
         let (found, expected) = (summary.digest.to_string(), truth.digest.to_string());
         return Err(differs(file, "digest", found, expected));
     }
-    let (mut requests, mut truth) = (found.state.requests().iter(), expected.requests().iter());
+    let (mut requests, mut truth) =
+        (found.state.requests().records(), expected.requests().records());
     loop {
         let (found, expected) = (requests.next(), truth.next());
         if found != expected {
@@ -252,8 +252,8 @@ fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Resul
     }
 }
 
-fn described(first: Option<&Arc<FirstAnswer>>) -> String {
-    first.map_or("none".to_owned(), |first| format!("{} by {}", first.requested.id, first.index))
+fn described(first: Option<&RequestRecord>) -> String {
+    first.map_or("none".to_owned(), |first| format!("{} by {}", first.request.id, first.index))
 }
 
 fn shown(position: Position) -> String {

@@ -1,4 +1,4 @@
-//! A replay of a log that returns the state and the outcomes entry by entry.
+//! A replay of a log that returns the state and the commits entry by entry.
 //!
 //! It can stop at any point, even within a batch, and continue later. Applying a batch in two parts
 //! has the same result as applying it at once, because the clock advances with the first part.
@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use etcd_log::{Batch, End, IndexedBatch, LogId, LogTime, Payload};
-use etcd_projections::{Outcome, Position, Skipped, State};
+use etcd_projections::{Commit, Position, Skipped, State};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -30,8 +30,8 @@ pub(super) struct AppliedEntry {
     pub(super) id: Option<LogId>,
     /// The payload; of a batch, the part that was applied.
     pub(super) payload: Payload,
-    /// The outcomes of the batch, if the entry contains one.
-    pub(super) outcomes: Vec<Outcome>,
+    /// The commits of the batch, if the entry contains one.
+    pub(super) commits: Vec<Commit>,
 }
 
 /// A replay in progress.
@@ -117,9 +117,9 @@ impl Walk {
             }
             Read::Entry { id, payload } => {
                 if let Some(id) = id {
-                    self.state.apply_entry(id.index, None);
+                    self.state.commit_entry(id.index, None);
                 }
-                Ok(Some(AppliedEntry { id, payload, outcomes: Vec::new() }))
+                Ok(Some(AppliedEntry { id, payload, commits: Vec::new() }))
             }
             Read::End(end) => {
                 self.state.compare_end(&end)?;
@@ -152,9 +152,9 @@ impl Walk {
         let entry = id.filter(|_| is_end).map(|id| id.index);
         let index = self.position().index.next();
         let next = IndexedBatch { index, entry, batch: Arc::clone(&part) };
-        let outcomes = self.state.replay(&next)?;
-        // Expiries come before the outcomes of the batch's commands.
-        if !part.commands.is_empty() || !outcomes.is_empty() {
+        let commits = self.state.commit_next(&next)?;
+        // Expiries come before the commits of the batch's commands.
+        if !part.commands.is_empty() || !commits.is_empty() {
             self.has_ticked = part.commands.is_empty();
         }
         if !is_end {
@@ -164,7 +164,7 @@ impl Walk {
         if let Some(progress) = &mut self.progress {
             progress.reach(self.state.position().index);
         }
-        Ok(AppliedEntry { id, payload: Payload::Batch(part), outcomes })
+        Ok(AppliedEntry { id, payload: Payload::Batch(part), commits })
     }
 
     /// Returns the final state.

@@ -242,7 +242,7 @@ impl Runner {
         Ok(tokio::spawn(async move {
             let set = Command::Set { key, value, ttl: None };
             wire.note(match server.client(Principal::Owner).propose(set, limit).await {
-                Ok(outcome) => format!("{what}: done as {}", outcome.position.index),
+                Ok(receipt) => format!("{what}: done as {}", receipt.commit.position.index),
                 Err(error) => format!("{what}: {error}"),
             });
         }))

@@ -1,7 +1,7 @@
 //! The text form of messages, roles and memberships.
 
 use etcd::consensus::{Consensus, Role};
-use etcd::peers::{Appended, LeaderHint, Refusal, Request, Response, decode_entries};
+use etcd::peers::{Appended, LeaderHint, PeerRefusal, Request, Response, decode_entries};
 use etcd_log::{LogId, Membership, NodeId, Vote};
 
 /// Formats a request; `None` if it is irrelevant to the scripts.
@@ -41,7 +41,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
     })
 }
 
-pub(super) fn answer(answer: &Result<Response, Refusal>) -> String {
+pub(super) fn answer(answer: &Result<Response, PeerRefusal>) -> String {
     match answer {
         Ok(Response::PreVote { granted, following }) => {
             let granted = if *granted { "granted" } else { "not granted" };
@@ -64,7 +64,7 @@ pub(super) fn answer(answer: &Result<Response, Refusal>) -> String {
         Ok(Response::Joined { .. }) => "joined".to_owned(),
         Ok(Response::Done) => "done".to_owned(),
         Ok(_) => "another answer".to_owned(),
-        Err(Refusal::NotLeader(Some(leader))) => format!("refused: n{} leads", leader.node.0),
+        Err(PeerRefusal::NotLeader(Some(leader))) => format!("refused: n{} leads", leader.node.0),
         Err(refusal) => format!("refused: {refusal}"),
     }
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd::node::Node;
-use etcd::peers::{Connect, Connecting, Handler, Incoming, Refusal, Request, Response, serve};
+use etcd::peers::{Connect, Connecting, Handler, Incoming, PeerRefusal, Request, Response, serve};
 use etcd_log::{ClusterId, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -173,7 +173,11 @@ impl Handler for Line {
         self.node.accepts_from(node)
     }
 
-    async fn answer(&self, request: Request, incoming: Incoming<'_>) -> Result<Response, Refusal> {
+    async fn answer(
+        &self,
+        request: Request,
+        incoming: Incoming<'_>,
+    ) -> Result<Response, PeerRefusal> {
         let Self { wire, from, to, .. } = self;
         let is_append = matches!(request, Request::Append { .. } | Request::Pulse { .. });
         let shows = !is_append || wire.lock().shows_appends;

@@ -154,7 +154,7 @@ impl World {
                             state.format()
                         ));
                     }
-                    state.apply(batch);
+                    state.commit(batch);
                 }
             }
             if (state.position(), state.digest()) != (now.state.position(), now.state.digest()) {

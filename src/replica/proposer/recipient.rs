@@ -14,18 +14,18 @@ pub(super) enum Recipient {
 
 /// Sends each receiver the outcomes of its part of a batch.
 pub(super) fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
-    let Applied { entry, results } = applied;
-    let mut results = results.into_iter();
+    let Applied { entry, receipts } = applied;
+    let mut receipts = receipts.into_iter();
     let mut skip = 0;
     for one in waiting {
         // A closed receiver has already reported the timeout.
         match one {
             Recipient::Command(queued) => {
-                queued.answer(Ok(results.next().expect("each command has one result")));
+                queued.answer(Ok(receipts.next().expect("each command has one result")));
                 skip += 1;
             }
             Recipient::Group { count, answer } => {
-                results.by_ref().take(count).for_each(drop);
+                receipts.by_ref().take(count).for_each(drop);
                 let _gone = answer.send(Ok(LogPosition { entry, skip }));
                 skip += count;
             }

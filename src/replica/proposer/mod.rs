@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, Term};
-use etcd_projections::{Outcome, OutcomeKind, Rejection};
+use etcd_projections::Refusal;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -45,7 +45,7 @@ use crate::metrics::Metrics;
 use crate::peers::{LogPosition, Peers, ProposalError};
 use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
-use crate::state::recent_outcomes::CommandResult;
+use crate::state::recent_commits::Receipt;
 use crate::util::task;
 use check::Checks;
 use expiry::{batch_time, extend_ttls, wait_until_due};
@@ -57,7 +57,7 @@ use rebase::rebase;
 use recipient::{Recipient, answer_all, refuse_all};
 use ticket::QueueTicket;
 
-pub(super) use check::LIMIT as CHECK_LIMIT;
+pub(crate) use check::LIMIT as CHECK_LIMIT;
 pub(crate) use check::is_confirmed;
 pub(crate) use rebase::concerns;
 
@@ -75,7 +75,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const COMMAND_BYTES: usize = 12 << 20;
 
 /// The delay between attempts while there is no leader.
-pub(super) const RETRY: Duration = Duration::from_millis(20);
+pub(crate) const RETRY: Duration = Duration::from_millis(20);
 
 /// How many times the answers to a batch yield to the scheduler, so that the next batch is sent
 /// before hundreds of connections are served: 10 % more writes.
@@ -92,12 +92,12 @@ const BATCH_LIMIT: Duration = Duration::from_mins(1);
 const LEADERSHIP_LOST_LIMIT: Duration = Duration::from_secs(1);
 
 /// Returns whether a command was refused because it may have been executed before.
-fn is_forgotten(outcome: &Outcome) -> bool {
-    matches!(outcome.what, OutcomeKind::Rejection(Rejection::RequestForgotten))
+fn is_forgotten(receipt: &Receipt) -> bool {
+    matches!(receipt.commit.result, Err(Refusal::RequestForgotten))
 }
 
 /// Returns whether a group of another machine exceeds the limits that every machine keeps to.
-pub(super) fn is_too_large(commands: &[Command]) -> bool {
+pub(crate) fn is_too_large(commands: &[Command]) -> bool {
     let bytes = commands.iter().map(Command::written_size).sum::<usize>();
     let most = if commands.len() > 1 { BATCH_BYTES } else { COMMAND_BYTES };
     commands.len() > BATCH_COMMANDS || bytes > most
@@ -105,12 +105,12 @@ pub(super) fn is_too_large(commands: &[Command]) -> bool {
 
 /// The dependencies of the proposer.
 #[derive(Clone, Debug)]
-pub(in crate::node) struct ProposerContext {
-    pub(in crate::node) consensus: Consensus,
-    pub(in crate::node) peers: Peers,
-    pub(in crate::node) published: StateReader,
-    pub(in crate::node) clock: LogClock,
-    pub(in crate::node) metrics: Metrics,
+pub(crate) struct ProposerContext {
+    pub(crate) consensus: Consensus,
+    pub(crate) peers: Peers,
+    pub(crate) published: StateReader,
+    pub(crate) clock: LogClock,
+    pub(crate) metrics: Metrics,
 }
 
 /// The sending end of the queue.
@@ -123,7 +123,7 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Starts the proposer's task.
-    pub(super) fn start(context: ProposerContext) -> Self {
+    pub(crate) fn start(context: ProposerContext) -> Self {
         let (queue, requests) = queue();
         let consensus = context.consensus.clone();
         let load = Load::default();
@@ -153,7 +153,7 @@ impl Proposer {
         command: Command,
         (begun, limit): (Instant, Duration),
         proposed: &Proposed,
-    ) -> Result<CommandResult, WriteError> {
+    ) -> Result<Receipt, WriteError> {
         let _in_progress = self.load.begin();
         let is_idempotent = matches!(command.authored().1, Command::As(_));
         let (mut ticket, mut may_be_executed) = (None, false);
@@ -161,7 +161,7 @@ impl Proposer {
             loop {
                 match self.try_once(command.clone(), None, &mut ticket).await {
                     // It is not known whether an earlier attempt was executed.
-                    Ok(result) if is_forgotten(&result.outcome) => return Err(WriteError::Unknown),
+                    Ok(result) if is_forgotten(&result) => return Err(WriteError::Unknown),
                     Err(WriteError::Unknown) if is_idempotent => may_be_executed = true,
                     Err(WriteError::Unavailable(_)) => {}
                     // This attempt certainly failed, but an earlier one may have succeeded.
@@ -190,26 +190,26 @@ impl Proposer {
         term: Term,
         command: Command,
         limit: Duration,
-    ) -> Result<Outcome, WriteError> {
+    ) -> Result<Receipt, WriteError> {
         let mut ticket = None;
         let trying = self.try_once(command, Some(term), &mut ticket);
         let tried = tokio::time::timeout(limit, trying).await;
-        Ok(tried.unwrap_or_else(|_| self.timed_out(ticket))?.outcome)
+        tried.unwrap_or_else(|_| self.timed_out(ticket))
     }
 
     /// Admits a request of this size and time limit.
-    pub(super) fn admit(&self, bytes: usize, limit: Duration) -> Result<(), Unavailable> {
+    pub(crate) fn admit(&self, bytes: usize, limit: Duration) -> Result<(), Unavailable> {
         let is_admitted = self.load.admits(bytes <= SMALL_BYTES, limit);
         if is_admitted { Ok(()) } else { Err(Unavailable::Overloaded) }
     }
 
     /// Returns the number of requests that wait to be proposed.
-    pub(super) fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.queue.len()
     }
 
     /// Returns the result of a command whose time limit has passed.
-    fn timed_out(&self, ticket: Option<QueueTicket>) -> Result<CommandResult, WriteError> {
+    fn timed_out(&self, ticket: Option<QueueTicket>) -> Result<Receipt, WriteError> {
         if ticket.is_some_and(|ticket| !ticket.cancel()) {
             return Err(WriteError::Unknown);
         }
@@ -223,13 +223,13 @@ impl Proposer {
         command: Command,
         only_in: Option<Term>,
         ticket: &mut Option<QueueTicket>,
-    ) -> Result<CommandResult, WriteError> {
+    ) -> Result<Receipt, WriteError> {
         ticket.insert(self.queue.push(command, only_in).await?).answered().await
     }
 
     /// Proposes commands that another machine forwarded. Returns their position in the log once
     /// they are applied here.
-    pub(super) async fn propose_group(
+    pub(crate) async fn propose_group(
         &self,
         commands: Vec<Command>,
     ) -> Result<LogPosition, ProposalError> {

@@ -11,7 +11,7 @@
 //! the restored keys. If another leader inserts an entry in between, the restore is refused.
 
 use etcd_log::{Command, Index, KeyPath, KeyRange, LeaseChange, Restore, TestAndSet, Txn, TxnStep};
-use etcd_projections::{State, is_reserved, later};
+use etcd_projections::{State, is_reserved, unknown_variant};
 
 /// Sets the base of each restore to the command before it, unless its keys have changed since it
 /// was computed.
@@ -19,7 +19,7 @@ pub(super) fn rebase(state: &State, commands: &mut [Command]) {
     let last = state.position().index;
     for at in 0..commands.len() {
         let (before, rest) = commands.split_at_mut(at);
-        let Command::Restore(restore) = rest[0].wanted_mut() else { continue };
+        let Command::Restore(restore) = rest[0].inner_mut() else { continue };
         let scope = restore.scope();
         let is_untouched = before.iter().all(|command| !touches(command, &scope));
         if is_untouched && is_as_it_was(state, restore) {
@@ -77,7 +77,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::ExtendLeases { .. }
         | Command::Join(_)
         | Command::Leave { .. } => false,
-        _ => later(command),
+        _ => unknown_variant(command),
     }
 }
 
@@ -91,7 +91,7 @@ fn touches_by_txn(txn: &Txn, key: &KeyPath) -> bool {
         }
         TxnStep::Read | TxnStep::ReadAt(_) => false,
         TxnStep::Txn(txn) => touches_by_txn(txn, key),
-        _ => later(step),
+        _ => unknown_variant(step),
     })
 }
 
@@ -118,7 +118,7 @@ mod tests {
 
     fn bases(state: &State, mut commands: Vec<Command>) -> Vec<u64> {
         rebase(state, &mut commands);
-        let base = |command: &Command| match command.wanted() {
+        let base = |command: &Command| match command.inner() {
             Command::Restore(restore) => Some(restore.base.0),
             _ => None,
         };
@@ -134,7 +134,7 @@ mod tests {
         let write = Command::Set { key: outside, value: Arc::from("x"), ttl: None };
         let mut state = State::new(3);
         assert_eq!(bases(&state, vec![write.clone(), all.clone()]), [0]);
-        state.apply(&Batch::new(LogTime(1), vec![write]));
+        state.commit(&Batch::new(LogTime(1), vec![write]));
         assert_eq!(bases(&state, vec![all]), [0]);
         assert_eq!(bases(&state, vec![restore("/", 0)]), [1]);
     }
@@ -143,7 +143,7 @@ mod tests {
     fn restore_is_rebased_if_its_keys_are_untouched() {
         let mut state = State::new(3);
         let written = ["/p/a", "/q/b", "/p", "/pq", "/q/a"].map(set);
-        state.apply(&Batch::new(LogTime(1), written.into()));
+        state.commit(&Batch::new(LogTime(1), written.into()));
         // The third command is refused, as /p is a directory, and makes no event.
         assert_eq!(bases(&state, vec![restore("/p", 0)]), [0], "the ring does not go back so far");
         assert_eq!(bases(&state, vec![restore("/p", 1)]), [5]);
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(bases(&state, vec![lease(LeaseChange::Revoke), restore("/p", 4)]), [4]);
         // A change above the restored key may block it.
         let mut state = State::new(3);
-        state.apply(&Batch::new(LogTime(1), vec![set("/a"), set("/q"), set("/p/x")]));
+        state.commit(&Batch::new(LogTime(1), vec![set("/a"), set("/q"), set("/p/x")]));
         assert_eq!(bases(&state, vec![restore("/q/a", 1), restore("/q/a", 2)]), [1, 2]);
         assert_eq!(bases(&state, vec![restore("/q/a", 2)]), [3]);
         let remove = Command::DeleteDir { key: key("/p") };

@@ -6,11 +6,11 @@ use etcd_log::{Command, LeaseChange};
 use crate::storage::disk_space::DiskSpace;
 
 /// Returns whether a command extends a lease.
-pub(super) fn keeps_alive(command: &Command) -> bool {
-    matches!(command.wanted(), Command::Lease { change: LeaseChange::KeepAlive, .. })
+pub(crate) fn keeps_alive(command: &Command) -> bool {
+    matches!(command.inner(), Command::Lease { change: LeaseChange::KeepAlive, .. })
 }
 
 /// Returns whether the disk has space for a command.
-pub(super) fn has_space(disk: &DiskSpace, command: &Command) -> bool {
+pub(crate) fn has_space(disk: &DiskSpace, command: &Command) -> bool {
     if keeps_alive(command) { disk.has_half_reserve() } else { !disk.is_low() }
 }

@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, LeaseChange, LogTime, Term};
-use etcd_projections::{KeyTree, lease, lease_count};
+use etcd_projections::KeyTree;
 use tokio::time::Instant;
 
 use super::ProposerContext;
@@ -124,12 +124,12 @@ impl Reading {
     /// the clock catches up. It is empty if that is the time of the batch. Replaces what another
     /// machine has set.
     pub(super) fn start_lifetimes(self, tree: &KeyTree, batch: LogTime, commands: &mut [Command]) {
-        for command in commands.iter_mut().map(Command::wanted_mut) {
+        for command in commands.iter_mut().map(Command::inner_mut) {
             if let Command::Lease { id, change, from } = command {
                 let lifetime = match change {
                     _ if !self.is_catching_up() => None,
                     LeaseChange::Grant(ttl) => Some(*ttl),
-                    _ => lease(tree, *id).map(|lease| lease.ttl),
+                    _ => tree.leases().get(*id).map(|lease| lease.ttl),
                 };
                 let margin = lifetime.map_or(0, |ttl| ttl.get().saturating_mul(SECOND / 10));
                 let start = LifetimeStart { time: self.time, margin }.with_margin();
@@ -183,7 +183,7 @@ impl LeaseGuard {
     /// Otherwise a later write would start the lifetime of an abandoned lease again.
     pub(super) fn is_extension_due(&self, consensus: &Consensus, tree: &KeyTree) -> bool {
         let is_owed = |term| self.is_owed_in(term) && consensus.leads();
-        lease_count(tree) > 0 && consensus.leads_in().is_some_and(is_owed)
+        tree.leases().len() > 0 && consensus.leads_in().is_some_and(is_owed)
     }
 
     /// Returns whether clients were unable to extend their leases since the last extension.
@@ -201,7 +201,7 @@ impl LeaseGuard {
             return Extension::Wait;
         }
         self.catch_up_extension = None;
-        if lease_count(now.state.tree()) == 0 {
+        if now.state.tree().leases().len() == 0 {
             self.extended(term, Duration::ZERO);
             return Extension::None;
         }

@@ -27,7 +27,7 @@ use crate::util::task;
 const QUEUE: usize = 16 << 10;
 
 /// How long a round may take. Its reads have time limits of their own.
-pub(super) const ROUND_LIMIT: Duration = Duration::from_secs(1);
+pub(crate) const ROUND_LIMIT: Duration = Duration::from_secs(1);
 
 /// The entry that must be applied before a read.
 type Passed = Result<Option<RaftIndex>, Unavailable>;
@@ -35,14 +35,14 @@ type Passed = Result<Option<RaftIndex>, Unavailable>;
 /// Asks the leader in rounds, each for all requests that wait when it begins. Requests that arrive
 /// meanwhile wait for the next one.
 #[derive(Clone, Debug)]
-pub(super) struct Rounds<T> {
+pub(crate) struct Rounds<T> {
     queue: mpsc::Sender<oneshot::Sender<Result<T, Unavailable>>>,
     consensus: Consensus,
 }
 
 impl<T: Copy + Send + 'static> Rounds<T> {
     /// Starts the task that asks the leader.
-    pub(super) fn start<R>(consensus: Consensus, round: impl Fn() -> R + Send + 'static) -> Self
+    pub(crate) fn start<R>(consensus: Consensus, round: impl Fn() -> R + Send + 'static) -> Self
     where
         R: Future<Output = Result<T, Unavailable>> + Send + 'static,
     {
@@ -62,14 +62,14 @@ impl<T: Copy + Send + 'static> Rounds<T> {
     }
 
     /// Returns the result of the next round.
-    pub(super) async fn next(&self) -> Result<T, Unavailable> {
+    pub(crate) async fn next(&self) -> Result<T, Unavailable> {
         let (sender, result) = oneshot::channel();
         self.queue.send(sender).await.map_err(|_| Unavailable::NoLeader)?;
         result.await.unwrap_or(Err(Unavailable::NoLeader))
     }
 
     /// Returns the result of the next round that succeeds.
-    pub(super) async fn succeed(&self, deadline: Instant) -> Result<T, Unavailable> {
+    pub(crate) async fn succeed(&self, deadline: Instant) -> Result<T, Unavailable> {
         let trying = async {
             loop {
                 match self.next().await {
@@ -86,14 +86,14 @@ impl<T: Copy + Send + 'static> Rounds<T> {
 /// The entrance of the barrier.
 #[derive(Clone, Debug)]
 pub(crate) struct Barrier {
-    pub(super) rounds: Rounds<Option<RaftIndex>>,
+    pub(crate) rounds: Rounds<Option<RaftIndex>>,
     consensus: Consensus,
     published: StateReader,
 }
 
 impl Barrier {
     /// Starts the barrier's task.
-    pub(super) fn start(consensus: Consensus, peers: Peers, published: StateReader) -> Self {
+    pub(crate) fn start(consensus: Consensus, peers: Peers, published: StateReader) -> Self {
         let asked = consensus.clone();
         let round = move || round(asked.clone(), peers.clone());
         Self { rounds: Rounds::start(consensus.clone(), round), consensus, published }
@@ -119,7 +119,7 @@ impl Barrier {
     ///
     /// There may be committed entries that are not applied yet. So this is for reads of clients, and
     /// not for decisions about the group.
-    pub(super) fn is_state_current(&self) -> bool {
+    pub(crate) fn is_state_current(&self) -> bool {
         let alone = self.consensus.leads_alone();
         alone.is_some_and(|alone| has_reached(self.published.applied(), alone))
     }

@@ -10,11 +10,11 @@ pub(crate) struct Proposed(OnceLock<(Instant, Instant)>);
 
 impl Proposed {
     /// Notes both. If a request has several commands, the first one counts.
-    pub(super) fn note(&self, queued: Instant, taken: Instant) {
+    pub(crate) fn note(&self, queued: Instant, taken: Instant) {
         let _known = self.0.set((queued, taken));
     }
 
-    pub(super) fn at(&self) -> Option<(Instant, Instant)> {
+    pub(crate) fn at(&self) -> Option<(Instant, Instant)> {
         self.0.get().copied()
     }
 }

@@ -34,12 +34,12 @@ pub(super) fn batch_time(expiry: &ExpiryIndex, now: LogTime) -> LogTime {
 /// that no key expires early.
 pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     let seconds = lag.as_secs() + u64::from(lag.subsec_nanos() > 0);
-    let later = |ttl: Ttl| ttl.saturating_add(seconds);
-    for command in commands.iter_mut().map(Command::wanted_mut) {
+    let extended = |ttl: Ttl| ttl.saturating_add(seconds);
+    for command in commands.iter_mut().map(Command::inner_mut) {
         if let Command::Restore(restore) = command {
             for change in &mut restore.changes {
                 if let RestoreChange::Set { ttl: Some(ttl), .. } = change {
-                    *ttl = later(*ttl);
+                    *ttl = extended(*ttl);
                 }
             }
         }
@@ -48,7 +48,7 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
         | Command::TestAndSet(TestAndSet { ttl: Some(ttl), .. })
         | Command::Refresh { ttl, .. } = command
         {
-            *ttl = later(*ttl);
+            *ttl = extended(*ttl);
         }
     }
 }
@@ -118,7 +118,7 @@ mod tests {
         for first in (0..keys).step_by(BATCH_COMMANDS) {
             let numbers = first..keys.min(first + BATCH_COMMANDS);
             let commands = numbers.map(|number| set(number, 60)).collect();
-            state.apply(&Batch::new(LogTime(first as u64 + 1), commands));
+            state.commit(&Batch::new(LogTime(first as u64 + 1), commands));
         }
         assert_eq!(state.expiry().len(), keys);
         let now = LogTime(100 * SECOND);
@@ -126,7 +126,7 @@ mod tests {
         while state.position().time < now {
             // Writes continue in between.
             let batch = Batch::new(batch_time(state.expiry(), now), vec![set(batches, 600)]);
-            let outcomes = state.apply(&batch).len();
+            let outcomes = state.commit(&batch).len();
             assert!(outcomes <= 2 * EXPIRIES, "{outcomes} at once");
             batches += 1;
         }
@@ -138,10 +138,10 @@ mod tests {
     fn batch_time_is_the_clocks_if_few_keys_are_due() {
         let mut state = State::new(10);
         assert_eq!(batch_time(state.expiry(), LogTime(SECOND)), LogTime(SECOND));
-        state.apply(&Batch::new(LogTime(1), (0..EXPIRIES).map(|number| set(number, 1)).collect()));
+        state.commit(&Batch::new(LogTime(1), (0..EXPIRIES).map(|number| set(number, 1)).collect()));
         assert_eq!(batch_time(state.expiry(), LogTime(9 * SECOND)), LogTime(9 * SECOND));
         // One of them is one too many.
-        state.apply(&Batch::new(LogTime(2), vec![set(EXPIRIES, 1)]));
+        state.commit(&Batch::new(LogTime(2), vec![set(EXPIRIES, 1)]));
         assert_eq!(batch_time(state.expiry(), LogTime(9 * SECOND)), LogTime(SECOND + 1));
         assert_eq!(batch_time(state.expiry(), LogTime(SECOND + 1)), LogTime(SECOND + 1));
     }

@@ -35,7 +35,7 @@ use crate::util::task;
 const CHECK_COMMANDS: u64 = 1000;
 
 /// How long another machine may take to apply the entry and to answer.
-pub(in crate::node) const LIMIT: Duration = Duration::from_secs(1);
+pub(crate) const LIMIT: Duration = Duration::from_secs(1);
 
 /// The delay before the other machines are asked again.
 const PAUSE: Duration = Duration::from_secs(1);

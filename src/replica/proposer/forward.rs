@@ -17,10 +17,10 @@ use super::{
 };
 use crate::consensus::{Applied, Consensus};
 use crate::peers::{
-    CallError, LogPosition, ProposalError, Refusal, Request, Response, transfer_time,
+    CallError, LogPosition, PeerRefusal, ProposalError, Request, Response, transfer_time,
 };
 use crate::state::published::StateReader;
-use crate::state::recent_outcomes::Ticket;
+use crate::state::recent_commits::Ticket;
 use crate::util::task;
 
 /// How long a leader may take to answer after it has received the commands. Later commands wait as
@@ -80,8 +80,8 @@ async fn answer_when_applied(
     let LogPosition { entry, skip } = placed;
     let applied = published.wait_for(|now| now.applied.map(|id| id.index) >= Some(entry));
     let applied = tokio::time::timeout(BATCH_LIMIT, applied).await;
-    match applied.ok().flatten().and_then(|_| ticket.results(entry, skip, count)) {
-        Some(results) => answer_all(waiting, Applied { entry, results }),
+    match applied.ok().flatten().and_then(|_| ticket.receipts(entry, skip, count)) {
+        Some(receipts) => answer_all(waiting, Applied { entry, receipts }),
         // The commands are in the log, but their outcomes were skipped by a received checkpoint.
         None => refuse_all(waiting, ProposalError::Unknown),
     }
@@ -90,7 +90,7 @@ async fn answer_when_applied(
 /// Returns whether a failed call to the leader may have had an effect.
 fn to_proposal_error(error: &CallError) -> ProposalError {
     match error {
-        CallError::Refused { refusal: Refusal::Proposal(why), .. } => *why,
+        CallError::Refused { refusal: PeerRefusal::Proposal(why), .. } => *why,
         error if error.is_without_effect() => ProposalError::NotLeader,
         _ => ProposalError::Unknown,
     }

@@ -56,6 +56,9 @@ pub enum WriteError {
     /// Not all machines can read such a command yet. It was not proposed, and will not be.
     #[error("upgrade not finished: {0}")]
     UpgradeNotFinished(Arc<str>),
+    /// The client has no permission. It was not proposed.
+    #[error(transparent)]
+    Denied(#[from] Denied),
     /// Only the owner of this machine's directory may do this. It was not proposed.
     #[error("not permitted: use the admin socket in the machine's directory")]
     OwnerOnly,
@@ -65,10 +68,19 @@ pub enum WriteError {
 }
 
 /// Returns the likely cause after a time limit has passed.
-pub(super) fn unavailable(consensus: &Consensus) -> Unavailable {
+pub(crate) fn unavailable(consensus: &Consensus) -> Unavailable {
     match consensus.role() {
         Role::Leader | Role::LeaderWithoutQuorum | Role::Follower(_) => Unavailable::NoMajority,
         Role::NoLeader => Unavailable::NoLeader,
+    }
+}
+
+impl From<ReadError> for WriteError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Denied(denied) => denied.into(),
+            ReadError::Unavailable(unavailable) => unavailable.into(),
+        }
     }
 }
 

@@ -15,9 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::ticket::{QueueTicket, QueuedCommand, share};
-use crate::node::error::{Unavailable, WriteError};
-use crate::node::keep_alive::keeps_alive;
 use crate::peers::{LogPosition, ProposalError};
+use crate::replica::error::{Unavailable, WriteError};
+use crate::replica::keep_alive::keeps_alive;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
 
 /// The limit of queued requests. Further ones wait for a slot.

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 /// Signals that the machine is shutting down.
 #[derive(Clone, Debug)]
 pub struct Shutdown {
-    pub(super) shutdown: watch::Receiver<bool>,
+    pub(crate) shutdown: watch::Receiver<bool>,
 }
 
 impl From<watch::Receiver<bool>> for Shutdown {

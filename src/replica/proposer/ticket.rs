@@ -5,32 +5,30 @@
 //!          └─▶ cancelled by the request
 //! ```
 //!
-//! A command goes either to the proposer or nowhere, and the request can tell which. The outcome
-//! comes back through the same allocation: a channel for it would be a second one for each write.
+//! A command goes either to the proposer or nowhere, and the request can tell which.
 
-use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
-use std::task::{Poll, Waker};
 
 use etcd_log::Command;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use crate::node::error::WriteError;
-use crate::state::recent_outcomes::CommandResult;
+use crate::replica::error::WriteError;
+use crate::state::recent_commits::Receipt;
 use crate::util::lock::lock;
 
 /// The proposer's side. If it is dropped without an answer, the outcome is unknown.
 #[derive(Debug)]
 pub(super) struct QueuedCommand {
     shared: Arc<Mutex<Shared>>,
-    is_answered: bool,
+    sender: oneshot::Sender<Result<Receipt, WriteError>>,
 }
 
 /// The request's side. Dropping it cancels the command, for example when a client disconnects.
 #[derive(Debug)]
 pub(super) struct QueueTicket {
     shared: Arc<Mutex<Shared>>,
+    receiver: oneshot::Receiver<Result<Receipt, WriteError>>,
 }
 
 #[derive(Debug)]
@@ -39,17 +37,13 @@ struct Shared {
     pending: Option<(Command, OwnedSemaphorePermit)>,
     /// When the proposer took it.
     taken_at: Option<Instant>,
-    answer: Option<Result<CommandResult, WriteError>>,
-    /// The task that waits for the answer.
-    waiting: Option<Waker>,
 }
 
 /// Returns both sides of a command that has its space in the queue.
 pub(super) fn share(command: Command, space: OwnedSemaphorePermit) -> (QueuedCommand, QueueTicket) {
-    let pending = Some((command, space));
-    let shared = Shared { pending, taken_at: None, answer: None, waiting: None };
-    let shared = Arc::new(Mutex::new(shared));
-    (QueuedCommand { shared: Arc::clone(&shared), is_answered: false }, QueueTicket { shared })
+    let shared = Arc::new(Mutex::new(Shared { pending: Some((command, space)), taken_at: None }));
+    let (sender, receiver) = oneshot::channel();
+    (QueuedCommand { shared: Arc::clone(&shared), sender }, QueueTicket { shared, receiver })
 }
 
 impl QueuedCommand {
@@ -62,47 +56,21 @@ impl QueuedCommand {
     }
 
     /// Answers the request, which may be gone.
-    pub(super) fn answer(mut self, answer: Result<CommandResult, WriteError>) {
-        self.send(answer);
-    }
-
-    fn send(&mut self, answer: Result<CommandResult, WriteError>) {
-        self.is_answered = true;
-        let mut shared = lock(&self.shared);
-        shared.answer = Some(answer);
-        let waiting = shared.waiting.take();
-        drop(shared);
-        waiting.into_iter().for_each(Waker::wake);
-    }
-}
-
-impl Drop for QueuedCommand {
-    fn drop(&mut self) {
-        if !self.is_answered {
-            self.send(Err(WriteError::Unknown));
-        }
+    pub(super) fn answer(self, answer: Result<Receipt, WriteError>) {
+        let _gone = self.sender.send(answer);
     }
 }
 
 impl QueueTicket {
     /// Waits for the answer, which is returned once.
-    pub(super) fn answered(&self) -> impl Future<Output = Result<CommandResult, WriteError>> {
-        poll_fn(|cx| {
-            let mut shared = lock(&self.shared);
-            if let Some(answer) = shared.answer.take() {
-                return Poll::Ready(answer);
-            }
-            shared.waiting = Some(cx.waker().clone());
-            Poll::Pending
-        })
+    pub(super) async fn answered(&mut self) -> Result<Receipt, WriteError> {
+        (&mut self.receiver).await.unwrap_or(Err(WriteError::Unknown))
     }
 
     /// Cancels the command. Returns whether that succeeded: then it was not proposed, and will not
     /// be.
     pub(super) fn cancel(&self) -> bool {
-        let mut shared = lock(&self.shared);
-        shared.waiting = None;
-        shared.pending.take().is_some()
+        lock(&self.shared).pending.take().is_some()
     }
 
     /// Returns when the proposer took the command, if it has.
@@ -122,7 +90,7 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::node::error::Unavailable;
+    use crate::replica::error::Unavailable;
     use crate::util::{limit, task};
 
     #[tokio::test]
@@ -130,7 +98,7 @@ mod tests {
         limit::begin();
         for is_answered in [true, false] {
             let space = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
-            let (queued, ticket) = share(Command::Skip {}, space);
+            let (queued, mut ticket) = share(Command::Skip {}, space);
             task::spawn(async move {
                 if is_answered {
                     queued.answer(Err(Unavailable::NoLeader.into()));

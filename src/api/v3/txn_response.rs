@@ -1,0 +1,184 @@
+//! The response to a transaction, made from what the fold did with it.
+//!
+//! ```text
+//! operations of the request ─┬─ result of each step ─▶ put, deletion: from their changes
+//!                            └──────────────────────▶ range: from the keys before, and the changes so far
+//! ```
+
+use std::time::Duration;
+
+use etcd_log::Revision;
+use etcd_projections::{KeyChange, KeyTree, StepResult, TxnResult};
+use prost::Message as _;
+
+use super::range::{AnswerLimits, Query, directory_of, key_value, range_of, signed};
+use super::txn::past_revision;
+use super::wire::{
+    DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
+    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+};
+use super::{Reply, error};
+use crate::api::transport::grpc::Failure;
+use crate::node::{Client, ReadPermit, TxnReceipt};
+use crate::util::blocking::busy;
+
+/// Responds to the operations of a transaction one after the other.
+pub(super) struct Responder<'r> {
+    client: &'r Client,
+    receipt: &'r TxnReceipt,
+    changes: Vec<&'r KeyChange>,
+    /// How many of them the operations so far have made.
+    written: usize,
+    /// The keys that the last range has read, and how many changes they contain.
+    keys: Option<(KeyTree, usize)>,
+    limit: Duration,
+    /// The permit of a large response.
+    permit: Option<ReadPermit>,
+    /// The size of the responses so far.
+    bytes: usize,
+}
+
+impl<'r> Responder<'r> {
+    pub(super) fn new(client: &'r Client, receipt: &'r TxnReceipt, limit: Duration) -> Self {
+        let changes = receipt.changes().collect();
+        Self { client, receipt, changes, written: 0, keys: None, limit, permit: None, bytes: 0 }
+    }
+
+    /// Returns a message with the permit that its parts have taken.
+    pub(super) fn reply<M>(self, message: M) -> Reply<M> {
+        Reply::large(message, self.permit)
+    }
+
+    pub(super) async fn txn(
+        &mut self,
+        request: &TxnRequest,
+        result: &TxnResult,
+    ) -> Result<TxnResponse, Failure> {
+        let (succeeded, mut steps) = (result.succeeded, result.steps.iter());
+        let mut responses = Vec::new();
+        for operation in if succeeded { &request.success } else { &request.failure } {
+            // Reads and deletions of empty ranges are no steps.
+            let is_step = match &operation.request {
+                Some(Request::Put(_) | Request::Txn(_)) => true,
+                Some(Request::DeleteRange(it)) => range_of(&it.key, &it.range_end).is_some(),
+                Some(Request::Range(_)) | None => false,
+            };
+            let step = if is_step { steps.next() } else { None };
+            let count = if let Some(StepResult::Wrote(count)) = step { *count } else { 0 };
+            let response = match (&operation.request, step) {
+                (Some(Request::Range(request)), _) => Response::Range(self.range(request).await?),
+                (Some(Request::Put(request)), _) => {
+                    let prev_kv = self.previous(count, request.prev_kv).await?.pop();
+                    Response::Put(PutResponse { header: Some(self.header()), prev_kv })
+                }
+                (Some(Request::DeleteRange(request)), _) => {
+                    Response::DeleteRange(self.deleted(count, request.prev_kv).await?)
+                }
+                (Some(Request::Txn(request)), Some(StepResult::Txn(result))) => {
+                    Response::Txn(Box::pin(self.txn(request, result)).await?)
+                }
+                _ => unreachable!("each operation was converted to its step"),
+            };
+            responses.push(ResponseOp { response: Some(response) });
+        }
+        Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
+    }
+
+    /// Responds to a deletion that has made the next `count` changes.
+    pub(super) async fn deleted(
+        &mut self,
+        count: usize,
+        returns_values: bool,
+    ) -> Result<DeleteRangeResponse, Failure> {
+        let prev_kvs = self.previous(count, returns_values).await?;
+        Ok(DeleteRangeResponse {
+            header: Some(self.header()),
+            deleted: signed(count as u64),
+            prev_kvs,
+        })
+    }
+
+    /// Passes the next `count` changes, and returns the keys before them if they are requested.
+    async fn previous(
+        &mut self,
+        count: usize,
+        is_requested: bool,
+    ) -> Result<Vec<KeyValue>, Failure> {
+        let next = self.written..self.written + count;
+        self.written = next.end;
+        if !is_requested {
+            return Ok(Vec::new());
+        }
+        let before: Vec<_> =
+            self.changes[next].iter().filter_map(|change| change.before()).collect();
+        let bytes = before.iter().map(|it| 32 + it.key.as_bytes().len() + it.value.size()).sum();
+        self.count(bytes).await?;
+        let convert = || before.iter().map(|before| key_value(before, false)).collect();
+        Ok(busy(bytes > AnswerLimits::SMALL.bytes, convert))
+    }
+
+    async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
+        let (query, range) = (Query::of(request)?, range_of(&request.key, &request.range_end));
+        let before = self.receipt.keys_before.as_deref().ok_or(error::OUTCOME_UNKNOWN)?;
+        let revision = past_revision(request);
+        let past = revision.filter(|revision| *revision < before.revision());
+        let tree =
+            if revision == Some(before.revision()) { before.clone() } else { self.keys(before) };
+        let small =
+            past.is_none().then(|| query.answer(&tree, range.as_ref(), AnswerLimits::SMALL));
+        let response = if let Some(response) = small.flatten() {
+            response
+        } else {
+            self.take_permit().await?;
+            let bytes = AnswerLimits::LARGE.bytes.saturating_sub(self.bytes);
+            let limits = AnswerLimits { bytes, ..AnswerLimits::LARGE };
+            let tree = match past.zip(range.as_ref().map(directory_of)) {
+                Some((revision, directory)) => {
+                    self.client.view_at_revision(revision, &directory, self.limit).await?.tree
+                }
+                None => tree,
+            };
+            busy(true, || query.answer(&tree, range.as_ref(), limits))
+                .ok_or(error::ANSWER_TOO_LARGE)?
+        };
+        self.count(response.encoded_len()).await?;
+        Ok(RangeResponse { header: Some(self.header()), ..response })
+    }
+
+    /// Returns the keys after the operations so far.
+    fn keys(&mut self, before: &KeyTree) -> KeyTree {
+        let (keys, known) = self.keys.get_or_insert_with(|| (before.clone(), 0));
+        let missing = &self.changes[std::mem::replace(known, self.written)..self.written];
+        busy(missing.len() > AnswerLimits::SMALL.keys, || {
+            missing.iter().for_each(|it| keys.redo(it))
+        });
+        keys.clone()
+    }
+
+    /// Counts a part of the response, which needs a permit once it is large.
+    async fn count(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.bytes += bytes;
+        if self.bytes > AnswerLimits::LARGE.bytes {
+            return Err(error::ANSWER_TOO_LARGE);
+        }
+        if self.bytes > AnswerLimits::SMALL.bytes { self.take_permit().await } else { Ok(()) }
+    }
+
+    async fn take_permit(&mut self) -> Result<(), Failure> {
+        if self.permit.is_none() {
+            self.permit = self.client.large_permit(self.limit).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the header of a response within the transaction. Before its first change, that has the
+    /// previous revision.
+    fn header(&self) -> ResponseHeader {
+        let Revision(after) = self.receipt.revision;
+        let is_before = self.written == 0 && !self.changes.is_empty();
+        ResponseHeader {
+            revision: signed(after - u64::from(is_before)),
+            ..ResponseHeader::default()
+        }
+    }
+}

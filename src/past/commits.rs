@@ -1,0 +1,174 @@
+//! The stream of all commits after a bookmark, for read models outside the cluster.
+//!
+//! ```text
+//! bookmark ─▶ checkpoint before it ─▶ replay of the log ─▶ commits as they are applied
+//!                                            ▲                      │ fallen behind
+//!                                            └──────────────────────┘
+//! ```
+//!
+//! The event store has neither refusals nor digests, so earlier commits come from a replay. Its state is
+//! dropped once the stream has caught up.
+
+use std::sync::Arc;
+
+use etcd_log::RaftIndex;
+use etcd_projections::{Bookmark, Commit, Denied, State};
+use tokio::sync::mpsc;
+
+use super::fill::next_entry;
+use super::handle::Past;
+use crate::replica::Permit;
+use crate::state::recent_commits::Ticket;
+use crate::state::replay::{Replay, ReplayError};
+use crate::storage::checkpoint::Checkpoint;
+use crate::util::blocking::{blocking, spawn_busy};
+
+/// Why a stream of commits ended.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CommitsError {
+    /// The machine is shutting down.
+    #[error("the machine is shutting down")]
+    Shutdown,
+    /// The log has another history.
+    #[error("the bookmark {0} is not in the history of this cluster")]
+    UnknownBookmark(Bookmark),
+    /// Retention has deleted the next commits.
+    #[error("the commits after the bookmark {0} are no longer kept")]
+    Gone(Bookmark),
+    /// The machine has joined recently.
+    #[error("this machine is still fetching the earlier log")]
+    Fetching,
+    /// The log cannot be replayed.
+    #[error("cannot read the log")]
+    Log(#[from] ReplayError),
+    /// The client has lost its permission.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+}
+
+type Commits = Result<Vec<Arc<Commit>>, CommitsError>;
+
+/// All commits after a bookmark, in order and without a gap.
+#[derive(Debug)]
+pub struct CommitStream {
+    past: Past,
+    permit: Permit,
+    /// The last commit that was returned.
+    after: Bookmark,
+    ticket: Ticket,
+    /// The replay, while the next commits are not in memory. Dropping this ends it.
+    replay: Option<mpsc::Receiver<Commits>>,
+}
+
+impl Past {
+    /// Streams the commits after a bookmark. The state must be current, so that a later bookmark is one
+    /// of another history.
+    pub(crate) fn commits(
+        &self,
+        after: Bookmark,
+        permit: Permit,
+    ) -> Result<CommitStream, CommitsError> {
+        let (ticket, now) = (self.published.take_ticket(), self.published.now().state.bookmark());
+        if after.position >= now.position && after != now {
+            return Err(CommitsError::UnknownBookmark(after));
+        }
+        Ok(CommitStream { past: self.clone(), permit, after, ticket, replay: None })
+    }
+
+    /// Sends the commits after a bookmark, up to the last applied entry.
+    async fn replay_commits(
+        &self,
+        after: Bookmark,
+        sender: &mpsc::Sender<Commits>,
+    ) -> Result<(), CommitsError> {
+        let _permit = self.limits.replays.acquire().await;
+        let end = next_entry(self.published.applied());
+        let Checkpoint { applied, state, .. } = self.checkpoint_before(after).await?;
+        let mut has_resumed = state.bookmark() == after;
+        let mut replay = Replay::new(state, self.log.read(next_entry(applied)..end));
+        while let Some(entry) = replay.next().await? {
+            let mut commits = Vec::new();
+            for commit in entry.commits {
+                if has_resumed {
+                    commits.push(Arc::new(commit));
+                } else if commit.bookmark() == after {
+                    has_resumed = true;
+                } else if commit.position >= after.position {
+                    return Err(CommitsError::UnknownBookmark(after));
+                }
+            }
+            if sender.is_closed()
+                || (!commits.is_empty() && sender.send(Ok(commits)).await.is_err())
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the newest state that is not after a bookmark, and from which the log can be replayed.
+    async fn checkpoint_before(&self, after: Bookmark) -> Result<Checkpoint, CommitsError> {
+        let (checkpoints, is_usable) = (self.checkpoints.clone(), self.usable_checkpoints());
+        let wanted = (after.position.index, after.position.event);
+        // The name of a checkpoint has no time, so one with the same numbers may be after a tick.
+        let find = move || {
+            let newest = |is_equal_enough: bool| {
+                let fits = |at| at < wanted || (is_equal_enough && at == wanted);
+                let found =
+                    checkpoints.newest(|file| is_usable(file) && fits((file.index, file.event)));
+                found.ok().flatten().map(|(checkpoint, _)| checkpoint)
+            };
+            newest(true)
+                .filter(|it| it.state.position() <= after.position)
+                .or_else(|| newest(false))
+        };
+        match blocking(find).await {
+            Some(checkpoint) => Ok(checkpoint),
+            None if self.log.missing().is_some() => Err(CommitsError::Fetching),
+            None if self.log.first() == RaftIndex(0) => Ok(Checkpoint::empty(State::new(1))),
+            None => Err(CommitsError::Gone(after)),
+        }
+    }
+}
+
+impl CommitStream {
+    /// Waits for the next commits; at least one. Cancelling this call loses none.
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be read, or the client has lost its permission.
+    pub async fn next(&mut self) -> Commits {
+        let mut shutdown = self.past.shutdown.clone();
+        let commits = tokio::select! {
+            commits = self.read() => commits?,
+            () = shutdown.begun() => return Err(CommitsError::Shutdown),
+        };
+        self.permit.check(&self.past.published)?;
+        self.after = commits.last().map_or(self.after, |last| last.bookmark());
+        Ok(commits)
+    }
+
+    async fn read(&mut self) -> Commits {
+        let after = self.after;
+        let published = self.past.published.wait_for(|now| now.state.position() > after.position);
+        published.await.map(drop).ok_or(CommitsError::Shutdown)?;
+        if let Some(commits) = self.ticket.take_after(after) {
+            self.replay = None;
+            return Ok(commits);
+        }
+        if let Some(replay) = &mut self.replay
+            && let Some(commits) = replay.recv().await
+        {
+            return commits;
+        }
+        let (past, (sender, replay)) = (self.past.clone(), mpsc::channel(1));
+        spawn_busy(async move {
+            if let Err(error) = past.replay_commits(after, &sender).await {
+                let _gone = sender.send(Err(error)).await;
+            }
+        });
+        // A replay finds nothing if a received checkpoint has replaced the log.
+        self.replay.insert(replay).recv().await.unwrap_or(Err(CommitsError::Fetching))
+    }
+}
