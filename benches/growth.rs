@@ -41,11 +41,11 @@ const IN_FLIGHT: usize = 64;
 
 fn main() {
     let mut numbers = std::env::args().skip(1).filter_map(|argument| argument.parse().ok());
-    let most = numbers.next().unwrap_or(KEYS[KEYS.len() - 1]);
+    let max = numbers.next().unwrap_or(KEYS[KEYS.len() - 1]);
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     println!("| keys | instructions of a GET | of a PUT |\n|---|---|---|");
     let (mut gets, mut puts) = (Vec::new(), Vec::new());
-    for keys in KEYS.into_iter().filter(|keys| *keys <= most) {
+    for keys in KEYS.into_iter().filter(|keys| *keys <= max) {
         let data = dir.path().join(keys.to_string());
         fill(&data, keys);
         let (get, put) = count(&data, keys);

@@ -96,9 +96,9 @@ fn sealed_per_hour() -> f64 {
 /// Calls the JSON gateway.
 fn call(url: &str, method: &str, request: &Value) -> Value {
     thread_local! { static AGENT: ureq::Agent = ureq::agent(); }
-    let answer =
+    let response =
         AGENT.with(|agent| agent.post(format!("{url}/v3/{method}")).send(request.to_string()));
-    serde_json::from_str(&answer.unwrap().body_mut().read_to_string().unwrap()).unwrap()
+    serde_json::from_str(&response.unwrap().body_mut().read_to_string().unwrap()).unwrap()
 }
 
 fn leader(urls: &[String]) -> &str {
@@ -137,8 +137,8 @@ fn rate(dir: &Path, url: &str, method: &str) -> f64 {
         text.rsplit([' ', '(']).next().unwrap().parse().unwrap()
     };
     // A call that fails has the HTTP status 200 too, but no message.
-    let least = if method == "Put" { 25.0 } else { 300.0 };
-    assert!(before(") data") >= least * before(" succeeded"), "{output}");
+    let min = if method == "Put" { 25.0 } else { 300.0 };
+    assert!(before(") data") >= min * before(" succeeded"), "{output}");
     before(" req/s")
 }
 

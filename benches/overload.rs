@@ -20,7 +20,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use support::cluster::Cluster;
-use support::{PATIENCE, Server, agent};
+use support::{Server, WAIT_TIMEOUT, agent};
 
 /// The bandwidth of each link, in bytes per second.
 const LINK_BANDWIDTH: u32 = 16 << 20;
@@ -75,7 +75,7 @@ fn main() {
 fn write(server: &Server, clients: u32, rate: Option<u32>, duration: Duration) -> Latencies {
     let (value, next, started) = ("v".repeat(VALUE_BYTES), AtomicU32::new(0), Instant::now());
     let run_client = |client: u32| {
-        let (agent, mut latencies) = (agent(PATIENCE), Latencies::default());
+        let (agent, mut latencies) = (agent(WAIT_TIMEOUT), Latencies::default());
         let url = format!("{}/v1/keys/overload/{client}", server.url);
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use browser::Browser;
 use generated_log::GeneratedLog;
 use serde_json::{Value, json};
-use support::{PATIENCE, Server, agent, eventually};
+use support::{Server, WAIT_TIMEOUT, agent, eventually};
 use tempfile::TempDir;
 
 /// The number of events per second.
@@ -132,7 +132,7 @@ fn run_during_events<T>(server: &Server, duration: Duration, run: impl FnOnce() 
         let started = Instant::now();
         for writer in 0..WRITERS {
             scope.spawn(move || {
-                let agent = agent(PATIENCE);
+                let agent = agent(WAIT_TIMEOUT);
                 for number in 0.. {
                     let due = Duration::from_secs(1) * number * WRITERS / EVENTS;
                     if due > duration {

@@ -39,7 +39,7 @@ const WATCHES: usize = 50;
 /// The number of connections that write.
 const WRITERS: usize = 64;
 
-/// The time limit for filling the event store.
+/// The timeout for filling the event store.
 const FILL_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// How long the rate of the writes is measured.

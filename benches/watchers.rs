@@ -38,7 +38,7 @@ const IDLE: Duration = Duration::from_secs(20);
 /// How long clients write before the memory is measured, so that one-time allocations do not count.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// The time limit until all watchers have an event.
+/// The timeout until all watchers have an event.
 const EVENT_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn main() {

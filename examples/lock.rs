@@ -70,9 +70,9 @@ fn agent() -> ureq::Agent {
 
 /// Parses a response; `None` if the condition on the key was not met. Other errors have 400, too.
 fn read(response: Response<ureq::Body>) -> Result<Option<Value>> {
-    let (head, mut body) = response.into_parts();
-    match head.headers.get("x-etcd-error").and_then(|code| code.to_str().ok()) {
-        _ if head.status.is_success() => Ok(serde_json::from_str(&body.read_to_string()?)?),
+    let (parts, mut body) = response.into_parts();
+    match parts.headers.get("x-etcd-error").and_then(|code| code.to_str().ok()) {
+        _ if parts.status.is_success() => Ok(serde_json::from_str(&body.read_to_string()?)?),
         Some("key-exists" | "test-failed" | "key-not-found") => Ok(None),
         _ => Err(body.read_to_string()?.trim_end().into()),
     }

@@ -56,7 +56,7 @@
 //! | `cli` | the command line | invalid usage stops here |
 //! | `tools` | the commands beside the server: logs, backups, certificates, administration | |
 //! | `server` | one process: start, serve, stop | accepted requests are finished before it stops |
-//! | `api` | HTTP: requests, answers, limits | invalid requests never reach the log |
+//! | `api` | HTTP: requests, responses, limits | invalid requests never reach the log |
 //! | `node` | a machine's operations, with permission checks | no operation without its permission |
 //! | `past` | earlier events and states: watches, history, restores; the event store and its gaps | no event is skipped or repeated |
 //! | `members` | the members of the cluster: machines join, move and leave | the next leader completes an interrupted change |
@@ -66,7 +66,7 @@
 //! | `security` | authentication: passwords, tokens, failed attempts | no secret is stored in plain text |
 //! | `backup` | copies of the log in a folder or in S3 | |
 //! | `storage` | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
-//! | `peers` | messages between machines | bounded, hashed, with a time limit |
+//! | `peers` | messages between machines | bounded, hashed, with a timeout |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |
 //! | `util` | shared helpers | |

@@ -9,7 +9,7 @@ fn main() -> ExitCode {
     if etcd::cli::runs_machine(std::env::args_os())
         && let Err(error) = etcd::server::survive_hangup()
     {
-        etcd::cli::complain(&error);
+        etcd::cli::print_error(&error);
         return ExitCode::FAILURE;
     }
     stop_on_panic();
@@ -21,7 +21,7 @@ fn main() -> ExitCode {
                 let _written = usage.print();
                 return ExitCode::from(2);
             }
-            etcd::cli::complain(&*error);
+            etcd::cli::print_error(&*error);
             ExitCode::from(etcd::cli::status(&*error))
         }
     }

@@ -1,5 +1,5 @@
 //! Checks of the source text that the compiler does not make: file headers and lengths, the order
-//! of imports, time limits of tests, the documentation, and the licences of dependencies.
+//! of imports, timeouts of tests, the documentation, and the licences of dependencies.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "tidy/dependencies.rs"]
@@ -12,8 +12,8 @@ mod imports;
 mod pages;
 #[path = "tidy/quotes.rs"]
 mod quotes;
-#[path = "tidy/time_limit.rs"]
-mod time_limit;
+#[path = "tidy/timeouts.rs"]
+mod timeouts;
 #[path = "tidy/tokens.rs"]
 mod tokens;
 
@@ -130,7 +130,7 @@ fn files(below: &str) -> Vec<PathBuf> {
 }
 
 /// The wanted files below a folder, at least one.
-fn files_where(below: &str, is_wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
+fn files_where(below: &str, is_selected: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut open = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(below)];
     while let Some(dir) = open.pop() {
@@ -138,7 +138,7 @@ fn files_where(below: &str, is_wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 open.push(path);
-            } else if is_wanted(&path) {
+            } else if is_selected(&path) {
                 found.push(path);
             }
         }
@@ -198,15 +198,15 @@ fn imports_point_downwards_without_cycles() {
     check("follow/src", FILES_OF_FOLLOW, &[]);
 }
 
-/// A test that hangs must be aborted: see `tests/support/limit.rs`.
+/// A test that hangs must be aborted: see `tests/support/timeout.rs`.
 #[test]
-fn tests_that_may_hang_have_a_time_limit() {
+fn tests_that_may_hang_have_a_timeout() {
     let mut found = 0;
     for path in sources() {
         let text = fs::read_to_string(&path).unwrap();
-        for (line, is_limited) in time_limit::of_tests(&text) {
+        for (line, has_timeout) in timeouts::of_tests(&text) {
             found += 1;
-            assert!(is_limited, "{}:{line}: does not start its time limit", path.display());
+            assert!(has_timeout, "{}:{line}: does not start its timeout", path.display());
         }
     }
     assert!(found > 20, "{found} tests of tokio or of a script");
@@ -277,14 +277,14 @@ fn dependencies_have_a_reason_in_the_manifest() {
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml")).unwrap();
     let (_, rest) = manifest.split_once("[workspace.dependencies]").unwrap();
     let (dependencies, _) = rest.split_once("\n[").unwrap();
-    let wanted =
+    let expected =
         ["chrono", "clap", "hyper", "okaywal", "serde", "serde_json", "tokio", "tokio-stream"];
     let lines =
         dependencies.lines().filter(|line| line.contains(" = ") && !line.contains("path = "));
     let lines: Vec<_> = lines.collect();
-    assert!(lines.len() > wanted.len(), "{lines:?}");
+    assert!(lines.len() > expected.len(), "{lines:?}");
     for line in lines {
         let name = line.split(' ').next().unwrap();
-        assert!(wanted.contains(&name) || line.contains(" # "), "{line}");
+        assert!(expected.contains(&name) || line.contains(" # "), "{line}");
     }
 }

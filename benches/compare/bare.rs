@@ -8,9 +8,9 @@
 //! ```
 //!
 //! All responses have the same body. Requests with an empty body are reads: they are not written,
-//! but the leader of a cluster waits until a replica has answered, as a linearizable read has to. A
-//! replica asks the leader once for all reads that wait. There are no elections, no retries, and no
-//! limits.
+//! but the leader of a cluster waits until a replica has responded, as a linearizable read has to.
+//! A replica asks the leader once for all reads that wait. There are no elections, no retries, and
+//! no limits.
 
 use std::convert::Infallible;
 use std::io::{Read as _, Write as _};
@@ -84,23 +84,23 @@ fn write_batches(waiting: &Receiver<Waiting>, log: &Log, mut replicas: Replicas)
         replicas.send(&bytes);
         log.append(&bytes);
         replicas.wait_for_one();
-        answer(batch);
+        acknowledge(batch);
     }
 }
 
-/// Answers reads after one request to the leader for each batch.
+/// Serves reads after one request to the leader for each batch.
 fn ask_leader(waiting: &Receiver<Waiting>, leader: &str) {
     let agent = ureq::agent();
     while let Some(batch) = next_batch(waiting) {
         drop(agent.get(leader).call().unwrap().body_mut().read_to_vec().unwrap());
-        answer(batch);
+        acknowledge(batch);
     }
 }
 
-fn answer(batch: Vec<Waiting>) {
+fn acknowledge(batch: Vec<Waiting>) {
     for request in batch {
         // At the end of a measurement, clients disconnect before their response.
-        let _answered = request.done.send(());
+        let _responded = request.done.send(());
     }
 }
 
@@ -139,10 +139,10 @@ impl Replicas {
         let streams = addresses.iter().map(|address| {
             let stream = TcpStream::connect(address).unwrap();
             stream.set_nodelay(true).unwrap();
-            let (sender, mut answers) = (sender.clone(), stream.try_clone().unwrap());
+            let (sender, mut responses) = (sender.clone(), stream.try_clone().unwrap());
             thread::spawn(move || {
                 let mut number = 0;
-                while answers.read_exact(&mut [0]).is_ok() && sender.send(number + 1).is_ok() {
+                while responses.read_exact(&mut [0]).is_ok() && sender.send(number + 1).is_ok() {
                     number += 1;
                 }
             });
@@ -215,9 +215,9 @@ async fn respond(
     if let Some(batches) = batches
         && let Ok(body) = request.into_body().collect().await
     {
-        let (done, answered) = oneshot::channel();
+        let (done, responded) = oneshot::channel();
         batches.send(Waiting { body: body.to_bytes(), done }).unwrap();
-        answered.await.unwrap();
+        responded.await.unwrap();
     }
     Ok(Response::new(Full::new(Bytes::from_static(BODY))))
 }

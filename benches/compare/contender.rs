@@ -1,4 +1,4 @@
-//! What takes part in the comparison: servers that answer the same requests.
+//! What takes part in the comparison: servers that respond to the same requests.
 
 use std::path::Path;
 use std::time::Duration;

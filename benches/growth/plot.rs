@@ -13,7 +13,7 @@ const LEFT_TOP: (f64, f64) = (80.0, 50.0);
 const RIGHT_BOTTOM: (f64, f64) = (670.0, 340.0);
 
 /// The maximum number of horizontal lines above the axis.
-const MOST_LINES: u64 = 6;
+const MAX_LINES: u64 = 6;
 
 const STYLE: &str = "
   rect { fill: #ffffff }
@@ -94,7 +94,7 @@ impl Area {
         let points = || lines.iter().flat_map(|(_, points)| points);
         let highest = points().map(|(_, y)| *y).max().unwrap();
         let mut steps = (0..).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
-        let step = steps.find(|step| highest.div_ceil(*step) <= MOST_LINES).unwrap();
+        let step = steps.find(|step| highest.div_ceil(*step) <= MAX_LINES).unwrap();
         Self {
             first: points().map(|(x, _)| *x).min().unwrap(),
             last: points().map(|(x, _)| *x).max().unwrap(),

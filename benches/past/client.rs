@@ -30,8 +30,8 @@ impl Request {
         let started = Instant::now();
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
-        let head = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
-        stream.write_all(head.as_bytes()).unwrap();
+        let headers = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        stream.write_all(headers.as_bytes()).unwrap();
         Self { stream, buffer: vec![0; 64 << 10], started, lines: 0, last_byte: 0 }
     }
 

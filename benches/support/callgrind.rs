@@ -19,9 +19,9 @@ const FEW_TIMERS: [&str; 4] = ["--heartbeat", "10000", "--election", "30000-6000
 /// The size of a value in bytes.
 const VALUE_BYTES: usize = 256;
 
-/// The time limit of a request. The default one is too short for a build of the tests on a busy
+/// The timeout of a request. The default one is too short for a build of the tests on a busy
 /// computer. A release build keeps it, because this parameter takes instructions, too.
-const TIME_LIMIT: &str = if cfg!(debug_assertions) { "?timeout=60" } else { "" };
+const TIMEOUT_QUERY: &str = if cfg!(debug_assertions) { "?timeout=60" } else { "" };
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl CountedMachine {
     /// of instructions for each.
     pub fn count(&mut self, request: Request, keys: &[u64], in_flight: usize) -> u64 {
         let value = (request == Request::Put).then(|| "v".repeat(VALUE_BYTES));
-        let paths = keys.iter().map(|key| format!("/v1/keys/tree/key-{key}{TIME_LIMIT}"));
+        let paths = keys.iter().map(|key| format!("/v1/keys/tree/key-{key}{TIMEOUT_QUERY}"));
         let mut clients = Connections::open(&self.machine.url, in_flight);
         // The first request of a connection costs more.
         clients.send(paths.clone().take(in_flight), value.as_deref());

@@ -26,7 +26,7 @@ for package in *.deb; do dpkg -x "$package" .; done
 rm ./*.deb
 "#;
 
-/// The time limit for a start.
+/// The timeout for a start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A process that ends with this value.

@@ -7,7 +7,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// The time limit of a response. A program under callgrind is fifty times slower than usual.
+/// The timeout of a response. A program under callgrind is fifty times slower than usual.
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Open connections to one server.
@@ -68,7 +68,7 @@ fn read_response(stream: &mut TcpStream) {
     while !response.ends_with(b"}\n") {
         let length = stream.read(&mut buffer).unwrap();
         response.extend_from_slice(&buffer[..length]);
-        let is_success = SUCCESS.iter().any(|head| response.starts_with(head));
+        let is_success = SUCCESS.iter().any(|start| response.starts_with(start));
         assert!(length > 0 && is_success, "a request failed: {}", response.escape_ascii());
     }
 }

@@ -2,8 +2,8 @@
 //! correct one.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../../tests/support/limit.rs"]
-mod limit;
+#[path = "../../tests/support/timeout.rs"]
+mod timeout;
 
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -19,8 +19,8 @@ use tokio_stream::StreamExt as _;
 /// The number of events.
 const LAST: u64 = 8;
 
-/// The time limit for waiting: longer than any operation takes on a busy machine.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// The timeout for waiting: longer than any operation takes on a busy machine.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A request to a server. `before` is the number of earlier requests for a stream.
 struct Request<'a> {
@@ -57,15 +57,15 @@ fn server(react: impl Fn(&Request<'_>) -> Reaction + Send + Sync + 'static) -> S
     url
 }
 
-/// Answers one request. Both sides may close the connection at any time.
+/// Responds to one request. Both sides may close the connection at any time.
 fn serve(
     mut connection: &TcpStream,
     react: &dyn Fn(&Request<'_>) -> Reaction,
     streams: &Mutex<usize>,
 ) {
-    let mut head = BufReader::new(connection).lines().map_while(Result::ok);
-    let Some(first) = head.next() else { return };
-    head.find(String::is_empty);
+    let mut headers = BufReader::new(connection).lines().map_while(Result::ok);
+    let Some(first) = headers.next() else { return };
+    headers.find(String::is_empty);
     let [method, path, _] = first.split(' ').collect::<Vec<_>>()[..] else { panic!("{first}") };
     let before = {
         let mut streams = streams.lock().unwrap();
@@ -85,18 +85,19 @@ fn serve(
     }
 }
 
-fn answer(status: &str, body: &str) -> Reaction {
+fn response(status: &str, body: &str) -> Reaction {
     let length = body.len();
     let cluster = "X-Etcd-Cluster-Id: 00000000000000c1";
     let event = format!("X-Etcd-Event: {LAST}");
-    let head = format!("HTTP/1.1 {status}\r\n{cluster}\r\n{event}\r\nContent-Length: {length}");
-    Reaction::SendAndClose(format!("{head}\r\n\r\n{body}"))
+    let headers = format!("HTTP/1.1 {status}\r\n{cluster}\r\n{event}\r\nContent-Length: {length}");
+    Reaction::SendAndClose(format!("{headers}\r\n\r\n{body}"))
 }
 
-/// An answer with a stream of messages, in the chunks that a server sends.
+/// A response with a stream of messages, in the chunks that a server sends.
 fn stream(cluster: &str, messages: impl IntoIterator<Item = String>) -> String {
-    let head = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked";
-    let mut text = format!("{head}\r\nX-Etcd-Cluster-Id: {cluster}\r\n\r\n");
+    let headers =
+        "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked";
+    let mut text = format!("{headers}\r\nX-Etcd-Cluster-Id: {cluster}\r\n\r\n");
     for message in messages {
         write!(text, "{:x}\r\n{message}\r\n", message.len()).unwrap();
     }
@@ -116,9 +117,9 @@ fn correct_stream(request: &Request<'_>) -> String {
 /// The behaviour of a correct machine.
 fn correct(request: &Request<'_>) -> Reaction {
     match request.path {
-        "/health" => answer("200 OK", "{\"health\":\"true\"}\n"),
-        "/v1/machines" => answer("200 OK", ""),
-        _ if request.method == "HEAD" => answer("204 No Content", ""),
+        "/health" => response("200 OK", "{\"health\":\"true\"}\n"),
+        "/v1/machines" => response("200 OK", ""),
+        _ if request.method == "HEAD" => response("204 No Content", ""),
         _ => Reaction::Send(correct_stream(request)),
     }
 }
@@ -133,7 +134,7 @@ fn with_streams(react: impl Fn(&Request<'_>) -> Reaction + Send + Sync + 'static
 async fn numbers(events: &mut Events) -> Result<Vec<u64>, FollowError> {
     let mut numbers = Vec::new();
     while numbers.last() != Some(&LAST) {
-        let event = tokio::time::timeout(PATIENCE, events.next())
+        let event = tokio::time::timeout(WAIT_TIMEOUT, events.next())
             .await
             .expect("no event within the time limit");
         numbers.push(event.expect("the stream continues")?.number.0);
@@ -153,7 +154,7 @@ fn all() -> Vec<u64> {
 /// Wherever a stream is cut off, even within a line, each complete event is received exactly once.
 #[tokio::test]
 async fn truncated_stream_is_resumed() {
-    limit::begin();
+    timeout::begin();
     let length = stream("00000000000000c1", (1..=LAST).map(message)).len();
     let cut_at = Arc::new(Mutex::new(0));
     let cut = Arc::clone(&cut_at);
@@ -171,7 +172,7 @@ async fn truncated_stream_is_resumed() {
 /// The stream ends regularly, after an incomplete message.
 #[tokio::test]
 async fn incomplete_message_is_discarded() {
-    limit::begin();
+    timeout::begin();
     let half = with_streams(|request| {
         let next = message(request.after() + 1);
         let pieces = [next.clone(), message(request.after() + 2)[..next.len() / 2].to_owned()];
@@ -185,7 +186,7 @@ type Numbering = fn(u64) -> Vec<u64>;
 
 #[tokio::test]
 async fn wrong_event_numbers_are_refused() {
-    limit::begin();
+    timeout::begin();
     let numberings: [Numbering; 4] = [
         |after| vec![after + 2, after + 3],
         |after| vec![after + 1, after + 1, after + 2],
@@ -214,7 +215,7 @@ async fn wrong_event_numbers_are_refused() {
 
 #[tokio::test]
 async fn invalid_event_is_reported() {
-    limit::begin();
+    timeout::begin();
     for text in [
         "id: 1\ndata: {}\n\n",
         "id: 2\ndata: x\n\n",
@@ -233,9 +234,9 @@ async fn invalid_event_is_reported() {
 
 #[tokio::test]
 async fn deleted_history_ends_the_stream() {
-    limit::begin();
+    timeout::begin();
     let reason = "Watch From Event: 1 Is No Longer Kept; The Oldest Is 17";
-    let gone = with_streams(move |_| answer("410 Gone", &format!("{reason}\n")));
+    let gone = with_streams(move |_| response("410 Gone", &format!("{reason}\n")));
     let good = server(correct);
     assert_eq!(follow(&[&gone, &good]).await.unwrap(), all());
     let mut events = Follower::new([&*gone]).start(Start::After(EventNumber(3))).events();
@@ -251,9 +252,9 @@ async fn deleted_history_ends_the_stream() {
 /// than it takes to try both.
 #[tokio::test]
 async fn permanent_fault_waits_for_a_restarting_machine() {
-    limit::begin();
+    timeout::begin();
     for status in ["410 Gone", "400 Bad Request"] {
-        let wrong = with_streams(move |_| answer(status, "No\n"));
+        let wrong = with_streams(move |_| response(status, "No\n"));
         let restarting = with_streams(|request| match request.before {
             0..3 => Reaction::SendAndClose(String::new()),
             _ => correct(request),
@@ -262,7 +263,7 @@ async fn permanent_fault_waits_for_a_restarting_machine() {
     }
     let foreign = with_streams(|_| Reaction::Send(stream("00000000000000c2", [])));
     let restarting = with_streams(|request| match request.before {
-        0..3 => answer("503 Service Unavailable", "No Leader\n"),
+        0..3 => response("503 Service Unavailable", "No Leader\n"),
         _ => correct(request),
     });
     let follower = Follower::new([&*foreign, &restarting]).cluster("c1".parse().unwrap());
@@ -271,7 +272,7 @@ async fn permanent_fault_waits_for_a_restarting_machine() {
 
 #[tokio::test]
 async fn other_cluster_is_refused() {
-    limit::begin();
+    timeout::begin();
     let foreign = with_streams(|request| {
         Reaction::Send(stream("00000000000000c2", (request.after() + 1..=LAST).map(message)))
     });
@@ -287,7 +288,7 @@ async fn other_cluster_is_refused() {
 
 #[tokio::test]
 async fn follower_leaves_a_silent_or_unhealthy_machine() {
-    limit::begin();
+    timeout::begin();
     let silent = with_streams(|request| {
         Reaction::Send(stream("00000000000000c1", [message(request.after() + 1)]))
     });
@@ -295,7 +296,7 @@ async fn follower_leaves_a_silent_or_unhealthy_machine() {
     let follower = Follower::new([&*silent, &good]).silence(Duration::from_millis(50));
     assert_eq!(numbers(&mut follower.events()).await.unwrap(), all());
     let unhealthy = server(|request| match request.path {
-        "/health" => answer("503 Service Unavailable", "No Leader\n"),
+        "/health" => response("503 Service Unavailable", "No Leader\n"),
         path if path.contains("after=") => Reaction::Send(stream(
             "00000000000000c1",
             [message(request.after() + 1), ":\n\n".to_owned()],
@@ -317,7 +318,7 @@ const QUIET: usize = 10;
 /// the machine each time, and reports no permanent fault.
 #[tokio::test]
 async fn follower_stays_with_a_machine_without_events() {
-    limit::begin();
+    timeout::begin();
     let looks = Arc::new(Mutex::new(0));
     let looked = Arc::clone(&looks);
     let quiet = server(move |request| {
@@ -345,7 +346,7 @@ async fn follower_stays_with_a_machine_without_events() {
 /// that it has returned.
 #[tokio::test]
 async fn events_outside_the_prefix_are_skipped() {
-    limit::begin();
+    timeout::begin();
     let starts = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&starts);
     let url = with_streams(move |request| {
@@ -364,7 +365,7 @@ async fn events_outside_the_prefix_are_skipped() {
 /// Without a prefix, an announcement of skipped events means that events are missing.
 #[tokio::test]
 async fn skipped_event_without_a_prefix_is_a_fault() {
-    limit::begin();
+    timeout::begin();
     let wrong = with_streams(|request| {
         let next = request.after() + 1;
         Reaction::Send(stream("00000000000000c1", [message(next), heartbeat(next + 1)]))
@@ -376,9 +377,9 @@ async fn skipped_event_without_a_prefix_is_a_fault() {
 /// The client keeps trying while no machine is available, and reports each fault.
 #[tokio::test]
 async fn unavailable_machine_is_retried() {
-    limit::begin();
+    timeout::begin();
     let later = with_streams(|request| match request.before {
-        0..3 => answer("503 Service Unavailable", "No Leader\n"),
+        0..3 => response("503 Service Unavailable", "No Leader\n"),
         _ => Reaction::Send(correct_stream(request)),
     });
     let faults = Arc::new(Mutex::new(Vec::new()));
@@ -394,14 +395,14 @@ async fn unavailable_machine_is_retried() {
 
 #[tokio::test]
 async fn addresses_are_learned_from_the_cluster() {
-    limit::begin();
+    timeout::begin();
     let good = server(correct);
     let known = server(move |request| match request.path {
-        "/v1/machines" => answer("200 OK", &good),
+        "/v1/machines" => response("200 OK", &good),
         path if path.contains("after=") && request.before == 0 => {
             Reaction::SendAndClose(stream("00000000000000c1", [message(1)]))
         }
-        path if path.contains("after=") => answer("503 Service Unavailable", "\n"),
+        path if path.contains("after=") => response("503 Service Unavailable", "\n"),
         _ => correct(request),
     });
     assert_eq!(follow(&[&known]).await.unwrap(), all());
@@ -409,7 +410,7 @@ async fn addresses_are_learned_from_the_cluster() {
 
 #[tokio::test]
 async fn start_now_begins_after_the_last_event() {
-    limit::begin();
+    timeout::begin();
     let starts = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&starts);
     let url = with_streams(move |request| {
@@ -421,15 +422,15 @@ async fn start_now_begins_after_the_last_event() {
         }
     });
     let mut events = Follower::new([&*url]).start(Start::Now).events();
-    let event = tokio::time::timeout(PATIENCE, events.next()).await.unwrap().unwrap().unwrap();
+    let event = tokio::time::timeout(WAIT_TIMEOUT, events.next()).await.unwrap().unwrap().unwrap();
     assert_eq!(event.number, EventNumber(LAST + 1));
     assert_eq!(*starts.lock().unwrap(), [LAST, LAST]);
 }
 
 #[tokio::test]
 async fn rejection_or_invalid_address_ends_the_stream() {
-    limit::begin();
-    let refusing = with_streams(|_| answer("400 Bad Request", "No\n"));
+    timeout::begin();
+    let refusing = with_streams(|_| response("400 Bad Request", "No\n"));
     let error = follow(&[&refusing]).await.unwrap_err();
     assert!(matches!(error, FollowError::Refused { status: 400, .. }), "{error}");
     let error = follow(&["https://127.0.0.1:1"]).await.unwrap_err();
@@ -437,23 +438,23 @@ async fn rejection_or_invalid_address_ends_the_stream() {
     assert!(matches!(follow(&[]).await, Err(FollowError::Address(_))));
 }
 
-/// An answer to `HEAD` has no body, and a port that requires TLS does not name its cluster.
+/// A response to `HEAD` has no body, and a port that requires TLS does not name its cluster.
 #[tokio::test]
 async fn rejection_contains_the_reason() {
-    limit::begin();
+    timeout::begin();
     let forbidden = "Not Allowed: read /";
-    let no_right = server(move |request| match request.method {
-        "HEAD" => answer("403 Forbidden", ""),
-        _ => answer("403 Forbidden", forbidden),
+    let no_permission = server(move |request| match request.method {
+        "HEAD" => response("403 Forbidden", ""),
+        _ => response("403 Forbidden", forbidden),
     });
     let https = "This Port Speaks TLS: Use https://";
     let tls = server(move |_| {
-        let head = format!("HTTP/1.1 400 Bad Request\r\nContent-Length: {}", https.len());
-        Reaction::SendAndClose(format!("{head}\r\n\r\n{https}"))
+        let headers = format!("HTTP/1.1 400 Bad Request\r\nContent-Length: {}", https.len());
+        Reaction::SendAndClose(format!("{headers}\r\n\r\n{https}"))
     });
-    for (url, expected) in [(no_right, forbidden), (tls, https)] {
+    for (url, expected) in [(no_permission, forbidden), (tls, https)] {
         let mut events = Follower::new([url]).start(Start::Now).events();
-        let end = tokio::time::timeout(PATIENCE, events.next()).await.unwrap().unwrap();
+        let end = tokio::time::timeout(WAIT_TIMEOUT, events.next()).await.unwrap().unwrap();
         let Err(FollowError::Refused { said, .. }) = end else { panic!("{end:?}") };
         assert_eq!(said, expected);
     }

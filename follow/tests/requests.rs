@@ -1,8 +1,8 @@
 //! Tests the requests of the client with servers that send prepared responses.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../../tests/support/limit.rs"]
-mod limit;
+#[path = "../../tests/support/timeout.rs"]
+mod timeout;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -62,7 +62,7 @@ async fn lines_of(response: String) -> Lines {
 /// Machines with a server error are skipped. The error is returned only if no other machine responds.
 #[tokio::test]
 async fn unavailable_machine_is_skipped() {
-    limit::begin();
+    timeout::begin();
     let busy = || machine([response(BUSY, "No Leader\n")]).url;
     let mut client = Client::new([busy(), machine([response("200 OK", "1\n")]).url]);
     assert_eq!(lines(&mut client).await.unwrap().next().await.unwrap().unwrap(), "1");
@@ -74,7 +74,7 @@ async fn unavailable_machine_is_skipped() {
 /// A client error would be the same on every machine.
 #[tokio::test]
 async fn client_error_is_not_retried_elsewhere() {
-    limit::begin();
+    timeout::begin();
     let first = machine([response("400 Bad Request", &"No, ".repeat(4096))]).url;
     let mut client = Client::new([first.clone(), machine([response("200 OK", "1\n")]).url]);
     let refused = lines(&mut client).await.unwrap_err();
@@ -84,7 +84,7 @@ async fn client_error_is_not_retried_elsewhere() {
 
 #[tokio::test]
 async fn write_of_a_key_is_repeated_with_the_same_idempotency_key() {
-    limit::begin();
+    timeout::begin();
     let written = || response("200 OK", r#"{"index":7}"#);
     let one = machine([String::new(), written(), written()]);
     let two = machine([response("504 Gateway Timeout", "Outcome Unknown\n")]);
@@ -102,7 +102,7 @@ async fn write_of_a_key_is_repeated_with_the_same_idempotency_key() {
 
 #[tokio::test]
 async fn other_write_is_repeated_only_if_it_has_not_happened() {
-    limit::begin();
+    timeout::begin();
     for (first, is_repeated) in [
         (String::new(), false),
         (response("504 Gateway Timeout", "Outcome Unknown\n"), false),
@@ -118,7 +118,7 @@ async fn other_write_is_repeated_only_if_it_has_not_happened() {
 
 #[tokio::test]
 async fn missing_key_is_no_error() {
-    limit::begin();
+    timeout::begin();
     let missing = || response("404 Not Found", "Key Not Found\n");
     let found = || response("200 OK", "80");
     let mut client = Client::new([machine([found(), missing(), found(), missing()]).url]);
@@ -131,7 +131,7 @@ async fn missing_key_is_no_error() {
 /// Each byte of a line that arrives in many parts is searched once.
 #[tokio::test]
 async fn line_length_is_limited() {
-    limit::begin();
+    timeout::begin();
     let long = "x".repeat(Lines::MAX_BYTES - 1);
     let mut lines = lines_of(response("200 OK", &format!("{long}\n1"))).await;
     assert_eq!(lines.next().await.unwrap().unwrap(), long);
@@ -143,7 +143,7 @@ async fn line_length_is_limited() {
 
 #[tokio::test]
 async fn lines_may_arrive_in_any_pieces() {
-    limit::begin();
+    timeout::begin();
     let mut lines = lines_of(in_pieces("first\n\nsecond line\nthird")).await;
     for line in ["first", "", "second line", "third"] {
         assert_eq!(lines.next().await.unwrap().unwrap(), line);
@@ -154,7 +154,7 @@ async fn lines_may_arrive_in_any_pieces() {
 /// A value may contain what separates two objects.
 #[tokio::test]
 async fn elements_of_an_array_are_read_one_by_one() {
-    limit::begin();
+    timeout::begin();
     let objects = [r#"{"value":"},{\"action\"}]","ttl":-1}"#, r#"{"a":[{},{"action":1}]}"#, "{}"];
     let body = format!("[{}]\n", objects.join(", "));
     for text in [response("200 OK", &body), in_pieces(&body)] {

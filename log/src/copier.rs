@@ -29,7 +29,7 @@ const LONG: u64 = 1 << 20;
 
 /// The approximate maximum of uncompressed entry bytes that one call adds to a file. A file with
 /// this many is complete, however well it compresses.
-const MOST: u64 = 64 << 20;
+const MAX_BYTES: u64 = 64 << 20;
 
 /// A file of a copy, whose footer has been verified.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ impl CopiedFile {
     }
 
     fn is_long(&self) -> bool {
-        self.sealed.bytes >= LONG || self.sealed.entry_bytes >= MOST
+        self.sealed.bytes >= LONG || self.sealed.entry_bytes >= MAX_BYTES
     }
 }
 
@@ -143,12 +143,12 @@ impl Copier {
     /// As [`Self::resume`].
     pub fn resume_after(&mut self, newest: &CopiedFile) -> Result<(), LogError> {
         let (footer, first) = (&newest.sealed.footer, self.log.first());
-        let behind = footer.last.index.next();
-        if behind < first {
-            return Err(LogError::NoLongerKept { wanted: behind, first });
+        let next = footer.last.index.next();
+        if next < first {
+            return Err(LogError::NoLongerKept { wanted: next, first });
         }
         self.last = footer.index;
-        (self.next, self.from) = (behind, newest.sealed.as_predecessor());
+        (self.next, self.from) = (next, newest.sealed.as_predecessor());
         Ok(())
     }
 
@@ -236,7 +236,7 @@ impl Copier {
             if file.index() > self.last {
                 bytes += payload.len() as u64;
             }
-            if bytes >= MOST {
+            if bytes >= MAX_BYTES {
                 break;
             }
         }

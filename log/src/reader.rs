@@ -26,7 +26,7 @@ use crate::error::{Damage, LogError};
 use crate::files::IoError;
 use crate::recovery::scan;
 use crate::recovery::scanned::{Recovered, Scanned, Visit};
-use crate::segments::frame::{self, EntryHead, HEADER, Record, Undecodable};
+use crate::segments::frame::{self, EntryHeader, HEADER, Record, Undecodable};
 use crate::segments::segment;
 use crate::segments::tail::{Found, Place, Tail};
 use crate::storage::LogState;
@@ -168,7 +168,7 @@ impl LogReader {
     }
 
     /// Returns whether the segments continue the archive without a gap.
-    pub(crate) fn goes_on_from_archive(&self) -> bool {
+    pub(crate) fn continues_archive(&self) -> bool {
         let last = self.shared.archive.last();
         let tail = self.tail();
         last.map_or(tail.missing().is_none(), |last| last.index.next() == tail.first())
@@ -390,13 +390,13 @@ impl LogReader {
         let (place, before) =
             place.ok_or_else(|| LogError::NoLongerKept { wanted: index, first: self.first() })?;
         let mut bytes = self.read_frame(place)?;
-        let found = frame::check(&bytes).and_then(|_| EntryHead::read(&bytes[HEADER..]));
+        let found = frame::check(&bytes).and_then(|_| EntryHeader::read(&bytes[HEADER..]));
         let what = match found {
-            Ok(head) if head.id.index == index => {
+            Ok(header) if header.id.index == index => {
                 bytes.drain(..HEADER);
                 return Ok(bytes);
             }
-            Ok(head) => format!("expected entry {index}, found {}", head.id),
+            Ok(header) => format!("expected entry {index}, found {}", header.id),
             Err(what) => what,
         };
         let path = segment::path(&self.shared.dir, place.segment.get());

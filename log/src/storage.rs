@@ -109,7 +109,7 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
     /// If the appended entries do not follow the last one.
     fn write(&self, write: Write, done: Done);
 
-    /// Writes, and blocks the thread until the change is durable, at most for `limit`.
+    /// Writes, and blocks the thread until the change is durable, at most for `timeout`.
     /// [`Duration::MAX`] means no limit.
     ///
     /// # Errors
@@ -120,11 +120,11 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
     /// # Panics
     ///
     /// As [`Self::write`].
-    fn write_and_wait(&self, write: Write, limit: Duration) -> Result<(), LogError> {
+    fn write_and_wait(&self, write: Write, timeout: Duration) -> Result<(), LogError> {
         let (sender, written) = mpsc::channel();
         self.write(write, Box::new(move |result| drop(sender.send(result))));
-        written.recv_timeout(limit).unwrap_or_else(|none| match none {
-            RecvTimeoutError::Timeout => Err(LogError::NotSafeYet { seconds: limit.as_secs() }),
+        written.recv_timeout(timeout).unwrap_or_else(|none| match none {
+            RecvTimeoutError::Timeout => Err(LogError::NotSafeYet { seconds: timeout.as_secs() }),
             RecvTimeoutError::Disconnected => Err(LogError::Closed),
         })
     }

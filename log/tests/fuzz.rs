@@ -140,12 +140,12 @@ fn arbitrary_file_does_not_panic() {
         let dir = TempDir::new().unwrap();
         fs::create_dir_all(dir.path().join("wal")).unwrap();
         fs::create_dir_all(dir.path().join("archive")).unwrap();
-        let (name, head) = if sealed {
+        let (name, header) = if sealed {
             ("archive/00000000000000000001-00000000000000000009.sealed", &b"etcdseal\x01\0\0\0\0\0\0\0"[..])
         } else {
             ("wal/wal-1", &b"okw\0\x04etcd"[..])
         };
-        let bytes = if headed { [head, &bytes].concat() } else { bytes };
+        let bytes = if headed { [header, &bytes].concat() } else { bytes };
         fs::write(dir.path().join(name), &bytes).unwrap();
         if let Ok(count) = read_within_bounds(dir.path(), bytes.len()) {
             prop_assert_eq!(count, 0);

@@ -91,15 +91,15 @@ fn archive_is_read_while_it_grows() {
                 wal.note_checkpoints(Some(RaftIndex(entries.end - 1)), None);
             }
         });
-        let mut most = 0;
+        let mut max = 0;
         let mut is_over = false;
         while !is_over {
             is_over = writing.is_finished();
             let (indices, ended) = read(&archive);
             ended.unwrap();
             assert!(indices.iter().copied().eq(1..=indices.len() as u64), "{indices:?}");
-            assert!(indices.len() >= most);
-            most = indices.len();
+            assert!(indices.len() >= max);
+            max = indices.len();
         }
     });
     wal.close().unwrap();

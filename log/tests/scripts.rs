@@ -32,10 +32,10 @@
 //! the scripts.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../../tests/support/limit.rs"]
-mod limit;
 #[path = "../../tests/support/scripts_are_tests.rs"]
 mod scripts_are_tests;
+#[path = "../../tests/support/timeout.rs"]
+mod timeout;
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -52,15 +52,15 @@ use etcd_log::{
 use tempfile::TempDir;
 use test_each_file::test_each_path;
 
-/// The time limit for waiting: longer than any operation takes on a busy machine.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// The timeout for waiting: longer than any operation takes on a busy machine.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 const NODE: NodeId = NodeId(0xa1);
 
 test_each_path! { in "log/tests/scripts" as scripts => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     goldenscript::run(&mut Runner::new(), script).unwrap();
 }
 
@@ -189,8 +189,8 @@ impl Runner {
 
     fn write(&self, write: &Write) -> Result<String, Box<dyn Error>> {
         let wal = self.wal.as_ref().ok_or("the log is not open")?;
-        wal.write_and_wait(write.clone(), PATIENCE)?;
-        self.memory_log.write_and_wait(write.clone(), PATIENCE)?;
+        wal.write_and_wait(write.clone(), WAIT_TIMEOUT)?;
+        self.memory_log.write_and_wait(write.clone(), WAIT_TIMEOUT)?;
         Ok(String::new())
     }
 
@@ -326,7 +326,7 @@ impl Runner {
             if names.len() == files {
                 return names.join("\n").replace("0000000000000000", "…");
             }
-            assert!(begun.elapsed() < PATIENCE, "not {files} files, but {names:?}");
+            assert!(begun.elapsed() < WAIT_TIMEOUT, "not {files} files, but {names:?}");
             std::thread::sleep(Duration::from_millis(2));
         }
     }

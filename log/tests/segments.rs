@@ -11,7 +11,7 @@ use std::sync::Arc;
 use etcd_log::{
     Entry, LogError, LogReader, LogStorage as _, RaftIndex, Recovered, Wal, WalOptions, Write,
 };
-use support::{limit, options, write};
+use support::{options, timeout, write};
 use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
 
@@ -66,7 +66,7 @@ fn reopened_log_is_complete_and_accepts_writes() {
 
 #[tokio::test]
 async fn stream_crosses_segments_and_the_live_tail() {
-    limit::begin();
+    timeout::begin();
     let (dir, _) = written();
     let (wal, _) = open(dir.path()).unwrap();
     append(&wal, ENTRIES..ENTRIES + 1);

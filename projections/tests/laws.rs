@@ -5,8 +5,8 @@
     reason = "the laws hold for commits, and for the outcomes that are cut from them"
 )]
 
-#[path = "../../tests/support/limit.rs"]
-mod limit;
+#[path = "../../tests/support/timeout.rs"]
+mod timeout;
 
 use std::sync::Arc;
 
@@ -220,7 +220,7 @@ proptest! {
     /// A replay from any checkpoint has the same result as a replay of the whole log.
     #[test]
     fn replay_from_any_checkpoint_equals_a_replay_from_the_start(log in log(), at in any::<prop::sample::Index>()) {
-        limit::begin();
+        timeout::begin();
         let at = at.index(log.len());
         let mut whole = State::new(RING);
         let mut from_checkpoint = State::new(RING);
@@ -265,23 +265,23 @@ proptest! {
         }
         prop_assert!(once.tree().iter().eq(often.tree().iter()));
         prop_assert_eq!(once.position().event, often.position().event);
-        let answers = |state: &State| {
+        let responses = |state: &State| {
             let came = state.requests().iter().map(|first| (Arc::clone(&first.requested), first.changed));
             came.collect::<Vec<_>>()
         };
-        prop_assert_eq!(answers(&once), answers(&often));
+        prop_assert_eq!(responses(&once), responses(&often));
     }
 
     /// Indices and event numbers have no gaps, and the clock never goes back.
     #[test]
     fn numbers_have_no_gaps(log in log()) {
-        limit::begin();
+        timeout::begin();
         let mut state = State::new(RING);
         for batch in &log {
             let mut before = state.position();
             let outcomes = state.apply(batch);
-            let answers = of_commands(before.index, &outcomes).count();
-            prop_assert_eq!(answers, batch.commands.len());
+            let responses = of_commands(before.index, &outcomes).count();
+            prop_assert_eq!(responses, batch.commands.len());
             let mut commands = batch.commands.iter();
             let mut command: Option<&Command> = None;
             for Outcome { position, what, .. } in &outcomes {
@@ -290,11 +290,11 @@ proptest! {
                 match by_command {
                     // Another event of the same command, or an expiry before all commands.
                     0 => {
-                        let wanted = command.map(Command::inner);
+                        let required = command.map(Command::inner);
                         let is_long = |command: &Command| {
                             matches!(command, Command::Restore(_) | Command::DeleteTree { .. })
                         };
-                        prop_assert!(wanted.is_none_or(is_long));
+                        prop_assert!(required.is_none_or(is_long));
                     }
                     1 => command = commands.next(),
                     _ => prop_assert!(false, "{} behind {}", position.index, before.index),
@@ -311,7 +311,7 @@ proptest! {
     /// same position, and is skipped at other positions.
     #[test]
     fn digest_is_compared_at_the_same_position(log in log(), at in any::<prop::sample::Index>()) {
-        limit::begin();
+        timeout::begin();
         let mut state = State::new(RING);
         let mut checks = Vec::new();
         for batch in &log {
@@ -332,7 +332,7 @@ proptest! {
     /// then on.
     #[test]
     fn lost_key_is_detected_by_a_check_with_an_entry(log in log(), later in 0..4_u64) {
-        limit::begin();
+        timeout::begin();
         let mut entries = (0..).map(RaftIndex);
         let mut state = State::new(RING);
         for batch in &log {
@@ -365,9 +365,9 @@ proptest! {
         // successful.
         let mut forgetful = without(&state, &other_key());
         prop_assert!(forgetful.compare(&check).is_ok());
-        let stood = state.position();
-        let checking = Batch { check: Some(check), ..Batch::new(stood.time, Vec::new()) };
-        for (state, checked) in [(&mut state, Some(stood)), (&mut forgetful, None)] {
+        let position = state.position();
+        let checking = Batch { check: Some(check), ..Batch::new(position.time, Vec::new()) };
+        for (state, checked) in [(&mut state, Some(position)), (&mut forgetful, None)] {
             state.apply_entry(RaftIndex(last + 1), Some(&checking));
             prop_assert_eq!(state.checked(), checked);
         }
@@ -377,7 +377,7 @@ proptest! {
     /// deadline.
     #[test]
     fn expiry_index_has_exactly_the_deadlines_of_the_tree(log in log()) {
-        limit::begin();
+        timeout::begin();
         let mut state = State::new(RING);
         for batch in &log {
             state.apply(batch);
@@ -399,7 +399,7 @@ proptest! {
     /// The parent of each node is a directory.
     #[test]
     fn every_parent_is_a_directory(log in log()) {
-        limit::begin();
+        timeout::begin();
         let mut state = State::new(RING);
         for batch in &log {
             state.apply(batch);

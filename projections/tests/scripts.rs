@@ -33,10 +33,10 @@
 
 #[path = "runner/accounts.rs"]
 mod accounts;
-#[path = "../../tests/support/limit.rs"]
-mod limit;
 #[path = "../../tests/support/scripts_are_tests.rs"]
 mod scripts_are_tests;
+#[path = "../../tests/support/timeout.rs"]
+mod timeout;
 
 use std::error::Error;
 use std::path::Path;
@@ -57,7 +57,7 @@ use test_each_file::test_each_path;
 test_each_path! { in "projections/tests/scripts" as scripts => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     let recorded = goldenscript::run(&mut Runner::new(), script);
     recorded.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
 }
@@ -126,7 +126,7 @@ impl Runner {
                 let Machine { name, node, peer_url, client_url } = machine;
                 format!("{name} {node} {peer_url} {client_url}")
             })),
-            Action::Requests => lines(state.requests().records().map(first_answer)),
+            Action::Requests => lines(state.requests().records().map(first_response)),
             Action::May(words) => accounts::may(state, words)?,
             Action::Format => format!("{}\n", state.format()),
             Action::Position => {
@@ -389,7 +389,7 @@ fn asked(id: RequestId, since: Index, command: Command) -> Command {
     })
 }
 
-fn first_answer(first: &RequestRecord) -> String {
+fn first_response(first: &RequestRecord) -> String {
     let RequestRecord { request: requested, index, time, result, changed } = first;
     let result = match result {
         RecordedResult::Succeeded(event) => event_shown(event),

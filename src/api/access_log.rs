@@ -154,12 +154,12 @@ impl AccessLog {
     pub(super) fn note(&self, entry: &AccessLogEntry, status: StatusCode) {
         let took = entry.at.elapsed();
         let (route, method) = (ROUTES[entry.route], METHODS[entry.method].1);
-        let answers = |status: StatusCode| self.metrics.answers(route, method, status.as_str());
+        let responses = |status: StatusCode| self.metrics.responses(route, method, status.as_str());
         if status == StatusCode::OK {
             let ok_responses = &self.ok_responses[entry.route][entry.method];
-            ok_responses.get_or_init(|| answers(status)).observe(took.as_secs_f64());
+            ok_responses.get_or_init(|| responses(status)).observe(took.as_secs_f64());
         } else {
-            answers(status).observe(took.as_secs_f64());
+            responses(status).observe(took.as_secs_f64());
         }
         if took >= self.slow && !entry.may_wait {
             self.log_slow(entry, took);

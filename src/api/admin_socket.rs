@@ -26,15 +26,15 @@ pub async fn serve_admin_socket(listener: UnixListener, node: Node, request_id_u
     let mut shutdown = node.shutdown();
     let clients = Clients::for_owner(node, request_id_use);
     let (mut connections, failed) = (JoinSet::new(), RateLimit::default());
-    let who = "connections on the admin socket";
+    let description = "connections on the admin socket";
     loop {
         let stream = tokio::select! {
-            stream = accept_next(|| listener.accept(), who, &failed) => stream,
+            stream = accept_next(|| listener.accept(), description, &failed) => stream,
             Some(_) = connections.join_next() => continue,
             () = shutdown.begun() => break,
         };
         let clients = clients.clone();
-        let answer = move |request: Request<Incoming>| {
+        let response = move |request: Request<Incoming>| {
             let clients = clients.clone();
             async move {
                 let result =
@@ -44,7 +44,7 @@ pub async fn serve_admin_socket(listener: UnixListener, node: Node, request_id_u
         };
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new());
-        let served = http.serve_connection(TokioIo::new(stream), service_fn(answer));
+        let served = http.serve_connection(TokioIo::new(stream), service_fn(response));
         let mut shutdown = shutdown.clone();
         task::spawn_in(&mut connections, async move {
             let mut served = pin!(served);

@@ -43,20 +43,20 @@ pub(super) async fn serve_calls(
 ) {
     let (state, full_flag) = (clients.new_connection(), clients.port.full_flag.clone());
     let connection = Arc::clone(&state);
-    let answer = move |request: Request<Incoming>| {
+    let handler = move |request: Request<Incoming>| {
         let (clients, connection) = (clients.clone(), Arc::clone(&connection));
         let call = connection.begin_request();
         // Boxed, since hyper and tokio would copy its few KiB five times to start its task.
         Box::pin(async move {
-            let response = answer(clients, connection, request).await;
+            let response = respond(clients, connection, request).await;
             Ok::<_, Infallible>(response.map(|body| body.of_call(call)))
         })
     };
-    serve_http2(socket, &state, &full_flag, service_fn(answer), shutdown, expired).await;
+    serve_http2(socket, &state, &full_flag, service_fn(handler), shutdown, expired).await;
 }
 
-/// Answers a call.
-async fn answer(
+/// Responds to a call.
+async fn respond(
     clients: Clients,
     connection: Arc<ConnectionState>,
     mut request: Request<Incoming>,
@@ -87,15 +87,15 @@ async fn call(
         return Ok(grpc::not_grpc());
     }
     clients.port.config.same_origin.check(&request).map_err(|_| CROSS_SITE)?;
-    let limit = grpc::timeout(headers);
+    let timeout = grpc::timeout(headers);
     let shown = v3::credentials(request.uri().path(), headers);
     let client = clients.admit(shown.as_deref(), false, true).await?;
     let settings = StreamSettings {
         notify_interval: clients.port.config.watch_progress_interval,
         requires_leader: headers.contains_key(&REQUIRES_LEADER),
     };
-    let (head, body) = request.into_parts();
-    let path = head.uri.path();
+    let (parts, body) = request.into_parts();
+    let path = parts.uri.path();
     let mut body = match v3::route_stream(&client, path, body, &connection, settings) {
         Ok(response) => return Ok(response),
         Err(body) => body,
@@ -103,7 +103,7 @@ async fn call(
     let body = body::read(&mut body, MESSAGE_BYTES, &connection).await;
     let (body, _memory) = body.map_err(|_| TOO_LARGE)?;
     entry.may_wait = v3::may_wait(path);
-    let call = Call { client: &client, body, limit, form: Protobuf { connection } };
+    let call = Call { client: &client, body, timeout, form: Protobuf { connection } };
     let response = v3::route(path, call).await;
     entry.note_proposal(&client);
     Ok(response)

@@ -108,7 +108,7 @@ pub async fn serve_client_ports(
 /// Accepts connections to one port or several while there are free slots.
 pub(super) async fn serve_port(
     listeners: Vec<TcpListener>,
-    who: &str,
+    description: &str,
     slots: ClientSlots,
     clients: Clients,
 ) {
@@ -121,7 +121,7 @@ pub(super) async fn serve_port(
         full_flag.set(regular.len() >= slots.regular);
         let has_free_slot = regular.len() < slots.regular || reserve.has_free_slot();
         let stream = tokio::select! {
-            stream = accept_any(&listeners, who, &failed), if has_free_slot => stream,
+            stream = accept_any(&listeners, description, &failed), if has_free_slot => stream,
             // Removes finished connections from the sets.
             Some(_) = regular.join_next() => continue,
             Some(_) = reserve.connections.join_next() => continue,
@@ -136,7 +136,7 @@ pub(super) async fn serve_port(
         }
         node.metrics().shed(ShedReason::Connections);
         if is_full && full.is_due() {
-            tracing::warn!("refusing {who}: limit of {} reached", slots.regular);
+            tracing::warn!("refusing {description}: limit of {} reached", slots.regular);
         }
         reserve.admit(&clients, stream, shutdown.clone());
     }

@@ -1,4 +1,4 @@
-//! Answers a request of a client: its checks, the API that it is for, and the common headers.
+//! Responds to a request of a client: its checks, the API that it is for, and the common headers.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use super::v3;
 /// The path of the metrics.
 const METRICS: &str = "/metrics";
 
-/// Answers a request.
+/// Responds to a request.
 pub(super) async fn respond(
     clients: &Clients,
     service: Service,
@@ -74,7 +74,7 @@ async fn route(
     }
     let path = request.uri().path();
     let has_page = clients.port.config.has_page && !path.starts_with("/v1/");
-    if has_page && let Some(response) = page::answer(request) {
+    if has_page && let Some(response) = page::respond(request) {
         return Ok(Reply::Response(response));
     }
     if let Some(method) = v3::gateway_method(path) {
@@ -94,7 +94,7 @@ async fn route(
     reply
 }
 
-/// Answers a request to the gateway of etcd v3, whose credentials and errors have other forms.
+/// Responds to a request to the gateway of etcd v3, whose credentials and errors have other forms.
 async fn call_gateway(
     clients: &Clients,
     method: &str,

@@ -3,7 +3,7 @@
 //! ```text
 //! socket ─▶ hyper ─▶ request guard ─▶ route ─▶ fields, key ─▶ node: propose, read, watch
 //!             │           │                        │                    │
-//!             └ malformed ┴─ ambiguous ────────────┴─ invalid ──────────┴─▶ answer
+//!             └ malformed ┴─ ambiguous ────────────┴─ invalid ──────────┴─▶ response
 //! ```
 //!
 //! Invalid input is answered here and never reaches the log. An error is a status and one line of

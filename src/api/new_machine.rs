@@ -1,6 +1,6 @@
 //! The peer port of a new machine, before it belongs to a cluster.
 //!
-//! It answers one question: whether the machine is new, and with which list of machines it was
+//! It decides one question: whether the machine is new, and with which list of machines it was
 //! started. All other requests are refused until the machine has found its cluster.
 
 use std::convert::Infallible;
@@ -46,13 +46,13 @@ impl NewMachine {
         Self { process, list, is_waiting: Arc::new(true.into()), lacks_tls: false }
     }
 
-    /// Returns the id under which this process answers. It is not stored, so that processes on
+    /// Returns the id under which this process responds. It is not stored, so that processes on
     /// copies of one directory differ.
     pub(crate) fn process(&self) -> NodeId {
         self.process
     }
 
-    /// Sets whether the machine answers that it is new.
+    /// Sets whether the machine reports that it is new.
     pub(crate) fn set_waiting(&self, is_waiting: bool) {
         self.is_waiting.store(is_waiting, Ordering::SeqCst);
     }
@@ -104,7 +104,7 @@ impl Handler for NewMachine {
         false
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
+    async fn respond(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         match request {
             Request::Founding if self.lacks_tls => {
                 Err(PeerRefusal::Impossible(NEEDS_TLS.to_owned()))

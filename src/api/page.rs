@@ -70,9 +70,9 @@ fn compact(script: &str) -> String {
     lines.flat_map(|line| [if is_comment(line) { "" } else { line }, "\n"]).collect()
 }
 
-/// Answers requests for the files of the page; at `/`, other clients than browsers get the help
+/// Responds to requests for the files of the page; at `/`, other clients than browsers get the help
 /// text.
-pub(super) fn answer<B>(request: &Request<B>) -> Option<Response> {
+pub(super) fn respond<B>(request: &Request<B>) -> Option<Response> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return None;
     }

@@ -133,7 +133,7 @@ async fn serve_connection(
             let http1 = Http1 { socket, state, full_flags: vec![], accepts_http2: false };
             http1
                 .serve(
-                    |request| ready(answer_version(&request)),
+                    |request| ready(serve_version(&request)),
                     shutdown,
                     slot.evicted(),
                     pending(),
@@ -149,13 +149,13 @@ async fn serve_connection(
     }
 }
 
-/// Answers HTTP requests with the version.
-fn answer_version<B>(request: &hyper::Request<B>) -> HandlerResult {
-    let answer = match request.uri().path() {
+/// Responds to HTTP requests with the version.
+fn serve_version<B>(request: &hyper::Request<B>) -> HandlerResult {
+    let response = match request.uri().path() {
         "/version" => response::Response::text(concat!("etcd ", env!("CARGO_PKG_VERSION"))),
         _ => Problem::unknown_path().into_response(),
     };
-    HandlerResult::Ready(answer.into_http_of(None))
+    HandlerResult::Ready(response.into_http_of(None))
 }
 
 /// Serves a machine with TLS, until its certificate expires or is revoked.
@@ -208,7 +208,7 @@ async fn serve_frames(
     peers::serve_at(slot, stream, handler, shutdown.begun()).await.map_err(io::Error::other)
 }
 
-/// Answers a machine that has presented a certificate.
+/// Responds to a machine that has presented a certificate.
 #[derive(Clone)]
 struct CertifiedMachine {
     node: Node,
@@ -249,7 +249,7 @@ impl Handler for CertifiedMachine {
         self.is_valid_for(node) && self.node.accepts_from(node)
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         request: Request,
         incoming: Incoming<'_>,
@@ -266,12 +266,13 @@ impl Handler for CertifiedMachine {
         }
         match request {
             Request::Authorities { authorities } => self.node.adopt(authorities).await,
-            request => self.node.answer(request, incoming).await,
+            request => self.node.respond(request, incoming).await,
         }
     }
 }
 
-/// Answers a machine without a certificate. Over TLS, it may only exchange its join token for one.
+/// Responds to a machine without a certificate. Over TLS, it may only exchange its join token for
+/// one.
 #[derive(Clone)]
 struct UncertifiedMachine {
     node: Node,
@@ -287,7 +288,7 @@ impl Handler for UncertifiedMachine {
         false
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
+    async fn respond(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         let text = match (self.uses_tls, request) {
             (true, Request::Admit { token, secret: Secret(secret) }) => {
                 return self.node.admit(token, &secret).await;

@@ -41,7 +41,7 @@ impl ReserveSlots {
             && let Some(oldest) = self.waiting.pop_front()
         {
             // The oldest connection may have closed by itself.
-            let _told = oldest.send(());
+            let _sent = oldest.send(());
         }
         let (replace, replaced) = oneshot::channel();
         self.waiting.push_back(replace);

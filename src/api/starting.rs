@@ -183,7 +183,7 @@ impl EarlyPort {
         let memory = self.port.as_ref().map_or_else(|| MemoryBudget::of(0), |it| it.memory.clone());
         let state = ConnectionState::new(memory);
         let handler = |request| {
-            self.answer(&state, &visitor, request).map(|mut response| {
+            self.respond(&state, &visitor, request).map(|mut response| {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
                 HandlerResult::Ready(response)
@@ -195,7 +195,7 @@ impl EarlyPort {
         http1.serve(handler, self.startup.shutdown(), evicted, until_expired(session)).await;
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         state: &Arc<ConnectionState>,
         visitor: &Arc<Visitor>,
@@ -215,7 +215,7 @@ impl EarlyPort {
         response.into_http_of(None)
     }
 
-    /// Answers health checks and requests for metrics or the version.
+    /// Responds to health checks and requests for metrics or the version.
     fn health(&self, path: &str) -> Option<Response> {
         let response = match path {
             "/livez" => v1::live(),
@@ -238,12 +238,12 @@ impl EarlyPort {
 
     /// Waits for the machine to serve, up to the timeout.
     async fn node(&self) -> Option<Node> {
-        let _place = self.waiting.try_acquire().ok()?;
+        let _permit = self.waiting.try_acquire().ok()?;
         let is_joining = matches!(self.startup.stage(), Stage::Joining);
-        let limit = if is_joining { JOINING_TIMEOUT } else { REQUEST_TIMEOUT };
+        let timeout = if is_joining { JOINING_TIMEOUT } else { REQUEST_TIMEOUT };
         let mut stage = self.startup.stage.subscribe();
         let serving = stage.wait_for(|stage| matches!(stage, Stage::Serving(_)));
-        let stage = tokio::time::timeout(limit, serving).await.ok()?.ok()?;
+        let stage = tokio::time::timeout(timeout, serving).await.ok()?.ok()?;
         stage.node().cloned()
     }
 }
@@ -251,12 +251,12 @@ impl EarlyPort {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// Otherwise a client that connects once the machine is ready could get only one response.
     #[tokio::test]
     async fn connection_after_the_start_is_left_to_the_machine() {
-        limit::begin();
+        timeout::begin();
         // Of several branches that are ready, `select!` may choose any.
         for _ in 0..40 {
             let machine = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -29,7 +29,7 @@ const MAX_MESSAGE_CHARS: usize = 200;
 
 /// The timeout of a request, long enough for a file of 64 MiB. Requests without any response are
 /// retried within it.
-const LIMIT: &str = "2 minutes";
+const TIMEOUT: &str = "2 minutes";
 
 /// The values that mean "false" in an environment variable.
 const FALSE: [&str; 5] = ["false", "0", "no", "n", "off"];
@@ -52,9 +52,9 @@ impl Bucket {
         // Fails if a provider is installed already, which is fine.
         let _chosen = rustls::crypto::ring::default_provider().install_default();
         let failed = |error: Error| BackupError::Bucket { url: url.to_owned(), error };
-        let limit = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
+        let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
         let store = configured(std::env::vars_os()).map_err(failed)?;
-        let store = store.with_url(url).with_config(limit, LIMIT).build().map_err(failed)?;
+        let store = store.with_url(url).with_config(timeout, TIMEOUT).build().map_err(failed)?;
         let path = url.trim_start_matches("s3://").split_once('/').map_or("", |(_, path)| path);
         Ok(Self { url: url.to_owned(), store, prefix: Path::from(path) })
     }

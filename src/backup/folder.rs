@@ -14,7 +14,7 @@ use super::store::{BackupStore, StoredFile};
 const PIECE_BYTES: usize = 64 << 10;
 
 /// How many times a directory is listed until two lists in a row are the same.
-const MOST_LISTS: usize = 1000;
+const MAX_LISTS: usize = 1000;
 
 /// A directory with backups.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl Folder {
     fn entries(&self, folder: &str) -> Result<Vec<(StoredFile, bool)>, IoError> {
         let path = self.path.join(folder);
         let mut before = None;
-        for _ in 0..MOST_LISTS {
+        for _ in 0..MAX_LISTS {
             let entries = entries_at(&path)?;
             let names = entries.as_ref().map(|entries| {
                 let complete = entries.iter().filter(|(stored, _)| !is_incomplete(&stored.name));

@@ -47,11 +47,11 @@ pub(super) fn resume(
     while let Some(newest) = files.pop() {
         let Some(opened) = open(&newest, copier)? else {
             let path = format!("{archive}/{}", newest.name);
-            let (held, wanted) = (copier.commands(), commands_of(&newest.name));
-            if wanted.is_none_or(|(first, _)| first < held.0) {
+            let (held, requested) = (copier.commands(), commands_of(&newest.name));
+            if requested.is_none_or(|(first, _)| first < held.0) {
                 return Err(BackupError::Damaged(path.into()));
             }
-            if wanted.is_some_and(|(_, last)| last > held.1) {
+            if requested.is_some_and(|(_, last)| last > held.1) {
                 return Err(BackupError::Ahead(path.into()));
             }
             tracing::warn!("backup file {path} is damaged: writing it again");

@@ -68,13 +68,17 @@ struct ActiveBackup {
 }
 
 impl BackupTask {
-    /// Brings a backup up to date, or as far as possible within about `limit`. Blocks.
+    /// Brings a backup up to date, or as far as possible within about `timeout`. Blocks.
     ///
     /// # Errors
     ///
     /// If the log cannot be read, if the destination fails, or if the machine already backs up to
     /// it continuously.
-    pub fn run_once(&self, url: &BackupUrl, limit: Duration) -> Result<BackupStatus, BackupError> {
+    pub fn run_once(
+        &self,
+        url: &BackupUrl,
+        timeout: Duration,
+    ) -> Result<BackupStatus, BackupError> {
         if self.always.as_ref().is_some_and(|(always, _)| always.is_same(url)) {
             return Err(BackupError::Always(url.clone()));
         }
@@ -82,7 +86,7 @@ impl BackupTask {
         // The continuous backup may run at the same time, with temporary files of its own.
         let task = Self { drafts: self.drafts.join("once"), ..self.clone() };
         // A timeout beyond the range of the clock never expires.
-        let until = Instant::now().checked_add(limit);
+        let until = Instant::now().checked_add(timeout);
         let status = loop {
             match task.begin(url).and_then(|mut active| active.catch_up(until)) {
                 // The log has dropped entries since this attempt began: try again.
@@ -110,8 +114,8 @@ impl BackupTask {
                 };
                 let status = now.catch_up(None);
                 // After a fault, the next attempt reads the state of the backup again.
-                let goes_on = status.is_ok();
-                (status, goes_on.then_some(now))
+                let continues = status.is_ok();
+                (status, continues.then_some(now))
             })
             .await;
             active = now;

@@ -52,8 +52,8 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             Some(format!("restore the files of {dir} from a copy; otherwise, {REPLACE_MACHINE}"))
         }
         ServeError::Recovery(RecoveryError::Checkpoint(CheckpointError::Io(error))) => {
-            let is_in_the_way = error.source.kind() == io::ErrorKind::NotADirectory;
-            is_in_the_way.then(|| format!("move {} to another directory", error.path.display()))
+            let is_obstacle = error.source.kind() == io::ErrorKind::NotADirectory;
+            is_obstacle.then(|| format!("move {} to another directory", error.path.display()))
         }
         ServeError::Recovery(
             RecoveryError::Checkpoint(CheckpointError::NewerFormat { .. })

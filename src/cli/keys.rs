@@ -26,8 +26,8 @@ use crate::tools::warn_of_unknown_key;
 use crate::util::point_in_time::PointInTime;
 use crate::util::task;
 
-/// The most bytes that are read as a value: one more than a request can have, so that the machine
-/// refuses the rest.
+/// The maximum number of bytes that are read as a value: one more than a request can have, so that
+/// the machine refuses the rest.
 const MAX_BYTES: u64 = (1 << 20) + 1;
 
 #[derive(Debug, Subcommand)]

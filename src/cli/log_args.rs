@@ -143,7 +143,7 @@ impl ShowArgs {
         let selection = Selection { from, to, machine, leader, json, style, ..selection };
         let with =
             |key: KeyPath| Selection { key: (!key.is_top()).then_some(key), ..selection.clone() };
-        let following = if follow { Following::BehindPast } else { Following::No };
+        let following = if follow { Following::AfterPast } else { Following::No };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, from).await?;
             remote::show(&mut client, &with(key), following, out).await
@@ -188,7 +188,7 @@ impl TailArgs {
         let (name, selection) = self.filter.selection()?;
         let mut client = self.trust.client(self.url).map_err(ToolError::from)?;
         Ok(wait(async {
-            // If no machine answers yet, this command waits for one.
+            // If no machine responds yet, this command waits for one.
             let key = key_to_read(&mut client, &name, None).await;
             let key = Some(key.unwrap_or_else(|_| name.key().clone()));
             let selection = Selection { key, json: self.json, style, ..selection };

@@ -274,11 +274,11 @@ fn is_of_later_version(error: &ServeError) -> bool {
 
 /// Reports the error that ends the program, on one line, and on a second line the remedy for
 /// damage. The status of a command that was run needs no message.
-pub fn complain(error: &(dyn Error + 'static)) {
+pub fn print_error(error: &(dyn Error + 'static)) {
     if error.is::<CommandStatus>() {
         return;
     }
-    error_chain::complain(error);
+    error_chain::print_error(error);
     if let Some(advice) = error.downcast_ref().and_then(advice::advice) {
         error_chain::report_at_exit(&format_args!("what to do: {}", Printable(advice)));
     }

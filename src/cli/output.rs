@@ -25,10 +25,10 @@ pub(super) fn is_closed_pipe(error: &io::Error) -> bool {
 pub(super) fn wait<E: Error + 'static>(
     tool: impl AsyncFnOnce(&mut Vec<u8>) -> Result<(), E>,
 ) -> Result<(), Box<dyn Error>> {
-    let mut said = Vec::new();
+    let mut text = Vec::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    task::block_on(&runtime, tool(&mut said))?;
-    match io::stdout().write_all(&said) {
+    task::block_on(&runtime, tool(&mut text))?;
+    match io::stdout().write_all(&text) {
         Err(error) if is_closed_pipe(&error) => Ok(()),
         written => Ok(written?),
     }

@@ -25,7 +25,7 @@ use crate::util::host_name::host_name;
 
 /// The latest log format that `--plays-format` accepts. Test builds also accept the next one, which
 /// stands for a future format without new commands.
-const LAST_PLAYED: i64 = LogFormat::NEWEST.0 as i64 + cfg!(debug_assertions) as i64;
+const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + cfg!(debug_assertions) as i64;
 
 /// How to run a machine.
 #[derive(Debug, Args)]
@@ -218,7 +218,7 @@ pub(super) struct ServeArgs {
 
     /// Play a version that reads this format of a log and none beyond it, for tests of upgrades
     #[arg(long, value_name = "N", hide = true, default_value_t = LogFormat::NEWEST.0,
-          value_parser = clap::value_parser!(u32).range(1..=LAST_PLAYED))]
+          value_parser = clap::value_parser!(u32).range(1..=MAX_SIMULATED_FORMAT))]
     plays_format: u32,
 
     /// Read flags from this TOML file
@@ -250,7 +250,7 @@ impl ServeArgs {
         }
         let heartbeat = Duration::from_millis(self.heartbeat);
         if self.election.0 < 3 * heartbeat {
-            return Err(ServeError::Election { heartbeat, least: self.election.0 });
+            return Err(ServeError::Election { heartbeat, min: self.election.0 });
         }
         let is_advertised = self.advertise_peer.is_some() && self.advertise_client.is_some();
         if self.address.is_unspecified() && !is_advertised {
@@ -296,7 +296,7 @@ impl ServeArgs {
             timing: Timing { heartbeat, election: self.election, seed: None },
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
             log_format: LogFormat(self.plays_format),
-            start_anew: self.ignore,
+            start_empty: self.ignore,
         })
     }
 }

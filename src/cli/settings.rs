@@ -308,7 +308,7 @@ mod tests {
 
     /// Editors on Windows save such files.
     #[test]
-    fn file_may_have_a_byte_order_mark_and_other_line_ends() {
+    fn file_may_have_a_byte_order_mark_and_other_newlines() {
         let dir = TempDir::new().unwrap();
         let path = dir.path().join("etcd.toml");
         let line = format!("etcd --config={}", path.display());

@@ -189,7 +189,7 @@ impl TlsArgs {
             crl: self.server_crl,
             ca_of_others: self.client_ca_file,
         });
-        let least = match self.tls_min {
+        let min_version = match self.tls_min {
             MinimumTls::Tls12 => TlsVersion::Tls12,
             MinimumTls::Tls13 => TlsVersion::Tls13,
         };
@@ -197,7 +197,7 @@ impl TlsArgs {
         TlsOptions {
             clients,
             auto: self.auto_tls,
-            least,
+            min_version,
             peers,
             strict,
             plain_too: self.peer_plain_too,

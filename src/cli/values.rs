@@ -23,11 +23,11 @@ pub(super) fn parse_segment_size(text: &str) -> Result<u32, String> {
 }
 
 pub(super) fn parse_election(text: &str) -> Result<(Duration, Duration), String> {
-    let times = text.split_once('-').and_then(|(least, most)| {
+    let times = text.split_once('-').and_then(|(min, max)| {
         let millis = |text: &str| text.parse().ok().map(Duration::from_millis);
-        Some((millis(least)?, millis(most)?))
+        Some((millis(min)?, millis(max)?))
     });
-    let fits = |(least, most): &(Duration, Duration)| least < most && most.as_secs() < 3600;
+    let fits = |(min, max): &(Duration, Duration)| min < max && max.as_secs() < 3600;
     times.filter(fits).ok_or_else(|| "expected a range of milliseconds like 600-1200".to_owned())
 }
 
@@ -83,7 +83,7 @@ pub(super) fn parse_ttl(text: &str) -> Result<u64, String> {
     seconds.ok_or_else(|| "expected seconds, or a duration like 90s, 15m, 8h or 30d".to_owned())
 }
 
-/// Parses a time limit, with milliseconds as the smallest unit.
+/// Parses a timeout, with milliseconds as the smallest unit.
 pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
     let wait = match text.strip_suffix("ms") {
         Some(millis) => millis.parse().ok().map(Duration::from_millis),
@@ -92,7 +92,7 @@ pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
     wait.ok_or_else(|| "expected a duration like 100ms or 2s".to_owned())
 }
 
-/// Parses a time limit in seconds, which need no unit, or with a unit.
+/// Parses a timeout in seconds, which need no unit, or with a unit.
 pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     let with_unit = is_number.then(|| format!("{text}s"));

@@ -61,7 +61,7 @@ impl WatchArgs {
         let Self { key, exact, from, json, cluster, mut exec } = self;
         let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
         if exec.is_empty() {
-            let following = from.map_or(Following::FromNow, |_| Following::BehindPast);
+            let following = from.map_or(Following::FromNow, |_| Following::AfterPast);
             return run(async |out| {
                 let key = key_to_watch(&mut client, &name, from).await?;
                 remote::check(&mut client, &key).await?;

@@ -34,7 +34,7 @@ use crate::util::lock::lock;
 
 /// How long a machine may take to respond to entries, or to signal that it is working on them,
 /// after they have arrived. A dead connection is only detected by its silence.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type AppendResult = RpcResult<AppendEntriesResponse<u64>>;
 
@@ -45,7 +45,7 @@ pub(super) type AppendResult = RpcResult<AppendEntriesResponse<u64>>;
 pub(super) struct Appends {
     next: Arc<Mutex<Option<Job>>>,
     /// The mutex only makes the stream `Sync`.
-    answers: Mutex<BoxStream<'static, AppendResult>>,
+    responses: Mutex<BoxStream<'static, AppendResult>>,
     in_flight: Option<AppendInFlight>,
 }
 
@@ -76,9 +76,9 @@ impl Appends {
             Some(job) => Poll::Ready(Some(job)),
             None => Poll::Pending,
         });
-        let answers = jobs
+        let responses = jobs
             .then(move |(request, option)| append(Arc::clone(&network), target, request, option));
-        Self { next, answers: Mutex::new(answers.boxed()), in_flight: None }
+        Self { next, responses: Mutex::new(responses.boxed()), in_flight: None }
     }
 
     /// Sends the entries of a request, or awaits the append in flight if the request repeats it.
@@ -100,14 +100,14 @@ impl Appends {
             in_flight
         });
         let sent = sent.last;
-        let answers = self.answers.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let answer = answers.next().await;
+        let responses = self.responses.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let response = responses.next().await;
         self.in_flight = None;
-        match answer.expect("there is an answer to each")? {
+        match response.expect("there is an answer to each")? {
             AppendEntriesResponse::Success if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))
             }
-            answer => Ok(answer),
+            response => Ok(response),
         }
     }
 }
@@ -179,18 +179,18 @@ pub(super) async fn append(
     let entries: Vec<_> = entries.collect();
     let is_long = entries.iter().map(|entry| entry.size()).sum::<usize>() > LONG_BYTES;
     let bytes = busy(is_long, || network.encode(&entries));
-    let limit = if entries.is_empty() { option.hard_ttl() } else { ANSWER_LIMIT };
-    let answered =
-        network.peers.ask(target, &message, &bytes, limit + transfer_time(bytes.len())).await;
-    let answer = answered.map_err(|error| failed(&error))?;
-    let Response::Appended(appended) = answer else {
-        return Err(NetworkError::new(&unexpected(&answer)).into());
+    let timeout = if entries.is_empty() { option.hard_ttl() } else { RESPONSE_TIMEOUT };
+    let responded =
+        network.peers.ask(target, &message, &bytes, timeout + transfer_time(bytes.len())).await;
+    let response = responded.map_err(|error| failed(&error))?;
+    let Response::Appended(appended) = response else {
+        return Err(NetworkError::new(&unexpected(&response)).into());
     };
     let (vote, previous) = (to_vote(request.vote), request.prev_log_id.map(to_log_id));
     let checked = network.check_append_response(target, vote, previous, &entries, appended);
     checked.map_err(|error| Unreachable::new(&error))?;
     if !matches!(appended, Appended::NewerVote(_)) {
-        network.liveness.answered(target, asked);
+        network.liveness.note_response(target, asked);
     }
     Ok(match appended {
         Appended::All => AppendEntriesResponse::Success,
@@ -213,7 +213,7 @@ mod tests {
     use crate::consensus::types::from_entry;
     use crate::peers::testing::{Respond, peers_with};
     use crate::peers::{Incoming, PeerRefusal};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     const HEARTBEAT: Duration = Duration::from_millis(100);
 
@@ -265,9 +265,9 @@ mod tests {
         for tries in 0.. {
             let request = upto(3 + tries / 10);
             let asking = connection.append_entries(request, RPCOption::new(HEARTBEAT));
-            if let Ok(answered) = tokio::time::timeout(HEARTBEAT, asking).await {
+            if let Ok(responded) = tokio::time::timeout(HEARTBEAT, asking).await {
                 assert!(tries >= 29, "it takes as long as it takes");
-                return answered.unwrap();
+                return responded.unwrap();
             }
         }
         unreachable!("it is answered in the end")
@@ -275,18 +275,18 @@ mod tests {
 
     #[tokio::test]
     async fn partly_acknowledged_entries_must_not_be_lost() {
-        limit::begin();
+        timeout::begin();
         let network = Network::for_tests(peers_with(Slow::default()));
         let vote = to_vote(Vote::new_committed(1, 1));
         let entries: Vec<_> =
             upto(5).entries.into_iter().map(|sent| Arc::new(to_entry(sent))).collect();
-        let validate = |previous, answer| {
+        let validate = |previous, response| {
             network.check_append_response(
                 NodeId(2),
                 vote,
                 Some(to_log_id(id(previous))),
                 &entries,
-                answer,
+                response,
             )
         };
         validate(1, Appended::UpTo(Some(to_log_id(id(4))))).unwrap();
@@ -297,19 +297,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn append_that_takes_long_is_sent_once() {
-        limit::begin();
+        timeout::begin();
         let slow = Slow::default();
-        let answered = ask_as_openraft(&mut connection(&slow).await).await;
+        let responded = ask_as_openraft(&mut connection(&slow).await).await;
         assert_eq!(slow.appends.load(Ordering::Relaxed), 1);
         // The last request has more entries than the one that was sent.
         assert!(
-            matches!(answered, AppendEntriesResponse::PartialSuccess(Some(last)) if last == id(3))
+            matches!(responded, AppendEntriesResponse::PartialSuccess(Some(last)) if last == id(3))
         );
     }
 
     #[tokio::test(start_paused = true)]
     async fn append_of_another_leader_replaces_the_one_in_flight() {
-        limit::begin();
+        timeout::begin();
         let slow = Slow::default();
         let mut connection = connection(&slow).await;
         let first = connection.append_entries(upto(3), RPCOption::new(HEARTBEAT));

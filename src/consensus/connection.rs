@@ -51,7 +51,7 @@ pub(crate) struct Connection {
     /// The last heartbeat. It may still be in flight while later entries are sent.
     heartbeat: Option<JoinHandle<AppendResult>>,
     /// Whether the last request on this connection succeeded.
-    has_answered: bool,
+    has_responded: bool,
     /// The appends in flight.
     appends: Appends,
     /// The number of appends that were sent, without heartbeats in the background.
@@ -71,7 +71,7 @@ impl RaftNetworkFactory<TypeConfig> for Connections {
             network: Arc::clone(network),
             target,
             heartbeat: None,
-            has_answered: false,
+            has_responded: false,
             appends: Appends::new(Arc::clone(network), target),
             begun: Arc::default(),
         }
@@ -117,11 +117,11 @@ impl RaftNetwork<TypeConfig> for Connection {
         if let Some(before) = before {
             let before = before.await.unwrap_or(Ok(AppendEntriesResponse::Success));
             if !matches!(before, Ok(AppendEntriesResponse::Success)) {
-                self.has_answered = false;
+                self.has_responded = false;
                 return before;
             }
         }
-        if is_heartbeat && self.has_answered {
+        if is_heartbeat && self.has_responded {
             let (network, target) = (Arc::clone(&self.network), self.target);
             let begun = Arc::clone(&self.begun);
             let before = begun.load(Ordering::Relaxed);
@@ -145,7 +145,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         }
         self.begun.fetch_add(1, Ordering::Relaxed);
         let appended = self.append_once(request, option).await;
-        self.has_answered = matches!(appended, Ok(AppendEntriesResponse::Success));
+        self.has_responded = matches!(appended, Ok(AppendEntriesResponse::Success));
         appended
     }
 
@@ -168,11 +168,11 @@ impl RaftNetwork<TypeConfig> for Connection {
                 let checked = check_response_vote(to_vote(request.vote), vote);
                 checked.map_err(|error| Unreachable::new(&error))?;
                 if granted {
-                    self.network.liveness.answered(self.target, asked);
+                    self.network.liveness.note_response(self.target, asked);
                 }
                 Ok(VoteResponse::new(from_vote(vote), last.map(from_log_id), granted))
             }
-            answer => Err(NetworkError::new(&unexpected(&answer)).into()),
+            response => Err(NetworkError::new(&unexpected(&response)).into()),
         }
     }
 
@@ -194,13 +194,13 @@ impl RaftNetwork<TypeConfig> for Connection {
             closed = &mut cancel => return Err(closed.into()),
         };
         match sent {
-            Ok(answered) => {
-                if answered == vote {
+            Ok(responded) => {
+                if responded == vote {
                     // openraft counts the checkpoint as acknowledged from here on.
                     let applied = snapshot.snapshot.applied;
                     self.network.acknowledged.note(self.target, to_vote(vote), applied);
                 }
-                Ok(SnapshotResponse { vote: answered })
+                Ok(SnapshotResponse { vote: responded })
             }
             Err(error) => {
                 if self.network.log_limit.is_due() {
@@ -220,7 +220,7 @@ mod tests {
 
     use super::*;
     use crate::peers::{Connect, Connecting, Peers};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// A network that refuses all connections.
     #[derive(Debug)]
@@ -241,23 +241,23 @@ mod tests {
     /// without the other machine, a deposed leader could serve reads.
     #[tokio::test]
     async fn first_heartbeat_waits_for_the_other_machine() {
-        limit::begin();
+        timeout::begin();
         let node = BasicNode::new("nowhere:1");
         let peers = Peers::new(NodeId(1), ClusterId(1), Arc::new(NoAddress));
         let mut connection = Connections(Network::for_tests(peers)).new_client(2, &node).await;
         let option = RPCOption::new(Duration::from_secs(1));
         for _ in 0..3 {
-            let answered = connection.append_entries(heartbeat(), option.clone()).await;
-            assert!(matches!(answered, Err(RPCError::Unreachable(_))), "{answered:?}");
+            let responded = connection.append_entries(heartbeat(), option.clone()).await;
+            assert!(matches!(responded, Err(RPCError::Unreachable(_))), "{responded:?}");
         }
         // On a connection with a successful request, the next call returns the result.
-        connection.has_answered = true;
-        let answered = connection.append_entries(heartbeat(), option.clone()).await;
-        assert!(matches!(answered, Ok(AppendEntriesResponse::Success)));
+        connection.has_responded = true;
+        let responded = connection.append_entries(heartbeat(), option.clone()).await;
+        assert!(matches!(responded, Ok(AppendEntriesResponse::Success)));
         while !connection.heartbeat.as_ref().is_some_and(JoinHandle::is_finished) {
             tokio::task::yield_now().await;
         }
-        let answered = connection.append_entries(heartbeat(), option).await;
-        assert!(answered.is_err() && !connection.has_answered);
+        let responded = connection.append_entries(heartbeat(), option).await;
+        assert!(responded.is_err() && !connection.has_responded);
     }
 }

@@ -66,7 +66,7 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
             }
             let would_be_elected = may_stand && consensus.would_be_elected(&hints).await;
             if would_be_elected && consensus.may_stand(begun) {
-                let _stood = consensus.raft.trigger().elect().await;
+                let _campaigned = consensus.raft.trigger().elect().await;
             }
         }
         wait = jitter.between(consensus.timing.election);
@@ -85,8 +85,8 @@ impl Consensus {
         let is_fit = delay < self.timing.election.0
             && !self.liveness.is_cooling_down()
             && !self.has_wrong_clock();
-        let patience = self.timing.election.1 * 3;
-        is_fit || self.liveness.last_heard().unwrap_or(begun).elapsed() >= patience
+        let max_wait = self.timing.election.1 * 3;
+        is_fit || self.liveness.last_heard().unwrap_or(begun).elapsed() >= max_wait
     }
 
     /// Returns whether other machines would probably refuse the times that this one writes.
@@ -99,18 +99,18 @@ impl Consensus {
     ///
     /// The machine cannot decide that alone: it may be its wall clock that is wrong.
     async fn align_log_clock(&self) {
-        let (membership, limit) = (self.membership(), self.timing.election.0);
+        let (membership, timeout) = (self.membership(), self.timing.election.0);
         let voters = &membership.voters;
         let mut asking = FuturesUnordered::new();
         for &node in membership.nodes.keys() {
             if node != self.me && voters.iter().any(|voters| voters.contains(&node)) {
-                let asked = self.peers.ask(node, &Request::LogClock, &[], limit);
+                let asked = self.peers.ask(node, &Request::LogClock, &[], timeout);
                 asking.push(async move { (node, asked.await) });
             }
         }
         let (mut accepting, mut latest) = (vec![self.me], None);
-        while let Some((node, answer)) = asking.next().await {
-            let Ok(Response::LogTime(time)) = answer else { continue };
+        while let Some((node, response)) = asking.next().await {
+            let Ok(Response::LogTime(time)) = response else { continue };
             if self.leader_validation.is_accepted_at(time) {
                 accepting.push(node);
             } else {
@@ -143,11 +143,11 @@ impl Consensus {
         let request =
             Request::PreVote { last: self.last_entry(), address: Arc::clone(&hints.address) };
         let membership = self.membership();
-        let limit = self.timing.election.0;
+        let timeout = self.timing.election.0;
         let mut asking = FuturesUnordered::new();
         for node in membership.nodes.keys().filter(|node| **node != self.me) {
             let request = &request;
-            asking.push(async move { (*node, self.peers.ask(*node, request, &[], limit).await) });
+            asking.push(async move { (*node, self.peers.ask(*node, request, &[], timeout).await) });
         }
         let mut granted = vec![self.me];
         let elected = |granted: &[NodeId]| {
@@ -156,48 +156,48 @@ impl Consensus {
                 && quorum::has_majority(voters, None, |node| granted.contains(&node))
         };
         while !elected(&granted) {
-            let Some((node, answer)) = asking.next().await else { break };
+            let Some((node, response)) = asking.next().await else { break };
             // A new machine may respond at the address of one that has lost its disk.
-            if is_from_expected(&answer) {
+            if is_from_expected(&response) {
                 self.liveness.reached(node);
             }
-            if self.process_response(answer) {
+            if self.process_response(response) {
                 granted.push(node);
             }
         }
         if !elected(&granted) {
             // In the background: a leader may be heard from meanwhile, or the next round begin.
-            task::spawn(self.clone().ask_configured_peers(hints.clone(), request.clone(), limit));
+            task::spawn(self.clone().ask_configured_peers(hints.clone(), request.clone(), timeout));
             return false;
         }
         self.liveness.timeout_reset().is_none_or(|reset| reset < begun)
     }
 
     /// Sends the request to the configured addresses too, as all other machines may have moved.
-    async fn ask_configured_peers(self, hints: Hints, request: Request, limit: Duration) {
+    async fn ask_configured_peers(self, hints: Hints, request: Request, timeout: Duration) {
         let mut asking = FuturesUnordered::new();
         for address in &hints.others {
-            let asked = self.peers.ask_at(address, &request, limit);
+            let asked = self.peers.ask_at(address, &request, timeout);
             asking.push(async move { (address, asked.await) });
         }
-        while let Some((address, answer)) = asking.next().await {
-            if let Ok((node, _)) = &answer {
+        while let Some((address, response)) = asking.next().await {
+            if let Ok((node, _)) = &response {
                 self.peers.learn(*node, address);
             }
-            self.process_response(answer.map(|(_, answer)| answer));
+            self.process_response(response.map(|(_, response)| response));
         }
         // The leader may have joined or moved after this machine last heard of the others, and it
         // alone can confirm that this machine is no longer a member.
         let hint = self.liveness.take_leader_hint();
         // Other machines may still take this one for the leader.
         if let Some(leader) = hint.filter(|leader| leader.node != self.me) {
-            self.process_response(self.peers.ask_hinted(&leader, &request, limit).await);
+            self.process_response(self.peers.ask_hinted(&leader, &request, timeout).await);
         }
     }
 
     /// Processes a response. Returns whether it grants the vote.
-    fn process_response(&self, answer: Result<Response, CallError>) -> bool {
-        match answer {
+    fn process_response(&self, response: Result<Response, CallError>) -> bool {
+        match response {
             Ok(Response::PreVote { granted, following }) => {
                 if let Some(leader) = following {
                     self.liveness.note_leader_hint(leader);

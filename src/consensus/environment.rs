@@ -19,7 +19,7 @@ pub struct NodeIdentity {
     /// The newest log format that this program reads.
     pub reads: LogFormat,
     /// Whether it creates the cluster if its log is empty. Otherwise it waits to be added.
-    pub founds: bool,
+    pub creates_cluster: bool,
 }
 
 /// The dependencies of a machine on the outside. Tests replace them.

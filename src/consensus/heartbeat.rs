@@ -43,7 +43,7 @@ const COOLDOWN: Duration = Duration::from_secs(10);
 #[derive(Default)]
 struct HeartbeatState {
     /// Heartbeats that have not been answered yet.
-    unanswered: BTreeMap<NodeId, JoinHandle<bool>>,
+    without_response: BTreeMap<NodeId, JoinHandle<bool>>,
     /// The number of consecutive heartbeats without a majority.
     missed: u32,
     /// The attempt in progress to make openraft step down.
@@ -97,12 +97,12 @@ impl HeartbeatState {
         let ConsensusParts { liveness, timing, .. } = &**consensus;
         for node in consensus.membership().nodes.into_keys() {
             let is_waiting =
-                self.unanswered.get(&node).is_some_and(|request| !request.is_finished());
-            let has_answered = liveness.has_answered(node, timing.heartbeat * 2);
-            if node != consensus.me && !is_waiting && !has_answered {
+                self.without_response.get(&node).is_some_and(|request| !request.is_finished());
+            let has_responded = liveness.has_responded(node, timing.heartbeat * 2);
+            if node != consensus.me && !is_waiting && !has_responded {
                 let (consensus, timeout) = (consensus.clone(), timing.election.0);
                 let heartbeat = async move { consensus.send_heartbeat(node, vote, timeout).await };
-                self.unanswered.insert(node, task::spawn(heartbeat));
+                self.without_response.insert(node, task::spawn(heartbeat));
             }
         }
     }
@@ -129,8 +129,8 @@ impl HeartbeatState {
             return;
         }
         // The next heartbeat tries again if this fails.
-        let (consensus, later) = (consensus.clone(), vote.term.next());
-        self.demotion = Some(task::spawn(async move { consensus.enter_term(later).await }));
+        let (consensus, next_term) = (consensus.clone(), vote.term.next());
+        self.demotion = Some(task::spawn(async move { consensus.enter_term(next_term).await }));
     }
 }
 
@@ -157,7 +157,7 @@ impl Consensus {
             Ok(Response::Pulse { vote: known }) if (known.term, known.node) <= (vote.term, vote.node)
         );
         if is_accepted {
-            self.liveness.answered(node, sent);
+            self.liveness.note_response(node, sent);
         }
         is_accepted
     }

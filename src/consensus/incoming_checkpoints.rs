@@ -23,9 +23,9 @@ use std::time::Duration;
 use etcd_log::{EventNumber, Index, IoError, LogId, Term, sync_dir};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
-use super::send_checkpoint::{PIECE_BYTES, PIECE_LIMIT};
+use super::send_checkpoint::{PIECE_BYTES, PIECE_TIMEOUT};
 use super::types::SnapshotData;
-use crate::peers::{FrameError, Incoming, PeerRefusal, ProgressLimit};
+use crate::peers::{FrameError, Incoming, PeerRefusal, ProgressTimeout};
 use crate::storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore};
 use crate::storage::data_dir::DataDirError;
 use crate::storage::disk_space::DiskSpace;
@@ -48,7 +48,7 @@ pub struct CheckpointHeader {
 
 /// How long the cancelled transfer of an earlier term may take to end: it may be installing its
 /// checkpoint.
-const CANCEL_LIMIT: Duration = Duration::from_secs(1);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a transfer has to wait for a piece before a new offer of its leader cancels it. One that only
 /// waits for the disk continues, or a slow machine would never finish any.
@@ -164,7 +164,7 @@ impl IncomingCheckpoints {
         } else {
             self.cancel_earlier(term)?;
             let slot = Arc::clone(&self.slot).lock_owned();
-            let given = tokio::time::timeout(CANCEL_LIMIT, slot).await;
+            let given = tokio::time::timeout(CANCEL_TIMEOUT, slot).await;
             given.map_err(|_| ReceiveError::Busy)?
         };
         let mut pending = lock(&self.pending);
@@ -231,12 +231,12 @@ impl IncomingCheckpoints {
         let created = path.to_owned();
         let created = blocking(move || File::create(&created)).await;
         let mut file = created.map_err(failed("create"))?;
-        let (mut received, mut limit) = (0, ProgressLimit::begin(PIECE_LIMIT));
+        let (mut received, mut timeout) = (0, ProgressTimeout::begin(PIECE_TIMEOUT));
         let mut next_renewal = bytes.min(PIECE_BYTES as u64);
         loop {
             let piece = tokio::select! {
                 biased;
-                piece = limit.wait(incoming.next_piece()) => piece.map_err(FrameError::Io)??,
+                piece = timeout.wait(incoming.next_piece()) => piece.map_err(FrameError::Io)??,
                 () = self.until_abandoned() => return Err(ReceiveError::Superseded),
             };
             let Some(piece) = piece else { break };
@@ -258,7 +258,7 @@ impl IncomingCheckpoints {
             file = written.await.map_err(failed("write"))?.ok_or(ReceiveError::NoSpace)?;
             // Pieces smaller than a leader sends do not extend the timeout.
             if received >= next_renewal {
-                limit.renew();
+                timeout.renew();
                 let next = bytes.min(received + PIECE_BYTES as u64);
                 next_renewal = if received == bytes { u64::MAX } else { next };
             }
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
     use crate::peers::testing::{Respond, peers_with};
     use crate::peers::{CallError, Conversation, Part, PeerRefusal, Request, Response};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// A machine that receives every checkpoint that it is offered.
     #[derive(Clone, Debug)]
@@ -366,7 +366,7 @@ mod tests {
         let vote = Vote { term, ..Vote::default() };
         let (index, event) = (Index(5), EventNumber(5));
         let request = Request::Checkpoint { vote, applied, index, event, bytes };
-        peers.open_stream(NodeId(2), &request, PIECE_LIMIT).await.unwrap()
+        peers.open_stream(NodeId(2), &request, PIECE_TIMEOUT).await.unwrap()
     }
 
     async fn refusal(conversation: &mut Conversation) -> PeerRefusal {
@@ -378,7 +378,7 @@ mod tests {
 
     #[tokio::test]
     async fn checkpoint_longer_than_offered_is_refused_and_deleted() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut conversation = offer(&receiver, 10).await;
@@ -393,7 +393,7 @@ mod tests {
     /// The reserve stays free even if there was space when the transfer began.
     #[tokio::test]
     async fn checkpoint_leaves_the_disk_reserve_free() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let disk = DiskSpace::with_reserve_of_all(dir.path());
         let store = CheckpointStore::new(dir.path().to_owned(), 10);
@@ -410,18 +410,19 @@ mod tests {
     /// Empty or tiny pieces would otherwise hold the slot for ever.
     #[tokio::test(start_paused = true)]
     async fn checkpoint_without_progress_is_cancelled() {
-        limit::begin();
+        timeout::begin();
         for (bytes, piece) in [(10, &b""[..]), (100 << 20, b"x"), (0, b"")] {
             let dir = TempDir::new().unwrap();
             let receiver = Receiver::new(&dir);
             let mut conversation = offer(&receiver, bytes).await;
             assert!(matches!(conversation.next().await, Ok(Part::Piece(_))));
             let begun = Instant::now();
-            while conversation.send_piece(piece).await.is_ok() && begun.elapsed() < 3 * PIECE_LIMIT
+            while conversation.send_piece(piece).await.is_ok()
+                && begun.elapsed() < 3 * PIECE_TIMEOUT
             {
-                tokio::time::sleep(PIECE_LIMIT / 10).await;
+                tokio::time::sleep(PIECE_TIMEOUT / 10).await;
             }
-            assert!(begun.elapsed() < 2 * PIECE_LIMIT, "{bytes} bytes, by {}", piece.len());
+            assert!(begun.elapsed() < 2 * PIECE_TIMEOUT, "{bytes} bytes, by {}", piece.len());
             receiver.done.notified().await;
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
         }
@@ -430,7 +431,7 @@ mod tests {
     /// The former leader may have stopped sending at any point.
     #[tokio::test(start_paused = true)]
     async fn checkpoint_of_an_earlier_term_is_cancelled() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut before = offer_in(Term(3), &receiver, 10).await;
@@ -448,7 +449,7 @@ mod tests {
     /// The leader notices a broken connection earlier than the receiver.
     #[tokio::test(start_paused = true)]
     async fn stalled_transfer_gives_way_to_the_next_offer() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut stalled = offer(&receiver, 10).await;
@@ -461,7 +462,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_checkpoint_is_received_at_a_time() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let receiver = Receiver::new(&dir);
         let mut first = offer(&receiver, 10).await;

@@ -29,7 +29,7 @@ use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
 
 /// How long to refuse an entry: several elections.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(5);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How far the time of a batch may be ahead of this machine's. This is the largest clock jump that
 /// the log clock follows; clocks with a common source differ by much less.
@@ -59,7 +59,7 @@ struct SuspectEntry {
 impl SuspectEntry {
     /// Returns whether the entry is still to be refused, given the last committed entry.
     fn is_refused(&self, committed: Option<LogId>) -> bool {
-        self.since.elapsed() < REFUSAL_LIMIT
+        self.since.elapsed() < REFUSAL_TIMEOUT
             && committed.map(|id| id.index) < Some(self.entry.index)
     }
 }
@@ -123,10 +123,10 @@ impl LeaderValidation {
     }
 
     /// Waits until an entry is applied here, up to a timeout.
-    pub(super) async fn until_applied(&self, entry: RaftIndex, limit: Duration) {
+    pub(super) async fn until_applied(&self, entry: RaftIndex, timeout: Duration) {
         let applied = self.published.wait_for(|now| now.applied.map(|id| id.index) >= Some(entry));
         // After a timeout, the checks are verified as far as possible.
-        let _in_time = tokio::time::timeout(limit, applied).await;
+        let _in_time = tokio::time::timeout(timeout, applied).await;
     }
 
     fn applied(&self) -> Option<RaftIndex> {
@@ -214,7 +214,7 @@ mod tests {
     use crate::state::published::{self, Publisher};
     use crate::storage::clock_file::ClockReading;
     use crate::util::clock::Clock;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     const SECOND: u64 = 1_000_000_000;
     const YEAR: u64 = 31_536_000;
@@ -272,7 +272,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn leader_that_has_set_its_clock_back_is_accepted() {
-        limit::begin();
+        timeout::begin();
         let (wall, log) = (LogTime(700 * SECOND), LogTime(1000 * SECOND));
         let clock = Clock::new(|| LogTime(1000 * SECOND));
         let clock = LogClock::resumed(clock, Some(ClockReading { wall, log }));
@@ -289,7 +289,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn leader_whose_clock_is_a_year_ahead_is_refused_for_a_while() {
-        limit::begin();
+        timeout::begin();
         let follower = Follower::new();
         assert!(follower.validate(1, 6, &[at(7, 1000), at(8, 1060)]));
         let wrong = [at(9, 1060), at(10, 1000 + YEAR)];
@@ -304,9 +304,9 @@ mod tests {
         assert!(!follower.leader_validation.refuses(vote(2), Some(id(9))));
         assert!(follower.validate(2, 8, &[at(9, 1001)]));
         // The entry's timeout does not restart when another machine leads in between.
-        tokio::time::advance(REFUSAL_LIMIT / 2).await;
+        tokio::time::advance(REFUSAL_TIMEOUT / 2).await;
         assert!(!follower.validate(3, 8, &wrong));
-        tokio::time::advance(REFUSAL_LIMIT / 2).await;
+        tokio::time::advance(REFUSAL_TIMEOUT / 2).await;
         assert!(follower.validate(3, 8, &wrong) && follower.validate(3, 8, &[]));
         // The entries after it are accepted, although it is not applied yet.
         assert!(follower.validate(3, 10, &[at(11, 1001 + YEAR)]));
@@ -315,7 +315,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn committed_entry_is_accepted() {
-        limit::begin();
+        timeout::begin();
         let follower = Follower::new();
         let wrong = at(9, 1000 + YEAR);
         assert!(!follower.validate(1, 8, std::slice::from_ref(&wrong)));
@@ -330,7 +330,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn leader_with_an_earlier_clock_is_accepted() {
-        limit::begin();
+        timeout::begin();
         let follower = Follower::new();
         assert!(follower.validate(1, 6, &[at(7, 1)]));
         // A follower that was away has the current time, even if its state is old.
@@ -341,7 +341,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn leader_whose_check_is_wrong_is_refused() {
-        limit::begin();
+        timeout::begin();
         let follower = Follower::new();
         let second = LogTime(SECOND);
         follower.publisher.apply(id(5), Some(&Batch::new(second, Vec::new())), false);
@@ -366,7 +366,7 @@ mod tests {
     /// The wait ends when the entry is applied, or at the timeout.
     #[tokio::test(start_paused = true)]
     async fn wait_for_an_applied_entry_is_bounded() {
-        limit::begin();
+        timeout::begin();
         let follower = Follower::new();
         let begun = Instant::now();
         follower.leader_validation.until_applied(RaftIndex(5), Duration::from_millis(500)).await;

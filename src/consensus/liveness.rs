@@ -36,7 +36,7 @@ struct Contacts {
     /// The leader that another machine reports.
     leader_hint: Option<LeaderHint>,
     /// For each machine, when the last request that got a response was sent.
-    answered: BTreeMap<NodeId, Instant>,
+    responded: BTreeMap<NodeId, Instant>,
     /// When each machine was last heard from.
     reached: BTreeMap<NodeId, Instant>,
     /// The latest term in which this machine has stepped down, whatever openraft assumes.
@@ -92,9 +92,9 @@ impl Liveness {
     }
 
     /// Notes that a machine has accepted a request, and when the request was sent.
-    pub(crate) fn answered(&self, node: NodeId, asked: Instant) {
+    pub(crate) fn note_response(&self, node: NodeId, asked: Instant) {
         let mut heard = lock(&self.heard);
-        let at = heard.answered.entry(node).or_insert(asked);
+        let at = heard.responded.entry(node).or_insert(asked);
         *at = asked.max(*at);
         heard.reached.insert(node, Instant::now());
     }
@@ -130,8 +130,8 @@ impl Liveness {
     }
 
     /// Returns whether a machine has answered a request that was sent within this time.
-    pub(crate) fn has_answered(&self, node: NodeId, within: Duration) -> bool {
-        lock(&self.heard).answered.get(&node).is_some_and(|at| at.elapsed() < within)
+    pub(crate) fn has_responded(&self, node: NodeId, within: Duration) -> bool {
+        lock(&self.heard).responded.get(&node).is_some_and(|at| at.elapsed() < within)
     }
 
     /// Returns whether a majority, including this machine, has answered requests that were sent
@@ -144,9 +144,9 @@ impl Liveness {
         without: Option<NodeId>,
     ) -> bool {
         let heard = lock(&self.heard);
-        let has_answered = |node| heard.answered.get(&node);
+        let has_responded = |node| heard.responded.get(&node);
         let is_near = |node: u64| {
-            node == me.0 || has_answered(NodeId(node)).is_some_and(|at| at.elapsed() < within)
+            node == me.0 || has_responded(NodeId(node)).is_some_and(|at| at.elapsed() < within)
         };
         quorum::has_majority(membership.get_joint_config(), without.map(|node| node.0), is_near)
     }
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn machine_counts_itself_only_if_it_has_a_vote() {
         let liveness = Liveness::default();
-        liveness.answered(NodeId(2), Instant::now());
+        liveness.note_response(NodeId(2), Instant::now());
         let near =
             |voters: &[&[u64]]| liveness.has_majority(NodeId(1), &members(voters), MINUTE, None);
         assert!(near(&[&[1, 2, 3]]) && !near(&[&[2, 3, 4]]));
@@ -209,12 +209,12 @@ mod tests {
     }
 
     #[test]
-    fn old_answers_do_not_count() {
+    fn old_responses_do_not_count() {
         let (liveness, membership) = (Liveness::default(), members(&[&[1, 2, 3]]));
         let within = Duration::ZERO;
-        liveness.answered(NodeId(2), Instant::now());
+        liveness.note_response(NodeId(2), Instant::now());
         assert!(!liveness.has_majority(NodeId(1), &membership, within, None));
-        assert!(!liveness.has_answered(NodeId(2), within));
+        assert!(!liveness.has_responded(NodeId(2), within));
         assert!(liveness.has_majority(NodeId(1), &membership, MINUTE, None));
         let vote = |term, node| Vote { term: Term(term), node: NodeId(node), committed: true };
         liveness.heard_leader(vote(2, 3));

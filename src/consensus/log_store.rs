@@ -108,7 +108,7 @@ impl<L: LogStorage> LogStore<L> {
     /// Converts a read error for openraft, which ends with it.
     fn read_failed(&self, start: u64, error: LogError) -> StorageError<u64> {
         let error = match error {
-            later @ LogError::LaterWord { .. } => self.permanent_failure.noted(later),
+            too_new @ LogError::LaterWord { .. } => self.permanent_failure.noted(too_new),
             other => other,
         };
         StorageIOError::read_log_at_index(start, &error).into()
@@ -309,12 +309,12 @@ mod tests {
     use super::*;
     use crate::storage::data_dir::DataDir;
     use crate::storage::identity::Identity;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// Otherwise an earlier version could open a log that it cannot read.
     #[tokio::test]
     async fn log_format_is_noted_before_an_entry_is_written() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let data_dir = DataDir::open(dir.path()).unwrap();
         data_dir.update_identity(&Identity::founder("node1")).unwrap();

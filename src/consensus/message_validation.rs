@@ -117,11 +117,11 @@ pub(super) fn check_stored_vote(log: &LogState) -> Result<(), ImplausibleStoredT
 }
 
 /// Checks the vote in a response to a request that was sent with the vote `asked`.
-pub(super) fn check_response_vote(asked: Vote, answered: Vote) -> Result<(), Implausible> {
-    check_term(asked.term, TERMS_AHEAD, answered.term)?;
+pub(super) fn check_response_vote(asked: Vote, response_vote: Vote) -> Result<(), Implausible> {
+    check_term(asked.term, TERMS_AHEAD, response_vote.term)?;
     // No machine can know of a vote for this one in a term in which it was no candidate.
-    if answered.node == asked.node && answered.term > asked.term {
-        return Err(Implausible::NotMine(answered.term));
+    if response_vote.node == asked.node && response_vote.term > asked.term {
+        return Err(Implausible::NotMine(response_vote.term));
     }
     Ok(())
 }
@@ -145,9 +145,9 @@ pub(super) fn check_append_response(
     asked: Vote,
     previous: Option<LogId>,
     entries: &[Arc<Entry>],
-    answer: Appended,
+    response: Appended,
 ) -> Result<(), Implausible> {
-    match answer {
+    match response {
         Appended::All => Ok(()),
         Appended::UpTo(upto) => {
             let was_sent = upto == previous || entries.iter().any(|entry| Some(entry.id) == upto);

@@ -115,8 +115,8 @@ pub(super) fn failed(error: &CallError) -> RPCError<u64, BasicNode, RaftError<u6
     }
 }
 
-pub(super) fn unexpected(answer: &Response) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer: {answer:?}"))
+pub(super) fn unexpected(response: &Response) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer: {response:?}"))
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use crate::util::task;
 
 /// How long an append waits for committed entries to be applied first. The leader expects a
 /// response or a progress signal within that time.
-const APPLY_LIMIT: Duration = Duration::from_millis(500);
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Consensus {
     /// Appends a leader's entries, and responds once they are durable.
@@ -76,7 +76,7 @@ impl Consensus {
         let count = append.entries.partition_point(|entry| Some(entry.id.index) <= committed);
         let first = Append { entries: &append.entries[..count], ..*append };
         if let AppendEntriesResponse::Success = self.append_validated(&first, permit).await? {
-            self.leader_validation.until_applied(entry, APPLY_LIMIT).await;
+            self.leader_validation.until_applied(entry, APPLY_TIMEOUT).await;
         }
         Ok(())
     }
@@ -289,7 +289,7 @@ impl Drop for AppendGuard {
             task::spawn(async move {
                 // openraft processes its requests in order, so this response comes after the
                 // append.
-                let _answered = raft.with_raft_state(|_| ()).await;
+                let _responded = raft.with_raft_state(|_| ()).await;
                 drop(held);
             });
         }

@@ -13,7 +13,7 @@ use super::message_validation::{Implausible, check_response_vote};
 use super::types::SnapshotData;
 use super::types::{from_vote, to_vote};
 use crate::peers::{
-    CallError, Conversation, Part, ProgressLimit, Request, Response, transfer_time,
+    CallError, Conversation, Part, ProgressTimeout, Request, Response, transfer_time,
 };
 use crate::util::blocking::blocking;
 
@@ -22,13 +22,13 @@ pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// How long the other machine may be silent when a response is due. If the connection is broken, it
 /// gets no entries until then. If it is only slow, it still installs what it has received.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for one piece, and the longest silence of the other machine.
-pub(super) const PIECE_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for verifying and installing a small checkpoint.
-const INSTALL_LIMIT: Duration = Duration::from_mins(2);
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Why a checkpoint was not sent.
 #[derive(Debug, thiserror::Error)]
@@ -59,9 +59,9 @@ impl Connection {
             bytes,
         };
         let peers = &self.network.peers;
-        let mut conversation = peers.open_stream(self.target, &request, PIECE_LIMIT).await?;
-        if let Part::Response(answer) = next_within(ANSWER_LIMIT, &mut conversation).await? {
-            return installed(vote, &conversation, &answer);
+        let mut conversation = peers.open_stream(self.target, &request, PIECE_TIMEOUT).await?;
+        if let Part::Response(response) = next_within(RESPONSE_TIMEOUT, &mut conversation).await? {
+            return installed(vote, &conversation, &response);
         }
         loop {
             let read = blocking(move || read_piece(file)).await;
@@ -74,36 +74,39 @@ impl Connection {
         }
         conversation.end().await?;
         // A larger checkpoint gets more time, as much as its transfer may take.
-        let travelled = transfer_time(usize::try_from(bytes).unwrap_or_default());
-        let installing = ProgressLimit::begin(INSTALL_LIMIT + travelled);
+        let transfer = transfer_time(usize::try_from(bytes).unwrap_or_default());
+        let installing = ProgressTimeout::begin(INSTALL_TIMEOUT + transfer);
         loop {
-            let next = next_within(ANSWER_LIMIT + travelled, &mut conversation);
+            let next = next_within(RESPONSE_TIMEOUT + transfer, &mut conversation);
             let next = installing.wait(next).await;
             match next.map_err(|_| conversation.timed_out())?? {
                 // A progress signal: the other machine is still verifying or installing it.
                 Part::Piece(_) => {}
-                Part::Response(answer) => return installed(vote, &conversation, &answer),
+                Part::Response(response) => return installed(vote, &conversation, &response),
             }
         }
     }
 }
 
-async fn next_within(limit: Duration, conversation: &mut Conversation) -> Result<Part, CallError> {
-    let next = tokio::time::timeout(limit, conversation.next()).await;
+async fn next_within(
+    timeout: Duration,
+    conversation: &mut Conversation,
+) -> Result<Part, CallError> {
+    let next = tokio::time::timeout(timeout, conversation.next()).await;
     next.map_err(|_| conversation.timed_out())?
 }
 
 fn installed(
     asked: Vote<u64>,
     conversation: &Conversation,
-    answer: &Response,
+    response: &Response,
 ) -> Result<Vote<u64>, SendError> {
-    match answer {
+    match response {
         Response::Installed { vote } => {
             check_response_vote(to_vote(asked), *vote)?;
             Ok(from_vote(*vote))
         }
-        answer => Err(conversation.unexpected(answer).into()),
+        response => Err(conversation.unexpected(response).into()),
     }
 }
 
@@ -136,7 +139,7 @@ mod tests {
     use crate::peers::testing::{Respond, peers_with};
     use crate::peers::{Incoming, PeerRefusal};
     use crate::storage::checkpoint::CheckpointFile;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// A machine that never finishes receiving a checkpoint.
     #[derive(Clone, Copy, Debug)]
@@ -178,16 +181,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lost_answer_is_noticed_soon() {
-        limit::begin();
+    async fn lost_response_is_noticed_soon() {
+        timeout::begin();
         for receiver in [Receiver::Silent, Receiver::SilentAfterAccepting] {
-            assert_eq!(seconds_until_failure(receiver).await, ANSWER_LIMIT.as_secs());
+            assert_eq!(seconds_until_failure(receiver).await, RESPONSE_TIMEOUT.as_secs());
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn endless_installation_times_out() {
-        limit::begin();
-        assert_eq!(seconds_until_failure(Receiver::Busy).await, INSTALL_LIMIT.as_secs());
+        timeout::begin();
+        assert_eq!(seconds_until_failure(Receiver::Busy).await, INSTALL_TIMEOUT.as_secs());
     }
 }

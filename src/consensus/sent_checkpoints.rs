@@ -38,14 +38,14 @@ pub(super) struct SentCheckpoints {
 pub(super) struct OwnCheckpoints {
     /// The last entry in each, oldest first.
     last_entries: VecDeque<RaftIndex>,
-    most: usize,
+    max: usize,
 }
 
 impl OwnCheckpoints {
     /// Returns the empty list of a machine that writes a checkpoint after this many bytes of log.
     pub(super) fn every(bytes: usize) -> Self {
-        let (least, most) = KEPT_CHECKPOINTS;
-        Self { last_entries: VecDeque::new(), most: (KEPT_BYTES / bytes.max(1)).clamp(least, most) }
+        let (min, max) = KEPT_CHECKPOINTS;
+        Self { last_entries: VecDeque::new(), max: (KEPT_BYTES / bytes.max(1)).clamp(min, max) }
     }
 }
 
@@ -63,10 +63,10 @@ impl SentCheckpoints {
         newest: RaftIndex,
         has: impl Fn(NodeId) -> Option<RaftIndex>,
     ) -> Option<RaftIndex> {
-        let OwnCheckpoints { last_entries, most } = own;
+        let OwnCheckpoints { last_entries, max } = own;
         let previous = last_entries.back().copied();
         last_entries.push_back(newest);
-        let oldest = (last_entries.len() > *most).then(|| last_entries.pop_front()).flatten();
+        let oldest = (last_entries.len() > *max).then(|| last_entries.pop_front()).flatten();
         let previous = previous?;
         let mut last = lock(&self.last);
         last.retain(|node, upto| {
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn follower_that_does_not_catch_up_keeps_a_gigabyte_of_the_log() {
-        for (bytes, most) in [(64 << 20, 16), (1 << 20, 1024)] {
+        for (bytes, max) in [(64 << 20, 16), (1 << 20, 1024)] {
             let (sent, mut own) = (SentCheckpoints::default(), OwnCheckpoints::every(bytes));
             sent.note(FOLLOWER, RaftIndex(0));
             let mut written = |at| {
@@ -113,8 +113,8 @@ mod tests {
                     .unwrap_or_default()
                     .0
             };
-            assert!((1..=most).all(|at| written(at) == 0));
-            assert_eq!([written(most + 1), written(most + 2)], [most, most + 1]);
+            assert!((1..=max).all(|at| written(at) == 0));
+            assert_eq!([written(max + 1), written(max + 2)], [max, max + 1]);
         }
     }
 }

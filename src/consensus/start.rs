@@ -24,7 +24,7 @@ use super::liveness::Liveness;
 use super::log_store::{LogStart, LogStore};
 use super::message_validation::{MessageValidator, check_stored_vote};
 use super::network::Network;
-use super::send_checkpoint::PIECE_LIMIT;
+use super::send_checkpoint::PIECE_TIMEOUT;
 use super::sent_checkpoints::OwnCheckpoints;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
@@ -39,7 +39,7 @@ use crate::util::task;
 
 /// How long to wait for a checkpoint that covers unreadable entries. After that, replication asks
 /// for them again.
-const COVER_LIMIT: Duration = Duration::from_mins(1);
+const COVER_TIMEOUT: Duration = Duration::from_mins(1);
 
 type EngineMetrics = RaftMetrics<u64, BasicNode>;
 
@@ -102,8 +102,8 @@ impl Consensus {
         let note_checkpoints = Box::new(move || stored.note_checkpoints(|_| true));
         let compared = log.clone();
         // Entries that cannot be read are not compared. Their readers report the error.
-        let validator = MessageValidator::new(move |range, most| {
-            compared.entries(range, most).unwrap_or_default()
+        let validator = MessageValidator::new(move |range, max| {
+            compared.entries(range, max).unwrap_or_default()
         });
         let parts = ConsensusParts {
             server_metrics: raft.server_metrics(),
@@ -129,7 +129,7 @@ impl Consensus {
             begun: Instant::now(),
         };
         let consensus = Self { parts: Arc::new(parts) };
-        if identity.founds {
+        if identity.creates_cluster {
             consensus.found(address.to_owned()).await?;
         }
         consensus.learn_addresses().await?;
@@ -142,8 +142,8 @@ impl Consensus {
     /// Passes the addresses of the members in the log to the connections.
     async fn learn_addresses(&self) -> Result<(), ConsensusError> {
         // After this response openraft's metrics hold the membership.
-        let answered = self.raft.is_initialized().await;
-        answered.map_err(|error| failed("start", error, &self.permanent_failure))?;
+        let responded = self.raft.is_initialized().await;
+        responded.map_err(|error| failed("start", error, &self.permanent_failure))?;
         for (node, address) in &self.membership().nodes {
             self.peers.learn(*node, address);
         }
@@ -158,7 +158,7 @@ impl Consensus {
         unreadable: Unreadable,
         hints: Hints,
     ) {
-        task::spawn(self.clone().purge_behind_checkpoints(own, written));
+        task::spawn(self.clone().purge_checkpointed(own, written));
         task::spawn(self.clone().replace_unreadable(unreadable));
         task::spawn(election::run(self.clone(), hints));
         task::spawn(heartbeat::run(self.clone()));
@@ -194,7 +194,7 @@ impl Consensus {
     ///
     /// Nothing is purged while history is missing here. A follower may be the last machine that has
     /// it, and a checkpoint would replace that follower's log.
-    async fn purge_behind_checkpoints(
+    async fn purge_checkpointed(
         self,
         mut own: OwnCheckpoints,
         mut written: mpsc::UnboundedReceiver<CheckpointFile>,
@@ -205,7 +205,7 @@ impl Consensus {
             let known = self.raft.metrics().borrow().replication.clone().unwrap_or_default();
             let has = |node: NodeId| {
                 let last = RaftIndex(known.get(&node.0)?.map_or(0, |id| id.index));
-                self.liveness.has_reached(node, PIECE_LIMIT).then_some(last)
+                self.liveness.has_reached(node, PIECE_TIMEOUT).then_some(last)
             };
             let purgeable = self.sent_checkpoints.purgeable(&mut own, file.raft_index, has);
             if let Some(upto) = purgeable.filter(|_| (self.log_state)().missing.is_none()) {
@@ -228,7 +228,7 @@ impl Consensus {
                 // Sealed entries are applied, so the next checkpoint covers them.
                 let _triggered = self.raft.trigger().snapshot().await;
                 let covered = until(&self.raft, is_covered);
-                let _in_time = tokio::time::timeout(COVER_LIMIT, covered).await;
+                let _in_time = tokio::time::timeout(COVER_TIMEOUT, covered).await;
             }
             let _purged = self.raft.trigger().purge_log(upto).await;
         }

@@ -37,7 +37,7 @@ enum ApplyError {
     Format { found: LogFormat, reads: LogFormat },
     /// The entry puts a log format in force that this program does not read.
     #[error(transparent)]
-    Later(#[from] NewerLogFormat),
+    TooNew(#[from] NewerLogFormat),
 }
 
 /// Applies committed entries.
@@ -129,7 +129,7 @@ impl StateMachine {
         let takes_long = {
             let now = self.publisher.now();
             if let Some(check) = &batch.check {
-                now.state.compare(check).inspect_err(|_| self.publisher.distrust())?;
+                now.state.compare(check).inspect_err(|_| self.publisher.mark_diverged())?;
             }
             now.state.changes_of(batch, LONG) > LONG
         };
@@ -202,9 +202,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             read.map_err(|error| StorageIOError::read_snapshot(Some(meta.signature()), &error))?
         };
         let Checkpoint { applied, membership, state } = checkpoint;
-        NewerLogFormat::check(state.format(), self.reads).map_err(|later| {
-            let later = self.permanent_failure.noted(ApplyError::from(later));
-            StorageIOError::read_snapshot(Some(meta.signature()), &later)
+        NewerLogFormat::check(state.format(), self.reads).map_err(|too_new| {
+            let too_new = self.permanent_failure.noted(ApplyError::from(too_new));
+            StorageIOError::read_snapshot(Some(meta.signature()), &too_new)
         })?;
         self.membership = membership;
         self.uncovered_bytes = 0;

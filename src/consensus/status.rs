@@ -89,7 +89,7 @@ impl Consensus {
 
     /// Returns whether a machine has answered this leader recently.
     pub fn hears(&self, node: NodeId) -> bool {
-        self.liveness.has_answered(node, self.timing.election.1)
+        self.liveness.has_responded(node, self.timing.election.1)
     }
 
     /// Returns the current leader, as far as this machine knows.

@@ -37,14 +37,14 @@ impl Jitter {
     }
 
     /// Returns a random duration in a range.
-    pub(crate) fn between(&mut self, (least, most): (Duration, Duration)) -> Duration {
+    pub(crate) fn between(&mut self, (min, max): (Duration, Duration)) -> Duration {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^= mixed >> 31;
-        let range = most.saturating_sub(least).as_micros().max(1);
+        let range = max.saturating_sub(min).as_micros().max(1);
         let micros = u64::try_from(u128::from(mixed) % range).unwrap_or(0);
-        least + Duration::from_micros(micros)
+        min + Duration::from_micros(micros)
     }
 }

@@ -121,14 +121,14 @@ impl Unsynced {
     }
 
     /// Waits until the followers may learn that an entry is committed. Returns `None` after
-    /// `limit`: a slow disk must not delay the append that carries it.
+    /// `timeout`: a slow disk must not delay the append that carries it.
     pub(super) async fn to_declare(
         &self,
         committed: Option<LogId>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Synced<Option<LogId>> {
         let Some(entry) = committed else { return Synced(None) };
-        let synced = tokio::time::timeout(limit, self.wait_for(entry.index)).await;
+        let synced = tokio::time::timeout(timeout, self.wait_for(entry.index)).await;
         Synced(synced.ok().map(|()| entry))
     }
 
@@ -241,7 +241,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     #[test]
     fn wait_ends_when_the_entries_are_on_disk() {
@@ -264,7 +264,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waits_to_apply_are_counted() {
-        limit::begin();
+        timeout::begin();
         let (unsynced, period) = (Unsynced::default(), Duration::from_secs(10));
         let wait = async |millis| {
             unsynced.begin(RaftIndex(1));
@@ -288,7 +288,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn old_waits_are_removed_without_a_reader() {
-        limit::begin();
+        timeout::begin();
         let unsynced = Unsynced::default();
         for _ in 0..1000 {
             let writing = unsynced.writing();
@@ -300,7 +300,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_of_openraft_are_counted() {
-        limit::begin();
+        timeout::begin();
         let (unsynced, period) = (Unsynced::default(), Duration::from_secs(10));
         let (vote, append) = (unsynced.writing(), unsynced.writing());
         tokio::time::sleep(Duration::from_secs(2)).await;

@@ -36,7 +36,7 @@ const MEMBER_EXPIRES_AFTER: Duration = Duration::from_secs(1);
 const FORMER_MEMBER_EXPIRES_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a member may take to respond.
-const LIMIT: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The delay before the members are asked about the same machine again.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -114,21 +114,21 @@ impl Members {
     async fn ask_members_about(self, node: NodeId) {
         let request = Request::Knows { node };
         let others = self.others().into_iter().filter(|other| *other != node);
-        let asking = others.map(|other| self.peers.ask(other, &request, &[], LIMIT));
-        let answers = join_all(asking).await;
+        let asking = others.map(|other| self.peers.ask(other, &request, &[], TIMEOUT));
+        let responses = join_all(asking).await;
         lock(&self.inner.known_peers).checks -= 1;
         // A machine without others has no other leader.
-        let has_others = !answers.is_empty();
-        let (mut is_known, mut one_is_led) = (false, false);
-        for answer in answers {
-            if let Ok(Response::Knows { is_member, is_led, .. }) = answer {
+        let has_others = !responses.is_empty();
+        let (mut is_known, mut any_has_leader) = (false, false);
+        for response in responses {
+            if let Ok(Response::Knows { is_member, is_led, .. }) = response {
                 is_known |= is_member;
-                one_is_led |= is_led;
+                any_has_leader |= is_led;
             }
         }
         if is_known {
             tracing::info!("accepting messages from machine {node}: another member knows it");
-        } else if has_others && !one_is_led && self.consensus.leader().is_none() {
+        } else if has_others && !any_has_leader && self.consensus.leader().is_none() {
             tracing::info!(
                 "accepting messages from unknown machine {node}: no member knows a leader, and this one may be the leader"
             );
@@ -140,7 +140,7 @@ impl Members {
 
     /// Reports whether this machine knows another one as a member. If it leads, it also returns the
     /// address in the log to that machine itself.
-    pub(crate) async fn answer_knows(&self, from: NodeId, node: NodeId) -> Response {
+    pub(crate) async fn handle_knows(&self, from: NodeId, node: NodeId) -> Response {
         let is_led = self.consensus.leader().is_some();
         let may_know = from == node && self.confirm_leadership().await;
         let address = if may_know { self.logged_address(node) } else { None };

@@ -39,13 +39,13 @@ impl Members {
         self.inner.changing.lock().await
     }
 
-    /// Waits for other changes of the members to end, and reads the current members. `limit`
+    /// Waits for other changes of the members to end, and reads the current members. `timeout`
     /// applies to the whole change.
     pub(super) async fn begin_change(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<MembershipChange<'_>, Unavailable> {
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + timeout;
         let alone = tokio::time::timeout_at(deadline, self.lock_changes()).await;
         let alone = alone.map_err(|_| Unavailable::NoLeader)?;
         let term = self.consensus.leads_in().ok_or(Unavailable::NoLeader)?;

@@ -26,7 +26,7 @@ use etcd_log::NodeId;
 use futures_util::future::join_all;
 
 use super::register::Registration;
-use super::{LEADER_ANSWER_LIMIT, Members};
+use super::{LEADER_RESPONSE_TIMEOUT, Members};
 use crate::consensus::Role;
 use crate::peers::{Request, Response};
 use crate::util::lock::lock;
@@ -56,12 +56,12 @@ impl Members {
         loop {
             // Before the registration is complete, its next step wakes no timer.
             let is_registered = *lock(&self.inner.registration) == Registration::Done;
-            let goes_on = if is_registered {
+            let continues = if is_registered {
                 shutdown.allows(timer.next(INTERVAL)).await
             } else {
                 shutdown.sleep(INTERVAL).await
             };
-            if !goes_on {
+            if !continues {
                 return;
             }
             let registration = *lock(&self.inner.registration);
@@ -92,8 +92,9 @@ impl Members {
     async fn ask_for_other_address(&self) -> Option<Arc<str>> {
         let request = Request::Knows { node: self.consensus.me() };
         let asking = self.others().into_iter();
-        let asking = asking.map(|node| self.peers.ask(node, &request, &[], LEADER_ANSWER_LIMIT));
-        join_all(asking).await.into_iter().find_map(|answer| match answer {
+        let asking =
+            asking.map(|node| self.peers.ask(node, &request, &[], LEADER_RESPONSE_TIMEOUT));
+        join_all(asking).await.into_iter().find_map(|response| match response {
             Ok(Response::Knows { address, .. }) => self.other_address(address),
             Ok(_) | Err(_) => None,
         })

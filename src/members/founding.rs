@@ -22,7 +22,7 @@ use std::time::Duration;
 use etcd_log::NodeId;
 use futures_util::future::join_all;
 
-use super::{ANSWER_LIMIT, GROUP_INTERVAL, Members};
+use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
 use crate::peers::{Request, Response};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::util::error_chain::ErrorChain;
@@ -33,7 +33,7 @@ use crate::util::task;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum pause before the listed machines are asked again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The machines that a founder waits for.
 #[derive(Debug)]
@@ -52,9 +52,9 @@ impl Members {
     }
 
     /// Waits until the cluster has this majority.
-    pub(crate) async fn until_founded(&self) {
+    pub(crate) async fn until_bootstrapped(&self) {
         // The sender lives as long as `self`.
-        let _founded = self.inner.founding.subscribe().wait_for(Option::is_none).await.is_ok();
+        let _bootstrapped = self.inner.founding.subscribe().wait_for(Option::is_none).await.is_ok();
     }
 
     /// Refuses writes until enough of the listed machines have a vote.
@@ -94,7 +94,7 @@ impl Members {
             }
             // Silent machines are asked less and less often, until another one joins.
             let is_unchanged = lacks_majority && self.group_size() == size;
-            pause = if is_unchanged { (2 * pause).min(LONGEST_PAUSE) } else { GROUP_INTERVAL };
+            pause = if is_unchanged { (2 * pause).min(MAX_PAUSE) } else { GROUP_INTERVAL };
         }
         // First, so that a restart does not refuse writes again.
         if let Err(error) = file.remove() {
@@ -113,9 +113,10 @@ impl Members {
 
     /// Returns the members at these addresses, and this one.
     async fn find_listed(&self, list: &[String]) -> BTreeSet<NodeId> {
-        let asking = list.iter().map(|at| self.peers.ask_at(at, &Request::Process, ANSWER_LIMIT));
-        let answers = join_all(asking).await.into_iter();
-        let found = answers.filter_map(|answer| match answer {
+        let asking =
+            list.iter().map(|at| self.peers.ask_at(at, &Request::Process, RESPONSE_TIMEOUT));
+        let responses = join_all(asking).await.into_iter();
+        let found = responses.filter_map(|response| match response {
             Ok((node, Response::Process { .. })) => Some(node),
             Ok(_) | Err(_) => None,
         });

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use etcd_log::{LogFormat, Machine, NodeId};
 
-use super::{CHANGE_LIMIT, Members};
+use super::{CHANGE_TIMEOUT, Members};
 use crate::peers::{PeerRefusal, Response};
 use crate::replica::{Unavailable, WriteError};
 
@@ -80,7 +80,7 @@ impl From<JoinError> for PeerRefusal {
 
 impl Members {
     /// Adds a machine to the cluster, or names the leader, which can.
-    pub(crate) async fn answer_join(
+    pub(crate) async fn handle_join(
         &self,
         machine: Machine,
         reads: LogFormat,
@@ -110,7 +110,7 @@ impl Members {
     /// Writes a machine into the log, unless it is there already. A machine that cannot read the
     /// log format in force is refused: it would stop at the next command.
     async fn join(&self, machine: Machine, reads: LogFormat) -> Result<(), JoinError> {
-        let change = self.begin_change(CHANGE_LIMIT).await?;
+        let change = self.begin_change(CHANGE_TIMEOUT).await?;
         if reads < change.format {
             let (name, format) = (machine.name, change.format);
             return Err(JoinError::Format { name, reads, format });

@@ -58,16 +58,16 @@ pub(crate) use join::taken_name;
 pub use removal::LeaveError;
 
 /// How long another machine may take to respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a leader may take to confirm that it leads.
-const CONFIRMATION_LIMIT: Duration = Duration::from_millis(500);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a machine may take to respond if a leader first has to confirm that it leads.
-const LEADER_ANSWER_LIMIT: Duration = CONFIRMATION_LIMIT.saturating_mul(2);
+const LEADER_RESPONSE_TIMEOUT: Duration = CONFIRMATION_TIMEOUT.saturating_mul(2);
 
 /// How long a change of the members that another machine requests may take.
-const CHANGE_LIMIT: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which the leader compares the Raft group with the log.
 const GROUP_INTERVAL: Duration = Duration::from_millis(50);
@@ -122,7 +122,7 @@ pub struct MemberStatus {
     /// Whether it has a vote.
     pub votes: bool,
     /// Its status; `None` if it does not respond.
-    pub standing: Option<Status>,
+    pub status: Option<Status>,
 }
 
 impl Members {
@@ -148,11 +148,11 @@ impl Members {
     pub(crate) async fn list(&self) -> Vec<MemberStatus> {
         let machines = self.published.machines();
         let asking = machines.iter().map(|machine| async {
-            let standing = self.ask_status(machine.node).await;
+            let status = self.ask_status(machine.node).await;
             MemberStatus {
                 machine: machine.clone(),
                 votes: self.consensus.is_voter(machine.node),
-                standing,
+                status,
             }
         });
         join_all(asking).await
@@ -162,7 +162,7 @@ impl Members {
         if node == self.consensus.me() {
             return Some(self.own_status());
         }
-        match self.peers.ask(node, &Request::Status, &[], ANSWER_LIMIT).await {
+        match self.peers.ask(node, &Request::Status, &[], RESPONSE_TIMEOUT).await {
             Ok(Response::Status(status)) => Some(status),
             Ok(_) | Err(_) => None,
         }
@@ -227,7 +227,7 @@ impl Members {
     /// A new leader may not know all members yet, and a former one may have been deposed.
     async fn confirm_leadership(&self) -> bool {
         self.consensus.leads()
-            && self.barrier.pass(CONFIRMATION_LIMIT).await.is_ok()
+            && self.barrier.pass(CONFIRMATION_TIMEOUT).await.is_ok()
             && self.consensus.leads()
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use etcd_log::{Membership, NodeId, RaftIndex};
 use etcd_projections::Machines;
 
-use super::{ANSWER_LIMIT, GROUP_INTERVAL, Members};
+use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
 use crate::consensus::ConsensusError;
 use crate::util::error_chain::ErrorChain;
 
@@ -26,7 +26,7 @@ use crate::util::error_chain::ErrorChain;
 const NEAR: u64 = 100;
 
 /// How long a step may take.
-const STEP_LIMIT: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A step that brings the group closer to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,19 +52,19 @@ impl Members {
 
     async fn take_step(&self) {
         // The applied state may predate changes by other leaders.
-        if self.barrier.pass(ANSWER_LIMIT).await.is_err() {
+        if self.barrier.pass(RESPONSE_TIMEOUT).await.is_err() {
             return;
         }
         let Some(step) = self.next_step() else { return };
         // The barrier has shown a majority of the voters. The new one may be needed for the next.
         if let MembershipStep::Promote(node) = step
-            && !self.consensus.probe(node, ANSWER_LIMIT).await
+            && !self.consensus.probe(node, RESPONSE_TIMEOUT).await
         {
             return;
         }
         tracing::debug!("changing the membership: {step:?}");
         // openraft may never respond to a leader that was deposed meanwhile.
-        match (tokio::time::timeout(STEP_LIMIT, self.carry_out(&step)).await, step) {
+        match (tokio::time::timeout(STEP_TIMEOUT, self.carry_out(&step)).await, step) {
             (Ok(Ok(())), MembershipStep::Remove(node)) => self.notify_removed(node),
             (Ok(Err(error)), _) => {
                 tracing::debug!("cannot change the membership yet: {}", ErrorChain(&error));
@@ -109,8 +109,8 @@ fn next_step(
     if membership.voters.len() > 1 {
         return Some(MembershipStep::LeaveJointConfig);
     }
-    let is_wanted = |node| machines.iter().any(|machine| machine.node == node);
-    if let Some(node) = membership.nodes.keys().find(|node| !is_wanted(**node)) {
+    let is_selected = |node| machines.iter().any(|machine| machine.node == node);
+    if let Some(node) = membership.nodes.keys().find(|node| !is_selected(**node)) {
         return Some(MembershipStep::Remove(*node));
     }
     machines.iter().find_map(|machine| {

@@ -20,7 +20,7 @@ use crate::util::lock::lock;
 use crate::util::task;
 
 /// How long each step of an attempt to register may take.
-const LIMIT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The interval of the log lines while a machine waits for others.
 const LOG_INTERVAL: Duration = Duration::from_secs(3);
@@ -69,11 +69,11 @@ impl Members {
     }
 
     async fn try_to_register(&self) -> Result<(), JoinError> {
-        self.barrier.pass(LIMIT).await?;
+        self.barrier.pass(TIMEOUT).await?;
         if self.published.index() == Index(0) {
             let (cluster, format) = (self.identity.cluster, self.identity.reads);
             let sync = Command::Sync { cluster, format };
-            self.proposer.propose(sync, (Instant::now(), LIMIT), &Proposed::default()).await?;
+            self.proposer.propose(sync, (Instant::now(), TIMEOUT), &Proposed::default()).await?;
         }
         let (machine, machines) = (&self.identity.machine, self.published.machines());
         match machines.iter().find(|known| known.node == machine.node) {
@@ -94,7 +94,7 @@ impl Members {
         }
         self.write_own_address().await?;
         // Wait until this machine has applied its registration, too.
-        Ok(self.barrier.pass(LIMIT).await?)
+        Ok(self.barrier.pass(TIMEOUT).await?)
     }
 
     /// Changes the progress from one state to another. Returns whether it was in the first one:
@@ -116,7 +116,7 @@ impl Members {
             Some(leader) if leader != self.consensus.me() => {
                 self.ask_to_write_address(leader, machine).await
             }
-            Some(_) | None => self.write_address(machine, LIMIT).await,
+            Some(_) | None => self.write_address(machine, TIMEOUT).await,
         };
         match written {
             Err(JoinError::Removed(_)) => {
@@ -134,7 +134,7 @@ impl Members {
     ) -> Result<(), JoinError> {
         let name = Arc::clone(&machine.name);
         let request = Request::Move { machine };
-        let refusal = match self.peers.ask(leader, &request, &[], LIMIT).await {
+        let refusal = match self.peers.ask(leader, &request, &[], TIMEOUT).await {
             Ok(_) => return Ok(()),
             Err(CallError::Refused { refusal, .. }) => Some(refusal),
             Err(_) => None,

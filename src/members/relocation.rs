@@ -27,7 +27,7 @@ use std::time::Duration;
 use etcd_log::{Machine, NodeId};
 use tokio::time::Instant;
 
-use super::{ANSWER_LIMIT, CHANGE_LIMIT, JoinError, Members};
+use super::{CHANGE_TIMEOUT, JoinError, Members, RESPONSE_TIMEOUT};
 use crate::peers::{PeerRefusal, Request, Response};
 use crate::util::lock::lock;
 use crate::util::task;
@@ -102,14 +102,14 @@ impl Members {
     /// Asks the process at an address for its number. Returns `None` if it is not the given
     /// machine.
     pub(super) async fn process_at(&self, node: NodeId, address: &str) -> Option<u64> {
-        match self.peers.ask_at(address, &Request::Process, ANSWER_LIMIT).await {
+        match self.peers.ask_at(address, &Request::Process, RESPONSE_TIMEOUT).await {
             Ok((found, Response::Process { number })) if found == node => Some(number),
             Ok(_) | Err(_) => None,
         }
     }
 
     /// Writes the new address of another machine into the log, as it requests itself.
-    pub(crate) async fn answer_move(
+    pub(crate) async fn handle_move(
         &self,
         from: NodeId,
         machine: Machine,
@@ -123,7 +123,7 @@ impl Members {
         if self.is_member(from) {
             self.check_address(from, machine.peer_address()).await?;
         }
-        self.write_address(machine, CHANGE_LIMIT).await?;
+        self.write_address(machine, CHANGE_TIMEOUT).await?;
         Ok(Response::Done)
     }
 
@@ -132,9 +132,9 @@ impl Members {
     pub(super) async fn write_address(
         &self,
         machine: Machine,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), JoinError> {
-        let change = self.begin_change(limit).await?;
+        let change = self.begin_change(timeout).await?;
         match change.machines.iter().find(|known| known.node == machine.node) {
             Some(known) if *known == machine => Ok(()),
             Some(known) if known.name != machine.name => Err(JoinError::Rejected(machine.name)),

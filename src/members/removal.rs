@@ -20,7 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 
 use super::change::MembershipChange;
-use super::{ANSWER_LIMIT, CHANGE_LIMIT, GROUP_INTERVAL, LEADER_ANSWER_LIMIT, Members};
+use super::{CHANGE_TIMEOUT, GROUP_INTERVAL, LEADER_RESPONSE_TIMEOUT, Members, RESPONSE_TIMEOUT};
 use crate::peers::{CallError, PeerRefusal, ProposalError, Request, Response};
 use crate::replica::{Unavailable, WriteError, authored};
 use crate::util::task;
@@ -83,12 +83,12 @@ impl Members {
         &self,
         name: &Arc<str>,
         by: Option<UserName>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), LeaveError> {
         let leader = self.consensus.leader().filter(|leader| *leader != self.consensus.me());
-        let Some(leader) = leader else { return self.remove_as_leader(name, by, limit).await };
+        let Some(leader) = leader else { return self.remove_as_leader(name, by, timeout).await };
         let request = Request::Leave { name: Arc::clone(name), by };
-        let asked = self.peers.ask(leader, &request, &[], limit).await;
+        let asked = self.peers.ask(leader, &request, &[], timeout).await;
         asked.map(drop).map_err(|error| match error {
             CallError::Refused { refusal: PeerRefusal::NotFound, .. } => {
                 LeaveError::NotFound(Arc::clone(name))
@@ -102,13 +102,13 @@ impl Members {
     }
 
     /// Removes a machine, as another one requests.
-    pub(crate) async fn answer_leave(
+    pub(crate) async fn handle_leave(
         &self,
         name: &Arc<str>,
         by: Option<UserName>,
     ) -> Result<Response, PeerRefusal> {
         self.consensus.check_leads()?;
-        self.remove_as_leader(name, by, CHANGE_LIMIT).await?;
+        self.remove_as_leader(name, by, CHANGE_TIMEOUT).await?;
         Ok(Response::Done)
     }
 
@@ -117,9 +117,9 @@ impl Members {
         &self,
         name: &Arc<str>,
         by: Option<UserName>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), LeaveError> {
-        let change = self.begin_change(limit).await?;
+        let change = self.begin_change(timeout).await?;
         // The machine that forwarded this may not know yet that authentication is enabled.
         let access = self.published.access();
         access.permit(by.as_ref(), &Permission::Everything).map_err(LeaveError::Denied)?;
@@ -161,7 +161,7 @@ impl Members {
             return Err(Unavailable::NoLeader.into());
         }
         let stays = |node| machines.iter().any(|machine| machine.node == node);
-        let timeout = ANSWER_LIMIT.min(change.left());
+        let timeout = RESPONSE_TIMEOUT.min(change.left());
         if self.consensus.is_voter(machine.node)
             && !self.consensus.probe_quorum_without(machine.node, stays, timeout).await
         {
@@ -179,7 +179,7 @@ impl Members {
         let this = self.clone();
         task::spawn(async move {
             for _ in 0..MAX_NOTICES {
-                let notice = this.peers.ask(node, &Request::Removed, &[], ANSWER_LIMIT);
+                let notice = this.peers.ask(node, &Request::Removed, &[], RESPONSE_TIMEOUT);
                 if this.is_member(node) || notice.await.is_ok() {
                     return;
                 }
@@ -189,7 +189,7 @@ impl Members {
     }
 
     /// Handles a notice that this machine was removed.
-    pub(crate) async fn answer_removal_notice(&self) -> Result<Response, PeerRefusal> {
+    pub(crate) async fn handle_removal_notice(&self) -> Result<Response, PeerRefusal> {
         // A repeated notice is refused while the first one is checked.
         let checking = self.inner.checking_removal.try_lock();
         let _one_at_a_time = checking.map_err(|_| PeerRefusal::NotReady)?;
@@ -206,22 +206,22 @@ impl Members {
         let request = &Request::PreVote { last: None, address };
         let mut asking = FuturesUnordered::new();
         for node in self.others() {
-            asking.push(self.peers.ask(node, request, &[], LEADER_ANSWER_LIMIT).boxed());
+            asking.push(self.peers.ask(node, request, &[], LEADER_RESPONSE_TIMEOUT).boxed());
         }
         for hint in &self.hints {
-            let asked = self.peers.ask_at(hint, request, LEADER_ANSWER_LIMIT);
-            asking.push(asked.map_ok(|(_, answer)| answer).boxed());
+            let asked = self.peers.ask_at(hint, request, LEADER_RESPONSE_TIMEOUT);
+            asking.push(asked.map_ok(|(_, response)| response).boxed());
         }
         let mut leaders = Vec::new();
-        while let Some(answer) = asking.next().await {
-            match answer {
+        while let Some(response) = asking.next().await {
+            match response {
                 Err(CallError::Refused { refusal: PeerRefusal::Removed, .. }) => return true,
                 Ok(Response::PreVote { following: Some(leader), .. })
                     if leaders.len() < MAX_LEADERS && !leaders.contains(&leader) =>
                 {
                     leaders.push(leader.clone());
                     let asked = async move {
-                        self.peers.ask_hinted(&leader, request, LEADER_ANSWER_LIMIT).await
+                        self.peers.ask_hinted(&leader, request, LEADER_RESPONSE_TIMEOUT).await
                     };
                     asking.push(asked.boxed());
                 }

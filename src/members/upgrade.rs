@@ -20,7 +20,7 @@ use etcd_log::{Command, LogFormat, Machine, NodeId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{ANSWER_LIMIT, Members};
+use super::{Members, RESPONSE_TIMEOUT};
 use crate::consensus::NodeIdentity;
 use crate::peers::{CallError, PeerRefusal, Request, Response};
 use crate::replica::{Unavailable, WriteError};
@@ -29,7 +29,7 @@ use crate::replica::{Unavailable, WriteError};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long writing the upgrade may take.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Members {
     /// Raises the format in force to the newest one that all members read, while this machine
@@ -45,7 +45,7 @@ impl Members {
     }
 
     async fn try_to_upgrade(&self) -> Result<(), WriteError> {
-        let change = self.begin_change(LIMIT).await?;
+        let change = self.begin_change(TIMEOUT).await?;
         // The log is empty until the founder has registered.
         if change.machines.iter().next().is_none() {
             return Ok(());
@@ -63,7 +63,7 @@ impl Members {
 
     /// Returns the newest format that another machine reads, or `None` if it does not respond.
     async fn ask_format(&self, node: NodeId) -> Option<LogFormat> {
-        let asking = self.peers.ask(node, &Request::LogFormat, &[], ANSWER_LIMIT);
+        let asking = self.peers.ask(node, &Request::LogFormat, &[], RESPONSE_TIMEOUT);
         match asking.await {
             Ok(Response::LogFormat(reads)) => Some(reads),
             // Its version predates the second format.

@@ -150,7 +150,7 @@ fn timed_each(all: &Registry, name: &str, help: &str, labels: &[&str]) -> Histog
 
 impl Metrics {
     /// Returns the histogram of response times for a route, method and status.
-    pub fn answers(&self, route: &str, method: &str, code: &str) -> Histogram {
+    pub fn responses(&self, route: &str, method: &str, code: &str) -> Histogram {
         self.requests.with_label_values(&[route, method, code])
     }
 

@@ -48,8 +48,8 @@ impl Readings {
             let help = "Number of open file descriptors.";
             self.count("process_open_fds", help, files.count() as u64);
         }
-        if let Some(most) = getrlimit(Resource::Nofile).current {
-            self.count("process_max_fds", "Maximum number of open file descriptors.", most);
+        if let Some(max) = getrlimit(Resource::Nofile).current {
+            self.count("process_max_fds", "Maximum number of open file descriptors.", max);
         }
         let stat = fs::read_to_string("/proc/self/stat").ok();
         let Some(stat) = stat.and_then(|text| Stat::read(&text)) else { return };

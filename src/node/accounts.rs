@@ -26,12 +26,12 @@ impl Client {
     /// Returns the current users and roles, if the client may read those that it wants.
     pub(crate) async fn accounts(
         &self,
-        wanted: Accounts<'_>,
-        limit: Duration,
+        requested: Accounts<'_>,
+        timeout: Duration,
     ) -> Result<Access, ReadError> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         let access = now.state.access();
-        let is_own = self.principal.name(access).is_some_and(|own| match wanted {
+        let is_own = self.principal.name(access).is_some_and(|own| match requested {
             Accounts::All => false,
             Accounts::User(name) => own.as_str() == name,
             Accounts::Role(role) => access.user(own.as_str()).is_some_and(|user| user.has(role)),
@@ -46,9 +46,9 @@ impl Client {
     /// no permission.
     pub(crate) async fn auth_status(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(bool, EventNumber), Unavailable> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         Ok((now.state.access().is_enabled(), now.state.access().changed()))
     }
 

@@ -62,7 +62,7 @@ pub struct StartPoint {
     /// The file of the checkpoint; `None` for the initial state.
     pub file: Option<CheckpointFile>,
     /// The last entry that Raft need not read from the log.
-    pub behind: Option<LogId>,
+    pub starts_after: Option<LogId>,
 }
 
 /// Assembles a machine and starts it. The caller makes it reachable for other machines.
@@ -77,7 +77,7 @@ pub async fn start<L: LogStorage>(
     let nothing = Checkpoint::empty(State::new(1));
     let checkpoint = std::mem::replace(&mut parts.start.checkpoint, nothing);
     let NodeParts { identity, environment, stored, start, .. } = &parts;
-    let StartPoint { file, behind, .. } = start;
+    let StartPoint { file, starts_after, .. } = start;
     let current = Checkpoints::new(stored.checkpoints.clone(), &checkpoint, file.as_ref());
     let network = Arc::clone(&environment.network);
     let metrics = environment.metrics.clone();
@@ -99,7 +99,7 @@ pub async fn start<L: LogStorage>(
             recording.flush(kept.oldest().1, checked);
         }
         // The receiver is gone once the engine has stopped.
-        let _heard = sender.send(file.clone());
+        let _sent = sender.send(file.clone());
     });
     let state_machine = StateMachine::new(
         checkpoint.membership,
@@ -115,7 +115,7 @@ pub async fn start<L: LogStorage>(
         identity: identity.clone(),
         environment: environment.clone(),
         stored: stored.clone(),
-        starts_after: *behind,
+        starts_after: *starts_after,
         state_machine,
         unsynced,
         written,

@@ -23,14 +23,14 @@ use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 
 /// How long a machine may take for a step.
-const STEP_LIMIT: Duration = Duration::from_secs(3);
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait for the requests on connections that were made with the old CA. This is longer
-/// than the default time limit of client requests.
+/// than the default timeout of client requests.
 const PAUSE: Duration = Duration::from_millis(5500);
 
 /// How long to wait for commands that other machines have already committed.
-const BARRIER_LIMIT: Duration = Duration::from_secs(1);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The certificates that a machine issues itself for peer connections.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ impl Node {
         let own = self.inner.peer_auto_tls.as_ref();
         let own = own.ok_or_else(|| impossible("it does not run with --peer-auto-tls"))?;
         // Another machine may have just added or removed the token.
-        let passed = self.inner.reads.barrier.pass(BARRIER_LIMIT).await;
+        let passed = self.inner.reads.barrier.pass(BARRIER_TIMEOUT).await;
         passed.map_err(|_| PeerRefusal::NotReady)?;
         if !is_valid_join_token(&self.access(), id, secret) {
             if self.inner.logins.is_warning_due() {
@@ -199,7 +199,7 @@ impl Node {
         let machines = self.inner.published.machines();
         let is_other = |machine: &&Machine| machine.node != self.inner.consensus.me();
         for machine in machines.iter().filter(is_other) {
-            let asked = self.inner.peers.ask(machine.node, &request, &[], STEP_LIMIT).await;
+            let asked = self.inner.peers.ask(machine.node, &request, &[], STEP_TIMEOUT).await;
             asked.map_err(|source| RotateError::StepFailed {
                 name: Arc::clone(&machine.name),
                 source,

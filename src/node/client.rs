@@ -50,12 +50,12 @@ impl Node {
 }
 
 impl RestoreTarget for Client {
-    async fn catch_up(&self, limit: Duration) -> Result<(), Unavailable> {
-        self.node.inner.reads.state(Freshness::Linearizable, limit).await.map(drop)
+    async fn catch_up(&self, timeout: Duration) -> Result<(), Unavailable> {
+        self.node.inner.reads.state(Freshness::Linearizable, timeout).await.map(drop)
     }
 
-    async fn propose(&self, command: Command, limit: Duration) -> Result<Receipt, WriteError> {
-        self.node.propose(self.addressed(command), limit).await
+    async fn propose(&self, command: Command, timeout: Duration) -> Result<Receipt, WriteError> {
+        self.node.propose(self.addressed(command), timeout).await
     }
 }
 
@@ -75,7 +75,7 @@ impl Client {
     }
 
     /// Returns a state that is fresh enough to read a key and everything below it, waiting for it
-    /// up to `limit`. This is for programs that embed a machine. Drop the state before waiting:
+    /// up to `timeout`. This is for programs that embed a machine. Drop the state before waiting:
     /// while it is held, each change has to copy parts of it.
     ///
     /// # Errors
@@ -85,9 +85,9 @@ impl Client {
         &self,
         key: &KeyPath,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Published>, ReadError> {
-        let now = self.read_current(key, freshness, limit).await?;
+        let now = self.read_current(key, freshness, timeout).await?;
         Ok(now.into_shared())
     }
 
@@ -96,22 +96,22 @@ impl Client {
         &self,
         key: &KeyPath,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
-        self.read_permitted(|tree| reading(tree, key), freshness, limit).await
+        self.read_permitted(|tree| reading(tree, key), freshness, timeout).await
     }
 
     /// Returns a state that is fresh enough, if the client has a permission that depends on it.
     pub(super) async fn read_permitted(
         &self,
-        wanted: impl FnOnce(&KeyTree) -> Permission,
+        required: impl FnOnce(&KeyTree) -> Permission,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
-        let now = self.node.inner.reads.state(freshness, limit).await?;
+        let now = self.node.inner.reads.state(freshness, timeout).await?;
         let access = now.state.access();
         if access.is_enabled() {
-            self.principal.permit(access, &wanted(now.state.tree()))?;
+            self.principal.permit(access, &required(now.state.tree()))?;
         }
         Ok(now)
     }
@@ -120,9 +120,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If no read permit is free within `limit`, or the client may not read the key.
-    pub async fn lasting_view(&self, key: &KeyPath, limit: Duration) -> Result<View, ReadError> {
-        let view = self.node.inner.reads.views.lasting(limit).await?;
+    /// If no read permit is free within `timeout`, or the client may not read the key.
+    pub async fn lasting_view(&self, key: &KeyPath, timeout: Duration) -> Result<View, ReadError> {
+        let view = self.node.inner.reads.views.lasting(timeout).await?;
         self.permit(reading(&view.tree, key))?;
         Ok(view)
     }
@@ -149,14 +149,15 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the machine serves no reads within `limit`, or the client may not read all of the prefix.
+    /// If the machine serves no reads within `timeout`, or the client may not read all of the
+    /// prefix.
     pub async fn watch(
         &self,
         filter: Filter,
         start: Start,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Watch, ReadError> {
-        self.node.inner.reads.startup_gate.wait_until_open(limit).await?;
+        self.node.inner.reads.startup_gate.wait_until_open(timeout).await?;
         let permit = self.permit(Permission::ReadBelow(filter.prefix.clone()))?;
         Ok(self.node.inner.past.watch(filter, start, permit))
     }
@@ -171,10 +172,10 @@ impl Client {
         moment: PointInTime,
         key: &KeyPath,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<View, PastError> {
-        let wanted = Permission::Read(key.clone());
-        let (_, now, left) = self.permit_at(wanted, &[Some(moment)], freshness, limit).await?;
+        let required = Permission::Read(key.clone());
+        let (_, now, left) = self.permit_at(required, &[Some(moment)], freshness, timeout).await?;
         let view = self.node.inner.past.view_at(moment, key, now, left).await?;
         self.permit(reading(&view.tree, key))?;
         Ok(view)
@@ -189,10 +190,10 @@ impl Client {
         &self,
         query: HistoryQuery,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<PastEvents, PastError> {
         let moments = [query.from, query.to];
-        let permitted = self.permit_at(query.permission(), &moments, freshness, limit).await?;
+        let permitted = self.permit_at(query.permission(), &moments, freshness, timeout).await?;
         let (permit, now, left) = permitted;
         self.node.inner.past.history(query, now, permit, left).await
     }
@@ -208,10 +209,10 @@ impl Client {
         prefix: KeyPath,
         parts: usize,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<TimelinePart>, PastError> {
-        let wanted = Permission::ReadBelow(prefix.clone());
-        let (_, left) = self.permit_by(wanted, freshness, limit).await?;
+        let required = Permission::ReadBelow(prefix.clone());
+        let (_, left) = self.permit_by(required, freshness, timeout).await?;
         self.node.inner.past.timeline(prefix, parts, left).await
     }
 
@@ -225,10 +226,11 @@ impl Client {
         key: KeyPath,
         between: (PointInTime, Option<PointInTime>),
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Diff, PastError> {
-        let (wanted, moments) = (Permission::ReadBelow(key.clone()), [Some(between.0), between.1]);
-        let (_, now, left) = self.permit_at(wanted, &moments, freshness, limit).await?;
+        let (required, moments) =
+            (Permission::ReadBelow(key.clone()), [Some(between.0), between.1]);
+        let (_, now, left) = self.permit_at(required, &moments, freshness, timeout).await?;
         self.node.inner.past.diff(key, between, now, left).await
     }
 
@@ -240,11 +242,11 @@ impl Client {
     pub async fn dry_restore(
         &self,
         query: RestoreQuery,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Diff, PastError> {
-        let wanted = Permission::ReadBelow(query.key.clone());
+        let required = Permission::ReadBelow(query.key.clone());
         let (moments, freshness) = ([Some(query.at)], Freshness::Linearizable);
-        let (_, now, left) = self.permit_at(wanted, &moments, freshness, limit).await?;
+        let (_, now, left) = self.permit_at(required, &moments, freshness, timeout).await?;
         self.node.inner.past.dry_restore(query, now, left).await
     }
 
@@ -257,12 +259,13 @@ impl Client {
         &self,
         query: RestoreQuery,
         id: Option<RequestId>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Restored, PastError> {
         // The log decides on permission. This check avoids an expensive computation for a request
         // that it would refuse.
         let (moments, freshness) = ([Some(query.at)], Freshness::Linearizable);
-        let permitted = self.permit_at(Permission::Everything, &moments, freshness, limit).await?;
+        let permitted =
+            self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
         let (_, now, left) = permitted;
         let by = self.author(&self.node.current().state);
         self.node.inner.past.restore(self, (query, now), id, by, left).await
@@ -274,37 +277,37 @@ impl Client {
     }
 
     /// Checks a permission against the current state.
-    pub(super) fn permit(&self, wanted: Permission) -> Result<Permit, Denied> {
-        Permit::of(&self.principal, &self.node.access(), wanted)
+    pub(super) fn permit(&self, required: Permission) -> Result<Permit, Denied> {
+        Permit::of(&self.principal, &self.node.access(), required)
     }
 
     /// Checks a permission against a state that is fresh enough, before any further work. Also
-    /// returns what remains of `limit`.
+    /// returns what remains of `timeout`.
     async fn permit_by(
         &self,
-        wanted: Permission,
+        required: Permission,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(Permit, Duration), PastError> {
-        let until = Instant::now() + limit;
-        drop(self.node.inner.reads.state(freshness, limit).await?);
-        Ok((self.permit(wanted)?, until.saturating_duration_since(Instant::now())))
+        let until = Instant::now() + timeout;
+        drop(self.node.inner.reads.state(freshness, timeout).await?);
+        Ok((self.permit(required)?, until.saturating_duration_since(Instant::now())))
     }
 
     /// As [`Self::permit_by`], for a request about points in time. Also returns the current time,
     /// to which relative ones refer.
     async fn permit_at(
         &self,
-        wanted: Permission,
+        required: Permission,
         moments: &[Option<PointInTime>],
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(Permit, LogTime, Duration), PastError> {
-        let until = Instant::now() + limit;
+        let until = Instant::now() + timeout;
         // First, so that the state read next contains everything logged up to this time.
-        let now = self.node.inner.reads.current_time(moments, freshness, limit).await?;
+        let now = self.node.inner.reads.current_time(moments, freshness, timeout).await?;
         let left = until.saturating_duration_since(Instant::now());
-        let (permit, left) = self.permit_by(wanted, freshness, left).await?;
+        let (permit, left) = self.permit_by(required, freshness, left).await?;
         Ok((permit, now, left))
     }
 }

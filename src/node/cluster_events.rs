@@ -1,7 +1,7 @@
 //! Cluster events in the log output: a new leader, a lost leader, members that stop or resume
-//! answering.
+//! responding.
 //!
-//! Only the leader hears all members, so only it reports members that do not answer.
+//! Only the leader hears all members, so only it reports members that do not respond.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ struct Logged {
     leader: Option<NodeId>,
     /// Since when no leader is heard.
     leaderless: Option<Instant>,
-    /// Since when each silent member has not answered, and whether that was logged.
+    /// Since when each silent member has not responded, and whether that was logged.
     silent: BTreeMap<NodeId, (Instant, bool)>,
 }
 

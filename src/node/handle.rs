@@ -132,21 +132,21 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// If that takes longer than `limit`. The error tells whether the command may still be
+    /// If that takes longer than `timeout`. The error tells whether the command may still be
     /// executed.
     pub(super) async fn propose(
         &self,
         command: Command,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Receipt, WriteError> {
-        self.propose_and_note(command, limit, &Proposed::default()).await
+        self.propose_and_note(command, timeout, &Proposed::default()).await
     }
 
     /// As [`Self::propose`], and notes when the command was proposed.
     pub(super) async fn propose_and_note(
         &self,
         command: Command,
-        limit: Duration,
+        timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
         if !has_space(&self.inner.disk, &command) {
@@ -156,8 +156,8 @@ impl Node {
             return Err(Unavailable::NoMajority.into());
         }
         let begun = Instant::now();
-        self.inner.members.wait_for_format(command.format(), begun + limit).await?;
-        self.inner.proposer.propose(command, (begun, limit), at).await
+        self.inner.members.wait_for_format(command.format(), begun + timeout).await?;
+        self.inner.proposer.propose(command, (begun, timeout), at).await
     }
 
     /// Gives a command a request id, which makes it idempotent from here on.
@@ -219,7 +219,7 @@ impl Node {
 
     /// Waits until this machine has its vote. Before that, the cluster may not survive the loss of
     /// another machine.
-    pub async fn until_it_votes(&self) {
+    pub async fn until_voter(&self) {
         while !self.inner.consensus.has_settled_vote() {
             tokio::time::sleep(VOTE_INTERVAL).await;
         }

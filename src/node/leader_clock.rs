@@ -16,7 +16,7 @@ use crate::consensus::Role;
 use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
 use crate::replica::error::Unavailable;
 use crate::replica::proposer::ProposerContext;
-use crate::replica::read_barrier::{ROUND_LIMIT, Rounds};
+use crate::replica::read_barrier::{ROUND_TIMEOUT, Rounds};
 
 /// Reads the leader's log clock. The time is `None` if the leader does not know the request.
 pub(super) type LeaderClock = Rounds<Option<LogTime>>;
@@ -39,7 +39,7 @@ async fn round(context: ProposerContext) -> LeaderTime {
 }
 
 async fn ask(peers: &Peers, leader: NodeId) -> LeaderTime {
-    match peers.ask(leader, &Request::LogTime, &[], ROUND_LIMIT).await {
+    match peers.ask(leader, &Request::LogTime, &[], ROUND_TIMEOUT).await {
         Ok(Response::LogTime(time)) => Ok(Some(time)),
         Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => Ok(None),
         Ok(_) | Err(_) => Err(Unavailable::NoLeader),
@@ -51,9 +51,9 @@ mod tests {
     use super::*;
     use crate::peers::Incoming;
     use crate::peers::testing::{Respond, peers_with};
-    use crate::util::limit;
+    use crate::util::timeout;
 
-    /// A leader that answers every request like this.
+    /// A leader that responds to every request like this.
     #[derive(Clone, Debug)]
     struct Leader(Result<Response, PeerRefusal>);
 
@@ -69,14 +69,14 @@ mod tests {
 
     #[tokio::test]
     async fn leader_of_an_earlier_version_has_no_time() {
-        limit::begin();
+        timeout::begin();
         let unknown = PeerRefusal::NotUnderstood("unknown variant `logTime`".to_owned());
-        for (answer, time) in [
+        for (response, time) in [
             (Ok(Response::LogTime(LogTime(7))), Ok(Some(LogTime(7)))),
             (Err(unknown), Ok(None)),
             (Err(PeerRefusal::NotLeader(None)), Err(Unavailable::NoLeader)),
         ] {
-            assert_eq!(ask(&peers_with(Leader(answer)), NodeId(2)).await, time);
+            assert_eq!(ask(&peers_with(Leader(response)), NodeId(2)).await, time);
         }
     }
 }

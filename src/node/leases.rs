@@ -59,14 +59,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is one with this id, or the outcome is not known within `limit`.
+    /// If there is one with this id, or the outcome is not known within `timeout`.
     pub async fn grant_lease(
         &self,
         id: LeaseId,
         ttl: Ttl,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Revision, TxnError> {
-        self.change_lease(id, LeaseChange::Grant(ttl), limit).await
+        self.change_lease(id, LeaseChange::Grant(ttl), timeout).await
     }
 
     /// Ends a lease, with its keys. Returns the revision of their deletion.
@@ -74,38 +74,38 @@ impl Client {
     /// # Errors
     ///
     /// If it does not exist, the client may not write all of its keys, or the outcome is not known
-    /// within `limit`.
-    pub async fn revoke_lease(&self, id: LeaseId, limit: Duration) -> Result<Revision, TxnError> {
-        self.change_lease(id, LeaseChange::Revoke, limit).await
+    /// within `timeout`.
+    pub async fn revoke_lease(&self, id: LeaseId, timeout: Duration) -> Result<Revision, TxnError> {
+        self.change_lease(id, LeaseChange::Revoke, timeout).await
     }
 
     /// Gives a lease its whole lifetime again; `None` if the lease does not exist.
     ///
     /// # Errors
     ///
-    /// If the client may not write all of its keys, or the outcome is not known within `limit`.
+    /// If the client may not write all of its keys, or the outcome is not known within `timeout`.
     pub async fn keep_lease_alive(
         &self,
         id: LeaseId,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<KeptAlive>, TxnError> {
         // Otherwise each extension of a lease that has ended would write to the log.
         if self.lease_here(id).is_none() {
-            drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
+            drop(self.node.inner.reads.state(Freshness::Linearizable, timeout).await?);
         }
         // The log does not check this: up to format 8, it lets every user extend every lease.
         let permit = |state: &State| {
             self.require_user()?;
             state.permit_lease_write(self.author(state).as_ref(), id)
         };
-        self.permit_current(permit, limit).await?;
+        self.permit_current(permit, timeout).await?;
         let Some(Lease { ttl, .. }) = self.lease_here(id) else { return Ok(None) };
-        let until = Instant::now() + limit;
+        let until = Instant::now() + timeout;
         if let Some(delay) = self.extension_delay(id) {
             tokio::time::sleep(delay).await;
         }
         let extended = loop {
-            match self.change_lease(id, LeaseChange::KeepAlive, limit).await {
+            match self.change_lease(id, LeaseChange::KeepAlive, timeout).await {
                 // The leader has refused other commands with it.
                 Err(TxnError::Write(WriteError::DiskFull)) if Instant::now() < until => {
                     tokio::time::sleep(RETRY).await;
@@ -138,24 +138,24 @@ impl Client {
         &self,
         id: LeaseId,
         change: LeaseChange,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Revision, TxnError> {
-        self.commit(Command::Lease { id, change, from: None }, limit).await
+        self.commit(Command::Lease { id, change, from: None }, timeout).await
     }
 
     /// Returns a lease; `None` if it does not exist.
     ///
     /// # Errors
     ///
-    /// If there is no current state within `limit`, or the client is not authenticated, or asks for keys
-    /// that it may not read.
+    /// If there is no current state within `timeout`, or the client is not authenticated, or asks
+    /// for keys that it may not read.
     pub async fn lease(
         &self,
         id: LeaseId,
         with_keys: bool,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<LeaseStatus>, ReadError> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         self.require_user()?;
         let tree = now.state.tree();
         let Some(found) = tree.leases().get(id) else { return Ok(None) };
@@ -176,10 +176,10 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is no current state within `limit`, or the client is not authenticated, or may not read
-    /// the keys of every lease.
-    pub async fn leases(&self, limit: Duration) -> Result<Vec<LeaseId>, ReadError> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+    /// If there is no current state within `timeout`, or the client is not authenticated, or may
+    /// not read the keys of every lease.
+    pub async fn leases(&self, timeout: Duration) -> Result<Vec<LeaseId>, ReadError> {
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         self.require_user()?;
         let (state, by) = (&now.state, self.author(&now.state));
         let reads_all = Permission::ReadRange(KeyRange::all());

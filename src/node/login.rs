@@ -9,7 +9,7 @@ use super::handle::{Inner, Node};
 use crate::security::{LoginError, Principal};
 
 /// How long to wait for users that other machines know, if this one does not know the credentials.
-const BARRIER_LIMIT: Duration = Duration::from_secs(1);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The remote end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Node {
         let logins = &self.inner.logins;
         if !self.access().is_enabled() {
             // Without a majority, the local state decides.
-            let _passed = self.inner.reads.barrier.pass(BARRIER_LIMIT).await;
+            let _passed = self.inner.reads.barrier.pass(BARRIER_TIMEOUT).await;
             let access = self.access();
             if !access.is_enabled() {
                 return Ok(Principal::Anonymous);
@@ -62,25 +62,25 @@ impl Node {
         let access = self.access();
         let first = logins.log_in(&access, shown, visitor.address).await;
         let Err(LoginError::Wrong) = first else { return first };
-        let _passed = self.inner.reads.barrier.pass(BARRIER_LIMIT).await;
+        let _passed = self.inner.reads.barrier.pass(BARRIER_TIMEOUT).await;
         let newer = self.access();
-        let told = if let Some(principal) = self.recall_in(&newer, shown) {
+        let result = if let Some(principal) = self.recall_in(&newer, shown) {
             Ok(principal)
         } else if newer.changed() == access.changed() {
             first
         } else {
             logins.log_in(&newer, shown, visitor.address).await
         };
-        if told.is_err() {
+        if result.is_err() {
             self.inner.metrics.login_failed();
         }
-        if told.is_err() && self.inner.logins.is_warning_due() {
+        if result.is_err() && self.inner.logins.is_warning_due() {
             tracing::warn!(
                 "authentication failed: wrong password or token from {}",
                 visitor.address
             );
         }
-        told
+        result
     }
 
     /// Returns the users and their permissions.

@@ -32,7 +32,7 @@ pub use leases::{KeptAlive, LeaseStatus};
 pub use login::Visitor;
 pub use operator::BackUpError;
 pub use reads::Freshness;
-pub use transactions::{AnsweredBy, RaftStatus, TxnError, TxnReceipt};
+pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 
 pub use crate::members::{JoinError, LeaveError, MemberStatus};
 pub use crate::past::{

@@ -44,7 +44,7 @@ impl Client {
         self.node.rotate_authority().await
     }
 
-    /// Backs up the machine's log, as far as possible within about `limit`.
+    /// Backs up the machine's log, as far as possible within about `timeout`.
     ///
     /// # Errors
     ///
@@ -53,13 +53,13 @@ impl Client {
     pub async fn back_up(
         &self,
         to: BackupUrl,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<BackupStatus, BackUpError> {
         if self.principal != Principal::Owner {
             return Err(BackUpError::NotOwner);
         }
         let backup_task = self.node.inner.backup_task.clone().ok_or(BackUpError::NotOnDisk)?;
-        Ok(blocking(move || backup_task.run_once(&to, limit)).await?)
+        Ok(blocking(move || backup_task.run_once(&to, timeout)).await?)
     }
 
     /// Returns internal state for debugging. Returns `None` if the client does not own the
@@ -87,9 +87,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If that takes longer than `limit`, or the client is not authenticated.
-    pub async fn machines(&self, limit: Duration) -> Result<Vec<Machine>, ReadError> {
-        let now = self.node.inner.reads.state(Freshness::Stale, limit).await?;
+    /// If that takes longer than `timeout`, or the client is not authenticated.
+    pub async fn machines(&self, timeout: Duration) -> Result<Vec<Machine>, ReadError> {
+        let now = self.node.inner.reads.state(Freshness::Stale, timeout).await?;
         self.require_user()?;
         Ok(now.state.machines().iter().cloned().collect())
     }
@@ -118,9 +118,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If it cannot within `limit`.
-    pub async fn until_it_reads(&self, limit: Duration) -> Result<(), Unavailable> {
-        self.node.inner.reads.barrier.pass(limit).await
+    /// If it cannot within `timeout`.
+    pub async fn until_readable(&self, timeout: Duration) -> Result<(), Unavailable> {
+        self.node.inner.reads.barrier.pass(timeout).await
     }
 
     /// Returns whether the machine has a vote. Requires no permission.
@@ -155,8 +155,8 @@ impl Client {
     }
 
     /// Returns the raised alarms, if the client is authenticated.
-    pub(crate) async fn alarms(&self, limit: Duration) -> Result<Vec<Alarm>, ReadError> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+    pub(crate) async fn alarms(&self, timeout: Duration) -> Result<Vec<Alarm>, ReadError> {
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         self.require_user()?;
         Ok(alarms(now.state.tree()).collect())
     }
@@ -165,9 +165,9 @@ impl Client {
     pub(crate) async fn require_root(
         &self,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), ReadError> {
-        self.read_permitted(|_| Permission::Everything, freshness, limit).await.map(drop)
+        self.read_permitted(|_| Permission::Everything, freshness, timeout).await.map(drop)
     }
 
     /// Fails if authentication is enabled and the client is not a user. Every user may list the

@@ -56,22 +56,22 @@ impl Node {
     fn read_state(&self, read: &mut Readings) {
         let inner = &self.inner;
         let root = |quota: &&Quota| quota.prefix.is_root();
-        let (index, keys, next, total, most) = {
+        let (index, keys, next, total, max) = {
             let now = self.current();
             let (state, quotas) = (&now.state, now.state.quotas());
             let next = state.expiry().next().map(|(deadline, _)| deadline);
-            let most = quotas.iter().find(root).map(|quota| quota.most);
+            let max = quotas.iter().find(root).map(|quota| quota.most);
             let keys = state.tree().len() as u64;
-            (state.position().index.0, keys, next, quotas.total(), most)
+            (state.position().index.0, keys, next, quotas.total(), max)
         };
         read.count("etcd_debugging_mvcc_keys_total", "Number of keys and directories.", keys);
         let help = "Size of all keys and values, in bytes.";
         read.count("etcd_mvcc_db_total_size_in_bytes", help, total);
         read.count("etcd_mvcc_db_total_size_in_use_in_bytes", help, total);
         // Absent without a quota, as alerts divide by it.
-        if let Some(most) = most {
+        if let Some(max) = max {
             let help = "Quota for all keys and values, in bytes.";
-            read.count("etcd_server_quota_backend_bytes", help, most);
+            read.count("etcd_server_quota_backend_bytes", help, max);
         }
         let watches = inner.published.watches() as u64;
         read.count("etcd_debugging_mvcc_watcher_total", "Number of active watches.", watches);

@@ -21,7 +21,7 @@ pub enum Freshness {
     /// Sees every write that was answered before the read arrived.
     Linearizable,
     /// Sees what this machine has applied. After a restart this includes everything that it had
-    /// acknowledged before, unless the other machines do not answer.
+    /// acknowledged before, unless the other machines do not respond.
     Stale,
     /// Sees at least this command.
     AtLeast(Index),
@@ -49,29 +49,29 @@ impl Reads {
         Self { barrier, views, startup_gate, leader_clock, log_clock, published }
     }
 
-    /// Returns a state that is fresh enough, waiting for it up to `limit`.
+    /// Returns a state that is fresh enough, waiting for it up to `timeout`.
     pub(super) async fn state(
         &self,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<StateGuard, Unavailable> {
         match freshness {
             Freshness::Linearizable if self.barrier.is_state_current() => {}
-            Freshness::Linearizable => self.barrier.pass(limit).await?,
-            Freshness::Stale => self.startup_gate.wait_until_open(limit).await?,
-            Freshness::AtLeast(index) => return self.state_at_least(index, limit).await,
+            Freshness::Linearizable => self.barrier.pass(timeout).await?,
+            Freshness::Stale => self.startup_gate.wait_until_open(timeout).await?,
+            Freshness::AtLeast(index) => return self.state_at_least(index, timeout).await,
         }
         Ok(self.published.now())
     }
 
-    /// Returns a state that contains a command, waiting for it up to `limit`.
+    /// Returns a state that contains a command, waiting for it up to `timeout`.
     async fn state_at_least(
         &self,
         index: Index,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<StateGuard, Unavailable> {
-        let deadline = Instant::now() + limit;
-        self.startup_gate.wait_until_open(limit).await?;
+        let deadline = Instant::now() + timeout;
+        self.startup_gate.wait_until_open(timeout).await?;
         let reached = |published: &Published| published.state.position().index >= index;
         let waiting = self.published.wait_for(reached);
         let reached = tokio::time::timeout_at(deadline, waiting).await;
@@ -84,12 +84,12 @@ impl Reads {
     ///
     /// # Errors
     ///
-    /// If the leader does not answer within `limit`.
+    /// If the leader does not respond within `timeout`.
     pub(super) async fn current_time(
         &self,
         points: &[Option<PointInTime>],
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<LogTime, Unavailable> {
         let newest = self.published.logged();
         let needs_clock = |point: &PointInTime| match point {
@@ -102,7 +102,7 @@ impl Reads {
         }
         match freshness {
             Freshness::Linearizable => {
-                let time = self.leader_clock.succeed(Instant::now() + limit).await?;
+                let time = self.leader_clock.succeed(Instant::now() + timeout).await?;
                 // What was logged meanwhile counts, if the leader does not know the time.
                 Ok(time.unwrap_or_else(|| self.published.logged()))
             }

@@ -1,4 +1,4 @@
-//! Answers to the requests of other machines.
+//! Responses to the requests of other machines.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl Handler for Node {
         self.inner.members.accepts_from(node)
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         request: Request,
         mut incoming: Incoming<'_>,
@@ -60,7 +60,7 @@ impl Handler for Node {
             }
             Request::Propose { commands } => self.propose_for_another(commands).await,
             Request::Barrier => self.pass_barrier().await,
-            Request::Join { machine, log_format } => members.answer_join(machine, log_format).await,
+            Request::Join { machine, log_format } => members.handle_join(machine, log_format).await,
             // Others get the same refusal before the request is parsed.
             Request::Founding => Err(PeerRefusal::OtherCluster(self.cluster())),
             Request::KnownAuthorities => self.known_authorities().await,
@@ -68,10 +68,10 @@ impl Handler for Node {
             Request::Admit { .. } | Request::Authorities { .. } => {
                 Err(PeerRefusal::Impossible("secrets are only sent over TLS".to_owned()))
             }
-            Request::Leave { name, by } => members.answer_leave(&name, by).await,
-            Request::Move { machine } => members.answer_move(incoming.from, machine).await,
-            Request::Removed => members.answer_removal_notice().await,
-            Request::Knows { node } => Ok(members.answer_knows(incoming.from, node).await),
+            Request::Leave { name, by } => members.handle_leave(&name, by).await,
+            Request::Move { machine } => members.handle_move(incoming.from, machine).await,
+            Request::Removed => members.handle_removal_notice().await,
+            Request::Knows { node } => Ok(members.handle_knows(incoming.from, node).await),
             Request::Process => Ok(Response::Process { number: self.inner.peers.process() }),
             Request::LogFormat => Ok(Response::LogFormat(members.identity.reads)),
             Request::LogTime => {
@@ -83,8 +83,8 @@ impl Handler for Node {
             Request::StateAfter { entry } => {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })
             }
-            Request::History(wanted) => {
-                self.while_open(self.inner.past.serve_events(&mut incoming, wanted)).await
+            Request::History(requested) => {
+                self.while_open(self.inner.past.serve_events(&mut incoming, requested)).await
             }
             Request::Entries { from, upto } => {
                 self.while_open(self.inner.past.serve_entries(&mut incoming, from, upto)).await
@@ -94,14 +94,14 @@ impl Handler for Node {
 }
 
 impl Node {
-    /// Gives an answer that takes long, unless the machine shuts down.
+    /// Gives a response that takes long, unless the machine shuts down.
     async fn while_open(
         &self,
-        answer: impl Future<Output = Result<Response, PeerRefusal>>,
+        response: impl Future<Output = Result<Response, PeerRefusal>>,
     ) -> Result<Response, PeerRefusal> {
         let mut shutdown = self.shutdown();
         tokio::select! {
-            answer = answer => answer,
+            response = response => response,
             () = shutdown.begun() => Err(PeerRefusal::NotReady),
         }
     }
@@ -155,7 +155,7 @@ impl Node {
     async fn state_after(&self, entry: RaftIndex) -> Option<Check> {
         let has_applied = |now: &Published| now.applied.map(|id| id.index) >= Some(entry);
         let applied = self.inner.published.wait_for(has_applied);
-        tokio::time::timeout(proposer::CHECK_LIMIT, applied).await.ok()??.state.check_after(entry)
+        tokio::time::timeout(proposer::CHECK_TIMEOUT, applied).await.ok()??.state.check_after(entry)
     }
 
     /// Logs a warning if the leader's clock is ahead of this machine's: keys expire by the leader's

@@ -23,7 +23,7 @@ use crate::replica::read_barrier::Barrier;
 use crate::util::task;
 
 /// How long a machine waits for others before it serves its state.
-const LIMIT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long one attempt to confirm the state may take.
 const TRY: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ impl StartupGate {
         task::spawn(async move {
             let begun = Instant::now();
             while barrier.pass(TRY).await.is_err() {
-                if begun.elapsed() >= LIMIT && !consensus.is_alone() {
+                if begun.elapsed() >= TIMEOUT && !consensus.is_alone() {
                     break;
                 }
             }
@@ -52,14 +52,14 @@ impl StartupGate {
         gate
     }
 
-    /// Waits until the state may be served, up to `limit`.
-    pub(super) async fn wait_until_open(&self, limit: Duration) -> Result<(), Unavailable> {
+    /// Waits until the state may be served, up to `timeout`.
+    pub(super) async fn wait_until_open(&self, timeout: Duration) -> Result<(), Unavailable> {
         if *self.is_open.borrow() {
             return Ok(());
         }
         let mut is_open = self.is_open.subscribe();
         let waiting = is_open.wait_for(|is_open| *is_open);
-        let waited = tokio::time::timeout(limit, waiting).await;
+        let waited = tokio::time::timeout(timeout, waiting).await;
         waited.map(drop).map_err(|_| Unavailable::NoLeader)
     }
 }

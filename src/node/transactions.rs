@@ -22,9 +22,9 @@ use crate::replica::view::{ReadPermit, View};
 use crate::state::published::StateGuard;
 use crate::state::recent_commits::Receipt;
 
-/// The identities that each answer of the etcd v3 API has.
+/// The identities that each response of the etcd v3 API has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AnsweredBy {
+pub struct Responder {
     /// The cluster.
     pub cluster: ClusterId,
     /// This machine.
@@ -81,11 +81,11 @@ pub enum TxnError {
 }
 
 impl Client {
-    /// Returns the identities for an answer.
-    pub fn answered_by(&self) -> AnsweredBy {
+    /// Returns the identities for a response.
+    pub fn responder(&self) -> Responder {
         let consensus = &self.node.inner.consensus;
         let (cluster, machine) = (self.node.cluster(), consensus.me());
-        AnsweredBy { cluster, machine, term: consensus.term() }
+        Responder { cluster, machine, term: consensus.term() }
     }
 
     /// Returns the revision of the keys on this machine. Requires no permission.
@@ -119,27 +119,27 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is none within `limit`, or the client lacks the permission.
+    /// If there is none within `timeout`, or the client lacks the permission.
     pub(crate) async fn read_range(
         &self,
         range: &KeyRange,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
-        self.read_permitted(|_| Permission::ReadRange(range.clone()), freshness, limit).await
+        self.read_permitted(|_| Permission::ReadRange(range.clone()), freshness, timeout).await
     }
 
     /// Returns a lasting view of the newest state, for a range that takes long to read.
     ///
     /// # Errors
     ///
-    /// If no read permit is free within `limit`, or the client may not read the range.
+    /// If no read permit is free within `timeout`, or the client may not read the range.
     pub async fn lasting_range(
         &self,
         range: &KeyRange,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<View, ReadError> {
-        let view = self.node.inner.reads.views.lasting(limit).await?;
+        let view = self.node.inner.reads.views.lasting(timeout).await?;
         self.permit_range(range)?;
         Ok(view)
     }
@@ -158,14 +158,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the revision is no longer kept, or the view is not ready within `limit`.
+    /// If the revision is no longer kept, or the view is not ready within `timeout`.
     pub async fn view_at_revision(
         &self,
         revision: Revision,
         directory: &KeyPath,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<View, PastError> {
-        self.node.inner.past.view_at_revision(revision, directory, limit).await
+        self.node.inner.past.view_at_revision(revision, directory, timeout).await
     }
 
     /// Watches a range from a revision on, or from the next change. `directory` must contain the range.
@@ -173,15 +173,15 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the machine serves no reads within `limit`, or the client may not read the range.
+    /// If the machine serves no reads within `timeout`, or the client may not read the range.
     pub async fn watch_range(
         &self,
         range: KeyRange,
         directory: KeyPath,
         first: Option<Revision>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(RangeWatch, Revision), ReadError> {
-        self.node.inner.reads.startup_gate.wait_until_open(limit).await?;
+        self.node.inner.reads.startup_gate.wait_until_open(timeout).await?;
         let permit = self.permit(Permission::ReadRange(range.clone()))?;
         Ok(self.node.inner.past.watch_range(range, directory, first, permit))
     }
@@ -190,24 +190,24 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is no current state within `limit`, or the client is not `root`; and then if the history
-    /// ends before the bookmark.
+    /// If there is no current state within `timeout`, or the client is not `root`; and then if the
+    /// history ends before the bookmark.
     pub async fn commits(
         &self,
         after: etcd_projections::Bookmark,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Result<CommitStream, CommitsError>, ReadError> {
-        drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
+        drop(self.node.inner.reads.state(Freshness::Linearizable, timeout).await?);
         Ok(self.node.inner.past.commits(after, self.permit(Permission::Everything)?))
     }
 
-    /// Waits for a permit for a large answer.
+    /// Waits for a permit for a large response.
     ///
     /// # Errors
     ///
-    /// If none is free within `limit`.
-    pub async fn large_permit(&self, limit: Duration) -> Result<Option<ReadPermit>, Unavailable> {
-        Ok(self.node.inner.reads.views.lasting(limit).await?.into_place())
+    /// If none is free within `timeout`.
+    pub async fn large_permit(&self, timeout: Duration) -> Result<Option<ReadPermit>, Unavailable> {
+        Ok(self.node.inner.reads.views.lasting(timeout).await?.into_permit())
     }
 
     /// Checks permissions in the current state. One that the client lacks may just have been granted
@@ -215,24 +215,24 @@ impl Client {
     pub(super) async fn permit_current(
         &self,
         permit: impl Fn(&State) -> Result<(), Denied>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), ReadError> {
         if permit(&self.node.current().state).is_ok() {
             return Ok(());
         }
-        Ok(permit(&self.node.inner.reads.state(Freshness::Linearizable, limit).await?.state)?)
+        Ok(permit(&self.node.inner.reads.state(Freshness::Linearizable, timeout).await?.state)?)
     }
 
     /// Checks permissions that the log does not check, because no command contains their keys.
     pub(crate) async fn require(
         &self,
         permissions: &[Permission],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), ReadError> {
         let permit = |state: &State| {
             permissions.iter().try_for_each(|it| self.principal.permit(state.access(), it))
         };
-        self.permit_current(permit, limit).await
+        self.permit_current(permit, timeout).await
     }
 
     /// Checks what the log leaves to this machine: the ranges that a response contains, and the leases
@@ -253,15 +253,15 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is no current state within `limit`, or the client may not read the ranges that the answer
-    /// contains.
+    /// If there is no current state within `timeout`, or the client may not read the ranges that
+    /// the response contains.
     pub async fn evaluate(
         &self,
         txn: &Txn,
         reads: &[KeyRange],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<TxnReceipt, TxnError> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, limit).await?;
+        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
         let tree = now.state.tree();
         // This includes the ranges of the conditions.
         let by = self.author(&now.state);
@@ -271,20 +271,20 @@ impl Client {
         Ok(TxnReceipt { result, revision: tree.revision(), commit: None, keys_before })
     }
 
-    /// Executes a transaction. The log decides whether the client may write its keys. The answer contains
-    /// keys of the ranges `reads`.
+    /// Executes a transaction. The log decides whether the client may write its keys. The response
+    /// contains keys of the ranges `reads`.
     ///
     /// # Errors
     ///
-    /// If it is refused, or its outcome is not known within `limit`.
+    /// If it is refused, or its outcome is not known within `timeout`.
     pub async fn execute(
         &self,
         txn: Txn,
         reads: &[KeyRange],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<TxnReceipt, TxnError> {
-        self.permit_current(|state| self.permit_txn(state, &txn, reads), limit).await?;
-        let Receipt { commit, keys_before } = self.propose(Command::Txn(txn), limit).await?;
+        self.permit_current(|state| self.permit_txn(state, &txn, reads), timeout).await?;
+        let Receipt { commit, keys_before } = self.propose(Command::Txn(txn), timeout).await?;
         let Success::Txn(result) = commit.result.clone()? else {
             unreachable!("a transaction is executed or refused")
         };
@@ -299,9 +299,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If it is refused, or its result is not known within `limit`.
-    pub async fn commit(&self, command: Command, limit: Duration) -> Result<Revision, TxnError> {
-        let commit = self.propose(command, limit).await?.commit;
+    /// If it is refused, or its result is not known within `timeout`.
+    pub async fn commit(&self, command: Command, timeout: Duration) -> Result<Revision, TxnError> {
+        let commit = self.propose(command, timeout).await?.commit;
         Ok(commit.result.as_ref().map(|_| commit.revision).map_err(Refusal::clone)?)
     }
 
@@ -309,14 +309,15 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If there is no state that is fresh enough within `limit`, or the client is not authenticated.
+    /// If there is no state that is fresh enough within `timeout`, or the client is not
+    /// authenticated.
     pub async fn members(
         &self,
         freshness: Freshness,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<(etcd_log::Machine, bool)>, ReadError> {
-        let until = Instant::now() + limit;
-        drop(self.node.inner.reads.state(freshness, limit).await?);
+        let until = Instant::now() + timeout;
+        drop(self.node.inner.reads.state(freshness, timeout).await?);
         let left = until.saturating_duration_since(Instant::now());
         let machines = self.machines(left.max(Duration::from_millis(1))).await?;
         let consensus = &self.node.inner.consensus;

@@ -41,33 +41,37 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If that takes longer than `limit`. The error tells whether the command may still be
+    /// If that takes longer than `timeout`. The error tells whether the command may still be
     /// executed.
-    pub async fn propose(&self, command: Command, limit: Duration) -> Result<Receipt, WriteError> {
+    pub async fn propose(
+        &self,
+        command: Command,
+        timeout: Duration,
+    ) -> Result<Receipt, WriteError> {
         if !keeps_alive(&command) {
-            self.admit(command.size(), limit)?;
+            self.admit(command.size(), timeout)?;
         }
-        let by = self.precheck(&command, limit).await?;
+        let by = self.precheck(&command, timeout).await?;
         let key = key_with_previous(&command).filter(|_| by.is_some()).cloned();
         let command = self.addressed(authored(by, command));
-        let mut result = self.node.propose_and_note(command, limit, &self.proposed).await?;
+        let mut result = self.node.propose_and_note(command, timeout, &self.proposed).await?;
         if key.is_some_and(|key| !self.may_read(&key)) {
             redact(Arc::make_mut(&mut result.commit));
         }
         Ok(result)
     }
 
-    /// Admits a write of this size and time limit. The owner of the machine's directory is always
+    /// Admits a write of this size and timeout. The owner of the machine's directory is always
     /// admitted, as this may be a repair.
     ///
     /// # Errors
     ///
     /// If the cluster is overloaded.
-    fn admit(&self, bytes: usize, limit: Duration) -> Result<(), Unavailable> {
+    fn admit(&self, bytes: usize, timeout: Duration) -> Result<(), Unavailable> {
         if self.principal == Principal::Owner {
             return Ok(());
         }
-        let admitted = self.node.inner.proposer.admit(bytes, limit);
+        let admitted = self.node.inner.proposer.admit(bytes, timeout);
         admitted.inspect_err(|_| self.node.inner.metrics.shed(ShedReason::Overloaded))
     }
 
@@ -82,17 +86,17 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the client has no permission, or `limit` passes before this machine knows of permissions
-    /// granted elsewhere.
+    /// If the client has no permission, or `timeout` passes before this machine knows of
+    /// permissions granted elsewhere.
     pub async fn precheck(
         &self,
         command: &Command,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<UserName>, ReadError> {
         if let Ok(by) = self.permitted_author(command) {
             return Ok(by);
         }
-        drop(self.node.inner.reads.state(Freshness::Linearizable, limit).await?);
+        drop(self.node.inner.reads.state(Freshness::Linearizable, timeout).await?);
         Ok(self.permitted_author(command)?)
     }
 
@@ -106,7 +110,7 @@ impl Client {
         &self,
         of: TokenOf,
         ttl: Option<Ttl>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(String, Receipt), WriteError> {
         // A join token gives access to the private key of the cluster's certificate authority.
         if of == TokenOf::Newcomer && self.principal != Principal::Owner {
@@ -114,7 +118,7 @@ impl Client {
         }
         let (id, (secret, hash)) = (TokenId::random(), generate_token());
         let command = Command::Token { id, change: TokenChange::Add { of, secret: hash, ttl } };
-        Ok((id.token(&secret), self.propose(command, limit).await?))
+        Ok((id.token(&secret), self.propose(command, timeout).await?))
     }
 
     /// Returns the number of keys that the client's command with this request id has changed; `None`
@@ -131,13 +135,13 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the event is no longer kept, or not found within `limit`.
+    /// If the event is no longer kept, or not found within `timeout`.
     pub async fn event_again(
         &self,
         first: &RequestRecord,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<Arc<Event>>, PastError> {
-        let event = self.node.inner.past.event_of(first.index, limit).await?;
+        let event = self.node.inner.past.event_of(first.index, timeout).await?;
         let shown = |event: Arc<Event>| {
             if self.may_read(&event.key) { event } else { redacted_event(&event) }
         };
@@ -149,10 +153,10 @@ impl Client {
     /// # Errors
     ///
     /// If the machine may not be removed, the client is not `root`, or the log cannot be written
-    /// within `limit`.
-    pub async fn leave(&self, name: &Arc<str>, limit: Duration) -> Result<(), LeaveError> {
+    /// within `timeout`.
+    pub async fn leave(&self, name: &Arc<str>, timeout: Duration) -> Result<(), LeaveError> {
         let by = self.author(&self.node.current().state);
-        self.node.inner.members.remove(name, by, limit).await
+        self.node.inner.members.remove(name, by, timeout).await
     }
 
     /// Returns the user that a command will name. While authentication is disabled, that is only a

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::handle::Past;
 use super::serve::Oldest;
 use crate::peers::{
-    CallError, Conversation, Part, PeerRefusal, Peers, ProgressLimit, Request, Response,
+    CallError, Conversation, Part, PeerRefusal, Peers, ProgressTimeout, Request, Response,
     split_entries,
 };
 use crate::storage::backfill::{BackfillSource, FillHistory};
@@ -28,10 +28,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other machine may be silent during a transfer.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// How long to wait for a machine that does not answer, and may have older history than the others.
-/// Meanwhile nothing is sealed, and the log's segments accumulate. If no other machine has any of
-/// the missing history, the wait lasts until the disk is nearly full.
-const WAIT_LIMIT: Duration = Duration::from_mins(10);
+/// How long to wait for a machine that does not respond, and may have older history than the
+/// others. Meanwhile nothing is sealed, and the log's segments accumulate. If no other machine has
+/// any of the missing history, the wait lasts until the disk is nearly full.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// How long the disk may be nearly full before backfill is abandoned, which releases the space of
 /// what has arrived.
@@ -70,7 +70,7 @@ impl BackfillWait {
             let names = silent.join(", ");
             tracing::warn!("waiting for old history from unreachable or lagging machines: {names}");
         }
-        !silent.is_empty() && since.elapsed() < WAIT_LIMIT
+        !silent.is_empty() && since.elapsed() < WAIT_TIMEOUT
     }
 }
 
@@ -123,7 +123,7 @@ impl Past {
         let (from, upto) = filler.missing_range();
         let (known, silent) = self.find_sources(from, upto).await;
         let furthest = known.into_iter().min_by_key(|(_, oldest)| oldest.entry);
-        // If no answering machine has it, a silent one may.
+        // If no responding machine has it, a silent one may.
         match furthest.filter(|(_, oldest)| oldest.entry <= upto) {
             Some((_, oldest)) if oldest.entry > from && waiting.keeps_waiting(&silent) => Ok(()),
             Some((node, oldest)) => {
@@ -146,12 +146,12 @@ impl Past {
     ) -> (Vec<(NodeId, Oldest)>, Vec<Arc<str>>) {
         let (peers, machines) = (&self.others.peers, self.published.machines());
         let others = machines.iter().filter(|machine| machine.node != self.others.me);
-        let mut answers: FuturesUnordered<_> = others
+        let mut responses: FuturesUnordered<_> = others
             .map(|machine| async move { (machine, probe(peers, machine.node, upto).await) })
             .collect();
         let (mut known, mut silent) = (Vec::new(), Vec::new());
-        while let Some((machine, answer)) = answers.next().await {
-            match answer {
+        while let Some((machine, response)) = responses.next().await {
+            match response {
                 Ok(oldest) if oldest.entry <= from => {
                     return (vec![(machine.node, oldest)], silent);
                 }
@@ -189,7 +189,7 @@ async fn ask_entries(
     let mut conversation = peers.open_stream(node, request, SILENCE).await?;
     let oldest = match conversation.next().await? {
         Part::Piece(oldest) => oldest,
-        Part::Response(answer) => return Err(conversation.unexpected(&answer).into()),
+        Part::Response(response) => return Err(conversation.unexpected(&response).into()),
     };
     let oldest = serde_json::from_slice(&oldest);
     let oldest = oldest.map_err(|error| FetchError::Unreadable(error.to_string()))?;
@@ -208,12 +208,12 @@ async fn fetch(
     let mut filler = blocking(begin).await?;
     let (from, upto) = filler.missing_range();
     let (mut conversation, _) = ask_entries(peers, node, &Request::Entries { from, upto }).await?;
-    let (mut is_whole, mut limit) = (false, ProgressLimit::begin(SILENCE));
+    let (mut is_whole, mut timeout) = (false, ProgressTimeout::begin(SILENCE));
     loop {
         if disk.is_low() {
             return Ok(());
         }
-        let next = limit.wait(conversation.next()).await;
+        let next = timeout.wait(conversation.next()).await;
         match next.map_err(|_| conversation.timed_out())?? {
             Part::Piece(piece) => {
                 let entries = split_entries(&piece).map_err(FetchError::Unreadable)?;
@@ -228,7 +228,7 @@ async fn fetch(
                 };
                 (filler, is_whole) = blocking(filling).await?;
                 if has_entries {
-                    limit.renew();
+                    timeout.renew();
                 }
             }
             Part::Response(Response::Done) if is_whole => {
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
     use crate::peers::testing::{Respond, peers_with};
     use crate::peers::{Incoming, encode_entries};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     const WHOLE: Oldest = Oldest { entry: RaftIndex(0), before: Index(0) };
 
@@ -286,17 +286,17 @@ mod tests {
         }
     }
 
-    /// It could answer faster than all others, again and again.
+    /// It could respond faster than all others, again and again.
     #[tokio::test]
     async fn lagging_machine_is_no_source() {
-        limit::begin();
+        timeout::begin();
         let probed = probe(&peers_with(Lagging), NodeId(2), RaftIndex(5)).await;
         assert!(matches!(probed, Err(FetchError::Behind)), "{probed:?}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn transfer_without_entries_times_out() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let (segments, archive) = (dir.path().join("wal"), dir.path().join("archive"));
         let options = WalOptions::new(segments, archive, NodeId(1), Arc::new(drop));

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::util::task;
 
-/// The limit of cached views.
-const MOST: usize = 8;
+/// The maximum number of cached views.
+const MAX_VIEWS: usize = 8;
 
 /// How long a view is kept after its last use.
 const LIFE: Duration = Duration::from_secs(20);
@@ -61,21 +61,21 @@ impl ViewCache {
             return;
         }
         kept.sort_by_key(|kept| kept.used);
-        if kept.len() == MOST {
+        if kept.len() == MAX_VIEWS {
             kept.remove(0);
         }
         if is_first && Handle::try_current().is_ok() {
-            task::spawn(self.clone().let_go_in_time());
+            task::spawn(self.clone().evict_periodically());
         }
         let used = Instant::now();
         kept.push(Kept { position, key: key.clone(), tree: tree.clone(), used });
     }
 
     /// Evicts unused views until none is left.
-    async fn let_go_in_time(self) {
+    async fn evict_periodically(self) {
         loop {
             tokio::time::sleep(LIFE).await;
-            self.let_go();
+            self.evict();
             if self.lock().is_empty() {
                 return;
             }
@@ -83,7 +83,7 @@ impl ViewCache {
     }
 
     /// Evicts the views that have not been used for a while.
-    fn let_go(&self) {
+    fn evict(&self) {
         self.lock().retain(|kept| kept.used.elapsed() < LIFE);
     }
 
@@ -97,7 +97,7 @@ mod tests {
     use etcd_log::Index;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     fn at(index: u64) -> Position {
         Position { index: Index(index), ..Position::default() }
@@ -109,7 +109,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nearest_valid_view_is_found() {
-        limit::begin();
+        timeout::begin();
         let views = ViewCache::default();
         for (index, path) in [(10, "/"), (20, "/a"), (30, "/b")] {
             views.keep(at(index), &key(path), &KeyTree::default());
@@ -125,17 +125,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn views_are_limited_and_short_lived() {
-        limit::begin();
+        timeout::begin();
         let views = ViewCache::default();
-        for index in 1..=2 * MOST as u64 {
+        for index in 1..=2 * MAX_VIEWS as u64 {
             views.keep(at(index), &KeyPath::root(), &KeyTree::default());
             tokio::time::advance(Duration::from_millis(1)).await;
         }
-        assert_eq!(views.lock().len(), MOST);
+        assert_eq!(views.lock().len(), MAX_VIEWS);
         tokio::time::advance(LIFE / 2).await;
         assert!(views.find(at(16), at(99), &KeyPath::root()).is_some());
         tokio::time::advance(LIFE / 2).await;
-        views.let_go();
+        views.evict();
         assert_eq!(views.lock().iter().map(|kept| kept.position).collect::<Vec<_>>(), [at(16)]);
         // A view of a larger subtree replaces those that it covers.
         views.keep(at(50), &key("/a"), &KeyTree::default());
@@ -147,7 +147,7 @@ mod tests {
     /// Repeated reads at one point in time must not spawn a task each.
     #[tokio::test]
     async fn one_task_evicts_all_views() {
-        limit::begin();
+        timeout::begin();
         let views = ViewCache::default();
         let tasks = || Handle::current().metrics().num_alive_tasks();
         let before = tasks();

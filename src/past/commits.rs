@@ -110,11 +110,11 @@ impl Past {
     /// Returns the newest state that is not after a bookmark, and from which the log can be replayed.
     async fn checkpoint_before(&self, after: Bookmark) -> Result<Checkpoint, CommitsError> {
         let (checkpoints, is_usable) = (self.checkpoints.clone(), self.usable_checkpoints());
-        let wanted = (after.position.index, after.position.event);
+        let requested = (after.position.index, after.position.event);
         // The name of a checkpoint has no time, so one with the same numbers may be after a tick.
         let find = move || {
             let newest = |is_equal_enough: bool| {
-                let fits = |at| at < wanted || (is_equal_enough && at == wanted);
+                let fits = |at| at < requested || (is_equal_enough && at == requested);
                 let found =
                     checkpoints.newest(|file| is_usable(file) && fits((file.index, file.event)));
                 found.ok().flatten().map(|(checkpoint, _)| checkpoint)

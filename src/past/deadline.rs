@@ -1,6 +1,6 @@
-//! The time limit of a request about the past.
+//! The timeout of a request about the past.
 //!
-//! The work for a request stops soon after its time limit: readers check the deadline between two
+//! The work for a request stops soon after its timeout: readers check the deadline between two
 //! chunks. Otherwise repeated requests would pile up.
 
 use std::time::Duration;
@@ -11,14 +11,14 @@ use super::error::PastError;
 use crate::replica::Unavailable;
 use crate::util::blocking::blocking;
 
-/// When the time limit of a request ends.
+/// When the timeout of a request ends.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline(Instant);
 
 impl Deadline {
-    /// Returns the deadline of a time limit that begins now.
-    pub(super) fn after(limit: Duration) -> Self {
-        Self(Instant::now() + limit)
+    /// Returns the deadline of a timeout that begins now.
+    pub(super) fn after(timeout: Duration) -> Self {
+        Self(Instant::now() + timeout)
     }
 
     /// Returns the remaining time.

@@ -53,20 +53,20 @@ pub enum PastError {
         to: PointInTime,
     },
     /// There are more changes than one response may have.
-    #[error("more than {most} bytes changed")]
+    #[error("more than {max} bytes changed")]
     TooMuch {
         /// The limit in bytes.
-        most: usize,
+        max: usize,
     },
     /// The restore has more changes than one command may have.
-    #[error("{found} {what} exceed the limit of one batch, {most}")]
+    #[error("{found} {what} exceed the limit of one batch, {max}")]
     TooLarge {
         /// What exceeds its limit: bytes or changes.
         what: &'static str,
         /// The actual number.
         found: usize,
         /// The limit.
-        most: usize,
+        max: usize,
     },
     /// A key was changed after the given index.
     #[error("{key} was changed by command {index}")]

@@ -172,7 +172,7 @@ impl Past {
         spawn_busy(async move {
             let result = this.replay_into(&mut replay, (state, next_entry(began))).await;
             replay.filler.finish();
-            let _told = sender.send(result);
+            let _sent = sender.send(result);
         });
         // This fails if the runtime shuts down.
         done.await.unwrap_or(Ok(Filled::GivenUp))

@@ -48,7 +48,7 @@ pub(super) struct Gaps {
 #[derive(Debug, Default)]
 struct Shared {
     /// What requests wait for, in the order in which they came.
-    wanted: BTreeMap<u64, Cursor>,
+    requested: BTreeMap<u64, Cursor>,
     next: u64,
     unfillable: Vec<UnfillablePart>,
 }
@@ -106,33 +106,33 @@ impl Gaps {
         &self,
         events: &EventStore,
         log: &LogSource,
-        wanted: Cursor,
+        requested: Cursor,
     ) -> Result<(), Unfillable> {
         // Events that are stored from here on are not missed.
         let mut progress = self.progress.subscribe();
         let mut place = None;
-        while find(events).iter().any(|gap| wanted.is_within(gap)) {
-            if let Some(why) = self.why_unfillable(wanted, (log.first(), events.epoch())) {
+        while find(events).iter().any(|gap| requested.is_within(gap)) {
+            if let Some(why) = self.why_unfillable(requested, (log.first(), events.epoch())) {
                 return Err(why);
             }
-            place.get_or_insert_with(|| self.want(wanted));
+            place.get_or_insert_with(|| self.want(requested));
             let _stored = tokio::time::timeout(INTERVAL, progress.changed()).await;
         }
         Ok(())
     }
 
-    fn why_unfillable(&self, wanted: Cursor, sources: Sources) -> Option<Unfillable> {
+    fn why_unfillable(&self, requested: Cursor, sources: Sources) -> Option<Unfillable> {
         let shared = self.shared();
         let mut current =
             shared.unfillable.iter().filter(|part| part.sources == sources && part.is_current());
-        current.find(|part| wanted.is_within(&part.range)).map(|part| part.why.clone())
+        current.find(|part| requested.is_within(&part.range)).map(|part| part.why.clone())
     }
 
-    fn want(&self, wanted: Cursor) -> WaiterSlot<'_> {
+    fn want(&self, requested: Cursor) -> WaiterSlot<'_> {
         let mut shared = self.shared();
         let number = shared.next;
         shared.next += 1;
-        shared.wanted.insert(number, wanted);
+        shared.requested.insert(number, requested);
         self.asked.notify_one();
         WaiterSlot { gaps: self, number }
     }
@@ -144,7 +144,7 @@ impl Gaps {
 
     /// Returns whether any request waits for a gap.
     pub(super) fn is_awaited(&self) -> bool {
-        !self.shared().wanted.is_empty()
+        !self.shared().requested.is_empty()
     }
 
     /// Returns whether requests wait only for other parts, of which one can be filled.
@@ -153,13 +153,13 @@ impl Gaps {
             return false;
         }
         let (gaps, shared) = (find(events), self.shared());
-        let can_be_filled = |wanted: &&Cursor| {
+        let can_be_filled = |requested: &&Cursor| {
             let mut unfillable = shared.unfillable.iter().filter(|other| other.is_current());
-            gaps.iter().any(|gap| wanted.is_within(gap))
-                && unfillable.all(|other| !wanted.is_within(&other.range))
+            gaps.iter().any(|gap| requested.is_within(gap))
+                && unfillable.all(|other| !requested.is_within(&other.range))
         };
-        let mut wanted = shared.wanted.values().filter(can_be_filled).peekable();
-        wanted.peek().is_some() && wanted.all(|wanted| !wanted.is_within(part))
+        let mut requested = shared.requested.values().filter(can_be_filled).peekable();
+        requested.peek().is_some() && requested.all(|requested| !requested.is_within(part))
     }
 
     /// Returns the part to fill next: the one that a request has waited for longest, or else the
@@ -169,8 +169,8 @@ impl Gaps {
         shared.unfillable.retain(|part| part.sources == sources && part.is_current());
         let is_fillable =
             |part: &&MissingPart| shared.unfillable.iter().all(|other| other.range != part.range);
-        let mut awaited = shared.wanted.values().filter_map(|wanted| {
-            parts.iter().filter(is_fillable).find(|part| wanted.is_within(&part.range))
+        let mut awaited = shared.requested.values().filter_map(|requested| {
+            parts.iter().filter(is_fillable).find(|part| requested.is_within(&part.range))
         });
         awaited.next().or_else(|| parts.iter().rfind(is_fillable)).cloned()
     }
@@ -205,7 +205,7 @@ struct WaiterSlot<'g> {
 
 impl Drop for WaiterSlot<'_> {
     fn drop(&mut self) {
-        self.gaps.shared().wanted.remove(&self.number);
+        self.gaps.shared().requested.remove(&self.number);
     }
 }
 

@@ -138,9 +138,9 @@ impl Past {
         }
         let (files, wrong) =
             (self.checkpoints.list().unwrap_or_default(), self.wrong_checkpoints.entries());
-        let is_right = |file: &CheckpointFile| !wrong.contains(&file.raft_index);
+        let is_valid = |file: &CheckpointFile| !wrong.contains(&file.raft_index);
         let oldest =
-            files.iter().find(|file| checkpoint::leads_into(file, first) && is_right(file));
+            files.iter().find(|file| checkpoint::leads_into(file, first) && is_valid(file));
         oldest.map_or_else(
             || {
                 let Position { index, event, .. } = self.published.position();
@@ -158,8 +158,8 @@ impl Past {
         }
         let (index, event) = self.before_oldest();
         let is_gone = match cursor {
-            Cursor::Index(wanted) => wanted <= index,
-            Cursor::Number(wanted) => wanted <= event,
+            Cursor::Index(requested) => requested <= index,
+            Cursor::Number(requested) => requested <= event,
         };
         is_gone.then_some(index.next())
     }

@@ -65,15 +65,15 @@ impl Past {
     ///
     /// # Errors
     ///
-    /// If the event is no longer kept, or not found within `limit`.
+    /// If the event is no longer kept, or not found within `timeout`.
     pub(crate) async fn event_of(
         &self,
         index: Index,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<Arc<Event>>, PastError> {
         let (key, at) = (KeyPath::top(), Some(PointInTime::Index(index)));
         let query = HistoryQuery { key, recursive: true, from: at, to: at, reverse: false };
-        let events = self.past_events(query, LogTime(0), limit).await?;
+        let events = self.past_events(query, LogTime(0), timeout).await?;
         let mut events = PastEvents { has_refreshes: true, ..events };
         while let Some(found) = events.next().await? {
             if let Some(first) = found.into_iter().next() {
@@ -97,9 +97,9 @@ impl Past {
         query: HistoryQuery,
         now: LogTime,
         permit: Permit,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<PastEvents, PastError> {
-        let events = self.past_events(query, now, limit).await?;
+        let events = self.past_events(query, now, timeout).await?;
         Ok(PastEvents { permit: Some(permit), ..events })
     }
 
@@ -107,9 +107,9 @@ impl Past {
         &self,
         query: HistoryQuery,
         now: LogTime,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<PastEvents, PastError> {
-        let deadline = Deadline::after(limit);
+        let deadline = Deadline::after(timeout);
         let find = || self.find_events(query.clone(), now, deadline);
         let events = self.once_stored(deadline, find).await?;
         Ok(PastEvents { source: Some((self.clone(), deadline)), ..events })
@@ -124,16 +124,16 @@ impl Past {
         let Present { events, view } = self.present(deadline).await?;
         let (past, newest, applied) = (self.clone(), view.position, view.applied);
         let reached = Reached::new(newest, now);
-        let place = view.into_place();
+        let place = view.into_permit();
         let looking = deadline.within(move || {
             // The permit is held up to here. After this, only one chunk at a time is in memory.
-            let _place = place;
+            let _permit = place;
             let begin = match query.from {
                 Some(from) => past.position_before(&events, from, reached)?,
                 None => past.position_before_all(&events)?,
             };
             let end = match query.to {
-                Some(to) => past.position_behind(&events, to, reached)?,
+                Some(to) => past.position_after(&events, to, reached)?,
                 None => newest,
             };
             if let (Some(from), Some(to)) = (query.from, query.to)
@@ -181,7 +181,7 @@ impl PastEvents {
 
     /// Returns the query parameter with which another query continues from here. The last command
     /// may have further events, so its events are repeated.
-    pub fn goes_on(&self) -> String {
+    pub fn continuation(&self) -> String {
         let end = if self.query.reverse { "to" } else { "from" };
         format!("{end}={}", self.reached.index.0)
     }
@@ -224,14 +224,14 @@ impl PastEvents {
         if !self.is_over_at(chunk.reached) {
             self.reader = Some(reader);
         }
-        Ok(Some(chunk.stored.into_iter().filter_map(|stored| self.wanted(stored)).collect()))
+        Ok(Some(chunk.stored.into_iter().filter_map(|stored| self.select(stored)).collect()))
     }
 
     fn is_over_at(&self, reached: Position) -> bool {
         if self.query.reverse { reached <= self.end } else { reached >= self.end }
     }
 
-    fn wanted(&self, stored: Record) -> Option<(Arc<Event>, Origin)> {
+    fn select(&self, stored: Record) -> Option<(Arc<Event>, Origin)> {
         let is_within = if self.query.reverse {
             stored.position > self.end
         } else {
@@ -239,7 +239,7 @@ impl PastEvents {
         };
         let event =
             Arc::clone(stored.event().filter(|_| self.has_refreshes || stored.change().is_some())?);
-        let is_wanted = is_within && (self.query.recursive || event.key == self.query.key);
-        is_wanted.then_some((event, stored.origin))
+        let is_selected = is_within && (self.query.recursive || event.key == self.query.key);
+        is_selected.then_some((event, stored.origin))
     }
 }

@@ -251,8 +251,8 @@ proptest! {
         let (first, newest) = (Position::default(), world.state.position());
         let mut events = world.history(query.clone(), first, newest);
         let mut found = read(&mut events, chunks);
-        let goes_on = events.goes_on();
-        let (end, index) = goes_on.split_once('=').unwrap();
+        let continuation = events.continuation();
+        let (end, index) = continuation.split_once('=').unwrap();
         prop_assert_eq!(end, if reverse { "to" } else { "from" });
         let index = Index(index.parse().unwrap());
         let (from, to) = if reverse {

@@ -56,7 +56,7 @@ impl Past {
 
     /// Returns the position after every event up to a point in time. For an index, this includes
     /// the expiries that follow the command.
-    pub(super) fn position_behind(
+    pub(super) fn position_after(
         &self,
         events: &EventStore,
         moment: PointInTime,
@@ -116,10 +116,10 @@ impl Past {
                 None => (!events.reaches_back_to(oldest), last_missing(events).unwrap_or(oldest)),
             },
         };
-        let may_come = is_kept || self.log.missing().is_some();
+        let may_arrive = is_kept || self.log.missing().is_some();
         match found.filter(|_| is_kept) {
             Some(found) => Ok(found),
-            None if may_come => {
+            None if may_arrive => {
                 Err(PastError::NotStored { at: Position { index: at, ..Position::default() } })
             }
             None => Err(PastError::Gone { moment, oldest }),

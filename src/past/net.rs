@@ -26,7 +26,7 @@ use crate::storage::events::{EventStore, Interest};
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The approximate limit of the changed keys and values, in bytes.
-const MOST_BYTES: usize = 256 << 20;
+const MAX_BYTES: usize = 256 << 20;
 
 /// The net change of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,9 +65,9 @@ impl Past {
         key: KeyPath,
         between: (PointInTime, Option<PointInTime>),
         now: LogTime,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Diff, PastError> {
-        let deadline = Deadline::after(limit);
+        let deadline = Deadline::after(timeout);
         self.once_stored(deadline, || self.diff_stored(key.clone(), between, now, deadline)).await
     }
 
@@ -81,7 +81,7 @@ impl Past {
         let Present { events, view } = self.present(deadline).await?;
         let (past, newest, applied) = (self.clone(), view.position, view.applied);
         let reached = Reached::new(newest, now);
-        let place = view.into_place();
+        let place = view.into_permit();
         let comparing = deadline.within(move || {
             let begin = past.position_at(&events, from, reached)?;
             let end = match to {
@@ -137,8 +137,8 @@ pub(super) fn touched(
                 note(&mut changes, &mut bytes, event);
             }
         }
-        if bytes > MOST_BYTES {
-            return Err(PastError::TooMuch { most: MOST_BYTES });
+        if bytes > MAX_BYTES {
+            return Err(PastError::TooMuch { max: MAX_BYTES });
         }
         reached = chunk.reached;
     }

@@ -29,7 +29,7 @@ use crate::storage::events::{EventStore, Interest, RecordKind};
 use crate::util::blocking::blocking;
 use crate::util::task;
 
-/// The limit of parts that are read from the store at the same time.
+/// The maximum number of parts that are read from the store at the same time.
 const READERS: usize = 32;
 
 /// The limit of streams of commits that replay the log at the same time.
@@ -63,7 +63,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// How long other machines may take to return events if this one cannot read its log.
-const ELSEWHERE_LIMIT: Duration = Duration::from_secs(3);
+const OTHER_MACHINES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The limits that all readers share.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl ReadLimits {
     }
 
     /// Returns the approximate size to read at once.
-    pub(super) fn most_bytes(&self) -> usize {
+    pub(super) fn max_bytes(&self) -> usize {
         let is_crowded = self.waiting_bytes.load(Ordering::Relaxed) >= MANY_BYTES;
         if is_crowded { SMALL_PART_BYTES } else { PART_BYTES }
     }
@@ -233,7 +233,7 @@ impl EventSource {
                 Ok(()) => tokio::time::sleep(PAUSE).await,
                 Err(Unfillable::Store) => return Err(WatchError::NoStore),
                 Err(Unfillable::Log(error)) if past.others.exist() => {
-                    let in_time = tokio::time::timeout(ELSEWHERE_LIMIT, elsewhere).await;
+                    let in_time = tokio::time::timeout(OTHER_MACHINES_TIMEOUT, elsewhere).await;
                     return in_time.unwrap_or(Err(WatchError::Log(error)));
                 }
                 Err(Unfillable::Log(error)) => return Err(WatchError::Log(error)),
@@ -261,7 +261,7 @@ impl EventSource {
             tokio::time::sleep_until(free_at).await;
         }
         let _permit = past.limits.readers.acquire().await.ok()?;
-        let most_bytes = past.limits.most_bytes();
+        let max_bytes = past.limits.max_bytes();
         // Events before the oldest kept entry are gone, even if a file still has them. An entry that
         // is missing may only not be here yet.
         let is_all_kept = past.log.missing().is_some();
@@ -272,7 +272,7 @@ impl EventSource {
         let reading = move || {
             let after = after.or_else(|| position_before(&events, cursor))?;
             let is_kept = is_all_kept || after.index >= oldest;
-            events.after(after, interest).next(most_bytes).ok().flatten().filter(|_| is_kept)
+            events.after(after, interest).next(max_bytes).ok().flatten().filter(|_| is_kept)
         };
         let chunk = blocking(reading).await?;
         let newest = past.published.index();
@@ -280,8 +280,8 @@ impl EventSource {
         self.free_at = (!rest.is_zero()).then(|| Instant::now() + rest);
         self.reached = Some(chunk.reached);
         // The store has events shortly before the state that they lead to is published.
-        let has_come = past.published.wait_for(|now| now.state.position() >= chunk.reached);
-        drop(has_come.await?);
+        let has_reached = past.published.wait_for(|now| now.state.position() >= chunk.reached);
+        drop(has_reached.await?);
         let (mut events, mut changes) = (Vec::new(), Vec::new());
         for record in chunk.stored {
             match record.kind {

@@ -11,8 +11,8 @@ use super::cursor::{Cursor, WatchError};
 use super::handle::Past;
 use super::old_events::Part;
 use crate::peers::{
-    CallError, Conversation, HistoryRequest, Part as AnswerPart, PeerRefusal, Peers, ProgressLimit,
-    Request, Response,
+    CallError, Conversation, HistoryRequest, Part as ResponsePart, PeerRefusal, Peers,
+    ProgressTimeout, Request, Response,
 };
 use crate::state::published::StateReader;
 use crate::util::error_chain::ErrorChain;
@@ -22,18 +22,18 @@ use crate::util::rate_limit::RateLimit;
 const SILENCE: Duration = Duration::from_secs(30);
 
 /// How long a machine may search for the first matching event. Then another one is asked.
-const SEARCH_LIMIT: Duration = Duration::from_mins(10);
+const SEARCH_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// How long a machine may take to send the next event. Then those received so far are used.
-const NEXT_LIMIT: Duration = Duration::from_millis(100);
+const NEXT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The limit of events that are received at once.
-const MOST_EVENTS: usize = 256;
+/// The maximum number of events that are received at once.
+const MAX_EVENTS: usize = 256;
 
 /// The approximate limit of their size in bytes.
-const MOST_BYTES: usize = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 
-/// The limit of concurrent requests: each takes a connection of its own.
+/// The maximum number of concurrent requests: each takes a connection of its own.
 const REQUESTS: usize = 4;
 
 /// The delay before the machines are asked again.
@@ -155,7 +155,7 @@ impl OtherMachines {
         let others = machines.iter().map(|machine| machine.node).filter(|node| *node != self.me);
         let mut others: Vec<_> = others.collect();
         others.sort_by_key(|node| Some(*node) != last);
-        let (mut oldest, mut all_answered) = (None, true);
+        let (mut oldest, mut all_responded) = (None, true);
         for node in others {
             match self.read_from(node, request).await {
                 Ok(part) => {
@@ -167,12 +167,12 @@ impl OtherMachines {
                     ..
                 })) => oldest = Some(oldest.unwrap_or(is).min(is)),
                 Err(error) => {
-                    all_answered = false;
+                    all_responded = false;
                     log(&error, &self.warning_limit);
                 }
             }
         }
-        oldest.filter(|_| all_answered).map_or(Ok(None), Err)
+        oldest.filter(|_| all_responded).map_or(Ok(None), Err)
     }
 
     fn last(&self) -> MutexGuard<'_, Option<NodeId>> {
@@ -188,7 +188,7 @@ impl OtherMachines {
         let message = Request::History(request.clone());
         let conversation = self.peers.open_stream(node, &message, SILENCE).await?;
         let mut receiving = Receiving { node, request, conversation, last: None };
-        let first = ProgressLimit::begin(SEARCH_LIMIT).wait(receiving.receive()).await;
+        let first = ProgressTimeout::begin(SEARCH_TIMEOUT).wait(receiving.receive()).await;
         let mut item = first.map_err(|_| receiving.conversation.timed_out())??;
         let (mut events, mut bytes) = (Vec::new(), 0);
         loop {
@@ -199,8 +199,8 @@ impl OtherMachines {
                     events.push(event);
                 }
             }
-            let has_enough = events.len() >= MOST_EVENTS || bytes >= MOST_BYTES;
-            let next = tokio::time::timeout(NEXT_LIMIT, receiving.receive());
+            let has_enough = events.len() >= MAX_EVENTS || bytes >= MAX_BYTES;
+            let next = tokio::time::timeout(NEXT_TIMEOUT, receiving.receive());
             item = match if has_enough { None } else { next.await.ok() } {
                 Some(Ok(next)) => next,
                 failed => {
@@ -232,19 +232,19 @@ impl Receiving<'_> {
         loop {
             match self.conversation.next().await? {
                 // A sign of life: the machine is still searching.
-                AnswerPart::Piece(text) if text.is_empty() => {}
-                AnswerPart::Piece(text) => {
+                ResponsePart::Piece(text) if text.is_empty() => {}
+                ResponsePart::Piece(text) => {
                     let event = self.valid_event(&text);
                     let event = event.map_err(|what| EventsError::Invalid(self.node, what))?;
                     self.last = Some(event.number);
                     return Ok(Item::Event(event));
                 }
-                AnswerPart::Response(Response::History { reached })
+                ResponsePart::Response(Response::History { reached })
                     if reached == self.request.upto =>
                 {
                     return Ok(Item::End(reached));
                 }
-                AnswerPart::Response(other) => {
+                ResponsePart::Response(other) => {
                     return Err(self.conversation.unexpected(&other).into());
                 }
             }
@@ -265,10 +265,10 @@ impl Receiving<'_> {
             let upto = request.upto;
             return Err(format!("event {number}{after}, expected one up to {upto}"));
         }
-        let is_wanted = request.number.is_none_or(|first| number >= first)
+        let is_selected = request.number.is_none_or(|first| number >= first)
             && event.index >= request.index
             && request.prefix.covers(&event.key);
-        if !is_wanted {
+        if !is_selected {
             let index = event.index;
             return Err(format!("event {number} at command {index}, which was not requested"));
         }
@@ -285,7 +285,7 @@ mod tests {
     use crate::peers::Incoming;
     use crate::peers::testing::{Respond, peers_with};
     use crate::state::published;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// A machine that returns these events to every request. Then it reports its position, or
     /// continues to search.
@@ -344,7 +344,7 @@ mod tests {
 
     #[tokio::test]
     async fn requested_events_are_accepted() {
-        limit::begin();
+        timeout::begin();
         for events in [vec![event(3, "/a"), event(9, "/a/b")], vec![event(5, "/a")], Vec::new()] {
             let numbers: Vec<_> = events.iter().map(|event| event.number.0).collect();
             let received = receive(Sender { events, reached: Some(UPTO) }).await.unwrap();
@@ -354,7 +354,7 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_events_are_refused() {
-        limit::begin();
+        timeout::begin();
         for first in [event(2, "/a"), event(10, "/a"), event(u64::MAX, "/a"), event(5, "/b")] {
             let result = receive(Sender { events: vec![first], reached: Some(UPTO) }).await;
             assert!(matches!(result, Err(EventsError::Invalid(NodeId(2), _))), "{result:?}");
@@ -368,7 +368,7 @@ mod tests {
 
     #[tokio::test]
     async fn incomplete_history_is_not_passed_over() {
-        limit::begin();
+        timeout::begin();
         let sender = Sender { events: vec![event(3, "/a")], reached: Some(EventNumber(8)) };
         assert_eq!(receive(sender).await.unwrap(), (vec![3], EventNumber(3)));
     }
@@ -376,7 +376,7 @@ mod tests {
     /// The machine searches for the next event, and the client wants those that were found.
     #[tokio::test(start_paused = true)]
     async fn events_are_returned_during_a_long_search() {
-        limit::begin();
+        timeout::begin();
         let sender = Sender { events: vec![event(3, "/a"), event(4, "/a")], reached: None };
         assert_eq!(receive(sender).await.unwrap(), (vec![3, 4], EventNumber(4)));
     }
@@ -384,9 +384,9 @@ mod tests {
     /// The machine sends only empty pieces, as signs of life.
     #[tokio::test(start_paused = true)]
     async fn endless_search_times_out() {
-        limit::begin();
+        timeout::begin();
         let begun = tokio::time::Instant::now();
         assert!(receive(Sender { events: Vec::new(), reached: None }).await.is_err());
-        assert!((SEARCH_LIMIT..SEARCH_LIMIT + SILENCE).contains(&begun.elapsed()));
+        assert!((SEARCH_TIMEOUT..SEARCH_TIMEOUT + SILENCE).contains(&begun.elapsed()));
     }
 }

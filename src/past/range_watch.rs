@@ -26,7 +26,7 @@ use crate::state::watch_hub::Listener;
 const MANY_CHANGES: usize = 1000;
 
 /// How long to look for the first revision before looking again.
-const LIMIT: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A watch of a range.
 #[derive(Debug)]
@@ -162,7 +162,7 @@ impl RangeWatch {
             let next = self.read.get(at + 1);
             if next.map_or(!self.is_incomplete, |next| !is_same_commit(change, next)) {
                 complete = at + 1;
-                if complete >= MANY_CHANGES || bytes >= limits.most_bytes() {
+                if complete >= MANY_CHANGES || bytes >= limits.max_bytes() {
                     break;
                 }
             } else if next.is_some() && bytes >= limits.revision_bytes() {
@@ -236,7 +236,7 @@ async fn last_before(past: &Past, first: Revision) -> Result<EventNumber, WatchE
         return Ok(EventNumber(next.0 - 1));
     }
     loop {
-        let deadline = Deadline::after(LIMIT);
+        let deadline = Deadline::after(TIMEOUT);
         let find = || async move {
             let Present { events, view } = past.present(deadline).await?;
             let looking = past.clone();

@@ -145,13 +145,13 @@ struct ComputedRestore {
 /// What a restore needs of the machine.
 pub trait RestoreTarget {
     /// Waits until this machine has applied every write that was answered.
-    fn catch_up(&self, limit: Duration) -> impl Future<Output = Result<(), Unavailable>> + Send;
+    fn catch_up(&self, timeout: Duration) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
     /// Proposes a command, and waits for its outcome.
     fn propose(
         &self,
         command: Command,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Receipt, WriteError>> + Send;
 }
 
@@ -177,11 +177,11 @@ impl Past {
         &self,
         query: RestoreQuery,
         now: LogTime,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Diff, PastError> {
         let Planned { plan, base, applied, view } =
-            self.plan(&query, now, Deadline::after(limit)).await?;
-        Ok(Diff { changes: plan.diff, position: base, applied, place: view.into_place() })
+            self.plan(&query, now, Deadline::after(timeout)).await?;
+        Ok(Diff { changes: plan.diff, position: base, applied, place: view.into_permit() })
     }
 
     /// Restores a key and everything below it; with a request id, only once. A relative point in
@@ -191,16 +191,16 @@ impl Past {
     ///
     /// If the point in time is in the future, or no longer kept; if it is a time before the first
     /// command; if a key was changed after `if_index`; if the restore is too large; or if it cannot
-    /// be written within `limit`.
+    /// be written within `timeout`.
     pub(crate) async fn restore(
         &self,
         target: &impl RestoreTarget,
         (query, now): (RestoreQuery, LogTime),
         id: Option<RequestId>,
         by: Option<UserName>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Restored, PastError> {
-        let (deadline, mut tried) = (Deadline::after(limit), 0);
+        let (deadline, mut tried) = (Deadline::after(timeout), 0);
         let since = self.published.index();
         let once = id.map(|id| Once { id, hash: query.hash(), since, by: by.clone() });
         loop {

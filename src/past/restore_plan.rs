@@ -33,11 +33,11 @@ pub(super) fn plan(
     keys.sort_by(|left, right| left.as_str().cmp(right.as_str()));
     let planner = Planner { now, then: tree, ttl: query.ttl, times: (then.time, base.time) };
     let targets: Vec<_> = keys.iter().filter_map(|key| planner.target(key)).collect();
-    let comes_back = |target: &Target<'_>| target.set.is_some();
+    let is_restored = |target: &Target<'_>| target.set.is_some();
     // Clients of etcd v3 put keys below files. Such a key comes back below its file.
     let blocks = |above: &KeyPath| query.key.is_clean() && file(tree, above).is_none();
     if let Some(above) = now.file_above(&query.key).filter(blocks)
-        && targets.iter().any(comes_back)
+        && targets.iter().any(is_restored)
     {
         return Err(PastError::Refused(Refusal::NotADirectory(above)));
     }
@@ -55,11 +55,11 @@ fn check_size(restore: &Restore) -> Result<(), PastError> {
         return Err(PastError::TooLarge {
             what: "Changes",
             found: changes,
-            most: Restore::MAX_CHANGES,
+            max: Restore::MAX_CHANGES,
         });
     }
     if bytes > Restore::MAX_BYTES {
-        return Err(PastError::TooLarge { what: "Bytes", found: bytes, most: Restore::MAX_BYTES });
+        return Err(PastError::TooLarge { what: "Bytes", found: bytes, max: Restore::MAX_BYTES });
     }
     Ok(())
 }
@@ -109,7 +109,7 @@ impl<'a> Planner<'a> {
             Some(deadline) => Some((value, self.ttl(deadline)?)),
             None => Some((value, None)),
         });
-        let is_as_it_was = match (now, set) {
+        let is_unchanged = match (now, set) {
             (None, None) => true,
             (Some((_, None)), Some((_, None))) => now.map(|it| it.0) == set.map(|it| it.0),
             // The time to live can lead to the deadline that the key has anyway.
@@ -118,7 +118,7 @@ impl<'a> Planner<'a> {
             }
             (Some(_) | None, _) => false,
         };
-        (!is_as_it_was).then_some(Target { key, now: now.map(|(value, _)| value), set })
+        (!is_unchanged).then_some(Target { key, now: now.map(|(value, _)| value), set })
     }
 
     /// Returns the changes in order: deletions come first, as they may block others.

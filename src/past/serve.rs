@@ -20,7 +20,8 @@ use crate::util::error_chain::ErrorChain;
 /// The size of the entries in one piece.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The limit of the bytes of entries sent in a second, to spare the log's own traffic and the disk.
+/// The maximum number of bytes of entries sent in a second, to spare the log's own traffic and the
+/// disk.
 const BYTES_A_SECOND: u64 = 64 << 20;
 
 /// The interval of the progress signals while no event is found.
@@ -49,8 +50,8 @@ impl Past {
                     PeerRefusal::NoLongerKept { oldest }
                 }));
             };
-            let wanted = |event: &&Arc<Event>| event.index >= index && event.number <= upto;
-            for event in part.events.iter().filter(wanted) {
+            let is_match = |event: &&Arc<Event>| event.index >= index && event.number <= upto;
+            for event in part.events.iter().filter(is_match) {
                 let text = serde_json::to_vec(&**event).expect("an event is plain data");
                 incoming.send_piece(&text).await.map_err(|_| PeerRefusal::NotReady)?;
                 sent_at = Instant::now();

@@ -23,7 +23,7 @@ const HOLD: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The approximate time to send an event to a client.
-const TELLING: Duration = Duration::from_micros(2);
+const COST_PER_EVENT: Duration = Duration::from_micros(2);
 
 /// The fraction of the time for reading: one of this many parts.
 const PART: u32 = 3;
@@ -63,7 +63,7 @@ impl Throttle {
             return Duration::ZERO;
         }
         let events = u32::try_from(events).unwrap_or(u32::MAX);
-        let work = read + TELLING * events;
+        let work = read + COST_PER_EVENT * events;
         shared.free = shared.free.max(now) + work * PART;
         shared.free - now
     }
@@ -87,13 +87,13 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     const MS: Duration = Duration::from_millis(1);
 
     #[tokio::test(start_paused = true)]
     async fn reads_are_throttled_only_under_many_writes() {
-        limit::begin();
+        timeout::begin();
         let throttle = Throttle::default();
         let mut newest = Index(10);
         let mut rest = async |commands: u64| {
@@ -112,7 +112,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn all_readers_share_the_throttle() {
-        limit::begin();
+        timeout::begin();
         let throttle = Throttle::default();
         throttle.rest_after(MS, 0, Index(0));
         for commands in [0, 10_000] {

@@ -12,7 +12,7 @@ use super::handle::{Past, Present};
 use super::history::HistoryQuery;
 use super::moment::{PointInTime, Reached};
 
-/// The limit of events to count one by one. Parts beyond it have no count.
+/// The maximum number of events to count one by one. Parts beyond it have no count.
 const COUNTED: usize = 200_000;
 
 /// The end of a part, and the number of changes in it; `None` if there are too many to count.
@@ -23,14 +23,14 @@ impl Past {
     ///
     /// # Errors
     ///
-    /// If the events are not stored, or not read within `limit`.
+    /// If the events are not stored, or not read within `timeout`.
     pub(crate) async fn timeline(
         &self,
         prefix: KeyPath,
         parts: usize,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<TimelinePart>, PastError> {
-        let deadline = Deadline::after(limit);
+        let deadline = Deadline::after(timeout);
         let ends = self.once_stored(deadline, || self.divide(parts, deadline)).await?;
         if prefix.is_root() || prefix.is_top() {
             let changes = ends.windows(2).map(|two| Some(two[1].event.0 - two[0].event.0));
@@ -45,7 +45,7 @@ impl Past {
         let (past, newest) = (self.clone(), view.position);
         let dividing = deadline.within(move || {
             let skipped = Skipped::of(&view.tree).index;
-            let _place = view.into_place();
+            let _permit = view.into_permit();
             let reached = Reached::new(newest, newest.time);
             let oldest = if skipped < past.oldest() {
                 past.position_before_all(&events)?
@@ -57,7 +57,7 @@ impl Past {
             let mut ends = vec![oldest];
             for part in 1..=parts {
                 let index = Index(oldest.index.0 + commands * part / parts);
-                ends.push(past.position_behind(&events, PointInTime::Index(index), reached)?);
+                ends.push(past.position_after(&events, PointInTime::Index(index), reached)?);
             }
             Ok(ends)
         });

@@ -23,9 +23,9 @@ use crate::storage::events::{EventStore, Interest, RecordKind};
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The approximate limit in bytes by which a view may grow.
-const MOST_BYTES: i64 = 256 << 20;
+const MAX_BYTES: i64 = 256 << 20;
 
-/// The limit of the growth of a view that is cached.
+/// The maximum growth of a view that is cached.
 const KEPT_BYTES: i64 = 32 << 20;
 
 impl Past {
@@ -35,15 +35,15 @@ impl Past {
     /// # Errors
     ///
     /// If the point in time is in the future, or no longer kept, or the view is not ready within
-    /// `limit`.
+    /// `timeout`.
     pub(crate) async fn view_at(
         &self,
         moment: PointInTime,
         key: &KeyPath,
         now: LogTime,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<View, PastError> {
-        let deadline = Deadline::after(limit);
+        let deadline = Deadline::after(timeout);
         self.once_stored(deadline, || self.view_stored(moment, key.clone(), now, deadline)).await
     }
 
@@ -52,14 +52,14 @@ impl Past {
     ///
     /// # Errors
     ///
-    /// If the revision is no longer kept, or the view is not ready within `limit`.
+    /// If the revision is no longer kept, or the view is not ready within `timeout`.
     pub(crate) async fn view_at_revision(
         &self,
         revision: Revision,
         directory: &KeyPath,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<View, PastError> {
-        let deadline = Deadline::after(limit);
+        let deadline = Deadline::after(timeout);
         let view = || async move {
             let Present { events, view } = self.present(deadline).await?;
             let (past, directory) = (self.clone(), directory.clone());
@@ -110,12 +110,12 @@ impl Past {
             return Ok(view.position);
         }
         // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
-        let may_come = self.log.missing().is_some();
+        let may_arrive = self.log.missing().is_some();
         let oldest = self.position_before_all(events)?;
         let is_kept = |found: Position| oldest.index == Index(0) || found.index > oldest.index;
         match events.position_at_revision(revision, oldest, newest) {
             Some(found) if is_kept(found) || is_enough(found) => Ok(found),
-            Some(found) if !may_come => Err(PastError::Gone {
+            Some(found) if !may_arrive => Err(PastError::Gone {
                 moment: PointInTime::Index(found.index),
                 oldest: oldest.index.next(),
             }),
@@ -190,9 +190,9 @@ pub(super) fn take_back(
                 RecordKind::Command | RecordKind::Tick => {}
             }
         }
-        if grown > MOST_BYTES {
+        if grown > MAX_BYTES {
             return Err(PastError::TooMuch {
-                most: usize::try_from(MOST_BYTES).unwrap_or(usize::MAX),
+                max: usize::try_from(MAX_BYTES).unwrap_or(usize::MAX),
             });
         }
         reached = chunk.reached;

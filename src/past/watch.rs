@@ -262,12 +262,12 @@ impl Watch {
                 () = self.shutdown.begun() => return Err(WatchError::Shutdown),
             };
             let events = std::mem::take(&mut part.events).into_iter();
-            let is_wanted = |event: &Arc<Event>| {
+            let is_selected = |event: &Arc<Event>| {
                 is_next(event, cursor)
                     && event.index >= self.from_index
                     && self.filter.passes(event)
             };
-            behind.waiting = events.filter(is_wanted).collect();
+            behind.waiting = events.filter(is_selected).collect();
             behind.read_upto = behind.read_upto.map(|_| part.reached);
             behind.part = Some(part);
         }

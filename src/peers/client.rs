@@ -16,11 +16,11 @@ use tokio::time::Instant;
 use super::conversation::{Conversation, Part};
 use super::encoding;
 use super::error::CallError;
-use super::frame::{Envelope, FrameKind, with_limit};
+use super::frame::{Envelope, FrameKind, with_timeout};
 use super::hints::UnconfirmedHints;
 use super::message::{LeaderHint, Request, Response};
 use super::network::{self, Connect, Stream};
-use super::progress::ProgressLimit;
+use super::progress::ProgressTimeout;
 use super::protocol;
 use super::refusal::PeerRefusal;
 use crate::metrics::Metrics;
@@ -31,17 +31,17 @@ use crate::util::lock::lock;
 const IDLE: usize = 4;
 
 /// How long connecting may take.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a machine that works on an append may be silent: about three of its keep-alive
 /// intervals.
-const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a machine may work on an append. One whose disk takes longer than this stops.
-const BUSY_LIMIT: Duration = Duration::from_mins(2);
+const BUSY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// How long another process with this machine's identity may take to respond.
-const DUPLICATE_LIMIT: Duration = Duration::from_secs(1);
+const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The connections to the other machines. Clones share them.
 #[derive(Clone)]
@@ -143,7 +143,7 @@ impl Peers {
         lock(&self.inner.book).get(&node).map(|peer| Arc::clone(&peer.address))
     }
 
-    /// Sends a request to a machine, followed by `payload`, and waits up to `limit` for the
+    /// Sends a request to a machine, followed by `payload`, and waits up to `timeout` for the
     /// response. An append may take longer, as long as the machine shows that it is working on it.
     ///
     /// # Errors
@@ -155,24 +155,24 @@ impl Peers {
         node: NodeId,
         request: &Request,
         payload: &[u8],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Response, CallError> {
         let body = busy(request.is_long(), || encoding::encode(request, payload));
         let begun = Instant::now();
-        let answer = self.ask_in_bytes(node, request, &body, limit).await;
+        let response = self.ask_in_bytes(node, request, &body, timeout).await;
         let metrics = &self.inner.metrics;
         let is_heartbeat =
             matches!(request, Request::Append { .. } | Request::Pulse { .. }) && payload.is_empty();
         // Metrics are labelled by name, which is unknown until the log contains it.
         if let Some(name) = self.name(node) {
             metrics.sent(&name, body.len());
-            match &answer {
+            match &response {
                 Ok(_) if is_heartbeat => metrics.round_trip(&name, begun.elapsed()),
                 Ok(_) | Err(CallError::Refused { .. }) => {}
                 Err(_) => metrics.request_failed(&name),
             }
         }
-        answer
+        response
     }
 
     async fn ask_in_bytes(
@@ -180,7 +180,7 @@ impl Peers {
         node: NodeId,
         request: &Request,
         body: &[u8],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Response, CallError> {
         let to = self.address(node).ok_or_else(|| unknown(node))?;
         let (name, generation) = (self.name(node), self.generation());
@@ -194,20 +194,20 @@ impl Peers {
                 CallError::NotSent { to, source: late }
             }
         };
-        let sending = tokio::time::timeout(limit, self.begin(node, &to, body, &mut sent)).await;
+        let sending = tokio::time::timeout(timeout, self.begin(node, &to, body, &mut sent)).await;
         let (mut conversation, mut part) = sending.unwrap_or_else(|_| Err(late(sent)))?;
-        let busy = ProgressLimit::begin(BUSY_LIMIT);
+        let busy = ProgressTimeout::begin(BUSY_TIMEOUT);
         loop {
-            if let Part::Response(answer) = part {
+            if let Part::Response(response) = part {
                 if generation == self.generation() {
                     self.put_back(node, &to, name.as_deref(), conversation.stream);
                 }
-                return Ok(answer);
+                return Ok(response);
             }
             if !matches!(request, Request::Append { .. }) {
                 return Err(conversation.unexpected_stream());
             }
-            let next = tokio::time::timeout(KEEP_ALIVE_LIMIT, conversation.next());
+            let next = tokio::time::timeout(KEEP_ALIVE_TIMEOUT, conversation.next());
             let next = busy.wait(next).await.map(Result::ok).ok().flatten();
             part = next.unwrap_or_else(|| Err(late(true)))?;
         }
@@ -242,9 +242,9 @@ impl Peers {
         &self,
         address: &str,
         request: &Request,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(NodeId, Response), CallError> {
-        self.ask_of(NodeId::NONE, address, request, limit).await
+        self.ask_of(NodeId::NONE, address, request, timeout).await
     }
 
     /// Sends a request to the leader at the address that another machine reports. The address is
@@ -258,7 +258,7 @@ impl Peers {
         &self,
         hint: &LeaderHint,
         request: &Request,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Response, CallError> {
         let hints = &self.inner.hints;
         let is_known = self.address(hint.node).is_some_and(|known| known == hint.address);
@@ -267,11 +267,11 @@ impl Peers {
             let source = io::Error::new(io::ErrorKind::InvalidInput, text);
             return Err(CallError::NotSent { to: Arc::from(hint.node.to_string()), source });
         }
-        let answered = self.ask_of(hint.node, &hint.address, request, limit).await;
-        if is_from_expected(&answered) {
+        let responded = self.ask_of(hint.node, &hint.address, request, timeout).await;
+        if is_from_expected(&responded) {
             hints.confirm(hint);
         }
-        answered.map(|(_, answer)| answer)
+        responded.map(|(_, response)| response)
     }
 
     /// Sends a request to a machine at an address; `node` is zero if any machine may respond.
@@ -280,7 +280,7 @@ impl Peers {
         node: NodeId,
         address: &str,
         request: &Request,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(NodeId, Response), CallError> {
         let to = Arc::<str>::from(address);
         let body = encoding::encode(request, &[]);
@@ -288,14 +288,14 @@ impl Peers {
             let stream = self.connect(node, &to).await?;
             let mut conversation = self.conversation(node, &to, stream);
             conversation.send(FrameKind::Request, &body).await?;
-            match conversation.answer().await {
-                Ok(answer) => Ok((conversation.envelope.to, answer)),
+            match conversation.response().await {
+                Ok(response) => Ok((conversation.envelope.to, response)),
                 Err(error) if error.is_closed() => Err(self.explain(error, node, &to).await),
                 Err(error) => Err(error),
             }
         };
-        let answered = tokio::time::timeout(limit, asking).await;
-        answered.unwrap_or_else(|_| {
+        let responded = tokio::time::timeout(timeout, asking).await;
+        responded.unwrap_or_else(|_| {
             let late = io::Error::from(io::ErrorKind::TimedOut);
             Err(CallError::Lost { to: Arc::clone(&to), source: late.into() })
         })
@@ -313,12 +313,12 @@ impl Peers {
 
     /// Returns whether another process with this machine's identity responds at an address.
     pub async fn has_duplicate_at(&self, address: &str) -> bool {
-        let result = self.ask_at(address, &Request::Process, DUPLICATE_LIMIT).await;
+        let result = self.ask_at(address, &Request::Process, DUPLICATE_TIMEOUT).await;
         matches!(result, Ok((node, Response::Process { number }))
             if node == self.inner.me && number != self.inner.process)
     }
 
-    /// Opens a streamed conversation on a connection of its own. `limit` applies to each step.
+    /// Opens a streamed conversation on a connection of its own. `timeout` applies to each step.
     ///
     /// # Errors
     ///
@@ -327,12 +327,12 @@ impl Peers {
         &self,
         node: NodeId,
         request: &Request,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Conversation, CallError> {
         let to = self.address(node).ok_or_else(|| unknown(node))?;
         let stream = self.connect(node, &to).await?;
         let mut conversation = self.conversation(node, &to, stream);
-        conversation.limit = limit;
+        conversation.timeout = timeout;
         conversation.send(FrameKind::Request, &encoding::encode(request, &[])).await?;
         Ok(conversation)
     }
@@ -340,14 +340,14 @@ impl Peers {
     fn conversation(&self, node: NodeId, to: &Arc<str>, stream: Box<dyn Stream>) -> Conversation {
         let Inner { me, cluster, .. } = *self.inner;
         let envelope = Envelope { cluster, from: me, to: node };
-        Conversation { stream, envelope, to: Arc::clone(to), limit: Duration::MAX }
+        Conversation { stream, envelope, to: Arc::clone(to), timeout: Duration::MAX }
     }
 
     /// Connects to a machine; `node` is zero if any machine may respond.
     async fn connect(&self, node: NodeId, to: &Arc<str>) -> Result<Box<dyn Stream>, CallError> {
         let name = self.name(node);
         let connecting = self.inner.network.connect(to, name.as_deref());
-        let connected = with_limit(CONNECT_LIMIT, connecting).await;
+        let connected = with_timeout(CONNECT_TIMEOUT, connecting).await;
         connected
             .map(network::buffered)
             .map_err(|source| CallError::NotSent { to: Arc::clone(to), source })
@@ -388,8 +388,8 @@ impl Peers {
 }
 
 /// Returns whether the response comes from the machine that was asked.
-pub(crate) fn is_from_expected<T>(answered: &Result<T, CallError>) -> bool {
-    match answered {
+pub(crate) fn is_from_expected<T>(responded: &Result<T, CallError>) -> bool {
+    match responded {
         Ok(_) => true,
         Err(CallError::Refused { refusal, .. }) => {
             !matches!(refusal, PeerRefusal::OtherMachine(_) | PeerRefusal::OtherCluster(_))

@@ -34,7 +34,7 @@ pub struct ConnectionSlots {
 #[derive(Debug)]
 struct Table {
     /// The maximum for non-members, for each member, and in total.
-    most: (usize, usize, usize),
+    max: (usize, usize, usize),
     next: AtomicU64,
     /// The slots in use, the oldest first.
     slots: Mutex<Vec<Slot>>,
@@ -67,11 +67,11 @@ pub struct ConnectionSlot {
 }
 
 impl ConnectionSlots {
-    /// Creates slots for `most` connections in total.
-    pub fn new(most: usize) -> Self {
-        let non_members = NON_MEMBERS.min(most / 4).max(1);
-        let per_member = PER_MEMBER.min(most / 4).max(1);
-        Self::of((non_members, per_member, most.max(2)))
+    /// Creates slots for `max` connections in total.
+    pub fn new(max: usize) -> Self {
+        let non_members = NON_MEMBERS.min(max / 4).max(1);
+        let per_member = PER_MEMBER.min(max / 4).max(1);
+        Self::of((non_members, per_member, max.max(2)))
     }
 
     /// Creates slots without a limit.
@@ -79,9 +79,9 @@ impl ConnectionSlots {
         Self::of((usize::MAX, usize::MAX, usize::MAX))
     }
 
-    fn of(most: (usize, usize, usize)) -> Self {
+    fn of(max: (usize, usize, usize)) -> Self {
         let table = Table {
-            most,
+            max,
             next: AtomicU64::new(0),
             slots: Mutex::default(),
             last_warning: RateLimit::default(),
@@ -94,7 +94,7 @@ impl ConnectionSlots {
     pub fn take(&self) -> ConnectionSlot {
         let number = self.table.next.fetch_add(1, Ordering::Relaxed);
         let state = Arc::new(SlotState { is_idle: true.into(), is_evicted: Notify::new() });
-        let (non_members, _, all) = self.table.most;
+        let (non_members, _, all) = self.table.max;
         let mut slots = lock(&self.table.slots);
         if slots.iter().filter(|slot| slot.member.is_none()).count() >= non_members {
             evict(&mut slots, |slot| slot.member.is_none());
@@ -143,7 +143,7 @@ impl ConnectionSlot {
             Some(slot) if slot.member != Some(member) => slot.member = Some(member),
             Some(_) | None => return,
         }
-        let (_, per_member, _) = self.slots.table.most;
+        let (_, per_member, _) = self.slots.table.max;
         let is_its = |slot: &Slot| slot.member == Some(member);
         if slots.iter().filter(|slot| is_its(slot)).count() > per_member {
             let _evicted =

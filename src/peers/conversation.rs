@@ -10,7 +10,7 @@ use etcd_log::NodeId;
 
 use super::encoding;
 use super::error::CallError;
-use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MOST_BYTES, with_limit};
+use super::frame::{self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES, with_timeout};
 use super::message::Response;
 use super::network::Stream;
 use super::refusal::PeerRefusal;
@@ -21,7 +21,7 @@ pub struct Conversation {
     pub(super) envelope: Envelope,
     pub(super) to: Arc<str>,
     /// The timeout of each step: sending a piece, or waiting for one.
-    pub(super) limit: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Conversation {
@@ -81,9 +81,9 @@ impl Conversation {
     /// # Errors
     ///
     /// As [`Self::next`], and if the response is streamed.
-    pub async fn answer(&mut self) -> Result<Response, CallError> {
+    pub async fn response(&mut self) -> Result<Response, CallError> {
         match self.next().await? {
-            Part::Response(answer) => Ok(answer),
+            Part::Response(response) => Ok(response),
             Part::Piece(_) => Err(self.unexpected_stream()),
         }
     }
@@ -100,21 +100,21 @@ impl Conversation {
     }
 
     /// Returns the error for a response of the wrong type.
-    pub fn unexpected(&self, answer: &Response) -> CallError {
-        self.invalid(&format!("unexpected answer: {answer:?}"))
+    pub fn unexpected(&self, response: &Response) -> CallError {
+        self.invalid(&format!("unexpected answer: {response:?}"))
     }
 
     pub(super) async fn send(&mut self, kind: FrameKind, body: &[u8]) -> Result<(), CallError> {
         let writing = frame::write(&mut self.stream, kind, self.envelope, body);
-        with_limit(self.limit, writing)
+        with_timeout(self.timeout, writing)
             .await
             .map_err(|source| CallError::NotSent { to: Arc::clone(&self.to), source })
     }
 
     async fn receive(&mut self) -> Result<Frame, CallError> {
         let lost = |source: FrameError| CallError::Lost { to: Arc::clone(&self.to), source };
-        let reading = frame::read(&mut self.stream, None, |_| MOST_BYTES);
-        match tokio::time::timeout(self.limit, reading).await {
+        let reading = frame::read(&mut self.stream, None, |_| MAX_BYTES);
+        match tokio::time::timeout(self.timeout, reading).await {
             Ok(Ok(Some(frame))) => Ok(frame),
             Ok(Ok(None)) => Err(lost(io::Error::from(io::ErrorKind::UnexpectedEof).into())),
             Ok(Err(error)) => Err(lost(error)),

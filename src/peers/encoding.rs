@@ -170,7 +170,7 @@ mod tests {
                     assert!(again.into_iter().map(Arc::new).eq(entries));
                 }
             }
-            let _answer = decode::<Response>(bytes);
+            let _response = decode::<Response>(bytes);
             let _refusal = decode::<PeerRefusal>(bytes);
         });
     }

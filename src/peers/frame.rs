@@ -41,14 +41,14 @@ const HASH: usize = 36;
 
 /// The maximum size of a body: the largest log entry, with some margin. Bounds what a receiver
 /// allocates.
-pub const MOST_BYTES: usize = 80 << 20;
+pub const MAX_BYTES: usize = 80 << 20;
 
 /// The maximum size of a body from a machine that is not a member, or for another machine. A join
 /// request needs far less.
-pub(super) const MOST_NON_MEMBER_BYTES: usize = 64 << 10;
+pub(super) const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
 
 /// How long the rest of a header may take, and the base of the timeout for a portion.
-const HEADER_LIMIT: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum transfer rate in bytes per second, below that of any network on which a cluster
 /// works.
@@ -60,7 +60,7 @@ pub(super) const PORTION: usize = 256 << 10;
 /// How long the receiver may take to acknowledge a portion. Then the connection is closed, and
 /// the request is sent again on a new one. Until then, a connection that has died silently delays
 /// all writes behind a large one.
-const ACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(4);
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum size of a body that is copied after its header, to be sent in one write.
 const COPIED_BYTES: usize = 64 << 10;
@@ -119,12 +119,12 @@ pub enum FrameError {
     #[error("message has unknown kind {0}")]
     Kind(u8),
     /// The body is too long.
-    #[error("message has {found} bytes, the limit is {most}")]
+    #[error("message has {found} bytes, the limit is {max}")]
     Length {
         /// The length in the header.
         found: usize,
         /// The maximum length.
-        most: usize,
+        max: usize,
     },
     /// The frame is corrupt.
     #[error("message has hash {found:016x}, expected {expected:016x}")]
@@ -148,7 +148,7 @@ pub(super) async fn write(
     envelope: Envelope,
     body: &[u8],
 ) -> io::Result<()> {
-    assert!(body.len() <= MOST_BYTES, "a message of {} bytes is over the limit", body.len());
+    assert!(body.len() <= MAX_BYTES, "a message of {} bytes is over the limit", body.len());
     let (first, rest) = body.split_at(portion(kind, body.len()));
     let mut bytes = Vec::with_capacity(HEADER + first.len().min(COPIED_BYTES));
     write_header(&mut bytes, VERSION, kind, envelope, body);
@@ -176,7 +176,7 @@ fn portion(kind: FrameKind, length: usize) -> usize {
 /// Waits until the receiver acknowledges a portion.
 async fn acknowledged(stream: &mut (impl Link + ?Sized)) -> io::Result<()> {
     let mut header = [0; HEADER];
-    with_limit(ACKNOWLEDGED_LIMIT, stream.read_exact(&mut header)).await?;
+    with_timeout(ACKNOWLEDGEMENT_TIMEOUT, stream.read_exact(&mut header)).await?;
     match read_header(&header) {
         Ok((FrameKind::Piece, _, 0)) => Ok(()),
         Ok(_) | Err(_) => {
@@ -186,40 +186,40 @@ async fn acknowledged(stream: &mut (impl Link + ?Sized)) -> io::Result<()> {
 }
 
 /// Returns how long a portion may take to arrive.
-fn portion_limit(bytes: usize) -> Duration {
-    HEADER_LIMIT + Duration::from_millis((bytes * 1000 / MIN_BYTES_PER_SECOND) as u64)
+fn portion_timeout(bytes: usize) -> Duration {
+    HEADER_TIMEOUT + Duration::from_millis((bytes * 1000 / MIN_BYTES_PER_SECOND) as u64)
 }
 
 /// Reads a frame. Returns `None` if the connection is closed before one begins.
 ///
-/// The frame must begin within `patience`, if it is given; once begun, it must arrive at a minimum
-/// rate. `most` returns the maximum size of the body for an envelope.
+/// The frame must begin within `idle_timeout`, if it is given; once begun, it must arrive at a
+/// minimum rate. `max` returns the maximum size of the body for an envelope.
 pub(super) async fn read(
     stream: &mut (impl Link + ?Sized),
-    patience: Option<Duration>,
-    most: impl FnOnce(&Envelope) -> usize,
+    idle_timeout: Option<Duration>,
+    max: impl FnOnce(&Envelope) -> usize,
 ) -> Result<Option<Frame>, FrameError> {
     let mut header = [0; HEADER];
     let beginning = stream.read(&mut header[..1]);
-    let begun = match patience {
-        Some(limit) => with_limit(limit, beginning).await?,
+    let begun = match idle_timeout {
+        Some(timeout) => with_timeout(timeout, beginning).await?,
         None => beginning.await?,
     };
     if begun == 0 {
         return Ok(None);
     }
-    with_limit(HEADER_LIMIT, stream.read_exact(&mut header[1..])).await?;
+    with_timeout(HEADER_TIMEOUT, stream.read_exact(&mut header[1..])).await?;
     let (kind, envelope, length) = read_header(&header)?;
-    let most = most(&envelope);
-    if length > most {
-        return Err(FrameError::Length { found: length, most });
+    let max = max(&envelope);
+    if length > max {
+        return Err(FrameError::Length { found: length, max });
     }
     let mut body = Vec::with_capacity(length.min(COPIED_BYTES));
     loop {
         // The buffer grows with the received data, not with the announced length.
         let portion = portion(kind, length - body.len());
         let mut next = (&mut *stream).take(portion as u64);
-        if with_limit(portion_limit(portion), next.read_to_end(&mut body)).await? < portion {
+        if with_timeout(portion_timeout(portion), next.read_to_end(&mut body)).await? < portion {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         if body.len() == length {
@@ -237,11 +237,11 @@ pub(super) async fn read(
 }
 
 /// Waits for an operation up to a timeout.
-pub(super) async fn with_limit<T>(
-    limit: Duration,
+pub(super) async fn with_timeout<T>(
+    timeout: Duration,
     operation: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let result = tokio::time::timeout(limit, operation).await;
+    let result = tokio::time::timeout(timeout, operation).await;
     result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 

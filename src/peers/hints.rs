@@ -16,7 +16,7 @@ use crate::util::lock::lock;
 pub(super) const HINT_BYTES: usize = 253 + 6;
 
 /// The maximum number of unconfirmed hints at a time.
-const MOST: usize = 8;
+const MAX_HINTS: usize = 8;
 
 /// How long an unconfirmed hint counts towards the maximum.
 const EXPIRES_AFTER: Duration = Duration::from_mins(1);
@@ -35,7 +35,7 @@ impl UnconfirmedHints {
         if tried.iter().any(|(known, _)| known == hint) {
             return true;
         }
-        let is_admitted = tried.len() < MOST && hint.address.len() <= HINT_BYTES;
+        let is_admitted = tried.len() < MAX_HINTS && hint.address.len() <= HINT_BYTES;
         if is_admitted {
             tried.push((hint.clone(), Instant::now()));
         }
@@ -55,7 +55,7 @@ mod tests {
     use etcd_log::NodeId;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     fn hint(number: usize) -> LeaderHint {
         LeaderHint { node: NodeId(2), address: Arc::from(format!("machine{number}:1")) }
@@ -63,14 +63,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn few_hints_are_followed_without_confirmation() {
-        limit::begin();
+        timeout::begin();
         let hints = UnconfirmedHints::default();
-        assert!((0..MOST).all(|number| hints.admit(&hint(number))));
+        assert!((0..MAX_HINTS).all(|number| hints.admit(&hint(number))));
         assert!(hints.admit(&hint(0)), "a known hint is not counted again");
-        assert!(!hints.admit(&hint(MOST)));
+        assert!(!hints.admit(&hint(MAX_HINTS)));
         hints.confirm(&hint(3));
-        assert!(hints.admit(&hint(MOST)) && !hints.admit(&hint(MOST + 1)));
+        assert!(hints.admit(&hint(MAX_HINTS)) && !hints.admit(&hint(MAX_HINTS + 1)));
         tokio::time::sleep(EXPIRES_AFTER).await;
-        assert!(hints.admit(&hint(MOST + 1)));
+        assert!(hints.admit(&hint(MAX_HINTS + 1)));
     }
 }

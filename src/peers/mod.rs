@@ -35,12 +35,12 @@ pub use connection_slots::{ConnectionSlot, ConnectionSlots};
 pub use conversation::{Conversation, Part};
 pub use encoding::{decode_entries, encode_entries, split_entries};
 pub use error::CallError;
-pub use frame::{Frame, FrameError, MOST_BYTES, VERSION as PROTOCOL_VERSION};
+pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
 pub use message::{
     Appended, HistoryRequest, LeaderHint, LogPosition, Request, Response, Secret, Status,
 };
 pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
-pub use progress::ProgressLimit;
+pub use progress::ProgressTimeout;
 pub(crate) use protocol::SAME_PROTOCOL;
 pub use refusal::{PeerRefusal, ProposalError};
 pub use server::{Handler, Incoming, serve, serve_at};

@@ -28,7 +28,7 @@ pub trait Connect: fmt::Debug + Send + Sync {
 }
 
 /// How long sent data may stay unacknowledged before the connection breaks.
-const SEND_LIMIT: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The bandwidth of the slowest supported link, in bytes per second.
 const SLOWEST_LINK: u64 = 256 << 10;
@@ -102,7 +102,7 @@ impl Connect for Sockets {
             // Frames are written whole, so waiting for more data would only delay them.
             stream.set_nodelay(true)?;
             // Without this timeout, TCP retransmits for minutes over a link that drops packets.
-            SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_LIMIT))?;
+            SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_TIMEOUT))?;
             if let Self::Pinned(tls) = self {
                 return tls.connect(address, stream).await.map(|dialled| Box::new(dialled) as _);
             }

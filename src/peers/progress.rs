@@ -12,20 +12,20 @@ use tokio::time::Instant;
 
 /// A timeout that progress renews.
 #[derive(Clone, Copy, Debug)]
-pub struct ProgressLimit {
-    limit: Duration,
+pub struct ProgressTimeout {
+    timeout: Duration,
     until: Instant,
 }
 
-impl ProgressLimit {
+impl ProgressTimeout {
     /// Starts the limit: the first progress must be made within this time.
-    pub fn begin(limit: Duration) -> Self {
-        Self { limit, until: Instant::now() + limit }
+    pub fn begin(timeout: Duration) -> Self {
+        Self { timeout, until: Instant::now() + timeout }
     }
 
     /// Restarts the limit after progress.
     pub fn renew(&mut self) {
-        self.until = Instant::now() + self.limit;
+        self.until = Instant::now() + self.timeout;
     }
 
     /// Waits for a future, but not beyond the limit.

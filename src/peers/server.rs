@@ -10,7 +10,7 @@ use etcd_log::{ClusterId, NodeId};
 use super::connection_slots::{ConnectionSlot, ConnectionSlots};
 use super::encoding;
 use super::frame::{
-    self, Envelope, Frame, FrameError, FrameKind, MOST_BYTES, MOST_NON_MEMBER_BYTES, with_limit,
+    self, Envelope, Frame, FrameError, FrameKind, MAX_BYTES, MAX_NON_MEMBER_BYTES, with_timeout,
 };
 use super::message::{Request, Response};
 use super::network::{self, Stream};
@@ -19,13 +19,13 @@ use super::refusal::PeerRefusal;
 use crate::util::blocking::{LONG_BYTES, busy};
 
 /// How long a connection may be idle before a member has used it.
-const NON_MEMBER_IDLE_LIMIT: Duration = Duration::from_secs(5);
+const NON_MEMBER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum size of a response that is not streamed. None is expected to come near it.
-const ANSWER_BYTES: usize = 1 << 20;
+const RESPONSE_BYTES: usize = 1 << 20;
 
 /// How long the other machine may take to read a piece of a response.
-const PIECE_LIMIT: Duration = Duration::from_secs(30);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval of keep-alives while a response is computed.
 const KEEP_ALIVE: Duration = Duration::from_millis(300);
@@ -44,7 +44,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// With the refusal that is sent instead of a response.
-    fn answer(
+    fn respond(
         &self,
         request: Request,
         incoming: Incoming<'_>,
@@ -70,7 +70,7 @@ impl Incoming<'_> {
     ///
     /// If the connection breaks.
     pub async fn next_piece(&mut self) -> Result<Option<Bytes>, FrameError> {
-        match frame::read(&mut self.stream, None, |_| MOST_BYTES).await? {
+        match frame::read(&mut self.stream, None, |_| MAX_BYTES).await? {
             Some(Frame { kind: FrameKind::Piece, body, .. }) => Ok(Some(body)),
             Some(Frame { kind: FrameKind::End, .. }) => Ok(None),
             Some(_) | None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
@@ -96,7 +96,7 @@ impl Incoming<'_> {
     /// If the connection breaks, or the other machine does not read the piece in time.
     pub async fn send_piece(&mut self, piece: &[u8]) -> std::io::Result<()> {
         let writing = frame::write(&mut self.stream, FrameKind::Piece, self.envelope, piece);
-        with_limit(PIECE_LIMIT, writing).await
+        with_timeout(PIECE_TIMEOUT, writing).await
     }
 }
 
@@ -142,7 +142,7 @@ pub async fn serve_at(
         let Some(frame) = frame? else { return Ok(()) };
         slot.set_idle(false);
         let is_refused = tokio::select! {
-            refused = answer(&mut stream, &handler, &frame) => refused?,
+            refused = respond(&mut stream, &handler, &frame) => refused?,
             () = evicted.as_mut() => return Ok(()),
         };
         slot.set_idle(true);
@@ -160,23 +160,23 @@ async fn next_frame(
     handler: &impl Handler,
 ) -> Result<Option<Frame>, FrameError> {
     let (me, cluster) = handler.identity();
-    let most = |envelope: &Envelope| {
+    let max = |envelope: &Envelope| {
         let is_for_me = envelope.cluster == cluster && envelope.to == me;
         if is_for_me && handler.accepts_from(envelope.from) {
             // Mark the slot as busy now: receiving a large body may take long.
             slot.assign_to(envelope.from);
             slot.set_idle(false);
-            MOST_BYTES
+            MAX_BYTES
         } else {
-            MOST_NON_MEMBER_BYTES
+            MAX_NON_MEMBER_BYTES
         }
     };
-    let patience = (!slot.is_assigned()).then_some(NON_MEMBER_IDLE_LIMIT);
-    frame::read(stream, patience, most).await
+    let idle_timeout = (!slot.is_assigned()).then_some(NON_MEMBER_IDLE_TIMEOUT);
+    frame::read(stream, idle_timeout, max).await
 }
 
 /// Responds to one frame. Returns whether the response is a refusal.
-async fn answer(
+async fn respond(
     stream: &mut Box<dyn Stream>,
     handler: &impl Handler,
     frame: &Frame,
@@ -184,31 +184,31 @@ async fn answer(
     let (me, cluster) = handler.identity();
     let envelope = Envelope { cluster, from: me, to: frame.envelope.from };
     let is_long = frame.body.len() > LONG_BYTES;
-    let answer = match busy(is_long, || open(frame, me, cluster)) {
+    let response = match busy(is_long, || open(frame, me, cluster)) {
         Ok((request, payload)) => {
             let from = frame.envelope.from;
             let bytes = frame.body.len();
             let incoming = Incoming { from, payload, bytes, stream: &mut *stream, envelope };
-            handler.answer(request, incoming).await
+            handler.respond(request, incoming).await
         }
         Err(refusal) => Err(refusal),
     };
-    let (kind, body) = encode(&answer);
+    let (kind, body) = encode(&response);
     frame::write(stream, kind, envelope, &body).await?;
     Ok(kind == FrameKind::PeerRefusal)
 }
 
 /// Encodes a response. A refusal may quote the request and so exceed the limit of a frame; it is
 /// replaced by a short one.
-fn encode(answer: &Result<Response, PeerRefusal>) -> (FrameKind, Vec<u8>) {
-    let (kind, body) = match answer {
-        Ok(answer) => (FrameKind::Response, encoding::encode(answer, &[])),
+fn encode(response: &Result<Response, PeerRefusal>) -> (FrameKind, Vec<u8>) {
+    let (kind, body) = match response {
+        Ok(response) => (FrameKind::Response, encoding::encode(response, &[])),
         Err(refusal) => (FrameKind::PeerRefusal, encoding::encode(refusal, &[])),
     };
-    if body.len() <= ANSWER_BYTES {
+    if body.len() <= RESPONSE_BYTES {
         return (kind, body);
     }
-    let text = format!("an answer of {} bytes exceeds the limit of {ANSWER_BYTES}", body.len());
+    let text = format!("an answer of {} bytes exceeds the limit of {RESPONSE_BYTES}", body.len());
     (FrameKind::PeerRefusal, encoding::encode(&PeerRefusal::NotUnderstood(text), &[]))
 }
 
@@ -258,15 +258,15 @@ mod tests {
 
     /// An unreadable request is quoted in the refusal, which must still fit in a frame.
     #[test]
-    fn answer_is_no_longer_than_a_frame() {
+    fn response_is_no_longer_than_a_frame() {
         let short = Err(PeerRefusal::NotUnderstood("what?".to_owned()));
-        let name = "x".repeat(MOST_BYTES - 16);
+        let name = "x".repeat(MAX_BYTES - 16);
         let request = encoding::encode(&std::collections::BTreeMap::from([(name, 0)]), &[]);
         let unread = encoding::decode::<Request>(&request).map(drop).unwrap_err();
-        assert!(unread.len() > MOST_BYTES, "the error quotes the whole request");
-        for (answer, most) in [(short, 40), (Err(PeerRefusal::NotUnderstood(unread)), 200)] {
-            let (kind, body) = encode(&answer);
-            assert!(kind == FrameKind::PeerRefusal && body.len() < most, "{} bytes", body.len());
+        assert!(unread.len() > MAX_BYTES, "the error quotes the whole request");
+        for (response, max) in [(short, 40), (Err(PeerRefusal::NotUnderstood(unread)), 200)] {
+            let (kind, body) = encode(&response);
+            assert!(kind == FrameKind::PeerRefusal && body.len() < max, "{} bytes", body.len());
             assert!(encoding::decode::<PeerRefusal>(&body).is_ok());
         }
     }
@@ -309,7 +309,7 @@ mod tests {
             let found = opened(cluster, to, FrameKind::Request, request);
             assert_eq!(&found, expected, "{request:?} to {to} of {cluster}");
         }
-        let answer = opened(7, 1, FrameKind::Response, &Request::Barrier);
-        assert!(matches!(answer, Err(PeerRefusal::NotUnderstood(_))));
+        let response = opened(7, 1, FrameKind::Response, &Request::Barrier);
+        assert!(matches!(response, Err(PeerRefusal::NotUnderstood(_))));
     }
 }

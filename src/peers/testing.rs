@@ -50,7 +50,7 @@ impl<R: Respond> Handler for Responding<R> {
         true
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         request: Request,
         incoming: Incoming<'_>,

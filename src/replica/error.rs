@@ -20,13 +20,13 @@ pub enum Unavailable {
     /// This machine has not applied the command that a read waits for.
     #[error("index not reached")]
     NotReached,
-    /// The limit of concurrent large responses is reached.
+    /// The maximum of concurrent large responses is reached.
     #[error("too many large answers in progress")]
     Busy,
     /// More writes arrive than the cluster can process.
     #[error("overloaded")]
     Overloaded,
-    /// Reading history took longer than the time limit.
+    /// Reading history took longer than the timeout.
     #[error("reading history timed out")]
     Late,
 }
@@ -38,7 +38,7 @@ pub enum ReadError {
     /// The client has no permission.
     #[error(transparent)]
     Denied(#[from] Denied),
-    /// The machine cannot answer now.
+    /// The machine cannot respond now.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
@@ -67,7 +67,7 @@ pub enum WriteError {
     Unknown,
 }
 
-/// Returns the likely cause after a time limit has passed.
+/// Returns the likely cause after a timeout has passed.
 pub(crate) fn unavailable(consensus: &Consensus) -> Unavailable {
     match consensus.role() {
         Role::Leader | Role::LeaderWithoutQuorum | Role::Follower(_) => Unavailable::NoMajority,

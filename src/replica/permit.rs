@@ -10,7 +10,7 @@ use crate::state::published::StateReader;
 #[derive(Clone, Debug)]
 pub(crate) struct Permit {
     principal: Principal,
-    wanted: Permission,
+    required: Permission,
     /// The last event that had changed permissions when this was checked.
     checked_at: EventNumber,
 }
@@ -20,17 +20,17 @@ impl Permit {
     pub(crate) fn of(
         principal: &Principal,
         access: &Access,
-        wanted: Permission,
+        required: Permission,
     ) -> Result<Self, Denied> {
-        principal.permit(access, &wanted)?;
-        Ok(Self { principal: principal.clone(), wanted, checked_at: access.changed() })
+        principal.permit(access, &required)?;
+        Ok(Self { principal: principal.clone(), required, checked_at: access.changed() })
     }
 
     /// Checks the permission again if any permission has changed.
     pub(crate) fn check(&mut self, published: &StateReader) -> Result<(), Denied> {
         if published.access_changed() != self.checked_at {
             let access = published.access();
-            self.principal.permit(&access, &self.wanted)?;
+            self.principal.permit(&access, &self.required)?;
             self.checked_at = access.changed();
         }
         Ok(())

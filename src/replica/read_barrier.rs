@@ -23,11 +23,11 @@ use crate::peers::{Peers, Request, Response};
 use crate::state::published::{Published, StateReader};
 use crate::util::task;
 
-/// The limit of waiting reads. Further ones wait for a slot.
+/// The maximum number of waiting reads. Further ones wait for a slot.
 const QUEUE: usize = 16 << 10;
 
-/// How long a round may take. Its reads have time limits of their own.
-pub(crate) const ROUND_LIMIT: Duration = Duration::from_secs(1);
+/// How long a round may take. Its reads have timeouts of their own.
+pub(crate) const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The entry that must be applied before a read.
 type Passed = Result<Option<RaftIndex>, Unavailable>;
@@ -50,10 +50,10 @@ impl<T: Copy + Send + 'static> Rounds<T> {
         task::spawn(async move {
             let mut waiting = Vec::new();
             while requests.recv_many(&mut waiting, QUEUE).await > 0 {
-                let round = tokio::time::timeout(ROUND_LIMIT, round()).await;
+                let round = tokio::time::timeout(ROUND_TIMEOUT, round()).await;
                 let result = round.unwrap_or(Err(Unavailable::NoMajority));
                 for sender in waiting.drain(..) {
-                    // A closed receiver needs no answer.
+                    // A closed receiver needs no response.
                     let _gone = sender.send(result);
                 }
             }
@@ -100,12 +100,12 @@ impl Barrier {
     }
 
     /// Waits until the published state contains every write that was answered before this call.
-    /// Retries until `limit` has passed.
-    pub(crate) async fn pass(&self, limit: Duration) -> Result<(), Unavailable> {
+    /// Retries until `timeout` has passed.
+    pub(crate) async fn pass(&self, timeout: Duration) -> Result<(), Unavailable> {
         // An attempt takes at most two rounds. It usually succeeds at once, and setting a timer
         // would be a good part of its cost.
-        let deadline = Instant::now() + limit;
-        if limit > 2 * ROUND_LIMIT
+        let deadline = Instant::now() + timeout;
+        if timeout > 2 * ROUND_TIMEOUT
             && let Ok(upto) = self.rounds.next().await
         {
             return self.applied(upto, deadline).await;
@@ -146,7 +146,7 @@ async fn round(consensus: Consensus, peers: Peers) -> Passed {
 
 /// Uses the leader's barrier, together with the reads that wait there.
 async fn ask(peers: &Peers, leader: NodeId) -> Passed {
-    match peers.ask(leader, &Request::Barrier, &[], ROUND_LIMIT).await {
+    match peers.ask(leader, &Request::Barrier, &[], ROUND_TIMEOUT).await {
         Ok(Response::Barrier { upto }) => Ok(upto),
         Ok(_) | Err(_) => Err(Unavailable::NoLeader),
     }

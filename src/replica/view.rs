@@ -22,7 +22,7 @@ use super::error::Unavailable;
 use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateReader};
 
-/// The limit of lasting views, and of responses from history.
+/// The maximum number of lasting views, and of responses from history.
 const MAX_LASTING: usize = 16;
 
 /// The keys at one index.
@@ -57,7 +57,7 @@ impl View {
     }
 
     /// Drops the keys, and keeps the permit.
-    pub(crate) fn into_place(self) -> Option<ReadPermit> {
+    pub(crate) fn into_permit(self) -> Option<ReadPermit> {
         self.place
     }
 }
@@ -86,9 +86,9 @@ impl Views {
     ///
     /// # Errors
     ///
-    /// If no permit is free within `limit`.
-    pub(crate) async fn lasting(&self, limit: Duration) -> Result<View, Unavailable> {
-        let permit = tokio::time::timeout(limit, Arc::clone(&self.permits).acquire_owned()).await;
+    /// If no permit is free within `timeout`.
+    pub(crate) async fn lasting(&self, timeout: Duration) -> Result<View, Unavailable> {
+        let permit = tokio::time::timeout(timeout, Arc::clone(&self.permits).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or(Unavailable::Busy)?;
         Ok(self.view(&self.published.now(), Some(permit)))
     }

@@ -24,13 +24,13 @@ use crate::util::network::network;
 const FREE_ATTEMPTS: u32 = 5;
 
 /// The maximum delay.
-const LONGEST: Duration = Duration::from_mins(1);
+const MAX_DELAY: Duration = Duration::from_mins(1);
 
 /// How long failed attempts count.
 const LIFE: Duration = Duration::from_mins(10);
 
 /// The maximum number of counted pairs of user and address.
-const MOST: usize = 10_000;
+const MAX_ENTRIES: usize = 10_000;
 
 /// The maximum number of parallel password checks for one address.
 const PARALLEL_CHECKS: usize = 4;
@@ -104,7 +104,7 @@ impl LoginThrottle {
         let now = Instant::now();
         let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (user.to_owned(), network(from));
-        if failed.len() >= MOST && !failed.contains_key(&key) {
+        if failed.len() >= MAX_ENTRIES && !failed.contains_key(&key) {
             evict_half(&mut failed);
         }
         let entry =
@@ -139,7 +139,7 @@ impl FailedAttempts {
         let Some(over) = self.counted().checked_sub(FREE_ATTEMPTS + 1) else {
             return Duration::ZERO;
         };
-        let wait = Duration::from_secs(1 << over.min(16)).min(LONGEST);
+        let wait = Duration::from_secs(1 << over.min(16)).min(MAX_DELAY);
         wait.saturating_sub(self.last.map_or(wait, |last| last.elapsed()))
     }
 }
@@ -162,13 +162,13 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     #[tokio::test(start_paused = true)]
     async fn password_guesses_are_throttled_from_the_sixth_on() {
-        limit::begin();
+        timeout::begin();
         let login_throttle = LoginThrottle::default();
         let mut waits = Vec::new();
         for _ in 0..14 {
@@ -197,21 +197,21 @@ mod tests {
     /// Invented user names evict each other, and not entries with many failed attempts.
     #[tokio::test]
     async fn number_of_entries_is_limited() {
-        limit::begin();
+        timeout::begin();
         let login_throttle = LoginThrottle::default();
         for _ in 0..6 {
             login_throttle.begin("alice", HERE).await.unwrap().record_failure();
         }
-        for number in 0..2 * MOST {
+        for number in 0..2 * MAX_ENTRIES {
             drop(login_throttle.begin(&number.to_string(), HERE).await);
         }
-        assert!(login_throttle.failed.lock().unwrap().len() <= MOST);
+        assert!(login_throttle.failed.lock().unwrap().len() <= MAX_ENTRIES);
         assert!(login_throttle.begin("alice", HERE).await.is_err(), "the delay remains");
     }
 
     #[tokio::test]
     async fn parallel_checks_are_limited_per_address() {
-        limit::begin();
+        timeout::begin();
         let login_throttle = LoginThrottle::default();
         let elsewhere = "2001:db8::1".parse().unwrap();
         let mut running = Vec::new();

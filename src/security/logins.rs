@@ -98,9 +98,9 @@ impl Logins {
         let known = name.as_ref().and_then(|name| access.user(name.as_str()));
         let hash = known.and_then(|user| user.password.clone());
         let permit = login_throttle.admit_check(from).await.map_err(LoginError::TooManyTries)?;
-        let is_right = verify_password(password, hash.clone()).await?;
+        let is_valid = verify_password(password, hash.clone()).await?;
         drop(permit);
-        let Some((name, hash)) = name.zip(hash).filter(|_| is_right) else {
+        let Some((name, hash)) = name.zip(hash).filter(|_| is_valid) else {
             attempt.record_failure();
             return Err(LoginError::Wrong);
         };

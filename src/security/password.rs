@@ -71,7 +71,7 @@ async fn run_hashing<T: Send + 'static>(
     let work: Work = Box::new(move || {
         // If the client has disconnected, the result is not needed.
         if !sender.is_closed() {
-            let _told = sender.send(work());
+            let _sent = sender.send(work());
         }
     });
     match THREADS.try_send(work) {
@@ -171,11 +171,11 @@ mod tests {
     use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     #[tokio::test]
     async fn password_is_compared_with_its_hash() {
-        limit::begin();
+        timeout::begin();
         let hash = hash_password("s3cret".to_owned()).await.unwrap();
         assert!(hash.as_str().starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{}", hash.as_str());
         assert!(

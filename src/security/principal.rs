@@ -76,11 +76,11 @@ impl Principal {
     /// # Errors
     ///
     /// If it does not.
-    pub fn permit(&self, access: &Access, wanted: &Permission) -> Result<(), Denied> {
+    pub fn permit(&self, access: &Access, required: &Permission) -> Result<(), Denied> {
         if !access.is_enabled() {
             return Ok(());
         }
-        access.permit(self.name(access).as_ref(), wanted)
+        access.permit(self.name(access).as_ref(), required)
     }
 }
 

@@ -18,7 +18,7 @@ use super::principal::Principal;
 const LIFE: Duration = Duration::from_mins(5);
 
 /// The maximum number of entries.
-const MOST: usize = 10_000;
+const MAX_ENTRIES: usize = 10_000;
 
 type Code = [u8; digest::SHA256_OUTPUT_LEN];
 
@@ -57,10 +57,10 @@ impl VerifiedPasswords {
     pub(super) fn note(&self, shown: &[u8], principal: Principal) -> Principal {
         let (code, now) = (self.code(shown), Instant::now());
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= MOST {
+        if known.len() >= MAX_ENTRIES {
             known.retain(|_, known| known.until > now);
         }
-        if known.len() >= MOST {
+        if known.len() >= MAX_ENTRIES {
             // Each removed entry costs one more hash of 20 ms.
             known.clear();
         }

@@ -51,7 +51,7 @@ pub(crate) async fn bootstrap(
     );
     match Search::new(&machine, options.log_format, &options.join, network).run(listeners).await {
         Ok(BootstrapMode::Joined(cluster)) => Ok(Identity { cluster, ..identity }),
-        Ok(BootstrapMode::Founds { machines }) => {
+        Ok(BootstrapMode::Create { machines }) => {
             found(data_dir, &identity.name, machines, &options.join)
         }
         Err(refused) => {

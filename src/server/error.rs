@@ -16,7 +16,7 @@ use crate::consensus::ConsensusError;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::recovery::RecoveryError;
 use crate::tls::{CertError, TlsFileError};
-use crate::util::error_chain::complain;
+use crate::util::error_chain::print_error;
 
 /// Why a machine cannot start, or has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum ServeError {
     Joining(Arc<str>),
     /// The directory belongs to a machine with another name.
     #[error(
-        "{} belongs to machine {known}, not to {wanted}; omit -n, choose another directory, or start anew with -i",
+        "{} belongs to machine {known}, not to {requested}; omit -n, choose another directory, or start anew with -i",
         dir.display()
     )]
     OtherName {
@@ -41,15 +41,15 @@ pub enum ServeError {
         /// The name in the directory.
         known: Arc<str>,
         /// The name in the options.
-        wanted: String,
+        requested: String,
     },
     /// The election timeout is too short for the heartbeat interval.
-    #[error("--election must start at three times --heartbeat or more, which is {} ms, not at {} ms", 3 * heartbeat.as_millis(), least.as_millis())]
+    #[error("--election must start at three times --heartbeat or more, which is {} ms, not at {} ms", 3 * heartbeat.as_millis(), min.as_millis())]
     Election {
         /// The interval of the heartbeats.
         heartbeat: Duration,
         /// The minimum election timeout.
-        least: Duration,
+        min: Duration,
     },
     /// The machine listens on all addresses, and none is advertised.
     #[error(
@@ -119,7 +119,7 @@ pub enum ServeError {
 #[expect(clippy::exit, reason = "a log that cannot be written leaves nothing to unwind for")]
 pub(crate) fn end_process(error: &LogError) {
     tracing::error!("cannot write the log, stopping this machine");
-    complain(error);
+    print_error(error);
     std::process::exit(1);
 }
 

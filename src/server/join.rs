@@ -25,7 +25,7 @@ use crate::util::rate_limit::RateLimit;
 pub(super) const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// How long a response may take, including the election of a leader.
-const LIMIT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The minimum time between two log lines about failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ const TRIES: u32 = 10;
 const TRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 
 /// The timeout of such a check.
-const TRY_LIMIT: Duration = Duration::from_secs(5);
+const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a machine cannot join.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,7 +69,7 @@ pub async fn join(
     network: Arc<dyn Connect>,
 ) -> Result<ClusterId, JoinRefused> {
     let request = JoinRequest::new(machine, reads, network);
-    ask_until_answered(through, |address| request.send(address)).await
+    ask_until_response(through, |address| request.send(address)).await
 }
 
 /// Calls `ask` with each address in turn, until one gives a response.
@@ -77,21 +77,21 @@ pub async fn join(
 /// # Errors
 ///
 /// If the refusal is permanent.
-pub(super) async fn ask_until_answered<T, F>(
+pub(super) async fn ask_until_response<T, F>(
     through: &[String],
     ask: impl Fn(String) -> F,
 ) -> Result<T, JoinRefused>
 where
     F: Future<Output = Result<T, CallError>>,
 {
-    let (mut pause, most) = PAUSES;
+    let (mut pause, max) = PAUSES;
     let log_limit = RateLimit::every(LOG_INTERVAL);
     loop {
-        if let Some(answer) = ask_each(through, &ask, &log_limit).await? {
-            return Ok(answer);
+        if let Some(response) = ask_each(through, &ask, &log_limit).await? {
+            return Ok(response);
         }
         tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(most);
+        pause = (2 * pause).min(max);
     }
 }
 
@@ -106,7 +106,7 @@ where
 {
     for address in through {
         match ask(address.clone()).await {
-            Ok(answer) => return Ok(Some(answer)),
+            Ok(response) => return Ok(Some(response)),
             Err(CallError::Refused { to, refusal: why @ PeerRefusal::Impossible(_) }) => {
                 return Err(JoinRefused::Refused { through: to, why });
             }
@@ -162,11 +162,11 @@ impl JoinRequest {
     /// Sends the request to the machine at an address, or to the leader that it names.
     async fn send(&self, address: String) -> Result<ClusterId, CallError> {
         let Self { peers, request, .. } = self;
-        let result = match peers.ask_at(&address, request, LIMIT).await {
+        let result = match peers.ask_at(&address, request, TIMEOUT).await {
             Err(CallError::Refused { refusal: PeerRefusal::NotLeader(Some(leader)), .. }) => {
-                peers.ask_hinted(&leader, request, LIMIT).await
+                peers.ask_hinted(&leader, request, TIMEOUT).await
             }
-            result => result.map(|(_, answer)| answer),
+            result => result.map(|(_, response)| response),
         };
         match result? {
             Response::Joined { cluster } => Ok(cluster),
@@ -186,12 +186,12 @@ pub(crate) async fn warn_of_other_cluster(
     network: Arc<dyn Connect>,
 ) {
     let peers = Peers::new(me, cluster, network);
-    let (mut pause, most) = TRY_PAUSES;
+    let (mut pause, max) = TRY_PAUSES;
     for _ in 0..TRIES {
         let mut silent = Vec::new();
         for address in through {
             // A machine of another cluster refuses any request with its cluster id.
-            match peers.ask_at(&address, &Request::Status, TRY_LIMIT).await {
+            match peers.ask_at(&address, &Request::Status, TRY_TIMEOUT).await {
                 // A new machine, which has yet to join.
                 Err(CallError::Refused {
                     refusal: PeerRefusal::OtherCluster(ClusterId(0)),
@@ -222,7 +222,7 @@ pub(crate) async fn warn_of_other_cluster(
         }
         through = silent;
         tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(most);
+        pause = (2 * pause).min(max);
     }
 }
 

@@ -16,7 +16,7 @@ use crate::util::error_chain::ErrorChain;
 
 /// The length of the accept queue, up to the limit of the system. A connection that does not fit is
 /// retried after a second, and the usual 128 are too few for many simultaneous clients.
-const MOST_WAITING: u32 = 4096;
+const MAX_WAITING: u32 = 4096;
 
 /// The default client port.
 const CLIENT_PORT: u16 = 4001;
@@ -112,11 +112,11 @@ impl Listeners {
             ("clients", &self.ports.clients, has_tls.0, "read and write every key"),
             ("peers", &self.ports.peers, has_tls.1, "act as a machine of the cluster"),
         ];
-        for (of, listener, has_tls, harm) in ports {
+        for (of, listener, has_tls, risk) in ports {
             let address = local(listener)?;
             if !has_tls && !address.ip().is_loopback() {
                 tracing::warn!(
-                    "the port for {of} accepts connections from other computers at {address} without TLS: anyone who reaches it can {harm}"
+                    "the port for {of} accepts connections from other computers at {address} without TLS: anyone who reaches it can {risk}"
                 );
             }
         }
@@ -169,7 +169,7 @@ fn listen(address: IpAddr, port: u16) -> Result<TcpListener, ServeError> {
         // Connections of the previous process may still be in TIME_WAIT.
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
-        socket.listen(MOST_WAITING)
+        socket.listen(MAX_WAITING)
     };
     listen().map_err(|source| ServeError::Listen { address, source })
 }

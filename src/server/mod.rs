@@ -74,13 +74,13 @@ pub use options::{Options, TlsOptions};
 pub use signals::survive_hangup;
 
 /// How long requests may take to finish when the machine stops.
-const FINISH_LIMIT: Duration = Duration::from_millis(2500);
+const FINISH_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// How long consensus may take to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long work that may be abandoned is given to end by itself.
-const ABANDON_LIMIT: Duration = Duration::from_millis(100);
+const ABANDON_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Runs a machine until it is stopped.
 ///
@@ -104,7 +104,7 @@ pub fn run(options: Options) -> Result<(), ServeError> {
     // On a worker thread, because the log wakes this task often.
     let served = runtime.block_on(async { task::spawn(start_and_run(data_dir, options)).await });
     // An incomplete checkpoint or a replay can be abandoned.
-    runtime.shutdown_timeout(ABANDON_LIMIT);
+    runtime.shutdown_timeout(ABANDON_TIMEOUT);
     served.unwrap_or_else(resume_panic)
 }
 
@@ -132,7 +132,7 @@ async fn start_and_run(data_dir: &'static DataDir, options: Options) -> Result<(
     };
     startup.close();
     // Lets it send its last message to the service manager.
-    let _in_time = tokio::time::timeout(ABANDON_LIMIT, notifier).await;
+    let _in_time = tokio::time::timeout(ABANDON_TIMEOUT, notifier).await;
     ended
 }
 
@@ -191,11 +191,11 @@ impl LocalParts {
         startup: &Startup,
         aside: &mut Option<PathBuf>,
     ) -> Result<Self, ServeError> {
-        if !options.start_anew {
+        if !options.start_empty {
             data_dir.check_other_etcd()?;
         }
         let (ports, metrics) = (Ports::bind(options)?, Metrics::default());
-        if !options.join.is_empty() && (options.start_anew || data_dir.identity()?.is_none()) {
+        if !options.join.is_empty() && (options.start_empty || data_dir.identity()?.is_none()) {
             startup.reach(Stage::Joining);
         }
         let given = client_tls(options)?;
@@ -210,7 +210,7 @@ impl LocalParts {
         // Start now, because joining may take long and the TLS files may change meanwhile.
         security.watch_files(&metrics);
         let listeners = Listeners::new(ports, options, &security)?;
-        if options.start_anew {
+        if options.start_empty {
             *aside = data_dir.move_aside()?;
             if let Some(aside) = &aside {
                 tracing::info!("moved the previous data to {}", aside.display());
@@ -276,7 +276,7 @@ impl Server {
         let events = block_in_place(|| open_events(data_dir, &identity, position));
         let has_list = !options.join.is_empty();
         let (filled, reader) = (wal.clone(), wal.reader());
-        let behind = applied.min(reader.last_archived().max(reader.state().purged));
+        let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
         let checkpoints = checkpoints.with_disk(disk.clone());
         let backup = backup_task(data_dir, &identity, (&wal, &checkpoints), options.backup_to);
@@ -287,7 +287,7 @@ impl Server {
                 cluster: identity.cluster,
                 machine,
                 reads: options.log_format,
-                founds: !identity.joined,
+                creates_cluster: !identity.joined,
             },
             environment: Environment {
                 network,
@@ -297,7 +297,7 @@ impl Server {
                 metrics,
             },
             stored: stored.clone(),
-            start: StartPoint { checkpoint, file, behind },
+            start: StartPoint { checkpoint, file, starts_after },
             backfill: BackfillSource(Arc::new(move || Some(Box::new(filled.backfill()?)))),
             checkpoint_bytes: options.checkpoint_bytes,
             events,
@@ -349,8 +349,8 @@ impl Server {
             let is_new = node.current().state.position().index == Index(0) || node.is_founding();
             if is_new {
                 node.introduce().await;
-                node.until_it_votes().await;
-                node.until_founded().await;
+                node.until_voter().await;
+                node.until_bootstrapped().await;
             }
             startup.reach(Stage::Serving(node.clone()));
             task::spawn_in(
@@ -359,7 +359,7 @@ impl Server {
             );
             if !is_new {
                 node.introduce().await;
-                node.until_it_votes().await;
+                node.until_voter().await;
             }
             recovery.report(wal.reader().archived(), &node);
             std::future::pending::<Infallible>().await
@@ -380,10 +380,10 @@ impl Server {
         node.close();
         startup.close();
         let finished = async { (serving.join_all().await, peers.await) };
-        if tokio::time::timeout(FINISH_LIMIT, finished).await.is_err() {
+        if tokio::time::timeout(FINISH_TIMEOUT, finished).await.is_err() {
             tracing::warn!("closed the connections of clients that did not finish in time");
         }
-        if tokio::time::timeout(STOP_LIMIT, consensus.shutdown()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, consensus.shutdown()).await.is_err() {
             tracing::warn!("consensus did not stop in time");
         }
         close(wal).await?;
@@ -414,23 +414,23 @@ fn backup_task(
 /// Opens the event store. It is only a cache, so the machine runs without it if that fails.
 fn open_events(data_dir: &DataDir, identity: &Identity, at: Position) -> Option<EventStore> {
     let opened = EventStore::open(&data_dir.events(), identity.cluster, at);
-    let told = |error| {
+    let warn = |error| {
         tracing::warn!(
             "cannot store events, so the past cannot be read here: {}",
             ErrorChain(&error)
         );
     };
-    opened.map_err(told).ok()
+    opened.map_err(warn).ok()
 }
 
 /// Closes the log.
 async fn close(wal: Wal) -> Result<(), ServeError> {
     let dir = wal.reader().dir().to_owned();
     let closed = tokio::task::spawn_blocking(move || wal.close());
-    match tokio::time::timeout(STOP_LIMIT, closed).await {
+    match tokio::time::timeout(STOP_TIMEOUT, closed).await {
         Ok(Ok(closed)) => Ok(closed?),
         Ok(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
-        Err(_) => Err(LogError::Stalled { dir, seconds: STOP_LIMIT.as_secs() }.into()),
+        Err(_) => Err(LogError::Stalled { dir, seconds: STOP_TIMEOUT.as_secs() }.into()),
     }
 }
 

@@ -24,7 +24,7 @@ pub struct TlsOptions {
     /// Whether the client port uses a self-issued certificate.
     pub auto: bool,
     /// The minimum version of TLS for clients.
-    pub least: TlsVersion,
+    pub min_version: TlsVersion,
     /// The files of the peer port; `None` without TLS.
     pub peers: Option<TlsFiles>,
     /// Whether certificates must name their machine. By default, they must if this machine's own
@@ -105,7 +105,7 @@ pub struct Options {
     /// The newest log format that the machine reads. An earlier one simulates an earlier version.
     pub log_format: LogFormat,
     /// Whether the existing data is moved aside.
-    pub start_anew: bool,
+    pub start_empty: bool,
 }
 
 impl Options {
@@ -118,7 +118,7 @@ impl Options {
         if !self.is_named || *identity.name == *self.name {
             return Ok(());
         }
-        let (known, wanted) = (Arc::clone(&identity.name), self.name.clone());
-        Err(ServeError::OtherName { dir: data_dir.path().to_owned(), known, wanted })
+        let (known, requested) = (Arc::clone(&identity.name), self.name.clone());
+        Err(ServeError::OtherName { dir: data_dir.path().to_owned(), known, requested })
     }
 }

@@ -19,7 +19,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::auto_tls::host_of;
 use super::error::ServeError;
-use super::join::{JoinRefused, ask_until_answered};
+use super::join::{JoinRefused, ask_until_response};
 use super::options::{Options, TlsOptions};
 use crate::node::PeerAutoTls;
 use crate::peers::{CallError, PeerRefusal, Peers, Request, Response, Secret, Sockets};
@@ -32,7 +32,7 @@ use crate::tls::{
 };
 
 /// How long a response may take, including a request to another machine.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prepares the certificates of the peer port; `None` without automatic TLS.
 pub(super) async fn prepare(
@@ -40,7 +40,7 @@ pub(super) async fn prepare(
     options: &Options,
 ) -> Result<Option<PeerAutoTls>, ServeError> {
     let (tls, known) = (&options.tls, authorities_of(data_dir.path())?);
-    let is_restored = !options.start_anew && data_dir.tls_required().exists();
+    let is_restored = !options.start_empty && data_dir.tls_required().exists();
     let is_set = tls.own || tls.cluster_secret.is_some() || tls.join_token.is_some();
     if tls.peers.is_some() || !(is_set || known.is_some() || is_restored) {
         return Ok(None);
@@ -128,7 +128,7 @@ fn hosts(options: &Options) -> Vec<String> {
 
 /// Requests the certificate authorities of a cluster with a join token.
 async fn ask_for(token: &JoinToken, through: &[String]) -> Result<Admitted, JoinRefused> {
-    ask_until_answered(through, |address| {
+    ask_until_response(through, |address| {
         let token = token.clone();
         async move { ask_at(&address, token).await }
     })
@@ -150,8 +150,8 @@ async fn ask_at(address: &str, token: JoinToken) -> Result<Admitted, CallError> 
     };
     let peers = |sockets| Peers::new(NodeId::random(), ClusterId(0), Arc::new(sockets));
     let plain = peers(Sockets::Plain);
-    let answer = plain.ask_at(address, &Request::KnownAuthorities, LIMIT).await?.1;
-    let Response::KnownAuthorities { certificates } = answer else {
+    let response = plain.ask_at(address, &Request::KnownAuthorities, TIMEOUT).await?.1;
+    let Response::KnownAuthorities { certificates } = response else {
         return Err(refused("unexpected answer"));
     };
     let authority = matching_token(&token, &certificates).ok_or_else(|| {
@@ -160,7 +160,7 @@ async fn ask_at(address: &str, token: JoinToken) -> Result<Admitted, CallError> 
     let tls = ClientTls::trusting(authority)
         .map_err(|_| refused("its certificate authority is invalid"))?;
     let admit = Request::Admit { token: token.id, secret: Secret(token.secret) };
-    match peers(Sockets::Pinned(tls)).ask_at(address, &admit, LIMIT).await?.1 {
+    match peers(Sockets::Pinned(tls)).ask_at(address, &admit, TIMEOUT).await?.1 {
         Response::Admitted { authorities, clients } => Ok(Admitted { authorities, clients }),
         _ => Err(refused("unexpected answer")),
     }

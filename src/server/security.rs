@@ -44,7 +44,9 @@ impl Security {
             None
         };
         let clients = match &auto {
-            Some(auto) => Some(ReloadableTls::open(auto.files(), Purpose::Clients(tls.least))?),
+            Some(auto) => {
+                Some(ReloadableTls::open(auto.files(), Purpose::Clients(tls.min_version))?)
+            }
             None => clients,
         };
         let purpose = Purpose::Peers { strict: tls.strict, allow_joining: false };
@@ -117,7 +119,7 @@ impl Security {
 /// Reads the TLS files of the client port, if they are given.
 pub(super) fn client_tls(options: &Options) -> Result<Option<ReloadableTls>, ServeError> {
     let files = options.tls.clients.clone();
-    let purpose = Purpose::Clients(options.tls.least);
+    let purpose = Purpose::Clients(options.tls.min_version);
     Ok(files.map(|files| ReloadableTls::open(files, purpose)).transpose()?)
 }
 

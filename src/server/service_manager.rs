@@ -17,10 +17,10 @@ use crate::api::{Stage, Startup};
 use crate::security::Principal;
 
 /// The time after which a machine counts as started, even if it does not serve yet.
-const LONGEST: Duration = Duration::from_mins(1);
+const MAX_START_TIME: Duration = Duration::from_mins(1);
 
 /// The timeout of the check whether the machine serves.
-const PROBE_LIMIT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval of the checks, unless the watchdog needs a shorter one.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -32,7 +32,8 @@ pub(super) async fn notify(startup: Startup) {
     }
     // A check and a pause together take at most half of the watchdog timeout, so that one may be
     // late.
-    let interval = sd_notify::watchdog_enabled().map_or(INTERVAL, |limit| INTERVAL.min(limit / 4));
+    let interval =
+        sd_notify::watchdog_enabled().map_or(INTERVAL, |timeout| INTERVAL.min(timeout / 4));
     report_status(&startup, interval, send).await;
 }
 
@@ -41,8 +42,8 @@ async fn report_status(startup: &Startup, interval: Duration, send: impl Fn(Noti
     let (mut stages, mut is_started, mut reported) = (startup.stages(), false, None);
     loop {
         let stage = stages.borrow_and_update().clone();
-        let status = status(&stage, PROBE_LIMIT.min(interval)).await;
-        if !is_started && (status == SERVES || begun.elapsed() >= LONGEST) {
+        let status = status(&stage, PROBE_TIMEOUT.min(interval)).await;
+        if !is_started && (status == SERVES || begun.elapsed() >= MAX_START_TIME) {
             is_started = true;
             send(NotifyState::Ready);
         }
@@ -54,7 +55,7 @@ async fn report_status(startup: &Startup, interval: Duration, send: impl Fn(Noti
             send(NotifyState::Watchdog);
         }
         tokio::select! {
-            () = tokio::time::sleep(if is_started { interval } else { PROBE_LIMIT.min(interval) }) => {}
+            () = tokio::time::sleep(if is_started { interval } else { PROBE_TIMEOUT.min(interval) }) => {}
             Ok(()) = stages.changed() => {}
             () = shutdown.begun() => return send(NotifyState::Stopping),
         }
@@ -65,13 +66,13 @@ async fn report_status(startup: &Startup, interval: Duration, send: impl Fn(Noti
 const SERVES: &str = "serving clients";
 
 /// Returns the status of a machine. The check whether it serves has a timeout.
-async fn status(stage: &Stage, limit: Duration) -> &'static str {
+async fn status(stage: &Stage, timeout: Duration) -> &'static str {
     match stage {
         Stage::Recovering => "reading its log",
         Stage::Joining => "waiting for a cluster to join",
         Stage::CatchingUp(node) if node.is_founding() => "waiting for a majority of the machines",
         Stage::CatchingUp(node) | Stage::Serving(node) => {
-            match node.client(Principal::Owner).until_it_reads(limit).await {
+            match node.client(Principal::Owner).until_readable(timeout).await {
                 Ok(()) => SERVES,
                 Err(_) => "waiting for a majority of the machines",
             }
@@ -90,12 +91,12 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// Runs in paused time.
     #[tokio::test(start_paused = true)]
     async fn joining_machine_counts_as_started_after_a_minute() {
-        limit::begin();
+        timeout::begin();
         let (startup, reported) = (Startup::default(), Arc::new(Mutex::new(Vec::new())));
         startup.reach(Stage::Joining);
         let begun = Instant::now();
@@ -108,13 +109,16 @@ mod tests {
                 report_status(&startup, INTERVAL, send).await;
             }
         });
-        tokio::time::sleep(LONGEST + 3 * INTERVAL).await;
+        tokio::time::sleep(MAX_START_TIME + 3 * INTERVAL).await;
         startup.close();
         reporting.await.unwrap();
         let reported = reported.lock().unwrap();
         let states: Vec<_> = reported.iter().map(|(_, state)| state.as_str()).collect();
         assert_eq!(states[..3], ["STATUS=waiting for a cluster to join", "READY=1", "WATCHDOG=1"]);
-        assert!(reported[1].0 >= LONGEST && reported[1].0 < LONGEST + INTERVAL, "{reported:?}");
+        assert!(
+            reported[1].0 >= MAX_START_TIME && reported[1].0 < MAX_START_TIME + INTERVAL,
+            "{reported:?}"
+        );
         assert!(states[3..].iter().filter(|state| **state == "WATCHDOG=1").count() >= 2);
         assert_eq!(states.last(), Some(&"STOPPING=1"));
     }

@@ -193,7 +193,7 @@ fn slowest(since: LogTime, elapsed: u64) -> LogTime {
 
 fn advance(state: &mut ClockState, clock: LogTime, logged: LogTime, now: Instant) -> LogTime {
     let clock = without_jump(state, clock, now);
-    let time = not_behind(&mut state.ahead, clock, logged, now);
+    let time = at_least_logged(&mut state.ahead, clock, logged, now);
     state.returned = Some((time, now));
     time
 }
@@ -215,7 +215,7 @@ fn without_jump(state: &mut ClockState, clock: LogTime, now: Instant) -> LogTime
 }
 
 /// Returns the wall clock's time, or one that continues from the logged time if that is ahead.
-fn not_behind(
+fn at_least_logged(
     ahead: &mut Option<(LogTime, Instant)>,
     clock: LogTime,
     logged: LogTime,

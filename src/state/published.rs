@@ -149,7 +149,7 @@ impl Publisher {
 
     /// Notes that the state differs from the log. Events stored since the last successful check are
     /// wrong as well.
-    pub fn distrust(&self) {
+    pub fn mark_diverged(&self) {
         if let Some(events) = &self.events {
             events.discard_unverified(self.checked());
         }

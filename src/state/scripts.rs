@@ -44,7 +44,7 @@ use super::filter::Filter;
 use super::published::{self, Published, Publisher, StateReader};
 use super::recent_commits::Ticket;
 use crate::util::lock::lock;
-use crate::util::{limit, scripts_are_tests};
+use crate::util::{scripts_are_tests, timeout};
 
 /// The number of events in the ring.
 const RING: usize = 5;
@@ -55,7 +55,7 @@ const TURNS: usize = 100;
 test_each_path! { in "tests/scripts/published" as published_state => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     let recorded = goldenscript::run(&mut Runner::new(), script);
     recorded.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
 }
@@ -262,11 +262,11 @@ impl Runner {
             Action::Wait { name, index, entry } => {
                 let (label, index, entry) = (name.clone(), Index(*index), RaftIndex(*entry));
                 let waiting = self.runtime.spawn(async move {
-                    let has_come = |now: &Published| {
+                    let has_reached = |now: &Published| {
                         let applied = now.applied.map(|id| id.index).unwrap_or_default();
                         now.state.position().index >= index && applied >= entry
                     };
-                    let come = reader.wait_for(has_come).await;
+                    let come = reader.wait_for(has_reached).await;
                     let come = come.map_or("nothing more".to_owned(), |now| stand(&now));
                     add(format!("{label} sees {come}"));
                 });

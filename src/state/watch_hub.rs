@@ -287,7 +287,7 @@ mod tests {
 
     use super::*;
 
-    fn happens(hub: &WatchHub, number: u64, key: &str) {
+    fn publish_event(hub: &WatchHub, number: u64, key: &str) {
         let (number, index, time) = (EventNumber(number), Index(number), LogTime(1));
         let key = KeyPath::clean(key).unwrap();
         let event = Event { number, index, time, key, change: Change::DeleteDir, by: None };
@@ -302,12 +302,12 @@ mod tests {
     /// Checks which of the listeners an event wakes.
     #[track_caller]
     fn assert_wakes(hub: &WatchHub, number: u64, key: &str, prefixes: &[(&Listener, bool)]) {
-        let bells: Vec<_> = prefixes.iter().map(|(listener, _)| listener.signal()).collect();
-        let mut woken: Vec<_> = bells.iter().map(|signal| Box::pin(signal.notified())).collect();
+        let signals: Vec<_> = prefixes.iter().map(|(listener, _)| listener.signal()).collect();
+        let mut woken: Vec<_> = signals.iter().map(|signal| Box::pin(signal.notified())).collect();
         for woken in &mut woken {
             woken.as_mut().enable();
         }
-        happens(hub, number, key);
+        publish_event(hub, number, key);
         for (woken, (listener, wakes)) in woken.iter_mut().zip(prefixes) {
             assert_eq!(woken.now_or_never().is_some(), *wakes, "{key}: {listener:?}");
         }
@@ -358,10 +358,10 @@ mod tests {
             "events before the listener are unknown"
         );
         assert_eq!(listener.next_from(EventNumber(6)), EventNumber(6));
-        (6..1000).for_each(|number| happens(&hub, number, "/elsewhere"));
+        (6..1000).for_each(|number| publish_event(&hub, number, "/elsewhere"));
         assert_eq!(listener.next_from(EventNumber(6)), EventNumber(1000));
-        happens(&hub, 1000, "/a");
-        happens(&hub, 1001, "/elsewhere");
+        publish_event(&hub, 1000, "/a");
+        publish_event(&hub, 1001, "/elsewhere");
         assert_eq!(listener.next_from(EventNumber(6)), EventNumber(1000));
         assert_eq!(listener.next_from(EventNumber(1001)), EventNumber(1002));
         assert_eq!(listener.next_from(EventNumber(2000)), EventNumber(2000), "a future event");
@@ -371,7 +371,7 @@ mod tests {
     fn forgotten_events_are_not_skipped() {
         let hub = WatchHub::new(EventNumber(0));
         let listener = listen(&hub, "/a", false, 0);
-        (1..=20).for_each(|number| happens(&hub, number, "/a"));
+        (1..=20).for_each(|number| publish_event(&hub, number, "/a"));
         assert_eq!(listener.next_from(EventNumber(4)), EventNumber(4));
         assert_eq!(listener.next_from(EventNumber(5)), EventNumber(5));
         hub.wake_all(EventNumber(100));

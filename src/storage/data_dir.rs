@@ -87,12 +87,12 @@ pub enum DataDirError {
         known: u32,
     },
     /// Its log is in a later format than this program reads.
-    #[error("{}: {later}", path.display())]
+    #[error("{}: {too_new}", path.display())]
     NewerLogFormat {
         /// The directory's `node.json`.
         path: PathBuf,
         /// The two formats.
-        later: NewerLogFormat,
+        too_new: NewerLogFormat,
     },
     /// Its `node.json` is malformed.
     #[error("{}: not a valid machine identity", path.display())]

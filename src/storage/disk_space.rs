@@ -39,7 +39,7 @@ const LONG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The free bytes above the reserve from which on there is plenty: more than any disk writes within
 /// the long interval.
-const PLENTY: u64 = 16 << 30;
+const AMPLE_BYTES: u64 = 16 << 30;
 
 /// The disk space that is kept free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,10 +102,10 @@ impl DiskSpace {
             ..Monitor::default()
         };
         let disk = Self { monitor: Arc::new(monitor) };
-        let wanted = reserve.free.saturating_add(ballast.missing());
-        let has_space = free >= wanted && ballast.restore();
+        let required = reserve.free.saturating_add(ballast.missing());
+        let has_space = free >= required && ballast.restore();
         if !has_space {
-            warn_low_space(free, wanted);
+            warn_low_space(free, required);
         }
         disk.monitor.is_low.store(!has_space, Ordering::Relaxed);
         let (watched, monitored) = (disk.clone(), disk.clone());
@@ -122,8 +122,8 @@ impl DiskSpace {
 
     /// Returns the time until the next check.
     fn interval(&self) -> Duration {
-        let has_plenty = !self.is_low() && self.has_space_for_checkpoint(PLENTY);
-        if has_plenty { LONG_INTERVAL } else { INTERVAL }
+        let has_ample_space = !self.is_low() && self.has_space_for_checkpoint(AMPLE_BYTES);
+        if has_ample_space { LONG_INTERVAL } else { INTERVAL }
     }
 
     /// Creates a monitor whose reserve exceeds the disk, before any check has noticed it.
@@ -192,8 +192,8 @@ impl DiskSpace {
     }
 }
 
-fn warn_low_space(free: u64, wanted: u64) {
-    tracing::warn!("disk nearly full: {free} bytes free, {wanted} needed; refusing writes");
+fn warn_low_space(free: u64, required: u64) {
+    tracing::warn!("disk nearly full: {free} bytes free, {required} needed; refusing writes");
 }
 
 /// A preallocated file that can be deleted to free space.
@@ -259,7 +259,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     #[test]
     fn writes_are_refused_below_the_reserve_until_the_ballast_is_restored() {
@@ -293,16 +293,16 @@ mod tests {
         let ballast = Ballast::new(dir.path().join("ballast"), 0);
         let monitor = Monitor { reserve: 100, ..Monitor::default() };
         let disk = DiskSpace { monitor: Arc::new(monitor) };
-        for (free, most) in [(350, Some(250)), (100, Some(0)), (99, Some(0))] {
+        for (free, max) in [(350, Some(250)), (100, Some(0)), (99, Some(0))] {
             disk.update(Ok(free), Reserve { free: 100, ballast: 0 }, &ballast);
             let found = (0..=free).rev().find(|bytes| disk.has_space_for_checkpoint(*bytes));
-            assert_eq!(found, most, "{free}");
+            assert_eq!(found, max, "{free}");
         }
     }
 
     #[tokio::test]
     async fn reserve_is_checked_without_delay() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let watched = |free| {
             DiskSpace::watch(dir.path().to_owned(), Reserve { free, ballast: 0 }).has_reserve()

@@ -90,8 +90,8 @@ impl Identity {
     /// Checks that a program that reads log formats up to `reads` may open the directory.
     pub(super) fn check(&self, reads: LogFormat, path: &Path) -> Result<(), DataDirError> {
         let Some(found) = self.log_format.filter(|format| *format > reads) else { return Ok(()) };
-        let later = NewerLogFormat { found, reads, read_by: self.written_by.clone() };
-        Err(DataDirError::NewerLogFormat { path: path.to_owned(), later })
+        let too_new = NewerLogFormat { found, reads, read_by: self.written_by.clone() };
+        Err(DataDirError::NewerLogFormat { path: path.to_owned(), too_new })
     }
 }
 

@@ -17,7 +17,7 @@ use crate::util::error_chain::ErrorChain;
 use crate::util::files::if_found;
 
 /// How long [`is_in_use`] may hold the lock on a busy computer.
-const PROBE_LIMIT: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The interval between attempts to lock.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -28,7 +28,7 @@ pub(super) fn lock_now(lock: &File, dir: &Path) -> Result<(), DataDirError> {
     loop {
         match lock.try_lock() {
             Ok(()) => return Ok(()),
-            Err(TryLockError::WouldBlock) if begun.elapsed() < PROBE_LIMIT => {
+            Err(TryLockError::WouldBlock) if begun.elapsed() < PROBE_TIMEOUT => {
                 std::thread::sleep(PAUSE);
             }
             Err(TryLockError::WouldBlock) => return Err(DataDirError::InUse(dir.to_owned())),

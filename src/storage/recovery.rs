@@ -42,12 +42,12 @@ pub enum RecoveryError {
         first: RaftIndex,
     },
     /// The log is in a later format than this program reads.
-    #[error("{}: {later}", dir.display())]
+    #[error("{}: {too_new}", dir.display())]
     NewerLogFormat {
         /// The data directory.
         dir: PathBuf,
         /// The two formats.
-        later: NewerLogFormat,
+        too_new: NewerLogFormat,
     },
     /// The checkpoints belong to another log.
     #[error("{}: checkpoint at command {index} belongs to another log", dir.display())]
@@ -91,7 +91,7 @@ pub(crate) fn start_state(
     }
     let readable = data_dir.check_log_format(checkpoint.state.format());
     let dir = data_dir.path().to_owned();
-    readable.map_err(|later| RecoveryError::NewerLogFormat { dir, later })?;
+    readable.map_err(|too_new| RecoveryError::NewerLogFormat { dir, too_new })?;
     Ok((checkpoint, Some(file)))
 }
 

@@ -32,7 +32,7 @@ use crate::util::error_chain::ErrorChain;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a handshake may take.
-const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of sessions that can be resumed, which halves the cost of a handshake.
 const SESSIONS: usize = 4096;
@@ -147,7 +147,7 @@ impl ReloadableTls {
     ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
         let changes = self.0.current.subscribe();
         let current = Arc::clone(&changes.borrow());
-        let handshake = tokio::time::timeout(HANDSHAKE_LIMIT, current.acceptor.accept(stream));
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, current.acceptor.accept(stream));
         let stream = Box::new(handshake.await??);
         let chain = stream.get_ref().1.peer_certificates();
         let session =
@@ -170,7 +170,7 @@ impl ReloadableTls {
         let connector = current.connector.as_ref().expect("it is a peer port");
         let name = host_of(address)?;
         let handshake = connector.connect(name.clone(), stream);
-        let stream = Box::new(tokio::time::timeout(HANDSHAKE_LIMIT, handshake).await??);
+        let stream = Box::new(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await??);
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let session = Session::new(changes, &current, chain, Some(name))?;
         Ok(ServerConnection::new(stream, session))
@@ -277,11 +277,11 @@ impl Current {
             let is_same = before.contents.has_same_authorities(&contents);
             before.authorities_changed + u64::from(!is_same)
         });
-        let blame = |fault: TlsFault| {
+        let with_path = |fault: TlsFault| {
             let path = files.crl.as_ref().or(files.ca.as_ref()).unwrap_or(&files.cert);
             TlsFileError { path: path.clone(), fault }
         };
-        let current = Self::of(material, contents, purpose).map_err(blame)?;
+        let current = Self::of(material, contents, purpose).map_err(with_path)?;
         Ok(Self { authorities_changed: changed, ..current })
     }
 
@@ -348,12 +348,12 @@ mod tests {
 
     use super::*;
     use crate::tls::testing::{Port, connected};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// The certificate is revoked after the handshake has begun with the previous configuration.
     #[tokio::test]
     async fn client_revoked_during_handshake_is_detected() {
-        limit::begin();
+        timeout::begin();
         let Port { tls, client, folder, authority, .. } = &Port::new();
         let (here, there, address) = connected().await;
         let mut accepting = Box::pin(tls.accept(there));

@@ -67,12 +67,12 @@ impl Session {
     }
 
     /// Returns whether the certificate has such a name, or has none and needs none.
-    fn is_named(&self, is_right: impl Fn(&str) -> bool) -> bool {
+    fn is_named(&self, is_match: impl Fn(&str) -> bool) -> bool {
         let names = &self.identity.machines;
         if names.is_empty() {
             return !self.changes.borrow().is_strict;
         }
-        names.iter().any(|name| is_right(name))
+        names.iter().any(|name| is_match(name))
     }
 
     /// Returns the machines that the certificate names.
@@ -91,9 +91,9 @@ impl Session {
     ///
     /// If the certificate is not valid for it.
     pub fn require_name(&self, name: Option<&str>) -> io::Result<()> {
-        let is_right = name.map_or_else(|| self.may_be_machine(), |name| self.is_valid_for(name));
+        let is_match = name.map_or_else(|| self.may_be_machine(), |name| self.is_valid_for(name));
         let wrong = || io::Error::new(io::ErrorKind::PermissionDenied, self.describe());
-        if is_right { Ok(()) } else { Err(wrong()) }
+        if is_match { Ok(()) } else { Err(wrong()) }
     }
 
     /// Describes the subject of the certificate, for a refusal.

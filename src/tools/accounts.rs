@@ -57,7 +57,7 @@ struct AccountLine {
 
 /// The response to the creation of a token.
 #[derive(Debug, Deserialize)]
-pub(super) struct MadeToken {
+pub(super) struct CreatedToken {
     pub(super) token: String,
 }
 
@@ -104,7 +104,7 @@ pub async fn add_token(
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
     let response = request(client, &change).await?;
-    let MadeToken { token } = serde_json::from_slice(&response)?;
+    let CreatedToken { token } = serde_json::from_slice(&response)?;
     Ok(writeln!(out, "{token}")?)
 }
 
@@ -177,7 +177,7 @@ fn shown(grants: &[(KeyRange, Right)]) -> Vec<(&'static str, String)> {
         let start = std::str::from_utf8(range.start()).ok()?;
         // The range is that of the key itself, or that of the keys below it.
         let keys = [KeyPath::exact(start).ok(), start.strip_suffix('/').map(KeyPath::of_children)];
-        let is_granted = |wanted: &KeyRange| grants.contains(&(wanted.clone(), right));
+        let is_granted = |requested: &KeyRange| grants.contains(&(requested.clone(), right));
         keys.into_iter().flatten().find_map(|key| {
             let ranges = KeyRange::subtree(&key);
             (ranges.contains(range) && ranges.iter().all(is_granted)).then_some((key, ranges))

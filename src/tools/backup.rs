@@ -45,7 +45,7 @@ pub enum BackupCommandError {
     Asked(#[from] AccountError),
     /// The response of the machine is malformed.
     #[error("cannot read the answer")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
     /// Some of the backups are damaged or cannot be read: their number, and the total.
     #[error("{0} of {1} backups are damaged")]
     Invalid(usize, usize),

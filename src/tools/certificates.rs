@@ -80,7 +80,7 @@ pub fn issue(
         Holder::Client { user } => authority.client(user, life)?,
     };
     folder.issue(holder.name(), &minted).map_err(CertificateError::Folder)?;
-    tell(folder, holder, life, out)?;
+    print_issued(folder, holder, life, out)?;
     Ok(())
 }
 
@@ -108,7 +108,7 @@ fn authority(folder: &CertFolder) -> Result<CertificateAuthority, CertificateErr
 }
 
 /// Prints what was created, and how to use it.
-fn tell(
+fn print_issued(
     folder: &CertFolder,
     holder: &Holder,
     life: Duration,

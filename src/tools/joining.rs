@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use etcd_follow::{Method, Request};
 use etcd_log::TokenId;
 
-use super::accounts::{AccountError, MadeToken, ask_for};
+use super::accounts::{AccountError, CreatedToken, ask_for};
 use super::client::admin_client;
 use super::starting::{self, NotRunning};
 use crate::security::JoinToken;
@@ -55,7 +55,7 @@ pub async fn add_token(dir: &Path, ttl: u64, out: &mut impl Write) -> Result<(),
     let authorities = authorities_of(dir)?.ok_or_else(|| JoiningError::NotOwn(dir.to_owned()))?;
     let request = Request::new(Method::POST, "/v1/auth/tokens").form("newcomer", true);
     let response = ask_for(&mut admin_client(dir), request.form("ttl", ttl)).await?;
-    let MadeToken { token } = serde_json::from_slice(&response).map_err(AccountError::from)?;
+    let CreatedToken { token } = serde_json::from_slice(&response).map_err(AccountError::from)?;
     let (id, secret) = TokenId::parse_token(&token).ok_or(JoiningError::NoToken)?;
     let (cluster, authority) = (identity.cluster, authorities.fingerprint());
     let token = JoinToken { cluster, authority, id, secret: secret.to_owned() };

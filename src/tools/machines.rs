@@ -108,7 +108,7 @@ mod tests {
     use super::*;
     use crate::tools::client::MAX_SHORT_BYTES;
     use crate::util::error_chain::ErrorChain;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// Starts a machine that sends this response to the first request, and closes the connection.
     async fn machine(message: impl Into<String>) -> Client {
@@ -138,7 +138,7 @@ mod tests {
 
     #[tokio::test]
     async fn lost_response_to_a_removal_is_reported_as_unknown() {
-        limit::begin();
+        timeout::begin();
         let half = response("204 No Content", "");
         for (message, why) in [
             (response("504 Gateway Timeout", "Outcome Unknown\n"), "Outcome Unknown"),
@@ -158,7 +158,7 @@ mod tests {
 
     #[tokio::test]
     async fn failed_connection_is_not_reported_as_an_unknown_removal() {
-        limit::begin();
+        timeout::begin();
         let error =
             remove(&mut Client::new(["127.0.0.1:1"]), "two", &mut Vec::new()).await.unwrap_err();
         assert!(is_unreachable(&error), "{error}");
@@ -172,7 +172,7 @@ mod tests {
 
     #[tokio::test]
     async fn response_length_is_limited() {
-        limit::begin();
+        timeout::begin();
         let mut client = machine(response("200 OK", &"x".repeat(2 * MAX_SHORT_BYTES))).await;
         let error = list(&mut client, &mut Vec::new()).await.unwrap_err();
         assert!(is_unreachable(&error), "{error}");

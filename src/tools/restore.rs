@@ -207,13 +207,13 @@ fn best_first(
             all.iter().max_by_key(|found| found.last).map(|found| (found.first, found.last));
         let (begins, last) = newest.expect("`found` returns at least one");
         all.retain(|found| found.first == Index(1));
-        let wanted = match at {
+        let requested = match at {
             PointInTime::Index(index) => index.min(last),
             // A duration before now counts from the end of the newest backup.
             PointInTime::Ago(_) => last,
             PointInTime::Time(_) => Index(0),
         };
-        if all.iter().all(|found| found.last < wanted) {
+        if all.iter().all(|found| found.last < requested) {
             return Err(RestoreError::Late(begins));
         }
     }

@@ -15,16 +15,16 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Waits for the next TCP connection, as [`accept_next`].
 pub(crate) async fn accept(
     listener: &TcpListener,
-    who: &str,
+    description: &str,
     warning_limit: &RateLimit,
 ) -> TcpStream {
-    accept_next(|| listener.accept(), who, warning_limit).await
+    accept_next(|| listener.accept(), description, warning_limit).await
 }
 
 /// Waits for the next connection to any of several ports, as [`accept_next`].
 pub(crate) async fn accept_any(
     listeners: &[TcpListener],
-    who: &str,
+    description: &str,
     warning_limit: &RateLimit,
 ) -> TcpStream {
     let next = || async {
@@ -37,14 +37,14 @@ pub(crate) async fn accept_any(
         })
         .await
     };
-    accept_next(next, who, warning_limit).await
+    accept_next(next, description, warning_limit).await
 }
 
 /// Waits for the next connection. Retries on errors such as a lack of file descriptors, which ends
 /// when another connection closes. Logs them at a limited rate.
 pub(crate) async fn accept_next<S, A, F: Future<Output = io::Result<(S, A)>>>(
     next: impl Fn() -> F,
-    who: &str,
+    description: &str,
     warning_limit: &RateLimit,
 ) -> S {
     loop {
@@ -52,7 +52,7 @@ pub(crate) async fn accept_next<S, A, F: Future<Output = io::Result<(S, A)>>>(
             Ok((stream, _)) => return stream,
             Err(error) => {
                 if warning_limit.is_due() {
-                    tracing::warn!("cannot accept {who}: {error}");
+                    tracing::warn!("cannot accept {description}: {error}");
                 }
                 tokio::time::sleep(PAUSE).await;
             }

@@ -73,12 +73,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     /// With one worker, as on two cores, a heartbeat would otherwise wait for the work.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn long_work_delays_no_other_task() {
-        limit::begin();
+        timeout::begin();
         let (beat, beats) = mpsc::channel();
         let work = tokio::spawn(async move {
             tokio::spawn(async move { beat.send(()) });
@@ -94,7 +94,7 @@ mod tests {
 
     #[tokio::test]
     async fn long_work_needs_no_other_thread() {
-        limit::begin();
+        timeout::begin();
         assert_eq!(busy(true, || 1), 1);
     }
 }

@@ -34,7 +34,7 @@ pub fn report_as_json() {
 }
 
 /// Reports the error that ends the program, on one line.
-pub fn complain(error: &dyn Error) {
+pub fn print_error(error: &dyn Error) {
     report_at_exit(&ErrorChain(error));
 }
 

@@ -44,7 +44,7 @@ const BOUNDARIES: [u64; 12] = [
 ///
 /// If `target` panics. Prints the input first.
 pub(crate) fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(&[u8])) {
-    super::limit::begin();
+    super::timeout::begin();
     let lasts = std::env::var("FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
     let lasts = Duration::from_secs_f64(lasts.unwrap_or(SECONDS));
     // Random by default, so that each run tries other inputs.

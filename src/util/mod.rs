@@ -8,9 +8,6 @@ pub(crate) mod files;
 #[cfg(test)]
 pub(crate) mod fuzz;
 pub(crate) mod host_name;
-#[cfg(test)]
-#[path = "../../tests/support/limit.rs"]
-pub(crate) mod limit;
 pub(crate) mod lock;
 pub(crate) mod memory;
 pub(crate) mod network;
@@ -23,3 +20,6 @@ pub(crate) mod rate_limit;
 pub(crate) mod scripts_are_tests;
 pub(crate) mod task;
 pub(crate) mod text_file;
+#[cfg(test)]
+#[path = "../../tests/support/timeout.rs"]
+pub(crate) mod timeout;

@@ -130,7 +130,7 @@ fn every_error_has_a_code() {
     assert_eq!((page.status, page.header("x-etcd-error")), (403, "cross-site"));
     let large = server.post("/v1/keys/file", &[("value", &"v".repeat(1 << 20))]);
     assert_eq!((large.status, large.header("x-etcd-error")), (413, "too-large"));
-    // The first answer to a refused request is repeated with its code.
+    // The first response to a refused request is repeated with its code.
     for _ in 0..2 {
         let key = [("idempotency-key", "1")];
         let again = server.ask("PUT", "/v1/keys/file?value=y&prevExist=false", &key);
@@ -418,11 +418,11 @@ fn too_large_body_gets_413() {
 }
 
 #[test]
-fn too_large_request_head_gets_431() {
+fn too_large_request_header_gets_431() {
     let (_dir, server) = fresh();
-    let head =
+    let headers =
         format!("GET /version HTTP/1.1\r\nHost: localhost\r\nX: {}\r\n\r\n", "x".repeat(20 << 10));
-    let refused = raw(&server, head.as_bytes());
+    let refused = raw(&server, headers.as_bytes());
     assert!(refused.starts_with("HTTP/1.1 431"), "{refused}");
     let garbage = raw(&server, b"\x00\x01\x02 nonsense\r\n\r\n");
     assert!(garbage.starts_with("HTTP/1.1 400"), "{garbage}");
@@ -478,14 +478,14 @@ fn server_survives_more_connections_than_it_can_open_files() {
 fn meaningless_fields_take_no_memory() {
     let (_dir, server) = fresh();
     let body = "a&".repeat(1 << 19);
-    let head = format!(
+    let headers = format!(
         "POST /v1/watch/x?timeout=60 HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     let watches: Vec<_> = (0..20)
         .map(|_| {
             let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
-            stream.write_all(head.as_bytes()).unwrap();
+            stream.write_all(headers.as_bytes()).unwrap();
             stream.write_all(body.as_bytes()).unwrap();
             stream
         })

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::past::{fresh, json};
 use crate::support::users::{ALICE, ROOT, enable_auth};
-use crate::support::{PATIENCE, Reply, Server};
+use crate::support::{Reply, Server, WAIT_TIMEOUT};
 
 /// Keys of all forms, in byte order. Some have a value and keys below them.
 const KEYS: [&str; 16] = [
@@ -32,7 +32,7 @@ const KEYS: [&str; 16] = [
 
 /// Sends a call of etcd v3, whose clients write such keys.
 fn call(server: &Server, method: &str, body: &serde_json::Value) {
-    let request = server.agent(PATIENCE).post(format!("{}/v3/kv/{method}", server.url));
+    let request = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/{method}", server.url));
     assert_eq!(request.send(body.to_string()).unwrap().status(), 200, "{method} {body}");
 }
 
@@ -50,7 +50,7 @@ fn with_keys() -> (TempDir, Server, String) {
     (dir, server, index)
 }
 
-/// Returns the keys in an answer, without those of the system. Directories end with ` dir`.
+/// Returns the keys in a response, without those of the system. Directories end with ` dir`.
 fn keys(reply: &Reply) -> Vec<String> {
     assert_eq!(reply.status, 200, "{}", reply.body);
     let entries = reply.body.lines().map(json);

@@ -30,7 +30,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::support::{PATIENCE, agent};
+use crate::support::{WAIT_TIMEOUT, agent};
 
 const ME: NodeId = NodeId(1);
 
@@ -48,7 +48,7 @@ fn log_in_joint_configuration() -> MemoryLog {
     log
 }
 
-async fn start(dir: &Path, log: MemoryLog, founds: bool) -> Node {
+async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
     let machine = Machine {
         name: Arc::from("one"),
         node: ME,
@@ -56,7 +56,12 @@ async fn start(dir: &Path, log: MemoryLog, founds: bool) -> Node {
         client_url: Arc::from("http://127.0.0.1:1"),
     };
     let parts = NodeParts {
-        identity: NodeIdentity { cluster: ClusterId(1), machine, reads: LogFormat::NEWEST, founds },
+        identity: NodeIdentity {
+            cluster: ClusterId(1),
+            machine,
+            reads: LogFormat::NEWEST,
+            creates_cluster,
+        },
         environment: Environment {
             network: Arc::new(Sockets::Plain),
             hints: Vec::new(),
@@ -72,7 +77,7 @@ async fn start(dir: &Path, log: MemoryLog, founds: bool) -> Node {
         start: StartPoint {
             checkpoint: Checkpoint::empty(State::new(RING)),
             file: None,
-            behind: None,
+            starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
         checkpoint_bytes: 1 << 20,
@@ -96,7 +101,7 @@ fn machine_without_a_vote_is_not_healthy() {
         (node, address)
     });
     let ask = |path| {
-        let mut reply = agent(PATIENCE).get(format!("http://{address}{path}")).call().unwrap();
+        let mut reply = agent(WAIT_TIMEOUT).get(format!("http://{address}{path}")).call().unwrap();
         (reply.status().as_u16(), reply.body_mut().read_to_string().unwrap())
     };
     // Linearizable reads work, so it leads.
@@ -105,15 +110,15 @@ fn machine_without_a_vote_is_not_healthy() {
     assert_eq!(ask("/health?timeout=60"), without);
     runtime.block_on(async {
         node.introduce().await;
-        node.until_it_votes().await;
+        node.until_voter().await;
     });
     assert_eq!(ask("/health?timeout=60"), (200, "{\"health\":\"true\"}\n".to_owned()));
     node.close();
 }
 
-/// Health checks use one of a few reserved connections, so their time limit is bounded.
+/// Health checks use one of a few reserved connections, so their timeout is bounded.
 #[test]
-fn health_check_has_a_bounded_time_limit() {
+fn health_check_has_a_bounded_timeout() {
     let (dir, runtime) = (TempDir::new().unwrap(), Runtime::new().unwrap());
     let address = runtime.block_on(async {
         // It waits to join a cluster, so there is no leader.
@@ -125,5 +130,5 @@ fn health_check_has_a_bounded_time_limit() {
     });
     let a_year = format!("http://{address}/health?timeout=31536000");
     // The response comes before the client's own timeout.
-    assert_eq!(agent(PATIENCE).get(a_year).call().unwrap().status().as_u16(), 503);
+    assert_eq!(agent(WAIT_TIMEOUT).get(a_year).call().unwrap().status().as_u16(), 503);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, eventually};
 
 fn fresh() -> (TempDir, Server) {
     let dir = TempDir::new().unwrap();
@@ -17,7 +17,7 @@ fn fresh() -> (TempDir, Server) {
 
 fn connect(server: &Server) -> TcpStream {
     let stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream
 }
 
@@ -49,35 +49,35 @@ fn raw(server: &Server, bytes: &[u8]) -> String {
 }
 
 /// Reads one response with a Content-Length from a connection that stays open.
-fn answer(stream: &mut TcpStream) -> (String, String) {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
+fn read_response(stream: &mut TcpStream) -> (String, String) {
+    let mut headers = Vec::new();
+    while !headers.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
         stream.read_exact(&mut byte).unwrap();
-        head.push(byte[0]);
+        headers.push(byte[0]);
     }
-    let head = String::from_utf8(head).unwrap();
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+    let headers = String::from_utf8(headers).unwrap();
+    let length = headers.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
     let mut body = vec![0; length.parse().unwrap()];
     stream.read_exact(&mut body).unwrap();
-    (head, String::from_utf8(body).unwrap())
+    (headers, String::from_utf8(body).unwrap())
 }
 
 /// Asserts that a response has this status and line and closes the connection.
 fn assert_refused(reply: &str, status: &str, line: &str) {
-    let (head, body) = reply.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{reply:?}"));
-    assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{line}: {reply}");
-    assert!(head.contains("connection: close"), "{head}");
+    let (headers, body) = reply.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{reply:?}"));
+    assert!(headers.starts_with(&format!("HTTP/1.1 {status} ")), "{line}: {reply}");
+    assert!(headers.contains("connection: close"), "{headers}");
     if line == BY_HYPER {
         return assert_eq!(body, "");
     }
     assert_eq!(body, format!("{line}\n"));
-    assert!(head.contains("content-type: text/plain; charset=utf-8"), "{head}");
-    assert!(head.contains("\r\nx-etcd-error: "), "{head}");
+    assert!(headers.contains("content-type: text/plain; charset=utf-8"), "{headers}");
+    assert!(headers.contains("\r\nx-etcd-error: "), "{headers}");
 }
 
 /// Whether there is unread data.
-fn has_answer(stream: &TcpStream) -> bool {
+fn has_response(stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
     let found = stream.peek(&mut [0]);
     stream.set_nonblocking(false).unwrap();
@@ -88,7 +88,7 @@ fn has_answer(stream: &TcpStream) -> bool {
 const BY_HYPER: &str = "";
 const FULL: &str = "Too Many Connections";
 const HOST: &str = "One Host Header Required";
-const LINE_END: &str = "Header Lines Must End With CR LF";
+const NEWLINE: &str = "Header Lines Must End With CR LF";
 const LENGTH: &str = "Content-Length Must Be One Number";
 const CODING: &str = "Transfer-Encoding Must Be chunked";
 const BOTH: &str = "Content-Length And Transfer-Encoding Cannot Be Combined";
@@ -110,8 +110,8 @@ fn ambiguous_request_is_refused() {
         ("Host: localhost\r\nContent-Length: 17, 17\r\n", BY_HYPER),
         ("Host: localhost\r\nContent-Length: 17\r\nContent-Length: 7\r\n", BY_HYPER),
         ("Host: localhost\r\nContent-Length: +17\r\n", BY_HYPER),
-        ("Host: localhost\nTransfer-Encoding: chunked\r\n", LINE_END),
-        ("Host: localhost\r\nTransfer-Encoding: chunked\n", LINE_END),
+        ("Host: localhost\nTransfer-Encoding: chunked\r\n", NEWLINE),
+        ("Host: localhost\r\nTransfer-Encoding: chunked\n", NEWLINE),
         ("Host: localhost\r\nX: y\r Transfer-Encoding: chunked\r\n", BY_HYPER),
         ("Host: localhost\r\nX: a\r\n b\r\nTransfer-Encoding: chunked\r\n", BY_HYPER),
         ("Host: localhost\r\nTransfer-Encoding : chunked\r\n", BY_HYPER),
@@ -139,7 +139,7 @@ fn request_of_another_protocol_or_version_gets_an_error() {
 
 /// The response can be read even if the client has sent more data.
 #[test]
-fn too_large_request_head_gets_431_even_if_more_data_follows() {
+fn too_large_request_header_gets_431_even_if_more_data_follows() {
     let (_dir, server) = fresh();
     for length in [16 << 10, 20 << 10, 300 << 10] {
         let long = format!(
@@ -170,27 +170,27 @@ fn incomplete_request_times_out() {
     let body = "POST /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nvalue";
     let without_body = send(&server, body.as_bytes());
     let mut used = send(&server, b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    assert!(answer(&mut used).0.starts_with("HTTP/1.1 200"));
+    assert!(read_response(&mut used).0.starts_with("HTTP/1.1 200"));
     assert_refused(&rest(without_body), "408", "Body Timed Out");
     assert_refused(&rest(begun), "408", "Headers Timed Out");
     for stream in [&mut silent, &mut used] {
         stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-        assert!(answer(stream).0.starts_with("HTTP/1.1 200"));
+        assert!(read_response(stream).0.starts_with("HTTP/1.1 200"));
     }
 }
 
 /// A client that kept the connection would send its next request on one that is closed.
 #[test]
-fn answer_before_the_end_of_a_body_says_whether_the_connection_closes() {
+fn response_before_the_end_of_a_body_says_whether_the_connection_closes() {
     let (_dir, server) = fresh();
     let refused = |fields: &str| {
-        let head = format!("POST /v1/unknown HTTP/1.1\r\nHost: localhost\r\n{fields}\r\n\r\n");
-        send(&server, head.as_bytes())
+        let headers = format!("POST /v1/unknown HTTP/1.1\r\nHost: localhost\r\n{fields}\r\n\r\n");
+        send(&server, headers.as_bytes())
     };
     let closes = |stream: &mut TcpStream| {
-        let (head, _) = answer(stream);
-        assert!(head.starts_with("HTTP/1.1 404 "), "{head}");
-        head.contains("\r\nconnection: close\r\n")
+        let (headers, _) = read_response(stream);
+        assert!(headers.starts_with("HTTP/1.1 404 "), "{headers}");
+        headers.contains("\r\nconnection: close\r\n")
     };
     for fields in
         ["Content-Length: 100000", "Content-Length: 7", "Content-Length: 7\r\nExpect: 100-continue"]
@@ -203,7 +203,7 @@ fn answer_before_the_end_of_a_body_says_whether_the_connection_closes() {
         stream.write_all(b"value=x").unwrap();
         !closes(&mut stream) && {
             stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-            answer(&mut stream).0.starts_with("HTTP/1.1 200 ")
+            read_response(&mut stream).0.starts_with("HTTP/1.1 200 ")
         }
     });
 }
@@ -249,8 +249,8 @@ fn pipelined_request_is_validated() {
     let (_dir, server) = fresh();
     let first = "PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 7\r\n\r\nvalue=1";
     let reply = raw(&server, format!("{first}GET /v1/keys/a HTTP/1.1\r\n\r\n").as_bytes());
-    let (answered, refused) = reply.split_at(reply.rfind("HTTP/1.1 ").unwrap());
-    assert!(answered.starts_with("HTTP/1.1 200") && answered.ends_with("}\n"), "{reply}");
+    let (responded, refused) = reply.split_at(reply.rfind("HTTP/1.1 ").unwrap());
+    assert!(responded.starts_with("HTTP/1.1 200") && responded.ends_with("}\n"), "{reply}");
     assert_refused(refused, "400", HOST);
     let both = "PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\
         Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
@@ -287,16 +287,17 @@ fn pipelined_responses_have_their_own_headers() {
     assert_eq!(responses.len(), 5 * ROUNDS + 1);
     let mut writes = 0;
     for (at, response) in responses[..5 * ROUNDS].iter().enumerate() {
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        let (headers, body) = response.split_once("\r\n\r\n").unwrap();
         let header = |name: &str| {
-            let values: Vec<_> = head.lines().filter_map(|line| line.strip_prefix(name)).collect();
-            assert_eq!(values.len(), 1, "{name} in {head}");
+            let values: Vec<_> =
+                headers.lines().filter_map(|line| line.strip_prefix(name)).collect();
+            assert_eq!(values.len(), 1, "{name} in {headers}");
             values[0].parse::<u64>().unwrap()
         };
         writes += u64::from(matches!(at % 5, 0 | 4));
-        assert_eq!(header("x-etcd-index: "), first + writes, "{head}");
+        assert_eq!(header("x-etcd-index: "), first + writes, "{headers}");
         let length = if at % 5 == 2 { 0 } else { header("content-length: ") };
-        assert_eq!(body.len() as u64, length, "{head}");
+        assert_eq!(body.len() as u64, length, "{headers}");
     }
 }
 
@@ -308,10 +309,11 @@ fn head_request_gets_the_headers_of_get() {
         let request =
             format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         let reply = raw(&server, request.as_bytes());
-        let (head, body) = reply.split_once("\r\n\r\n").unwrap();
+        let (headers, body) = reply.split_once("\r\n\r\n").unwrap();
         let is_clock = |line: &&str| line.starts_with("date: ");
-        let head: Vec<_> = head.lines().filter(|line| !is_clock(line)).map(str::to_owned).collect();
-        (head, body.to_owned())
+        let headers: Vec<_> =
+            headers.lines().filter(|line| !is_clock(line)).map(str::to_owned).collect();
+        (headers, body.to_owned())
     };
     for path in [
         "/v1/keys/dir/a",
@@ -329,16 +331,16 @@ fn head_request_gets_the_headers_of_get() {
         "/health",
         "/nothing",
     ] {
-        let (head, body) = ask("HEAD", path);
-        assert_eq!((head, &*body), (ask("GET", path).0, ""), "{path}");
+        let (headers, body) = ask("HEAD", path);
+        assert_eq!((headers, &*body), (ask("GET", path).0, ""), "{path}");
     }
     // HEAD does not wait for events, and returns where the watch would continue.
-    let (head, _) = ask("HEAD", "/v1/watch/elsewhere");
-    assert_eq!(head[0], "HTTP/1.1 204 No Content");
-    assert!(head.contains(&"x-etcd-event: 3".to_owned()), "{head:?}");
+    let (headers, _) = ask("HEAD", "/v1/watch/elsewhere");
+    assert_eq!(headers[0], "HTTP/1.1 204 No Content");
+    assert!(headers.contains(&"x-etcd-event: 3".to_owned()), "{headers:?}");
     for path in ["/v1/watch/dir?stream=true", "/v1/watch/dir?stream=true&index=3&timeout=60"] {
-        let (head, body) = ask("HEAD", path);
-        assert_eq!((&*head[0], &*body), ("HTTP/1.1 200 OK", ""), "{path}");
+        let (headers, body) = ask("HEAD", path);
+        assert_eq!((&*headers[0], &*body), ("HTTP/1.1 200 OK", ""), "{path}");
     }
 }
 
@@ -359,7 +361,7 @@ fn client_that_closes_its_sending_side_gets_its_response() {
     let stream = half_closed("GET /v1/watch/b?stream=true HTTP/1.1\r\nHost: localhost\r\n\r\n");
     eventually("the watches have returned an event", || {
         server.post("/v1/keys/b", &[("value", "x")]);
-        has_answer(&watch)
+        has_response(&watch)
     });
     assert!(rest(watch).contains(r#""key":"/b""#));
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
@@ -399,7 +401,7 @@ fn connection_of_a_disappeared_client_is_closed() {
         !sockets[..2].iter().any(|socket| open.contains(socket))
     });
     assert!(server.open_files().contains(&sockets[2]));
-    assert!(!has_answer(&half_closed), "the watch of a half-closed connection continues");
+    assert!(!has_response(&half_closed), "the watch of a half-closed connection continues");
     // The client has closed its side, and the active timer is the one for keepalive.
     let fields = server_end(&half_closed);
     assert!(fields[3] == "08" && fields[5].starts_with("02:"), "{fields:?}");
@@ -454,13 +456,13 @@ fn client_beyond_the_connection_limit_gets_503() {
     assert_refused(&raw(&server, b"GET /health HTTP/1.1\r\n\r\n"), "400", HOST);
     // The warning is rate limited.
     assert!(!server.new_log_lines().iter().any(|line| line.contains("refusing client")));
-    assert!(watches.iter().all(|watch| !has_answer(watch)), "accepted connections stay open");
+    assert!(watches.iter().all(|watch| !has_response(watch)), "accepted connections stay open");
     // The server cannot detect clients that still listen, but others need their connections.
     drop(watches);
     eventually("connections are accepted again", || server.get("/v1/keys/a").status == 404);
 }
 
-/// Silent connections beyond the limit are closed soon, and `/health` always answers.
+/// Silent connections beyond the limit are closed soon, and `/health` always responds.
 #[test]
 fn silent_connections_do_not_block_health_checks() {
     let dir = TempDir::new().unwrap();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, SockRef, Socket, Type};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, eventually};
 
 const KEYS: usize = 200;
 
@@ -71,7 +71,7 @@ fn ask(server: &Server, path: &str, version: &str) -> TcpStream {
     socket.set_recv_buffer_size(1 << 16).unwrap();
     socket.connect(&address.into()).unwrap();
     let mut stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let request =
         format!("GET {path} HTTP/{version}\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
@@ -102,8 +102,8 @@ fn large_response_shows_one_state_during_writes() {
                         assert_eq!(reply.status, 200, "{}", reply.body);
                         assert_eq!(reply.header("content-length"), "");
                         let index = reply.number("x-etcd-index");
-                        let wanted = if reader == 0 { array(index) } else { list(index) };
-                        assert!(reply.body == wanted, "at {index}");
+                        let expected = if reader == 0 { array(index) } else { list(index) };
+                        assert!(reply.body == expected, "at {index}");
                     }
                 })
             })
@@ -146,8 +146,8 @@ fn connection_of_a_client_that_does_not_read_is_reset() {
     // Permits are available again, and a client that reads gets the full response.
     let mut reply = String::new();
     ask(&server, NOW, "1.0").read_to_string(&mut reply).unwrap();
-    let (head, body) = reply.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1."), "{head}");
+    let (headers, body) = reply.split_once("\r\n\r\n").unwrap();
+    assert!(headers.starts_with("HTTP/1."), "{headers}");
     assert!(body == array(2 * KEYS as u64 + 2));
 }
 
@@ -167,9 +167,9 @@ fn thousand_clients_that_do_not_read_delay_no_other_request() {
     assert!(grown < 100 << 10, "memory grew by {grown} KiB; each response alone has 10 MiB");
     // All but a few get an error. Which ones does not depend on the order of their requests.
     let is_refused = |mut idle_client: TcpStream| {
-        let mut answer = Vec::new();
-        let _ended = idle_client.read_to_end(&mut answer);
-        answer.ends_with(b"Too Many Large Answers In Progress\n")
+        let mut response = Vec::new();
+        let _ended = idle_client.read_to_end(&mut response);
+        response.ends_with(b"Too Many Large Answers In Progress\n")
     };
     let refused = idle_clients.into_iter().map(is_refused).filter(|is_refused| *is_refused).count();
     // Every ten seconds, clients that do not read are disconnected, and as many others are served.

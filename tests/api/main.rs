@@ -12,11 +12,11 @@ mod limits;
 mod monitoring;
 mod past;
 mod past_kept;
+mod permissions;
 mod preconditions;
 mod quotas;
 mod refreshes;
 mod requests;
-mod rights;
 mod streams;
 mod subtrees;
 #[path = "../support/mod.rs"]

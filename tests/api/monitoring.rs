@@ -11,7 +11,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, Server, agent};
+use crate::support::{Server, WAIT_TIMEOUT, agent};
 
 /// Parses the text format. Returns the type of each metric and the value of each line.
 fn read(text: &str) -> (BTreeMap<&str, &str>, BTreeMap<&str, f64>) {
@@ -106,10 +106,10 @@ fn debug_information_is_only_on_the_admin_socket() {
     socket
         .write_all(b"GET /debug HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         .unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    assert!(answer.contains("\nconsensus: ") && answer.contains(", Leader, "), "{answer}");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
+    assert!(response.contains("\nconsensus: ") && response.contains(", Leader, "), "{response}");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn metrics_port_serves_only_metrics_and_health() {
     let server = Server::start_with(dir.path(), &args);
     let logged = server.startup_log.iter().find_map(|line| line.split_once("monitoring: "));
     let (_, url) = logged.expect("the address is logged");
-    let ask = |path: &str| agent(PATIENCE).get(format!("{url}{path}")).call().unwrap().status();
+    let ask = |path: &str| agent(WAIT_TIMEOUT).get(format!("{url}{path}")).call().unwrap().status();
     for path in ["/metrics", "/health", "/readyz", "/livez", "/version"] {
         assert_eq!(ask(path), 200, "{path}");
     }

@@ -5,7 +5,7 @@ use chrono::{DateTime, FixedOffset};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Reply, Server, agent, eventually};
+use crate::support::{Reply, Server, WAIT_TIMEOUT, agent, eventually};
 
 pub(crate) const ARGS: [&str; 6] = ["-c", "0", "-s", "0", "-m", "10"];
 
@@ -287,11 +287,11 @@ fn head_request_about_the_past_gets_the_headers_of_get() {
     let (_dir, server) = with_history();
     for path in ["/v1/keys/p/a?at=3", "/v1/keys/p?at=3", "/v1/history/p/a", "/v1/diff/p?from=3"] {
         let get = server.get(path);
-        let head = agent(PATIENCE).head(format!("{}{path}", server.url)).call().unwrap();
-        assert_eq!(head.status(), 200, "{path}");
-        let index = head.headers()["x-etcd-index"].to_str().unwrap();
+        let headers = agent(WAIT_TIMEOUT).head(format!("{}{path}", server.url)).call().unwrap();
+        assert_eq!(headers.status(), 200, "{path}");
+        let index = headers.headers()["x-etcd-index"].to_str().unwrap();
         assert_eq!(index, get.header("x-etcd-index"), "{path}");
-        assert_eq!(head.into_body().read_to_string().unwrap(), "", "{path}");
+        assert_eq!(headers.into_body().read_to_string().unwrap(), "", "{path}");
     }
 }
 

@@ -11,7 +11,7 @@ use crate::past::{ARGS, json, restore, set};
 use crate::support::{Server, eventually};
 
 /// The responses to various requests about the past.
-fn answers(server: &Server) -> Vec<String> {
+fn responses(server: &Server) -> Vec<String> {
     let mut paths = vec![
         "/v1/history/k?recursive=true".to_owned(),
         "/v1/history/k/7?reverse=true".to_owned(),
@@ -52,14 +52,14 @@ fn history_is_the_same_after_any_restart() {
     for number in 0..200 {
         set(&server, &format!("/k/{}", number % 17), &format!("{value}{number}"));
     }
-    let expected = answers(&server);
+    let expected = responses(&server);
     server.stop("-KILL");
     server = Server::start_with(dir.path(), &args);
-    assert_eq!(answers(&server), expected, "after SIGKILL");
+    assert_eq!(responses(&server), expected, "after SIGKILL");
     assert!(server.stop("-TERM").0.success());
     fs::remove_dir_all(dir.path().join("events")).unwrap();
     server = Server::start_with(dir.path(), &args);
-    assert_eq!(answers(&server), expected, "without the event store");
+    assert_eq!(responses(&server), expected, "without the event store");
     assert!(server.stop("-TERM").0.success());
     for at in [3, 70, 400] {
         for path in event_files(dir.path()) {
@@ -69,7 +69,7 @@ fn history_is_the_same_after_any_restart() {
             fs::write(&path, bytes).unwrap();
         }
         server = Server::start_with(dir.path(), &args);
-        assert_eq!(answers(&server), expected, "with byte {at} of all files changed");
+        assert_eq!(responses(&server), expected, "with byte {at} of all files changed");
         assert!(server.stop("-TERM").0.success());
     }
 }

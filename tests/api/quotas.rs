@@ -14,8 +14,8 @@ fn full_quota_refuses_only_writes_that_need_more_space() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let set = |value: &str| server.put("/v1/keys/app/a", &[("value", value)]);
-    let answer = ask(&server, "PUT", "/v1/quotas/app?bytes=1KiB");
-    assert!(answer.1.contains(r#""key":"/_etcd/quotas/%2Fapp","value":"1024""#), "{answer:?}");
+    let response = ask(&server, "PUT", "/v1/quotas/app?bytes=1KiB");
+    assert!(response.1.contains(r#""key":"/_etcd/quotas/%2Fapp","value":"1024""#), "{response:?}");
     assert_eq!(set(&"x".repeat(1000)).status, 200);
     let refused = set(&"x".repeat(1020));
     assert_eq!(

@@ -175,7 +175,7 @@ fn recursive_delete_removes_a_directory_with_one_command() {
 }
 
 #[test]
-fn repeated_recursive_delete_gets_the_first_answer() {
+fn repeated_recursive_delete_gets_the_first_response() {
     let (_dir, server) = fresh();
     let delete = |path: &str| server.ask("DELETE", path, &[("idempotency-key", path)]);
     for (key, path) in [("/p/a", "/v1/keys/p?recursive=true"), ("/q", "/v1/keys/q?recursive=true")]

@@ -1,5 +1,5 @@
 //! Idempotent writes: a write that is sent again under the same `Idempotency-Key` gets the first
-//! answer, to the byte, and changes nothing.
+//! response, to the byte, and changes nothing.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
@@ -10,7 +10,7 @@ use std::thread;
 
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Reply, Server, etcd, eventually};
+use crate::support::{Reply, Server, WAIT_TIMEOUT, etcd, eventually};
 
 fn fresh() -> (TempDir, Server) {
     let dir = TempDir::new().unwrap();
@@ -186,7 +186,7 @@ fn other_command_with_the_same_key_is_refused() {
             "{method} {path}"
         );
     }
-    // The time limit is not part of the command.
+    // The timeout is not part of the command.
     assert!(is_replayed(&under(&server, "1", "PUT", "/v1/keys/a?value=x&timeout=30")));
     assert_eq!(server.get("/v1/history/?recursive=true&from=3").body.lines().count(), 1);
 }
@@ -274,16 +274,16 @@ fn concurrent_restores_with_the_same_key_are_executed_once() {
     for value in ["1", "2"] {
         server.post("/v1/keys/p/a", &[("value", value)]);
     }
-    let answers: Vec<_> = thread::scope(|scope| {
+    let responses: Vec<_> = thread::scope(|scope| {
         let ask = || under(&server, "r", "POST", "/v1/restore/p?at=3&if_index=4");
         let asking: Vec<_> = (0..16).map(|_| scope.spawn(ask)).collect();
         asking.into_iter().map(|asking| asking.join().unwrap()).collect()
     });
     let body = "{\"action\":\"RESTORE\",\"key\":\"/p\",\"at\":3,\"changed\":1,\"index\":5}\n";
-    for answer in &answers {
-        assert_eq!((answer.status, &*answer.body), (200, body));
+    for response in &responses {
+        assert_eq!((response.status, &*response.body), (200, body));
     }
-    assert_eq!(answers.iter().filter(|answer| !is_replayed(answer)).count(), 1);
+    assert_eq!(responses.iter().filter(|response| !is_replayed(response)).count(), 1);
 }
 
 /// A dry run has no effect, so its idempotency key is not used up.
@@ -306,7 +306,7 @@ fn evicted_response_is_read_from_the_log() {
     let (_dir, server) = fresh();
     let large = "x".repeat(1_000_000);
     let post = |id: &str, path: &str, form: &[(&str, &str)]| {
-        let request = server.agent(PATIENCE).post(format!("{}{path}", server.url));
+        let request = server.agent(WAIT_TIMEOUT).post(format!("{}{path}", server.url));
         let mut reply =
             request.header("idempotency-key", id).send_form(form.iter().copied()).unwrap();
         let is_replayed = reply.headers().contains_key("x-etcd-replayed");
@@ -338,7 +338,7 @@ fn evicted_response_is_read_from_the_log() {
 fn concurrent_requests_with_the_same_key_are_executed_once() {
     let (_dir, server) = fresh();
     let first = AtomicUsize::new(0);
-    let answers: Vec<_> = thread::scope(|scope| {
+    let responses: Vec<_> = thread::scope(|scope| {
         let asking: Vec<_> = (0..16)
             .map(|_| {
                 scope.spawn(|| {
@@ -351,7 +351,7 @@ fn concurrent_requests_with_the_same_key_are_executed_once() {
         asking.into_iter().map(|asking| asking.join().unwrap()).collect()
     });
     assert_eq!(first.into_inner(), 1);
-    assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
+    assert!(responses.iter().all(|response| *response == responses[0]), "{responses:?}");
     assert_eq!(server.get("/v1/history/a").body.lines().count(), 1);
 }
 

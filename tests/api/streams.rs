@@ -71,17 +71,17 @@ fn filtered_watch_returns_the_matching_events_of_a_full_watch() {
     assert_eq!(all.len() as u64, last);
     for children in [false, true] {
         for actions in ["set", "delete", "expire", "set,expire", "set,delete,expire"] {
-            let wanted = all.iter().filter(|line| fits(line, children, actions));
-            let wanted: Vec<_> = wanted.cloned().collect();
+            let expected = all.iter().filter(|line| fits(line, children, actions));
+            let expected: Vec<_> = expected.cloned().collect();
             let fields = format!("children={children}&action={actions}");
-            assert!(!wanted.is_empty(), "no event matches {fields}");
+            assert!(!expected.is_empty(), "no event matches {fields}");
             let stream = format!("/v1/watch/d?stream=true&after=0&{fields}");
-            let given: Vec<_> = server.lines(&stream, &[]).take(wanted.len()).collect();
+            let given: Vec<_> = server.lines(&stream, &[]).take(expected.len()).collect();
             let given: Vec<_> = given.iter().map(|line| json(line)).collect();
-            assert_eq!(given, wanted, "{fields}");
+            assert_eq!(given, expected, "{fields}");
             // Long polls return the same events, and nothing after them.
             let mut after = 0;
-            for line in &wanted {
+            for line in &expected {
                 let next = server.get(&format!("/v1/watch/d?after={after}&{fields}"));
                 after = next.number("x-etcd-event");
                 assert_eq!(line["event"], after, "{fields}");
@@ -141,11 +141,11 @@ fn poll_without_events_returns_where_to_continue() {
         });
         writer.join().unwrap();
         let numbers = (0..100).filter(|number| number % 4 == 2);
-        let wanted: Vec<_> = numbers.map(|number| format!("/d/2/{number}")).collect();
+        let expected: Vec<_> = numbers.map(|number| format!("/d/2/{number}")).collect();
         for poll in polls {
             let mut keys = poll.join().unwrap();
             assert_eq!(keys.pop().as_deref(), Some("/d/2/end"));
-            assert_eq!(keys, wanted);
+            assert_eq!(keys, expected);
         }
     });
 }

@@ -195,11 +195,11 @@ fn subtree_streams_lead_to_the_same_state_during_writes() {
         server.post("/v1/keys/d/last", &[("value", "x"), ("ttl", "1")]);
         let gone = server.get("/v1/watch/d/last?action=expire&after=0");
         let end = gone.number("x-etcd-event");
-        let wanted = now(&server, "/d/");
-        assert!(!wanted.is_empty());
+        let expected = now(&server, "/d/");
+        assert!(!expected.is_empty());
         for (mut stream, mut folded) in clients {
             folded.take_upto(&mut stream, end);
-            assert_eq!(folded.keys, wanted);
+            assert_eq!(folded.keys, expected);
         }
     });
 }

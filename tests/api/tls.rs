@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use ureq::tls::TlsConfig;
 
 use super::support::certs::{Ca, CertSpec, Signed};
-use super::support::{PATIENCE, Server, StopOnDrop, etcd, eventually};
+use super::support::{Server, StopOnDrop, WAIT_TIMEOUT, etcd, eventually};
 use super::transcript::assert_transcript;
 
 /// Starts a machine with TLS on the client port.
@@ -36,7 +36,7 @@ fn text(path: &std::path::Path) -> &str {
 
 /// Requests the version; `None` if there is no response.
 fn version(server: &Server, trust: TlsConfig) -> Option<u16> {
-    let config = ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).tls_config(trust);
+    let config = ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT)).tls_config(trust);
     let requests = config.build().new_agent().get(format!("{}/version", server.url)).call();
     requests.ok().map(|reply| reply.status().as_u16())
 }
@@ -96,14 +96,14 @@ fn client_with_the_wrong_protocol_gets_an_error() {
     let own = ca.sign("own", &CertSpec::default());
     let server = start(&dir, &own, &[], ca.trust(None));
     let plain = server.url.replace("https://", "http://");
-    let reply = super::support::agent(PATIENCE).get(format!("{plain}/v1/keys/a")).call();
+    let reply = super::support::agent(WAIT_TIMEOUT).get(format!("{plain}/v1/keys/a")).call();
     let mut reply = reply.unwrap();
     assert_eq!(reply.status(), 400);
     let body = reply.body_mut().read_to_string().unwrap();
     assert_eq!(body, "This Port Speaks TLS: Use https://\n");
     // A client that first sends a large body gets the same response.
     let mut stream = TcpStream::connect(plain.trim_start_matches("http://")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(b"POST /v1/keys/a HTTP/1.1\r\ncontent-length: 500000\r\n\r\n").unwrap();
     stream.write_all(&vec![b'x'; 500_000]).unwrap();
     let mut reply = String::new();
@@ -114,7 +114,7 @@ fn client_with_the_wrong_protocol_gets_an_error() {
     let plain = Server::start(dir.path());
     for url in [&plain.url, &plain.peer_url] {
         let mut stream = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         stream.write_all(&[0x16, 3, 1, 0, 5, 1, 0, 0, 1, 0]).unwrap();
         let mut received = Vec::new();
         stream.read_to_end(&mut received).unwrap();
@@ -122,7 +122,7 @@ fn client_with_the_wrong_protocol_gets_an_error() {
     }
 }
 
-/// Silent handshakes count as connections, and each has its own time limit.
+/// Silent handshakes count as connections, and each has its own timeout.
 #[test]
 fn silent_handshakes_delay_no_other_client() {
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
@@ -141,7 +141,7 @@ fn silent_handshakes_delay_no_other_client() {
         assert_eq!(version(&server, ca.trust(None)), Some(200));
     }
     for stream in &mut silent {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         // The server ends the handshake with an alert, a close or a reset.
         if let Err(error) = stream.read_to_end(&mut Vec::new()) {
             assert_eq!(error.kind(), ErrorKind::ConnectionReset);
@@ -168,21 +168,21 @@ fn certificates_are_replaced_without_failed_requests() {
     };
     // Clients on new and on existing connections notice nothing.
     let (is_over, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
-    let until_answered = || {
+    let until_response = || {
         let before = requests.load(Ordering::Relaxed);
         eventually("a request succeeds", || requests.load(Ordering::Relaxed) > before);
     };
     std::thread::scope(|scope| {
         let _over = StopOnDrop(&is_over);
         scope.spawn(|| ask_until(&server, &is_over, &ca.trust(Some(&old)), &requests));
-        until_answered();
+        until_response();
         own.replace(&ca.sign("another", &CertSpec { serial: 2, ..CertSpec::default() }));
         reload("TLS for clients: loaded new certificates and keys");
         std::fs::write(&bundle, format!("{}{}", ca.pem(), next.pem())).unwrap();
         reload("loaded new certificates");
         std::fs::write(&bundle, "nonsense").unwrap();
         reload("TLS for clients: cannot load new certificates, keeping the old ones");
-        until_answered();
+        until_response();
     });
     std::fs::write(&bundle, format!("{}{}", ca.pem(), next.pem())).unwrap();
     server.signal("-HUP");
@@ -271,7 +271,7 @@ fn shake_hands(
     let host = "127.0.0.1".try_into().unwrap();
     let mut tls = ClientConnection::new(Arc::new(config), host).unwrap();
     let mut stream = TcpStream::connect(server.url.trim_start_matches("https://")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     while tls.is_handshaking() {
         tls.complete_io(&mut stream)?;
     }

@@ -20,14 +20,14 @@ fn fresh() -> (TempDir, Server) {
 
 /// A response whose body may be any bytes.
 #[derive(Debug)]
-struct Answer {
-    head: String,
+struct RawResponse {
+    headers: String,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl RawResponse {
     fn status(&self) -> u16 {
-        self.head.split(' ').nth(1).unwrap().parse().unwrap()
+        self.headers.split(' ').nth(1).unwrap().parse().unwrap()
     }
 
     fn text(&self) -> &str {
@@ -35,35 +35,35 @@ impl Answer {
     }
 
     fn has(&self, header: &str) -> bool {
-        self.head.lines().any(|line| line == header)
+        self.headers.lines().any(|line| line == header)
     }
 }
 
 /// Sends a request; without a type if it is empty, as `curl -T` does.
-fn send(server: &Server, method: &str, path: &str, content_type: &str, body: &[u8]) -> Answer {
+fn send(server: &Server, method: &str, path: &str, content_type: &str, body: &[u8]) -> RawResponse {
     let kind = if content_type.is_empty() {
         String::new()
     } else {
         format!("Content-Type: {content_type}\r\n")
     };
     let length = body.len();
-    let head = format!(
+    let headers = format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{kind}Content-Length: {length}\r\nConnection: close\r\n\r\n"
     );
     let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
-    stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
+    stream.write_all(&[headers.as_bytes(), body].concat()).unwrap();
     let mut reply = Vec::new();
     stream.read_to_end(&mut reply).unwrap();
     let end = reply.windows(4).position(|end| end == b"\r\n\r\n").unwrap();
-    let head = String::from_utf8(reply[..end].to_vec()).unwrap();
-    Answer { head, body: reply[end + 4..].to_vec() }
+    let headers = String::from_utf8(reply[..end].to_vec()).unwrap();
+    RawResponse { headers, body: reply[end + 4..].to_vec() }
 }
 
 /// Sends a request that must succeed.
-fn ok(server: &Server, method: &str, path: &str, body: &[u8]) -> Answer {
-    let answer = send(server, method, path, "", body);
-    assert_eq!(answer.status(), 200, "{method} {path}: {:?}", answer.text());
-    answer
+fn ok(server: &Server, method: &str, path: &str, body: &[u8]) -> RawResponse {
+    let response = send(server, method, path, "", body);
+    assert_eq!(response.status(), 200, "{method} {path}: {:?}", response.text());
+    response
 }
 
 #[test]
@@ -93,12 +93,12 @@ fn file_goes_in_and_out_unchanged() {
         }
     }
     let over = send(&server, "PUT", "/v1/keys/file?raw=true", "", &vec![0; (1 << 20) + 1]);
-    assert!(over.status() == 413 && over.has("x-etcd-error: too-large"), "{}", over.head);
+    assert!(over.status() == 413 && over.has("x-etcd-error: too-large"), "{}", over.headers);
     assert_eq!(server.get("/v1/keys/file").status, 404);
 }
 
 #[test]
-fn other_answers_show_bytes_as_a_data_url() {
+fn other_responses_show_bytes_as_a_data_url() {
     let (_dir, server) = fresh();
     let set = ok(&server, "PUT", "/v1/keys/a?raw=true", b"\0\xff");
     let line = r#""key":"/a","value":"data:;base64,AP8=","#;
@@ -114,7 +114,7 @@ fn other_answers_show_bytes_as_a_data_url() {
     }
 }
 
-/// The type of the answer prevents that a browser runs a value as a page.
+/// The type of the response prevents that a browser runs a value as a page.
 #[test]
 fn raw_value_is_read_like_any_other() {
     let (_dir, server) = fresh();
@@ -127,12 +127,20 @@ fn raw_value_is_read_like_any_other() {
         ("min_index=4", b"\xff", "application/octet-stream"),
     ] {
         let path = format!("/v1/keys/dir/a?raw=true&{query}");
-        let (get, head) = (ok(&server, "GET", &path, b""), ok(&server, "HEAD", &path, b""));
-        assert_eq!((&*get.body, &*head.body), (body, &b""[..]), "{query}");
-        for answer in [get, head] {
-            assert!(answer.has(&format!("content-type: {kind}")), "{query}: {}", answer.head);
-            assert!(answer.has(&format!("content-length: {}", body.len())), "{}", answer.head);
-            assert!(answer.has("x-content-type-options: nosniff"), "{}", answer.head);
+        let (get, headers) = (ok(&server, "GET", &path, b""), ok(&server, "HEAD", &path, b""));
+        assert_eq!((&*get.body, &*headers.body), (body, &b""[..]), "{query}");
+        for response in [get, headers] {
+            assert!(
+                response.has(&format!("content-type: {kind}")),
+                "{query}: {}",
+                response.headers
+            );
+            assert!(
+                response.has(&format!("content-length: {}", body.len())),
+                "{}",
+                response.headers
+            );
+            assert!(response.has("x-content-type-options: nosniff"), "{}", response.headers);
         }
     }
     for (path, status, line) in [
@@ -152,8 +160,8 @@ fn raw_value_is_read_like_any_other() {
 fn fields_of_a_raw_write_are_in_the_query() {
     let (_dir, server) = fresh();
     let put = |path: &str, body: &[u8]| {
-        let answer = send(&server, "PUT", path, FORM, body);
-        (answer.status(), answer.text().to_owned())
+        let response = send(&server, "PUT", path, FORM, body);
+        (response.status(), response.text().to_owned())
     };
     let refused = |status, line: &str| (status, format!("{line}\n"));
     let (status, line) = put("/v1/keys/a?raw=true&ttl=100&prevExist=false", b"ttl=5");
@@ -192,7 +200,7 @@ fn raw_value_in_a_multipart_envelope_is_refused() {
             let refused = send(&server, "POST", path, kind, envelope);
             let line = "Raw Value Must Not Be Multipart: Use curl -T FILE Instead Of -F\n";
             assert_eq!((refused.status(), refused.text()), (415, line), "{kind} {path}");
-            assert!(refused.has("x-etcd-error: unsupported-body"), "{}", refused.head);
+            assert!(refused.has("x-etcd-error: unsupported-body"), "{}", refused.headers);
         }
     }
     assert_eq!(server.get("/v1/keys/a").status, 404);
@@ -249,7 +257,7 @@ fn body_that_is_not_a_form_gets_415_and_advice() {
         ] {
             let refused = send(&server, method, path, content_type, body.as_bytes());
             assert_eq!((refused.status(), refused.text()), (415, line), "{method} {path} {body}");
-            assert!(refused.has("x-etcd-error: unsupported-body"), "{}", refused.head);
+            assert!(refused.has("x-etcd-error: unsupported-body"), "{}", refused.headers);
         }
     }
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"x""#));

@@ -1,4 +1,4 @@
-//! Watches against a real process: streams, cursors, history and time limits.
+//! Watches against a real process: streams, cursors, history and timeouts.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::HashMap;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, eventually};
 
 fn small_ring() -> (TempDir, Server) {
     let dir = TempDir::new().unwrap();
@@ -35,7 +35,7 @@ fn stream_continues_from_history_to_live_events_without_gap_or_repeat() {
         for number in 0..200 {
             let line = stream.next().unwrap();
             assert!(line.contains(&format!(r#""key":"/k/{number}""#)), "{number}: {line}");
-            // There are two earlier events: the founding of the cluster and its first machine.
+            // There are two earlier events: the creation of the cluster and its first machine.
             assert!(line.contains(&format!(r#""event":{},"#, number + 3)), "{number}: {line}");
         }
         writer.join().unwrap();
@@ -121,7 +121,7 @@ fn watch_that_times_out_returns_where_to_continue() {
     server.post("/v1/keys/elsewhere", &[("value", "x")]);
     let next = server.get("/v1/watch/elsewhere?after=5");
     assert_eq!(next.number("x-etcd-event"), 6);
-    // A stream that reaches its time limit just ends.
+    // A stream that reaches its timeout just ends.
     let ended = server.get("/v1/watch/elsewhere?stream=true&after=6&timeout=0.05");
     assert_eq!((ended.status, &*ended.body), (200, ""));
 }
@@ -196,23 +196,23 @@ fn write_many(server: &Server, count: usize) {
             let body = &body;
             scope.spawn(move || {
                 let mut stream = TcpStream::connect(address).unwrap();
-                stream.set_read_timeout(Some(PATIENCE)).unwrap();
-                let mut answers = BufReader::new(stream.try_clone().unwrap());
+                stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+                let mut responses = BufReader::new(stream.try_clone().unwrap());
                 for number in 0..count / WRITERS {
                     let key = (writer + number * WRITERS) % 100;
                     let length = body.len();
-                    let head = format!(
+                    let headers = format!(
                         "PUT /v1/keys/k/{key}?timeout=50 HTTP/1.1\r\nHost: localhost\r\n\
                          Content-Length: {length}\r\n\r\n"
                     );
-                    stream.write_all((head + body).as_bytes()).unwrap();
+                    stream.write_all((headers + body).as_bytes()).unwrap();
                     let mut line = String::new();
-                    answers.read_line(&mut line).unwrap();
+                    responses.read_line(&mut line).unwrap();
                     assert_eq!(line, "HTTP/1.1 200 OK\r\n");
                     // The last line of a response is the only one without a carriage return.
                     while line.ends_with("\r\n") {
                         line.clear();
-                        answers.read_line(&mut line).unwrap();
+                        responses.read_line(&mut line).unwrap();
                     }
                 }
             });
@@ -234,7 +234,7 @@ fn slow_stream_continues_from_the_log() {
     let grown = server.resident_kib().saturating_sub(before);
     assert!(grown < 100 << 10, "memory grew by {grown} KiB");
     for idle_client in idle_clients.into_iter().take(2) {
-        idle_client.set_read_timeout(Some(PATIENCE)).unwrap();
+        idle_client.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         // Each event is a chunk of its own.
         let lines = BufReader::new(idle_client).lines().map(Result::unwrap);
         let mut events = lines.filter(|line| line.starts_with('{'));
@@ -267,20 +267,20 @@ fn changes(server: &Server) -> Vec<String> {
 
 /// Asserts that watches from every position return the same lines as the live stream. Returns the
 /// responses to long polls, by index.
-fn answers(server: &Server, live: &[String]) -> HashMap<u64, String> {
+fn responses(server: &Server, live: &[String]) -> HashMap<u64, String> {
     let index = |line: &String| serde_json::from_str::<Value>(line).unwrap()["index"].as_u64();
-    let mut answers = HashMap::new();
+    let mut responses = HashMap::new();
     for after in 0..live.len() {
         let stream = server.lines(&format!("/v1/watch/?stream=true&after={after}"), &[]);
         assert!(stream.take(live.len() - after).eq(live[after..].iter().cloned()), "{after}");
     }
     for from in 1..=live.last().and_then(index).unwrap() {
-        let wanted: Vec<_> = live.iter().filter(|line| index(line) >= Some(from)).collect();
+        let expected: Vec<_> = live.iter().filter(|line| index(line) >= Some(from)).collect();
         let stream = server.lines(&format!("/v1/watch/?stream=true&index={from}"), &[]);
-        assert!(stream.take(wanted.len()).eq(wanted.into_iter().cloned()), "{from}");
-        answers.insert(from, server.get(&format!("/v1/watch/?index={from}")).body);
+        assert!(stream.take(expected.len()).eq(expected.into_iter().cloned()), "{from}");
+        responses.insert(from, server.get(&format!("/v1/watch/?index={from}")).body);
     }
-    answers
+    responses
 }
 
 /// From the ring and the event store, from the event store alone, and from events that are
@@ -291,21 +291,21 @@ fn watch_from_any_index_gets_the_same_bytes_from_any_source() {
     let args = ["-c", "0", "-s", "0", "-m", "20", "--checkpoint-bytes", "2000"];
     let server = Server::start_with(dir.path(), &args);
     let live = changes(&server);
-    let expected = answers(&server, &live);
+    let expected = responses(&server, &live);
     assert!(server.stop("-TERM").0.success());
     let server = Server::start_with(dir.path(), &args);
-    assert_eq!(answers(&server, &live), expected);
+    assert_eq!(responses(&server, &live), expected);
     assert!(server.stop("-TERM").0.success());
     fs::remove_dir_all(dir.path().join("events")).unwrap();
     let server = Server::start_with(dir.path(), &args);
-    assert_eq!(answers(&server, &live), expected);
+    assert_eq!(responses(&server, &live), expected);
 }
 
 #[test]
 fn watch_that_times_out_in_history_returns_its_position() {
     let (_dir, server) = small_ring();
     write(&server, 0, 30);
-    // No event matches. The time limit ends either before or just after the log has been replayed,
+    // No event matches. The timeout ends either before or just after the log has been replayed,
     // and the response says how far that came.
     let nothing = server.get("/v1/watch/elsewhere?index=5&timeout=0");
     assert_eq!(nothing.status, 204);
@@ -337,7 +337,7 @@ fn watch_ends_cleanly_when_the_machine_stops() {
 /// Sends a request on a new connection.
 fn send(server: &Server, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     stream
 }
@@ -356,19 +356,20 @@ fn read_until(stream: &mut TcpStream, end: &str) -> String {
 fn connection_serves_other_requests_between_watches() {
     let (_dir, server) = small_ring();
     let index = server.post("/v1/keys/w", &[("value", "old")]).number("x-etcd-index");
-    let head = |line: &str| format!("{line} HTTP/1.1\r\nHost: localhost\r\n");
-    let put = |value| head("PUT /v1/keys/a") + &format!("Content-Length: 7\r\n\r\nvalue={value}");
+    let headers = |line: &str| format!("{line} HTTP/1.1\r\nHost: localhost\r\n");
+    let put =
+        |value| headers("PUT /v1/keys/a") + &format!("Content-Length: 7\r\n\r\nvalue={value}");
     let stream = format!("GET /v1/watch/w?stream=true&index={index}&timeout=0.05");
     let steps = [
         // These two are parked, since no other request comes before them.
-        (head("GET /v1/watch/w?timeout=0.05") + "\r\n", "204", "x-etcd-event", "\r\n\r\n"),
-        (head(&stream) + "\r\n", "200 OK", "old", "\r\n0\r\n\r\n"),
+        (headers("GET /v1/watch/w?timeout=0.05") + "\r\n", "204", "x-etcd-event", "\r\n\r\n"),
+        (headers(&stream) + "\r\n", "200 OK", "old", "\r\n0\r\n\r\n"),
         (put(1), "200 OK", r#""value":"1""#, "}\n"),
-        (head(&format!("GET /v1/watch/w?index={index}")) + "\r\n", "200 OK", "old", "}\n"),
+        (headers(&format!("GET /v1/watch/w?index={index}")) + "\r\n", "200 OK", "old", "}\n"),
         (put(2), "200 OK", r#""value":"2""#, "}\n"),
-        (head("GET /v1/watch/w?timeout=0.05") + "\r\n", "204", "x-etcd-event", "\r\n\r\n"),
-        (head(&stream) + "\r\n", "200 OK", "old", "\r\n0\r\n\r\n"),
-        (head("GET /v1/keys/a") + "\r\n", "200 OK", r#""value":"2""#, "}\n"),
+        (headers("GET /v1/watch/w?timeout=0.05") + "\r\n", "204", "x-etcd-event", "\r\n\r\n"),
+        (headers(&stream) + "\r\n", "200 OK", "old", "\r\n0\r\n\r\n"),
+        (headers("GET /v1/keys/a") + "\r\n", "200 OK", r#""value":"2""#, "}\n"),
     ];
     let all: String = steps.iter().map(|(request, ..)| request.as_str()).collect();
     for is_pipelined in [false, true] {

@@ -113,11 +113,11 @@ fn page_allowed_by_cors_can_read_and_write() {
         ("GET", "/v1/keys/nothing", 404),
         ("GET", "/v1/watch/a?index=1", 200),
     ] {
-        let answer = server.ask(method, path, &page);
-        assert_eq!(answer.status, status, "{method} {path}");
-        assert_eq!(answer.header("access-control-allow-origin"), ui.1);
-        assert_eq!(answer.header("vary"), "origin");
-        assert!(answer.header("access-control-expose-headers").contains("x-etcd-index"));
+        let response = server.ask(method, path, &page);
+        assert_eq!(response.status, status, "{method} {path}");
+        assert_eq!(response.header("access-control-allow-origin"), ui.1);
+        assert_eq!(response.header("vary"), "origin");
+        assert!(response.header("access-control-expose-headers").contains("x-etcd-index"));
     }
     // Other pages can neither write nor read the responses.
     assert_eq!(server.ask("OPTIONS", "/v1/keys/a", &[FOREIGN, question[1]]).status, 405);
@@ -143,10 +143,10 @@ fn responses_have_headers_against_use_by_foreign_pages() {
         ("GET", "/health"),
         ("PATCH", "/v1/keys/a"),
     ] {
-        let answer = server.ask(method, path, &[]);
-        assert_eq!(answer.header("x-content-type-options"), "nosniff", "{method} {path}");
-        assert_eq!(answer.header("cross-origin-resource-policy"), "same-origin");
-        assert_eq!(answer.header("access-control-allow-origin"), "");
+        let response = server.ask(method, path, &[]);
+        assert_eq!(response.header("x-content-type-options"), "nosniff", "{method} {path}");
+        assert_eq!(response.header("cross-origin-resource-policy"), "same-origin");
+        assert_eq!(response.header("access-control-allow-origin"), "");
     }
 }
 

@@ -8,7 +8,7 @@ use tempfile::{NamedTempFile, TempDir};
 use tokio_stream::StreamExt as _;
 
 use crate::caller::{Caller, bytes};
-use crate::support::{Credentials, Reply, Server, etcd, eventually, limit};
+use crate::support::{Credentials, Reply, Server, etcd, eventually, timeout};
 
 /// They are written with the indexes 3 to 8.
 const KEYS: [&str; 6] = ["/a", "/a//b", "/a/b", "foo", "foo/", "foo/bar"];
@@ -23,12 +23,12 @@ fn with_keys() -> (TempDir, Server, Caller) {
     (dir, server, caller)
 }
 
-/// Returns the keys in the lines of an answer, without those of the system.
-fn keys(answer: &Reply) -> Vec<String> {
-    assert_eq!(answer.status, 200, "{}", answer.body);
+/// Returns the keys in the lines of a response, without those of the system.
+fn keys(response: &Reply) -> Vec<String> {
+    assert_eq!(response.status, 200, "{}", response.body);
     let key =
         |line| serde_json::from_str::<Value>(line).unwrap()["key"].as_str().unwrap().to_owned();
-    answer.body.lines().map(key).filter(|key| !key.starts_with("/_etcd")).collect()
+    response.body.lines().map(key).filter(|key| !key.starts_with("/_etcd")).collect()
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn restrict(caller: &Caller) -> Caller {
 }
 
 #[test]
-fn right_to_a_key_reveals_none_below_it() {
+fn permission_to_a_key_reveals_none_below_it() {
     let (_dir, server, caller) = with_keys();
     restrict(&caller);
     let alice = server.client_as("alice", "secret");
@@ -104,7 +104,7 @@ fn right_to_a_key_reveals_none_below_it() {
 
 #[tokio::test]
 async fn follower_continues_after_keys_that_are_not_below_the_root() {
-    limit::begin();
+    timeout::begin();
     let (_dir, server, caller) = with_keys();
     restrict(&caller).put("/end", "");
     let follower = |user| {

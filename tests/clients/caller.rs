@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::support::{Credentials, PATIENCE, agent_of};
+use crate::support::{Credentials, WAIT_TIMEOUT, agent_of};
 
 /// Encodes a key or a value.
 pub(crate) fn bytes(text: &str) -> String {
@@ -30,9 +30,9 @@ pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Returns the revision in the header of an answer.
-pub(crate) fn revision(answer: &Value) -> u64 {
-    number(&answer["header"]["revision"])
+/// Returns the revision in the header of a response.
+pub(crate) fn revision(response: &Value) -> u64 {
+    number(&response["header"]["revision"])
 }
 
 /// A client of one server.
@@ -45,12 +45,12 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns a client without credentials.
     pub(crate) fn of(url: &str) -> Self {
-        Self { agent: agent_of(5 * PATIENCE, None, None), url: url.to_owned() }
+        Self { agent: agent_of(5 * WAIT_TIMEOUT, None, None), url: url.to_owned() }
     }
 
     /// Returns a client of the same server with credentials.
     pub(crate) fn with(&self, credentials: &Credentials) -> Self {
-        Self { agent: agent_of(5 * PATIENCE, None, Some(credentials)), ..self.clone() }
+        Self { agent: agent_of(5 * WAIT_TIMEOUT, None, Some(credentials)), ..self.clone() }
     }
 
     /// Returns a client of another server with the same credentials.
@@ -58,36 +58,36 @@ impl Caller {
         Self { url: url.to_owned(), ..self.clone() }
     }
 
-    /// Returns the status and the answer, or why there is none.
+    /// Returns the status and the response, or why there is none.
     pub(crate) fn try_call(
         &self,
         method: &str,
         request: &Value,
     ) -> Result<(u16, Value), ureq::Error> {
-        let mut answer = self.send(method, request)?;
-        let body = answer.body_mut().with_config().limit(1 << 30).read_to_string()?;
+        let mut response = self.send(method, request)?;
+        let body = response.body_mut().with_config().limit(1 << 30).read_to_string()?;
         let value = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{body}: {error}"));
-        Ok((answer.status().as_u16(), value))
+        Ok((response.status().as_u16(), value))
     }
 
-    /// Returns the status and the answer.
+    /// Returns the status and the response.
     pub(crate) fn call(&self, method: &str, request: &Value) -> (u16, Value) {
         self.try_call(method, request).unwrap_or_else(|error| panic!("{method} {request}: {error}"))
     }
 
-    /// Returns the answer to a call that must succeed.
+    /// Returns the response to a call that must succeed.
     pub(crate) fn succeed(&self, method: &str, request: &Value) -> Value {
-        let (status, answer) = self.call(method, request);
-        assert_eq!(status, 200, "{method} {request}: {answer}");
-        answer
+        let (status, response) = self.call(method, request);
+        assert_eq!(status, 200, "{method} {request}: {response}");
+        response
     }
 
     /// Returns the error of a call that must fail.
     pub(crate) fn fail(&self, method: &str, request: &Value) -> String {
-        let answer = self.call(method, request).1;
-        answer["error"]
+        let response = self.call(method, request).1;
+        response["error"]
             .as_str()
-            .unwrap_or_else(|| panic!("{method} {request}: {answer}"))
+            .unwrap_or_else(|| panic!("{method} {request}: {response}"))
             .to_owned()
     }
 
@@ -95,15 +95,15 @@ impl Caller {
         self.succeed("kv/put", &json!({"key": bytes(key), "value": bytes(value)}))
     }
 
-    /// Returns the answers of a stream, until it fails.
+    /// Returns the responses of a stream, until it fails.
     pub(crate) fn stream(
         &self,
         method: &str,
         requests: &dyn Display,
     ) -> impl Iterator<Item = Value> + use<> {
-        let answer = self.send(method, requests).into_iter();
-        let lines =
-            answer.flat_map(|answer| BufReader::new(answer.into_body().into_reader()).lines());
+        let response = self.send(method, requests).into_iter();
+        let lines = response
+            .flat_map(|response| BufReader::new(response.into_body().into_reader()).lines());
         lines.map_while(|line| {
             Some(serde_json::from_str::<Value>(&line.ok()?).ok()?.get_mut("result")?.take())
         })
@@ -129,9 +129,9 @@ impl Caller {
 
     /// Returns a client with a session token.
     pub(crate) fn log_in(&self, name: &str, password: &str) -> Self {
-        let answer =
+        let response =
             self.succeed("auth/authenticate", &json!({"name": name, "password": password}));
-        self.with(&Credentials(answer["token"].as_str().unwrap().to_owned()))
+        self.with(&Credentials(response["token"].as_str().unwrap().to_owned()))
     }
 
     fn send(

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use crate::caller::{Caller, bytes, list, number};
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, Server, eventually, limit, time_waiting_for_cpu};
+use crate::support::{Server, WAIT_TIMEOUT, eventually, time_waiting_for_cpu, timeout};
 
 async fn connect<B>(server: &Server) -> SendRequest<B>
 where
@@ -67,7 +67,7 @@ const KEY: &[u8] = b"\x0a\x01a";
 
 #[tokio::test]
 async fn malformed_calls_have_their_status() {
-    limit::begin();
+    timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let mut client = connect(&server).await;
@@ -87,22 +87,22 @@ async fn malformed_calls_have_their_status() {
         ("another site", RANGE, &[("sec-fetch-site", "cross-site")], framed(KEY), "7"),
         ("watch of a long key", WATCH, &[], framed(&vec![0; 65 << 10]), "8"),
     ] {
-        let answer = client.send_request(request(&server, path, headers, body)).await;
-        assert_eq!(status(answer.unwrap()).await, expected, "{name}");
+        let response = client.send_request(request(&server, path, headers, body)).await;
+        assert_eq!(status(response.unwrap()).await, expected, "{name}");
     }
 }
 
 /// An operation without content has two bytes, and takes a hundred times as much memory once it is decoded.
 #[tokio::test]
 async fn small_request_needs_little_memory() {
-    limit::begin();
+    timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let mut client = connect(&server).await;
     let before = server.peak_kib();
     let operations = framed(&b"\x12\0".repeat(700_000));
-    let answer = client.send_request(request(&server, "/etcdserverpb.KV/Txn", &[], operations));
-    assert_eq!(status(answer.await.unwrap()).await, "3");
+    let response = client.send_request(request(&server, "/etcdserverpb.KV/Txn", &[], operations));
+    assert_eq!(status(response.await.unwrap()).await, "3");
     let grown = (server.peak_kib() - before) >> 10;
     assert!(grown < 50, "{grown} MiB for a request of 1.4 MB");
     let operations = vec![json!({"": 0}); 250_000];
@@ -115,7 +115,7 @@ async fn small_request_needs_little_memory() {
 /// A client opens 10,000 watches on one connection and reads none. Others are served.
 #[tokio::test]
 async fn unread_streams_harm_no_other_client() {
-    limit::begin();
+    timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let value = "x".repeat(100 << 10);
@@ -137,9 +137,9 @@ async fn unread_streams_harm_no_other_client() {
     let mut other = connect(&server).await;
     for _ in 0..100 {
         let (begun, waited) = (Instant::now(), time_waiting_for_cpu(server.pid()));
-        let answer = other.send_request(request(&server, RANGE, &[], framed(KEY)));
-        let answer = tokio::time::timeout(2 * PATIENCE, answer).await;
-        assert_eq!(status(answer.unwrap().unwrap()).await, "0");
+        let response = other.send_request(request(&server, RANGE, &[], framed(KEY)));
+        let response = tokio::time::timeout(2 * WAIT_TIMEOUT, response).await;
+        assert_eq!(status(response.unwrap().unwrap()).await, "0");
         // Opening the streams takes an unoptimised build seconds, and longer on a busy computer.
         let waited = time_waiting_for_cpu(server.pid()).saturating_sub(waited);
         let took = begun.elapsed();
@@ -150,10 +150,11 @@ async fn unread_streams_harm_no_other_client() {
     drop(unread);
 }
 
-/// Reads of the past share a few permits. Watches whose client takes no answers must not keep them.
+/// Reads of the past share a few permits. Watches whose client takes no responses must not keep
+/// them.
 #[tokio::test]
 async fn unread_old_watches_do_not_stop_those_of_other_clients() {
-    limit::begin();
+    timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let caller = Caller::of(&server.url);
@@ -170,17 +171,17 @@ async fn unread_old_watches_do_not_stop_those_of_other_clients() {
     }
     let old = json!({"create_request": {"key": bytes("/0"), "start_revision": 2}});
     let watch = move || {
-        let has_events = |answer: Value| !list(&answer["events"]).is_empty();
+        let has_events = |response: Value| !list(&response["events"]).is_empty();
         (0..10).all(|_| caller.stream("watch", &old).any(has_events))
     };
-    let watched = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(watch)).await;
+    let watched = tokio::time::timeout(WAIT_TIMEOUT, tokio::task::spawn_blocking(watch)).await;
     assert!(watched.expect("an old watch hangs").unwrap());
 }
 
 /// A client that is connected to a machine without a leader must learn that early enough to try another.
 #[tokio::test]
 async fn machine_without_a_majority_fails_calls_early() {
-    limit::begin();
+    timeout::begin();
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let (stays, stopped) = ((leader + 1) % 3, [leader, (leader + 2) % 3]);
@@ -210,15 +211,15 @@ async fn machine_without_a_majority_fails_calls_early() {
     let idle = StreamBody::new(tokio_stream::pending::<Result<Frame<Bytes>, Infallible>>());
     let keep_alive = request(server, KEEP_ALIVE, &[("hasleader", "true")], Vec::new());
     let keep_alive = connect(server).await.send_request(keep_alive.map(|_| idle)).await.unwrap();
-    assert_eq!(tokio::time::timeout(PATIENCE, status(keep_alive)).await.unwrap(), "14");
+    assert_eq!(tokio::time::timeout(WAIT_TIMEOUT, status(keep_alive)).await.unwrap(), "14");
     drop(waiter);
     let calls = [("/etcdserverpb.Lease/LeaseRevoke", &b"\x08\x01"[..]), (RANGE, KEY)];
     let calls = calls.map(|(path, message)| {
         client.send_request(request(server, path, &[("grpc-timeout", "1H")], framed(message)))
     });
-    for answer in calls {
-        let answer = tokio::time::timeout(PATIENCE, answer).await.unwrap();
-        assert_eq!(status(answer.unwrap()).await, "14");
+    for response in calls {
+        let response = tokio::time::timeout(WAIT_TIMEOUT, response).await.unwrap();
+        assert_eq!(status(response.unwrap()).await, "14");
     }
     // The first attempt to remove the waiter has timed out as well.
     cluster.launch(leader, &[]);
@@ -228,7 +229,7 @@ async fn machine_without_a_majority_fails_calls_early() {
 /// etcd's Go client sends all due extensions at once, each in a frame of its own.
 #[tokio::test]
 async fn burst_of_small_messages_keeps_the_connection() {
-    limit::begin();
+    timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let lease = json!({"ID": 1 << 14, "TTL": 600});
@@ -243,6 +244,7 @@ async fn burst_of_small_messages_keeps_the_connection() {
     let extension = Bytes::from(framed(b"\x08\x80\x80\x01"));
     let frames = (0..20_000).map(move |_| Ok::<_, Infallible>(Frame::data(extension.clone())));
     let request = request(&server, KEEP_ALIVE, &[], Vec::new());
-    let answer = client.send_request(request.map(|_| StreamBody::new(tokio_stream::iter(frames))));
-    assert_eq!(status(answer.await.unwrap()).await, "0");
+    let response =
+        client.send_request(request.map(|_| StreamBody::new(tokio_stream::iter(frames))));
+    assert_eq!(status(response.await.unwrap()).await, "0");
 }

@@ -18,11 +18,11 @@ const ENDS: [&str; 6] = ["", "", "\0", "a0", "b", "c"];
 pub(crate) struct Choices(pub(crate) u64);
 
 impl Choices {
-    pub(crate) fn below(&mut self, most: u64) -> u64 {
+    pub(crate) fn below(&mut self, max: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        self.0 % most
+        self.0 % max
     }
 
     pub(crate) fn one_in(&mut self, count: u64) -> bool {
@@ -145,7 +145,7 @@ impl Choices {
         json!({"key": bytes(key), "range_end": bytes(end)})
     }
 
-    /// Returns a right on a range.
+    /// Returns a permission on a range.
     pub(crate) fn permission(&mut self) -> Value {
         let mut permission = self.keys();
         permission["permType"] = json!(self.of(&["READ", "WRITE", "READWRITE"]));

@@ -18,25 +18,26 @@ const REQUESTS_VARIABLE: &str = "ETCD_DIFFERENTIAL_REQUESTS";
 /// The code of a read at a revision that is compacted, or in the future.
 const OUT_OF_RANGE: u64 = 11;
 
-/// Removes identities from an answer, and the copy of an error's message that clients of etcd 3.4 read.
-fn masked(mut answer: Value) -> Value {
-    answer.as_object_mut().and_then(|answer| answer.remove("error"));
-    if let Some(header) = answer.get_mut("header").and_then(Value::as_object_mut) {
+/// Removes identities from a response, and the copy of an error's message that clients of etcd 3.4
+/// read.
+fn masked(mut response: Value) -> Value {
+    response.as_object_mut().and_then(|response| response.remove("error"));
+    if let Some(header) = response.get_mut("header").and_then(Value::as_object_mut) {
         for identity in ["cluster_id", "member_id", "raft_term"] {
             header.remove(identity);
         }
     }
     for unordered in ["leases", "perm"] {
-        if let Some(list) = answer.get_mut(unordered).and_then(Value::as_array_mut) {
+        if let Some(list) = response.get_mut(unordered).and_then(Value::as_array_mut) {
             list.sort_by_key(Value::to_string);
         }
     }
-    answer
+    response
 }
 
 /// Removes the leases of keys, which etcd omits in most ranges with `keys_only`.
-fn remove_leases(answer: &mut Value) {
-    match answer {
+fn remove_leases(response: &mut Value) {
+    match response {
         Value::Object(fields) => {
             fields.remove("lease");
             fields.values_mut().for_each(remove_leases);
@@ -60,18 +61,18 @@ fn with_both(test: impl FnOnce([Caller; 2], Choices, u64)) {
     );
 }
 
-/// Sends a request to both, and returns their common answer.
+/// Sends a request to both, and returns their common response.
 fn compare(both: &[Caller; 2], method: &str, request: &Value) -> Value {
     let [theirs, ours] = both.each_ref().map(|caller| {
-        let (status, mut answer) = caller.call(method, request);
+        let (status, mut response) = caller.call(method, request);
         if request.to_string().contains("keys_only") {
-            remove_leases(&mut answer);
+            remove_leases(&mut response);
         }
         // Here, a call without credentials has the code `Unauthenticated`.
-        if answer["message"] == "etcdserver: user name is empty" {
-            return (0, json!({"message": answer["message"]}));
+        if response["message"] == "etcdserver: user name is empty" {
+            return (0, json!({"message": response["message"]}));
         }
-        (status, masked(answer))
+        (status, masked(response))
     });
     // Of a write and a read that both fail, etcd names the first, and this program the write.
     let has_two_faults = method == "kv/txn"
@@ -91,9 +92,9 @@ fn compare_watch(both: &[Caller; 2], choices: &mut Choices, first: u64) {
     watch["filters"] = json!(choices.of(&[&[][..], &[], &["NODELETE"]]));
     let last = revision(&compare(both, "kv/put", &json!({"key": watch["key"]})));
     let [theirs, ours] = both.each_ref().map(|caller| {
-        let answers = caller.stream("watch", &json!({"create_request": watch}));
+        let responses = caller.stream("watch", &json!({"create_request": watch}));
         let mut events = Vec::new();
-        for event in answers.flat_map(|answer| list(&answer["events"]).to_vec()) {
+        for event in responses.flat_map(|response| list(&response["events"]).to_vec()) {
             let is_last = number(&event["kv"]["mod_revision"]) == last;
             events.push(event);
             if is_last {
@@ -143,7 +144,7 @@ fn watches_of_a_stream_get_the_ids_that_etcd_gives() {
 
 #[test]
 #[ignore = "builds etcd 3.7 first"]
-fn users_roles_and_rights_are_those_of_etcd() {
+fn users_roles_and_permissions_are_those_of_etcd() {
     with_both(|both, mut choices, count| {
         let [[their_root, their_alice], [root, alice]] = both.map(|caller| caller.enable_auth());
         let (root, alice) = ([their_root, root], [their_alice, alice]);
@@ -151,7 +152,7 @@ fn users_roles_and_rights_are_those_of_etcd() {
         for _ in 0..count {
             let (method, request) = choices.account_request();
             if method == "auth/role/grant" {
-                // etcd does not always replace the earlier right on a range, but keeps both.
+                // etcd does not always replace the earlier permission on a range, but keeps both.
                 let mut earlier = request["perm"].clone();
                 earlier["role"] = request["name"].clone();
                 compare(&root, "auth/role/revoke", &earlier);

@@ -84,7 +84,7 @@ fn connections_can_have_tls() {
 }
 
 #[test]
-fn client_certificate_has_the_rights_of_its_user() {
+fn client_certificate_has_the_permissions_of_its_user() {
     if tools::folder().is_none() {
         return;
     }

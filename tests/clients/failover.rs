@@ -24,19 +24,19 @@ impl Failover {
         &self.callers[self.next.fetch_add(1, Ordering::Relaxed) % self.callers.len()]
     }
 
-    /// Repeats a call until a machine is available for it, and returns the answer or the error.
+    /// Repeats a call until a machine is available for it, and returns the response or the error.
     pub(crate) fn call(&self, method: &str, request: &Value) -> Value {
-        let mut answer = None;
+        let mut response = None;
         eventually(method, || {
             let is_final = |(status, _): &(u16, Value)| *status < 500 && *status != 429;
-            answer = self.next().try_call(method, request).ok().filter(is_final);
-            answer.is_some()
+            response = self.next().try_call(method, request).ok().filter(is_final);
+            response.is_some()
         });
-        answer.unwrap_or_default().1
+        response.unwrap_or_default().1
     }
 
-    /// Watches a range after a revision. Passes on the events of each answer and the revision that they
-    /// reach, for as long as `each` returns true.
+    /// Watches a range after a revision. Passes on the events of each response and the revision
+    /// that they reach, for as long as `each` returns true.
     pub(crate) fn watch(
         &self,
         mut range: Value,
@@ -47,15 +47,15 @@ impl Failover {
         range["progress_notify"] = json!(true);
         loop {
             range["start_revision"] = json!(after + 1);
-            for answer in self.next().stream("watch", &json!({"create_request": range})).skip(1) {
-                assert!(answer.get("canceled").is_none(), "{range}: {answer}");
-                let events = list(&answer["events"]);
+            for response in self.next().stream("watch", &json!({"create_request": range})).skip(1) {
+                assert!(response.get("canceled").is_none(), "{range}: {response}");
+                let events = list(&response["events"]);
                 let is_new = |event: &Value| number(&event["kv"]["mod_revision"]) > after;
                 assert!(
-                    revision(&answer) >= after && events.iter().all(is_new),
-                    "after {after}: {answer}"
+                    revision(&response) >= after && events.iter().all(is_new),
+                    "after {after}: {response}"
                 );
-                after = revision(&answer);
+                after = revision(&response);
                 if !each(events, after) {
                     return;
                 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::caller::{Caller, bytes, text};
-use crate::support::{PATIENCE, Server, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, eventually};
 
 fn succeed(server: &Server, method: &str, request: &Value) -> Value {
     Caller::of(&server.url).succeed(method, request)
@@ -71,13 +71,13 @@ fn watch(server: &Server, request: &Value) -> impl Iterator<Item = Value> + use<
 
 /// Reads changes until this many have come, as kind, key and revision.
 fn changes(
-    answers: &mut impl Iterator<Item = Value>,
+    responses: &mut impl Iterator<Item = Value>,
     count: usize,
 ) -> Vec<(String, String, String)> {
     let mut changes = Vec::new();
     while changes.len() < count {
-        let answer = answers.next().unwrap();
-        for event in answer["events"].as_array().into_iter().flatten() {
+        let response = responses.next().unwrap();
+        for event in response["events"].as_array().into_iter().flatten() {
             let kind = event["type"].as_str().unwrap_or("PUT").to_owned();
             let revision = event["kv"]["mod_revision"].as_str().unwrap().to_owned();
             changes.push((kind, text(&event["kv"]["key"]), revision));
@@ -97,25 +97,25 @@ fn watch_begins_in_the_past_and_continues_over_a_restart() {
     put(&server, "foo", "2");
     server.post("/v1/keys/b", &[("value", "3"), ("ttl", "1")]);
     let all = json!({"create_request": {"key": "AA==", "range_end": "AA==", "start_revision": 2}});
-    let mut answers = watch(&server, &all);
-    assert_eq!(answers.next().unwrap()["created"], true);
+    let mut responses = watch(&server, &all);
+    assert_eq!(responses.next().unwrap()["created"], true);
     let expected = [
         change("PUT", "/a", 2),
         change("PUT", "foo", 3),
         change("PUT", "/b", 4),
         change("DELETE", "/b", 5),
     ];
-    assert_eq!(changes(&mut answers, 4), expected, "an expired key is a deleted one");
-    drop(answers);
+    assert_eq!(changes(&mut responses, 4), expected, "an expired key is a deleted one");
+    drop(responses);
     server.stop("-TERM");
     let server = Server::start(dir.path());
     put(&server, "/c", "4");
-    let mut answers = watch(&server, &all);
-    assert_eq!(answers.next().unwrap()["created"], true);
-    assert_eq!(changes(&mut answers, 5), [&expected[..], &[change("PUT", "/c", 6)]].concat());
+    let mut responses = watch(&server, &all);
+    assert_eq!(responses.next().unwrap()["created"], true);
+    assert_eq!(changes(&mut responses, 5), [&expected[..], &[change("PUT", "/c", 6)]].concat());
     // The next one is live.
     put(&server, "/d", "5");
-    assert_eq!(changes(&mut answers, 1), [change("PUT", "/d", 7)]);
+    assert_eq!(changes(&mut responses, 1), [change("PUT", "/d", 7)]);
 }
 
 #[test]
@@ -136,9 +136,12 @@ fn keys_end_with_their_lease() {
     }
     assert_eq!(server.get("/v1/keys/one").status, 200);
     let all = json!({"create_request": {"key": "AA==", "range_end": "AA==", "prev_kv": true}});
-    let mut answers = watch(&server, &all);
-    assert_eq!(answers.next().unwrap()["created"], true);
-    assert_eq!(changes(&mut answers, 2), [change("DELETE", "/one", 4), change("DELETE", "two", 4)]);
+    let mut responses = watch(&server, &all);
+    assert_eq!(responses.next().unwrap()["created"], true);
+    assert_eq!(
+        changes(&mut responses, 2),
+        [change("DELETE", "/one", 4), change("DELETE", "two", 4)]
+    );
     assert_eq!(server.get("/v1/keys/one").status, 404);
     let gone = succeed(&server, "lease/keepalive", &json!({"ID": 7}));
     assert_eq!(gone["result"].get("TTL"), None, "0 stands for a lease that has ended");
@@ -168,9 +171,9 @@ fn lease_outlives_pauses_and_restarts() {
 fn invalid_requests_get_the_reason() {
     let (_dir, server) = fresh();
     let refused = |method: &str, request: Value| {
-        let (status, answer) = Caller::of(&server.url).call(method, &request);
-        let text = answer["error"].as_str().unwrap_or_default().to_owned();
-        assert_eq!(answer["message"], text, "{answer}");
+        let (status, response) = Caller::of(&server.url).call(method, &request);
+        let text = response["error"].as_str().unwrap_or_default().to_owned();
+        assert_eq!(response["message"], text, "{response}");
         (status, text)
     };
     for (method, request, status, expected) in [
@@ -195,9 +198,9 @@ fn invalid_requests_get_the_reason() {
         ("\u{feff}{\"key\": \"eA==\"}\r\n".into(), 200),
         ("{\"key\": \"eA==\"}".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(), 400),
     ] {
-        let agent = server.agent(PATIENCE);
-        let answer = agent.post(format!("{}/v3/kv/range", server.url)).send(&body[..]).unwrap();
-        assert_eq!(answer.status(), status, "{body:?}");
+        let agent = server.agent(WAIT_TIMEOUT);
+        let response = agent.post(format!("{}/v3/kv/range", server.url)).send(&body[..]).unwrap();
+        assert_eq!(response.status(), status, "{body:?}");
     }
     assert_eq!(server.get("/v3/kv/range").status, 405);
     assert_eq!(server.get("/v3/none").status, 404);

@@ -41,13 +41,13 @@ fn change(client: &Failover, key: &str, expected: u64, value: Option<&str>) -> u
     };
     let compare = json!({"key": key, "target": "MOD", "mod_revision": expected});
     let txn = json!({"compare": [compare], "success": [step], "failure": [{"request_range": {"key": key}}]});
-    let answer = client.call("kv/txn", &txn);
-    if answer["succeeded"] == true {
-        return value.map_or(0, |_| revision(&answer));
+    let response = client.call("kv/txn", &txn);
+    if response["succeeded"] == true {
+        return value.map_or(0, |_| revision(&response));
     }
-    // Each key has one writer, so an attempt whose answer was lost has succeeded.
-    let found = &answer["responses"][0]["response_range"]["kvs"][0];
-    assert_eq!(text(&found["value"]), value.unwrap_or_default(), "{answer}");
+    // Each key has one writer, so an attempt whose response was lost has succeeded.
+    let found = &response["responses"][0]["response_range"]["kvs"][0];
+    assert_eq!(text(&found["value"]), value.unwrap_or_default(), "{response}");
     number(&found["mod_revision"])
 }
 

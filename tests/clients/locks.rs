@@ -59,11 +59,11 @@ fn client_that_stops_waiting_leaves_the_queue() {
     let ask = |lease| {
         let (mut connection, body) =
             (TcpStream::connect(address).unwrap(), request(lease).to_string());
-        let head = format!(
+        let headers = format!(
             "POST /v3/lock/lock HTTP/1.1\r\nhost: {address}\r\ncontent-length: {}",
             body.len()
         );
-        connection.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+        connection.write_all(format!("{headers}\r\n\r\n{body}").as_bytes()).unwrap();
         connection
     };
     let waiting = ask(2);

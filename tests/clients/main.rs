@@ -14,8 +14,8 @@ mod leases;
 mod lock_command;
 mod locks;
 mod members;
+mod permissions;
 mod ports;
-mod rights;
 mod snapshots;
 #[path = "../support/mod.rs"]
 mod support;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::caller::{Caller, list, revision};
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, agent};
+use crate::support::{WAIT_TIMEOUT, agent};
 
 #[test]
 fn session_is_valid_on_every_machine_until_the_password_changes() {
@@ -56,7 +56,7 @@ fn snapshot_has_acknowledged_writes_and_needs_no_majority() {
     let mut cluster = Cluster::start(3, &[]);
     let url = format!("{}/v3/maintenance/snapshot", cluster.server(2).url);
     let snapshot_has = |value: &str| {
-        let lines = agent(PATIENCE).post(&url).send("{}").unwrap().body_mut().read_to_string();
+        let lines = agent(WAIT_TIMEOUT).post(&url).send("{}").unwrap().body_mut().read_to_string();
         let first: Value = lines.unwrap().lines().next().unwrap().parse().unwrap();
         let file = STANDARD.decode(first["result"]["blob"].as_str().unwrap()).unwrap();
         String::from_utf8_lossy(&file).contains(value)

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, agent};
+use crate::support::{Server, WAIT_TIMEOUT, agent};
 
 /// Returns a loopback address that no other test uses, so that the default ports are free on it;
 /// `None` if another server listens on one of them on all addresses. In CI, that is an error.
@@ -28,10 +28,12 @@ fn default_port_has_the_same_keys_and_the_version_of_etcd() {
     let dir = TempDir::new().unwrap();
     let server = Server::start_with(dir.path(), &["-a", &address, "-s", "0"]);
     let url = |path| format!("http://{address}:2379{path}");
-    let put = agent(PATIENCE).post(url("/v3beta/kv/put")).send(r#"{"key":"L2E=","value":"Yg=="}"#);
+    let put =
+        agent(WAIT_TIMEOUT).post(url("/v3beta/kv/put")).send(r#"{"key":"L2E=","value":"Yg=="}"#);
     assert_eq!(put.unwrap().status(), 200);
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"b""#));
-    let version = agent(PATIENCE).get(url("/version")).call().unwrap().body_mut().read_to_string();
+    let version =
+        agent(WAIT_TIMEOUT).get(url("/version")).call().unwrap().body_mut().read_to_string();
     assert!(version.unwrap().contains(r#""etcdcluster":"3.6.0""#));
     assert!(!server.get("/version").body.contains("etcdcluster"));
 }

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 
 use crate::support::port::kept_port;
-use crate::support::{PATIENCE, agent, eventually};
+use crate::support::{WAIT_TIMEOUT, agent, eventually};
 
 /// The exit status of a script that lacks what it needs on this computer.
 const MISSING: i32 = 3;
@@ -79,7 +79,9 @@ impl Etcd {
             .spawn()
             .unwrap();
         let etcd = Self { child, url };
-        eventually("etcd", || agent(PATIENCE).get(format!("{}/health", etcd.url)).call().is_ok());
+        eventually("etcd", || {
+            agent(WAIT_TIMEOUT).get(format!("{}/health", etcd.url)).call().is_ok()
+        });
         etcd
     }
 }

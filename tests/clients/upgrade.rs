@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::caller::{bytes, number, text};
 use crate::failover::Failover;
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, StopOnDrop, agent, eventually, last_release};
+use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually, last_release};
 
 #[test]
 #[ignore = "builds the last release first"]
@@ -42,7 +42,7 @@ fn upgrade(mut cluster: Cluster) {
     };
     let set = |value: &str| {
         let set_at =
-            |url| agent(PATIENCE).put(format!("{url}/v1/keys/a")).send_form([("value", value)]);
+            |url| agent(WAIT_TIMEOUT).put(format!("{url}/v1/keys/a")).send_form([("value", value)]);
         eventually("a write", || {
             urls.iter().any(|url| set_at(url).is_ok_and(|it| it.status() == 200))
         });

@@ -17,8 +17,8 @@ fn with_large_keys(count: usize) -> (TempDir, Server, Caller) {
     let server = Server::start(dir.path());
     let value = "x".repeat(1_000_000);
     for number in 0..count {
-        let answer = server.post(&format!("/v1/keys/big/{number:02}"), &[("value", &value)]);
-        assert_eq!(answer.status, 200);
+        let response = server.post(&format!("/v1/keys/big/{number:02}"), &[("value", &value)]);
+        assert_eq!(response.status, 200);
     }
     let caller = Caller::of(&server.url);
     (dir, server, caller)
@@ -46,20 +46,20 @@ fn progress_is_never_behind_an_event_that_was_sent() {
         create("/other", "/othes", json!({})),
     ];
     let (mut sent, mut notified) = (BTreeMap::new(), BTreeSet::new());
-    for answer in stream(&caller, &requests) {
-        let is_for_all = answer["watch_id"] == "-1";
-        let ids = if is_for_all { vec![0, 1, 2] } else { vec![number(&answer["watch_id"])] };
-        if answer["created"] == true {
+    for response in stream(&caller, &requests) {
+        let is_for_all = response["watch_id"] == "-1";
+        let ids = if is_for_all { vec![0, 1, 2] } else { vec![number(&response["watch_id"])] };
+        if response["created"] == true {
             if ids == [2] {
                 caller.put("/live", "1");
             }
             continue;
         }
         for id in ids {
-            let before = sent.insert(id, revision(&answer));
-            assert!(before <= Some(revision(&answer)), "{answer} after revision {before:?}");
-            if list(&answer["events"]).is_empty() {
-                assert!(revision(&answer) >= 17, "{answer}");
+            let before = sent.insert(id, revision(&response));
+            assert!(before <= Some(revision(&response)), "{response} after revision {before:?}");
+            if list(&response["events"]).is_empty() {
+                assert!(revision(&response) >= 17, "{response}");
                 notified.insert(id);
             }
         }
@@ -85,14 +85,14 @@ fn progress_is_never_ahead_of_an_event() {
             }
         });
         let mut last = 1;
-        let answers = stream(&caller, &requests).filter(|answer| answer["created"] != true);
-        for answer in answers {
-            for event in list(&answer["events"]) {
+        let responses = stream(&caller, &requests).filter(|response| response["created"] != true);
+        for response in responses {
+            for event in list(&response["events"]) {
                 last += 1;
                 assert_eq!(number(&event["kv"]["mod_revision"]), last);
             }
             // Each revision has an event.
-            assert_eq!(revision(&answer), last, "{answer}");
+            assert_eq!(revision(&response), last, "{response}");
             if last > 200 {
                 return;
             }
@@ -112,8 +112,8 @@ fn fragments_of_a_large_revision_follow_each_other() {
         create("/a", "/bih", json!({"filters": ["NODELETE"]})),
         create("/big/00", "/big/03", json!({"fragment": true, "prev_kv": true})),
     ];
-    let mut answers = stream(&caller, &requests);
-    assert!(answers.by_ref().take(requests.len()).all(|answer| answer["created"] == true));
+    let mut responses = stream(&caller, &requests);
+    assert!(responses.by_ref().take(requests.len()).all(|response| response["created"] == true));
     let put = json!({"request_put": {"key": bytes("/a")}});
     let delete =
         json!({"request_delete_range": {"key": bytes("/big"), "range_end": bytes("/bih")}});
@@ -121,11 +121,11 @@ fn fragments_of_a_large_revision_follow_each_other() {
     let mut fragments: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
     for _ in &requests {
         let mut watch = None;
-        for answer in answers.by_ref() {
-            let id = number(&answer["watch_id"]);
+        for response in responses.by_ref() {
+            let id = number(&response["watch_id"]);
             assert_eq!(*watch.get_or_insert(id), id, "after {fragments:?}");
-            fragments.entry(id).or_default().push(list(&answer["events"]).len());
-            if answer["fragment"] != true {
+            fragments.entry(id).or_default().push(list(&response["events"]).len());
+            if response["fragment"] != true {
                 break;
             }
         }

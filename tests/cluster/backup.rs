@@ -12,7 +12,7 @@ use etcd_log::NodeId;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, Server, agent, etcd, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 fn run(args: &[&str]) -> String {
     let output = etcd(args).output().unwrap();
@@ -40,7 +40,7 @@ type Acknowledged = Mutex<Vec<(u64, String)>>;
 
 /// Writes one key after the other until the machine is killed.
 fn write_to_the_end(machine: usize, url: &str, acknowledged: &Acknowledged) {
-    let agent = agent(PATIENCE);
+    let agent = agent(WAIT_TIMEOUT);
     for number in 0.. {
         let key = format!("{machine}/{number}");
         let written = agent.put(format!("{url}/v1/keys/{key}")).send_form([("value", "x")]);

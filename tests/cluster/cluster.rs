@@ -313,12 +313,12 @@ fn invalid_peer_messages_are_refused() {
 fn refusal(cluster: ClusterId, node: Option<NodeId>, address: &str) -> PeerRefusal {
     let peers = Peers::new(NodeId(7), cluster, Arc::new(Sockets::Plain));
     let asking = async {
-        let (request, limit) = (Request::Status, Duration::from_mins(1));
+        let (request, timeout) = (Request::Status, Duration::from_mins(1));
         match node {
-            None => peers.ask_at(address, &request, limit).await.map(|(_, answer)| answer),
+            None => peers.ask_at(address, &request, timeout).await.map(|(_, response)| response),
             Some(node) => {
                 peers.learn(node, address);
-                peers.ask(node, &request, &[], limit).await
+                peers.ask(node, &request, &[], timeout).await
             }
         }
     };

@@ -1,5 +1,6 @@
 //! Three real processes under faults: killed, paused or cut off, one or all at once, while clients
-//! write, test and set, read and watch. The answers must be linearizable, and the watches complete.
+//! write, test and set, read and watch. The responses must be linearizable, and the watches
+//! complete.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "the test prints how many outcomes were unknown")]
 
@@ -12,9 +13,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::linearizability::{self, Answer, Call, Operation};
+use crate::linearizability::{self, Call, Operation, Response};
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, agent_of, eventually};
+use crate::support::{WAIT_TIMEOUT, agent_of, eventually};
 
 pub(crate) use injection::{FAULTS, Fault, Target, inject_all};
 
@@ -23,17 +24,17 @@ const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 /// The number of clients of each machine.
 const CLIENTS: usize = 2;
 
-/// The time limit of a request, in seconds.
-const LIMIT: u64 = 3;
+/// The timeout of a request, in seconds.
+const TIMEOUT: u64 = 3;
 
-/// The time limit of a request to a machine that cannot answer, in seconds.
-const SHORT_LIMIT: u64 = 1;
+/// The timeout of a request to a machine that cannot respond, in seconds.
+const SHORT_TIMEOUT: u64 = 1;
 
 /// How long a recovered machine may take to acknowledge a write: far longer than it needs.
-const BACK_LIMIT: Duration = Duration::from_secs(15);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A time limit that is never reached, in seconds.
-const LONG_LIMIT: u64 = 60;
+/// A timeout that is never reached, in seconds.
+const LONG_TIMEOUT: u64 = 60;
 
 /// The number of writes, and of those with an unknown outcome.
 #[derive(Debug, Default)]
@@ -66,7 +67,7 @@ impl Shared {
     fn of(cluster: &Cluster) -> Arc<Self> {
         Arc::new(Self {
             urls: cluster.running().map(|server| server.url.clone()).collect(),
-            agent: agent_of(PATIENCE, None, cluster.credentials.as_ref()),
+            agent: agent_of(WAIT_TIMEOUT, None, cluster.credentials.as_ref()),
             clock: AtomicU64::new(0),
             values: AtomicU64::new(0),
             outcomes: Default::default(),
@@ -86,9 +87,9 @@ impl Shared {
         format!("v{}", self.values.fetch_add(1, Ordering::SeqCst))
     }
 
-    /// Sends a request and records the answer. Returns `None` if the request certainly had no
+    /// Sends a request and records the response. Returns `None` if the request certainly had no
     /// effect.
-    fn ask(&self, at: usize, key: &str, call: Call, seconds: u64) -> Option<Answer> {
+    fn ask(&self, at: usize, key: &str, call: Call, seconds: u64) -> Option<Response> {
         let called = self.tick();
         let outcome = self.send(at, key, &call, (seconds, None));
         self.note(key, call, outcome, called)
@@ -96,18 +97,18 @@ impl Shared {
 
     /// Sends a write with an idempotency key. While its outcome is unknown, it is retried on the
     /// next machine.
-    fn write_idempotently(&self, at: usize, key: &str, call: Call) -> Option<Answer> {
+    fn write_idempotently(&self, at: usize, key: &str, call: Call) -> Option<Response> {
         let (called, id, begun) = (self.tick(), self.value(), Instant::now());
         let mut machines = (at..).map(|at| at % self.urls.len());
         let mut may_be_done = false;
         let outcome = loop {
             let at = machines.next()?;
-            let outcome = self.send(at, key, &call, (LIMIT, Some(&id)));
+            let outcome = self.send(at, key, &call, (TIMEOUT, Some(&id)));
             may_be_done |= outcome.is_unknown();
             if !may_be_done || matches!(outcome, Outcome::Reply(200 | 400 | 404, _)) {
                 break outcome;
             }
-            assert!(begun.elapsed() < PATIENCE, "{call:?} with key {id} has no outcome");
+            assert!(begun.elapsed() < WAIT_TIMEOUT, "{call:?} with key {id} has no outcome");
             thread::sleep(Duration::from_millis(20));
         };
         self.note(key, call, outcome, called)
@@ -123,43 +124,43 @@ impl Shared {
         outcome
     }
 
-    /// Records an answer. Returns `None` if the request certainly had no effect.
-    fn note(&self, key: &str, call: Call, outcome: Outcome, called: u64) -> Option<Answer> {
-        let answered = self.tick();
-        let answer = match outcome {
+    /// Records a response. Returns `None` if the request certainly had no effect.
+    fn note(&self, key: &str, call: Call, outcome: Outcome, called: u64) -> Option<Response> {
+        let responded = self.tick();
+        let response = match outcome {
             Outcome::NotDelivered => None,
-            Outcome::Unknown => Some(Answer::Unknown),
+            Outcome::Unknown => Some(Response::Unknown),
             Outcome::Reply(status, body) => {
-                let answer = answer(&call, status, &body);
-                if matches!(answer, Some(Answer::Done(_))) {
+                let response = to_response(&call, status, &body);
+                if matches!(response, Some(Response::Done(_))) {
                     self.acknowledged.lock().unwrap().push(body);
                 }
-                answer
+                response
             }
         }?;
-        let (key, returned) = (key.to_owned(), answer.clone());
-        let operation = Operation { key, call, answer, called, answered };
+        let (key, returned) = (key.to_owned(), response.clone());
+        let operation = Operation { key, call, response, called, responded };
         self.history.lock().unwrap().push(operation);
         Some(returned)
     }
 
     /// Writes a new value through a machine. Returns whether it was acknowledged.
     fn write(&self, at: usize, seconds: u64) -> bool {
-        let answer = self.ask(at, KEYS[0], Call::Set(self.value()), seconds);
-        matches!(answer, Some(Answer::Done(_)))
+        let response = self.ask(at, KEYS[0], Call::Set(self.value()), seconds);
+        matches!(response, Some(Response::Done(_)))
     }
 
     /// Reads through a machine. Returns whether it was answered.
     fn read(&self, at: usize, seconds: u64) -> bool {
-        let answer = self.ask(at, KEYS[0], Call::Get, seconds);
-        answer.is_some_and(|answer| answer != Answer::Unknown)
+        let response = self.ask(at, KEYS[0], Call::Get, seconds);
+        response.is_some_and(|response| response != Response::Unknown)
     }
 }
 
 /// The result of a request.
 enum Outcome {
     Reply(u16, String),
-    /// There was no answer, and the request may have been processed.
+    /// There was no response, and the request may have been processed.
     Unknown,
     /// The request was not delivered.
     NotDelivered,
@@ -191,9 +192,10 @@ fn send(
     };
     let request = ureq::http::Request::builder().method(method).uri(path);
     let request = id.into_iter().fold(request, |request, id| request.header("idempotency-key", id));
-    // A paused machine does not answer within the time limit.
-    let limit = Some(Duration::from_secs(seconds + 1));
-    let request = agent.configure_request(request.body(()).unwrap()).timeout_global(limit).build();
+    // A paused machine does not respond within the timeout.
+    let timeout = Some(Duration::from_secs(seconds + 1));
+    let request =
+        agent.configure_request(request.body(()).unwrap()).timeout_global(timeout).build();
     let reply = agent.run(request);
     match reply {
         Ok(mut reply) => match reply.body_mut().read_to_string() {
@@ -212,24 +214,24 @@ fn is_refused(error: &ureq::Error) -> bool {
 }
 
 /// Converts a response. Returns `None` if the request had no effect.
-fn answer(call: &Call, status: u16, body: &str) -> Option<Answer> {
+fn to_response(call: &Call, status: u16, body: &str) -> Option<Response> {
     Some(match status {
         200 => {
             let line: serde_json::Value = serde_json::from_str(body).unwrap();
             let text = |name: &str| line[name].as_str().map(str::to_owned);
             match call {
-                Call::Get => Answer::Value(text("value").unwrap()),
-                _ => Answer::Done(text("prevValue")),
+                Call::Get => Response::Value(text("value").unwrap()),
+                _ => Response::Done(text("prevValue")),
             }
         }
-        404 => Answer::NotFound,
-        400 if body.starts_with("Key Already Exists: ") => Answer::Exists,
+        404 => Response::NotFound,
+        400 if body.starts_with("Key Already Exists: ") => Response::Exists,
         400 => {
             let found = body.strip_prefix("Test ").and_then(|rest| rest.split_once("=="));
-            Answer::Found(found.unwrap_or_else(|| panic!("{body}")).0.to_owned())
+            Response::Found(found.unwrap_or_else(|| panic!("{body}")).0.to_owned())
         }
         503 => return None,
-        504 => Answer::Unknown,
+        504 => Response::Unknown,
         other => panic!("{other}: {body}"),
     })
 }
@@ -253,16 +255,16 @@ fn client(shared: &Shared, number: usize) {
             (_, None) => continue,
         };
         let is_once = (number / shared.urls.len()) % 2 == 1 && call != Call::Get;
-        let answer = if is_once {
+        let response = if is_once {
             shared.write_idempotently(at, key, call.clone())
         } else {
-            shared.ask(at, key, call.clone(), LIMIT)
+            shared.ask(at, key, call.clone(), TIMEOUT)
         };
-        match (&answer, call) {
-            (Some(Answer::Value(value) | Answer::Found(value)), _) => {
+        match (&response, call) {
+            (Some(Response::Value(value) | Response::Found(value)), _) => {
                 last.insert(key, value.clone());
             }
-            (Some(_), Call::Set(value)) | (Some(Answer::Done(_)), Call::Create(value)) => {
+            (Some(_), Call::Set(value)) | (Some(Response::Done(_)), Call::Create(value)) => {
                 last.insert(key, value);
             }
             // The machine is down, or there is no leader.
@@ -285,8 +287,8 @@ fn watch(shared: &Shared) -> BTreeMap<u64, String> {
         turn += 1;
         let url = &shared.urls[turn % shared.urls.len()];
         let path = format!("{url}/v1/watch/?stream=true&timeout=1&after={after}");
-        let limit = Some(Duration::from_secs(LIMIT));
-        let request = shared.agent.get(path).config().timeout_global(limit).build();
+        let timeout = Some(Duration::from_secs(TIMEOUT));
+        let request = shared.agent.get(path).config().timeout_global(timeout).build();
         let Ok(reply) = request.call() else { continue };
         let Ok(body) = reply.into_body().read_to_string() else { continue };
         for line in body.lines() {
@@ -312,7 +314,7 @@ fn operations_during_faults_are_linearizable() {
 }
 
 /// Runs clients that write, read and watch while something happens to a cluster of three machines.
-/// Asserts that the answers are linearizable and the watch is complete.
+/// Asserts that the responses are linearizable and the watch is complete.
 pub(crate) fn assert_linearizable_while(
     cluster: &mut Cluster,
     disturb: impl FnOnce(&mut Cluster, &Shared),
@@ -329,14 +331,14 @@ pub(crate) fn assert_linearizable_while(
     disturb(cluster, &shared);
     eventually("the clients have done a lot", || {
         let history = shared.history.lock().unwrap();
-        history.iter().filter(|operation| operation.answer != Answer::Unknown).count() > 500
+        history.iter().filter(|operation| operation.response != Response::Unknown).count() > 500
     });
     shared.is_done.store(true, Ordering::SeqCst);
     for client in clients {
         client.join().unwrap();
     }
 
-    let path = format!("/v1/keys/end?timeout={LONG_LIMIT}");
+    let path = format!("/v1/keys/end?timeout={LONG_TIMEOUT}");
     let last = cluster.server(0).post(&path, &[("value", "end")]).number("x-etcd-event");
     shared.last_event.store(last, Ordering::SeqCst);
     let seen: Vec<_> = watching.join().unwrap().into_values().collect();
@@ -352,7 +354,7 @@ fn check_events(cluster: &Cluster, seen: &[String]) {
     let numbers = seen.iter().map(|line| event_number(line).unwrap());
     assert!(numbers.eq(1..=seen.len() as u64), "the event numbers have no gaps");
     for at in 0..3 {
-        let path = format!("/v1/watch/?stream=true&after=0&timeout={LONG_LIMIT}");
+        let path = format!("/v1/watch/?stream=true&after=0&timeout={LONG_TIMEOUT}");
         let returned: Vec<_> = cluster.server(at).lines(&path, &[]).take(seen.len()).collect();
         let odd = returned.iter().zip(seen).find(|(returned, seen)| returned != seen);
         assert_eq!(odd, None, "machine {at} returns the events that the watch has seen");
@@ -366,12 +368,12 @@ fn check_writes(shared: &Shared, seen: &[String]) {
     let mut events = BTreeMap::<String, usize>::new();
     for line in seen {
         // An event line is the response plus the event number and the time.
-        let (answer, _) = line.split_once(",\"event\":").unwrap();
-        *events.entry(format!("{answer}}}\n")).or_default() += 1;
+        let (response, _) = line.split_once(",\"event\":").unwrap();
+        *events.entry(format!("{response}}}\n")).or_default() += 1;
     }
     assert!(!shared.acknowledged.lock().unwrap().is_empty(), "no write was acknowledged");
-    for answer in shared.acknowledged.lock().unwrap().iter() {
-        assert_eq!(events.get(answer), Some(&1), "{answer}");
+    for response in shared.acknowledged.lock().unwrap().iter() {
+        assert_eq!(events.get(response), Some(&1), "{response}");
     }
     let history = shared.history.lock().unwrap();
     let written: BTreeSet<_> = history.iter().filter_map(written).collect();
@@ -392,10 +394,10 @@ fn is_written_by_clients(line: &str) -> bool {
 
 /// The value that an operation wrote, or may have written.
 fn written(operation: &Operation) -> Option<&str> {
-    match (&operation.call, &operation.answer) {
+    match (&operation.call, &operation.response) {
         (
             Call::Set(value) | Call::Create(value) | Call::TestAndSet { value, .. },
-            Answer::Done(_) | Answer::Unknown,
+            Response::Done(_) | Response::Unknown,
         ) => Some(value),
         _ => None,
     }

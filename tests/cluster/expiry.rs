@@ -19,14 +19,14 @@ const KEYS: usize = 50_000;
 /// The number of keys with the same deadline.
 const BATCH: usize = 256;
 
-/// The most keys that one batch expires.
+/// The maximum number of keys that one batch expires.
 const EXPIRIES: usize = 2048;
 
 /// The TTL of the keys in seconds: about the time until three machines run.
 const TTL: u64 = 12;
 
 /// How long a write may take meanwhile, on a computer without other load.
-const LIMIT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 const ANY_PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 
@@ -128,9 +128,9 @@ fn expiring_many_keys_at_once_delays_no_other_request() {
     let (during, before): (Vec<_>, Vec<_>) =
         writes.into_iter().partition(|(at, took)| *at + *took >= begun);
     let longest = |writes: Vec<(Instant, Duration)>| writes.into_iter().map(|(_, took)| took).max();
-    let most = LIMIT.max((ended - begun) / 4).max(longest(before).unwrap_or_default() * 2);
+    let max = TIMEOUT.max((ended - begun) / 4).max(longest(before).unwrap_or_default() * 2);
     let longest = longest(during).unwrap();
-    assert!(longest < most, "a write has taken {longest:?}, of {:?} in all", ended - begun);
+    assert!(longest < max, "a write has taken {longest:?}, of {:?} in all", ended - begun);
     drop(others);
     assert!(one.stop("-TERM").0.success());
     let (expired, between) = expiries(&path("one"));

@@ -14,7 +14,7 @@ use tokio_stream::StreamExt as _;
 
 use crate::support::cluster::Cluster;
 use crate::support::proxy::Cut;
-use crate::support::{PATIENCE, StopOnDrop, eventually};
+use crate::support::{StopOnDrop, WAIT_TIMEOUT, eventually};
 
 /// The events that a follower on its own thread has received so far.
 #[derive(Clone, Default)]
@@ -68,7 +68,7 @@ fn addresses(cluster: &Cluster) -> Vec<String> {
 
 /// Writes to all machines in turn, and returns the acknowledged values.
 fn write_until(is_done: &AtomicBool, urls: &[String]) -> Vec<String> {
-    let agent = crate::support::agent(PATIENCE);
+    let agent = crate::support::agent(WAIT_TIMEOUT);
     let mut acknowledged = Vec::new();
     for number in 0.. {
         if is_done.load(Ordering::Relaxed) {
@@ -127,13 +127,13 @@ fn follower_continues_when_its_machine_is_killed() {
             Change::Set { value, .. } => Some(value.to_string()),
             _ => None,
         };
-        let occurrences = |wanted: &String| {
+        let occurrences = |expected: &String| {
             received
                 .events
                 .lock()
                 .unwrap()
                 .iter()
-                .filter(|event| value(event).as_ref() == Some(wanted))
+                .filter(|event| value(event).as_ref() == Some(expected))
                 .count()
         };
         let last = acknowledged.last().unwrap();
@@ -147,7 +147,7 @@ fn follower_continues_when_its_machine_is_killed() {
     assert_eq!(history(&cluster.server(1).url, last), events);
 }
 
-/// A machine that is cut off still answers, but reports that it is unhealthy.
+/// A machine that is cut off still responds, but reports that it is unhealthy.
 #[test]
 fn follower_leaves_a_partitioned_machine() {
     let cluster = Cluster::start_behind_proxies(3, &[]);
@@ -182,7 +182,7 @@ fn follower_leaves_a_partitioned_machine() {
 
 /// Receives the next event.
 fn next(runtime: &tokio::runtime::Runtime, events: &mut Events) -> Arc<Event> {
-    let next = async { tokio::time::timeout(PATIENCE, events.next()).await };
+    let next = async { tokio::time::timeout(WAIT_TIMEOUT, events.next()).await };
     runtime
         .block_on(next)
         .expect("no event within the time limit")

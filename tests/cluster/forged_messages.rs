@@ -18,8 +18,8 @@ use etcd_log::{
 use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd, eventually};
 
-/// Longer than any answer takes.
-const LIMIT: Duration = Duration::from_mins(1);
+/// Longer than any response takes.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A client that sends forged messages to one machine.
 struct Forger {
@@ -41,9 +41,9 @@ impl Forger {
 
     fn ask(&self, request: &Request, entries: &[Arc<Entry>]) -> Result<Response, PeerRefusal> {
         let payload = encode_entries(entries);
-        let answer = self.peers.ask(self.to, request, &payload, LIMIT);
-        match self.runtime.block_on(answer) {
-            Ok(answer) => Ok(answer),
+        let response = self.peers.ask(self.to, request, &payload, TIMEOUT);
+        match self.runtime.block_on(response) {
+            Ok(response) => Ok(response),
             Err(CallError::Refused { refusal, .. }) => Err(refusal),
             Err(error) => panic!("no answer: {error:?}"),
         }
@@ -66,8 +66,8 @@ fn forged(id: LogId) -> Arc<Entry> {
     Arc::new(Entry { id, payload: Payload::Batch(Arc::new(batch)) })
 }
 
-fn assert_refused(answer: Result<Response, PeerRefusal>) {
-    let refusal = answer.unwrap_err();
+fn assert_refused(response: Result<Response, PeerRefusal>) {
+    let refusal = response.unwrap_err();
     assert!(matches!(refusal, PeerRefusal::Implausible(_)), "{refusal:?}");
 }
 
@@ -297,8 +297,8 @@ fn copy_of_a_running_machine_does_not_start() {
     assert_healthy(&cluster);
 }
 
-/// A paused machine cannot answer, so its copy registers a new address. When the machine continues,
-/// it stops and names that address. No acknowledged write is lost.
+/// A paused machine cannot respond, so its copy registers a new address. When the machine
+/// continues, it stops and names that address. No acknowledged write is lost.
 #[test]
 fn machine_stops_when_its_copy_has_taken_over() {
     let mut cluster = Cluster::start(3, &[]);

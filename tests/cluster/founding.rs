@@ -1,5 +1,5 @@
-//! Machines that are started with the same command line: one of them founds the cluster, the others
-//! join, and no fault leads to a second cluster.
+//! Machines that are started with the same command line: one of them creates the cluster, the
+//! others join, and no fault leads to a second cluster.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, agent, etcd};
+use crate::support::{WAIT_TIMEOUT, agent, etcd};
 
 /// Starts machines with the same line, in this order, and waits until they are ready.
 fn start(order: &[usize]) -> Cluster {
@@ -81,7 +81,7 @@ fn first_machine_waits_for_a_silent_one() {
 }
 
 #[test]
-fn lost_disk_of_the_first_machine_founds_no_second_cluster() {
+fn lost_disk_of_the_first_machine_creates_no_second_cluster() {
     let mut cluster = start(&[0, 1, 2]);
     let id = cluster.server(0).cluster().to_owned();
     assert_eq!(cluster.server(0).post("/v1/keys/k", &[("value", "v")]).status, 200);
@@ -128,7 +128,7 @@ fn two_machines_with_lost_disks_found_no_second_cluster() {
         wait_for_log(&mut cluster, at, "refused the request: it is not ready");
         assert!(!has_identity(&cluster, at));
     }
-    // The new machines at their addresses do not answer for those that are lost.
+    // The new machines at their addresses do not respond for those that are lost.
     wait_for_log(&mut cluster, 2, "clients: ");
     let alone = cluster.server(2).get("/v1/keys/k?timeout=1");
     assert_eq!(alone.status, 503, "{}", alone.body);
@@ -176,13 +176,13 @@ fn unlisted_machine_joins_through_any_member() {
 }
 
 #[test]
-fn machine_that_lists_only_itself_founds_a_cluster_of_one() {
+fn machine_that_lists_only_itself_creates_a_cluster_of_one() {
     let cluster = start(&[0]);
     assert!(cluster.server(0).startup_log.last().unwrap().contains("founded a new cluster; "));
     assert_eq!(cluster.server(0).post("/v1/keys/k", &[("value", "v")]).status, 200);
 }
 
-/// A process that answers like a new machine, and never joins.
+/// A process that responds like a new machine, and never joins.
 #[derive(Clone)]
 struct NewMachine {
     process: NodeId,
@@ -198,7 +198,7 @@ impl Handler for NewMachine {
         false
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
+    async fn respond(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         match request {
             Request::Founding => Ok(Response::New { list: self.list.clone() }),
             _ => Err(PeerRefusal::NotReady),
@@ -206,8 +206,8 @@ impl Handler for NewMachine {
     }
 }
 
-/// Answers at the addresses of these machines until the returned runtime is dropped.
-fn answer_as_new(cluster: &Cluster, machines: &[usize]) -> Runtime {
+/// Responds at the addresses of these machines until the returned runtime is dropped.
+fn respond_as_new(cluster: &Cluster, machines: &[usize]) -> Runtime {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let list: Vec<_> = cluster.listed.iter().map(|at| cluster.peer_address(*at)).collect();
     for &at in machines {
@@ -224,11 +224,11 @@ fn answer_as_new(cluster: &Cluster, machines: &[usize]) -> Runtime {
 }
 
 /// The other machines die after they have answered that they are new, and the founder after it has
-/// founded the cluster.
+/// created the cluster.
 #[test]
 fn founder_refuses_writes_until_a_majority_has_joined() {
     let mut cluster = Cluster::listed(3);
-    let others = answer_as_new(&cluster, &[1, 2]);
+    let others = respond_as_new(&cluster, &[1, 2]);
     let refuses = "refusing writes until 2 of the machines in -C have a vote: 1 so far";
     let new = "This Cluster Is New: A Majority Of Its Machines Has Not Joined Yet";
     cluster.launch(0, &["--metrics-address", "127.0.0.1:0"]);
@@ -238,7 +238,8 @@ fn founder_refuses_writes_until_a_majority_has_joined() {
     let reply = founder.post("/v1/keys/k", &[("value", "v")]);
     assert_eq!((reply.status, reply.body), (503, format!("{new}\n")));
     let monitoring = founder.startup_log.iter().find_map(|line| line.split_once("monitoring: "));
-    let ready = agent(PATIENCE).get(format!("{}/readyz", monitoring.unwrap().1)).call().unwrap();
+    let ready =
+        agent(WAIT_TIMEOUT).get(format!("{}/readyz", monitoring.unwrap().1)).call().unwrap();
     assert_eq!(ready.status(), 503);
     // The owner of the directory cannot write either.
     let quota = etcd(&["quota", "set", "1GiB", "-d"]).arg(cluster.dir(0)).output().unwrap();
@@ -262,7 +263,7 @@ fn founder_refuses_writes_until_a_majority_has_joined() {
 fn founder_finds_the_listed_machines_at_new_addresses() {
     let mut cluster = Cluster::listed(5);
     cluster.listed = vec![0, 1, 2];
-    let others = answer_as_new(&cluster, &[1, 2]);
+    let others = respond_as_new(&cluster, &[1, 2]);
     cluster.launch(0, &[]);
     wait_for_log(&mut cluster, 0, "refusing writes until 2 of the machines in -C have a vote");
     cluster.kill(0);

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::following::Received;
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, Reply, Server, StopOnDrop, eventually, last_release, program};
+use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, eventually, last_release, program};
 use crate::upgrade::write;
 
 /// More writes than there are between two state digests in the log.
@@ -123,7 +123,7 @@ fn without_ttl(text: &str) -> String {
 fn last_release_and_this_version_work_in_one_cluster() {
     let Some(released) = last_release::program() else { return };
     for programs in [[None, Some(released)], [Some(released), None]] {
-        // The first machine founded the cluster, and leads.
+        // The first machine created the cluster, and leads.
         let cluster = Cluster::start_programs(&programs, &[]);
         assert_eq!(cluster.leader(), 0);
         for (at, other) in [(0, 1), (1, 0)] {
@@ -158,7 +158,7 @@ fn write_all_kinds(server: &Server, below: &str) {
     ok(server.put(&format!("/v1/quotas/{below}"), &[("bytes", "1MiB")]));
     ok(server.post(&format!("/v1/auth/roles/{below}"), &[]));
     let v3 = |method: &str, request: String| {
-        let call = server.agent(PATIENCE).post(format!("{}/v3/{method}", server.url));
+        let call = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/{method}", server.url));
         let body = call.send(request).unwrap().body_mut().read_to_string().unwrap();
         assert!(body.contains("header"), "{method}: {body}");
     };

@@ -11,17 +11,17 @@ use std::time::{Duration, Instant};
 
 use crate::support::cluster::Cluster;
 use crate::support::{
-    PATIENCE, Reply, Server, StopOnDrop, agent, eventually, time_waiting_for_cpu,
+    Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, time_waiting_for_cpu,
 };
 
 /// How long a healthy majority may take to acknowledge a write.
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most that this limit is extended on a busy computer, by the time that the processes waited
+/// The maximum extension of this timeout on a busy computer, by the time that the processes waited
 /// for a core.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// The time limit of one attempt to write.
+/// The timeout of one attempt to write.
 const TRY: Duration = Duration::from_secs(2);
 
 /// Measures an operation of these machines.
@@ -46,10 +46,10 @@ impl<'s> Time<'s> {
     /// Checks that the operation has not taken too long.
     fn check(&self) {
         let took = self.begun.elapsed();
-        if took >= LIMIT {
+        if took >= TIMEOUT {
             let waited = Self::waited(self.servers).saturating_sub(self.waited);
-            let most = LIMIT + waited.min(SLACK);
-            assert!(took < most, "the write took {took:?}, {waited:?} of it waiting for a core");
+            let max = TIMEOUT + waited.min(SLACK);
+            assert!(took < max, "the write took {took:?}, {waited:?} of it waiting for a core");
         }
     }
 }
@@ -144,8 +144,8 @@ fn values_with_many_escapes_are_replicated_over_slow_links() {
         }
     });
     // Two followers, and six bytes per character.
-    let (most, sent) = (6 * 2 * 6 * (1 << 20) * 5 / 4, cluster.bytes_sent() - sent);
-    assert!(sent < most, "{sent} bytes were sent, expected less than {most}");
+    let (max, sent) = (6 * 2 * 6 * (1 << 20) * 5 / 4, cluster.bytes_sent() - sent);
+    assert!(sent < max, "{sent} bytes were sent, expected less than {max}");
 }
 
 /// With several times more load than a link can carry, accepted writes are answered soon, and all
@@ -302,7 +302,7 @@ fn unreachable_machine_is_logged_only_when_its_state_changes() {
     assert!(logged.len() <= 4, "{logged:#?}");
 }
 
-/// Its messages arrive, but the answers to them are lost.
+/// Its messages arrive, but the responses to them are lost.
 #[test]
 fn leader_that_receives_nothing_is_replaced() {
     let cluster = Cluster::start_behind_proxies(3, &[]);
@@ -365,12 +365,13 @@ fn writes_without_a_majority_take_little_memory() {
     let leader = cluster.leader();
     let server = cluster.server(leader);
     let body = format!("value={}", "v".repeat(1_000_000));
-    let write = |patience, limit| {
-        let request = agent(patience).post(format!("{}/v1/keys/large?timeout={limit}", server.url));
+    let write = |client_timeout, timeout| {
+        let request =
+            agent(client_timeout).post(format!("{}/v1/keys/large?timeout={timeout}", server.url));
         let request = request.header("Content-Type", "application/x-www-form-urlencoded");
         request.send(&body).map(|reply| reply.status().as_u16())
     };
-    assert_eq!(write(PATIENCE, 50).unwrap(), 200);
+    assert_eq!(write(WAIT_TIMEOUT, 50).unwrap(), 200);
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     for at in followers {
         cluster.server(at).signal("-STOP");
@@ -398,7 +399,7 @@ fn writes_without_a_majority_take_little_memory() {
     write_somewhere(&[server]);
 }
 
-/// The outcome is unknown, and the client learns that long before its own time limit.
+/// The outcome is unknown, and the client learns that long before its own timeout.
 #[test]
 fn write_in_progress_fails_soon_after_the_majority_is_lost() {
     let cluster = Cluster::start(3, &[]);

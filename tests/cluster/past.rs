@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::support::cluster::Cluster;
 use crate::support::{Reply, Server, eventually};
-use crate::upgrade::answered_by_all;
+use crate::upgrade::until_all_respond;
 
 /// Checkpoints are so frequent that a new machine starts from one.
 const ARGS: [&str; 6] = ["--checkpoint-bytes", "50kB", "--segment-bytes", "64KiB", "-m", "10"];
@@ -132,7 +132,7 @@ fn restore_is_refused_until_all_machines_are_upgraded() {
     let at = index(&cluster.server(0).post("/v1/keys/p/a", &[("value", "2")]));
     for machine in 0..3 {
         let server = cluster.server((machine + 1) % 3);
-        let refused = answered_by_all(|| restore(server, "/p", at - 1));
+        let refused = until_all_respond(|| restore(server, "/p", at - 1));
         let named = refused.body.strip_prefix("Upgrade Not Finished: node");
         assert!(refused.status == 409 && named.is_some(), "{}", refused.body);
         assert!(refused.body.ends_with(" Reads Log Format 1\n"), "{}", refused.body);

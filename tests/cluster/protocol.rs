@@ -21,7 +21,7 @@ fn frame(kind: u8) -> [u8; 44] {
     header
 }
 
-/// A machine of version 1: it answers its own frames, and closes the connection on others.
+/// A machine of version 1: it responds to its own frames, and closes the connection on others.
 fn machine_of_version_1() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -59,8 +59,8 @@ fn machine_with_another_protocol_is_logged_and_refused() {
     let server = Server::start(&dir.path().join("node1"));
     let mut stream = TcpStream::connect(("127.0.0.1", server.ports().1.parse().unwrap())).unwrap();
     stream.write_all(&frame(1)).unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    assert_eq!((answer.len(), answer[VERSION], answer[KIND]), (44, 2, REFUSAL));
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    assert_eq!((response.len(), response[VERSION], response[KIND]), (44, 2, REFUSAL));
     wait_for_warning(&server, "it uses peer protocol 1, and this machine 2");
 }

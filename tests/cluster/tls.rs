@@ -18,8 +18,8 @@ use tempfile::TempDir;
 use crate::cluster_faults::{FAULTS, Fault, SMALL, Target, assert_linearizable_while, inject_all};
 use crate::support::certs::{Ca, CertSpec, Signed};
 use crate::support::cluster::Cluster;
-use crate::support::limit;
-use crate::support::{PATIENCE, Server, agent, etcd, eventually};
+use crate::support::timeout;
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 /// The certificates of the machines, starting with `node1`.
 fn machines(ca: &Ca, count: u64) -> Vec<Signed> {
@@ -267,7 +267,7 @@ fn peer_client(ca: &Path, own: &Signed, me: NodeId, cluster: &Cluster) -> Peers 
 /// the id of another one.
 #[tokio::test]
 async fn certificate_is_valid_for_one_machine_only() {
-    limit::begin();
+    timeout::begin();
     let ca = Ca::new();
     let (certs, file) = (machines(&ca, 3), ca.file());
     let cluster = start_named(&file, &certs);
@@ -278,7 +278,7 @@ async fn certificate_is_valid_for_one_machine_only() {
         ca.sign("odd", &CertSpec { name: "odd", uri: Some("ETCD:%FF"), ..CertSpec::default() });
     let victim = NodeId(cluster.id(2));
     let peer_url = cluster.server(2).peer_url.clone();
-    let limit = PATIENCE;
+    let timeout = WAIT_TIMEOUT;
     let (unknown, to) = (NodeId(1234), NodeId(cluster.id(1)));
     for (own, me, why) in [
         (&alice, unknown, "its certificate names no machine"),
@@ -294,7 +294,7 @@ async fn certificate_is_valid_for_one_machine_only() {
             Request::Leave { name: "node3".into(), by: None },
             Request::Status,
         ] {
-            let refused = peers.ask(to, &request, &[], limit).await.unwrap_err().to_string();
+            let refused = peers.ask(to, &request, &[], timeout).await.unwrap_err().to_string();
             assert!(refused.contains(why), "{request:?}: {refused}");
         }
     }
@@ -308,7 +308,7 @@ async fn certificate_is_valid_for_one_machine_only() {
     let peers = peer_client(&file, &aaa, victim, &cluster);
     for at in 0..2 {
         let to = NodeId(cluster.id(at));
-        let refused = peers.ask(to, &join, &[], limit).await.unwrap_err().to_string();
+        let refused = peers.ask(to, &join, &[], timeout).await.unwrap_err().to_string();
         assert!(refused.contains("its certificate is of aaa"), "{refused}");
     }
     assert_eq!(cluster.server(2).post("/v1/keys/a", &[("value", "1")]).status, 200);
@@ -318,7 +318,7 @@ async fn certificate_is_valid_for_one_machine_only() {
 /// receives no messages.
 #[tokio::test]
 async fn impostor_at_the_address_of_a_member_receives_no_messages() {
-    limit::begin();
+    timeout::begin();
     let ca = Ca::new();
     let file = ca.file();
     let mut cluster = start_named(&file, &machines(&ca, 3));
@@ -431,7 +431,7 @@ fn revoked_machine_is_cut_off() {
     assert!(others().all(|server| server.post("/v1/keys/a", &[("value", "x")]).status == 200));
     // An HTTP client at the peer port gets an explanation.
     let peers = cluster.server(leader).peer_url.replace("https://", "http://");
-    let mut reply = agent(PATIENCE).get(format!("{peers}/version")).call().unwrap();
+    let mut reply = agent(WAIT_TIMEOUT).get(format!("{peers}/version")).call().unwrap();
     let body = reply.body_mut().read_to_string().unwrap();
     assert_eq!(body, "This Port Is For Machines Of The Cluster\n");
 }

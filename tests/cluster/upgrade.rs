@@ -10,7 +10,8 @@ use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
 use crate::support::{
-    PATIENCE, Reply, Server, StopOnDrop, agent, error_line_in, etcd, eventually, permanent_refusal,
+    Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, error_line_in, etcd, eventually,
+    permanent_refusal,
 };
 
 /// The arguments of a machine that reads only the first log format.
@@ -41,12 +42,12 @@ pub(crate) fn write(urls: &[String], writer: usize, ends: &AtomicBool) -> BTreeM
                 break;
             }
             let since = ended.get_or_insert_with(Instant::now);
-            assert!(since.elapsed() < PATIENCE, "too few writes succeed: {acknowledged:?}");
+            assert!(since.elapsed() < WAIT_TIMEOUT, "too few writes succeed: {acknowledged:?}");
         }
         let (key, value) = (format!("/w{writer}/{}", number % 50), format!("{writer}-{number}"));
         let url = format!("{}/v1/keys{key}", urls[number % urls.len()]);
         let form = [("value", value.as_str()), ("timeout", "60")];
-        match agent(PATIENCE).post(&url).send_form(form) {
+        match agent(WAIT_TIMEOUT).post(&url).send_form(form) {
             Ok(reply) if reply.status() == 200 => {
                 acknowledged.insert(key, value);
             }
@@ -61,7 +62,7 @@ pub(crate) fn write(urls: &[String], writer: usize, ends: &AtomicBool) -> BTreeM
 }
 
 /// Repeats a request while it is refused because a busy machine has not told its log format in time.
-pub(crate) fn answered_by_all(request: impl Fn() -> Reply) -> Reply {
+pub(crate) fn until_all_respond(request: impl Fn() -> Reply) -> Reply {
     let mut reply = None;
     eventually("all machines answer", || !reply.insert(request()).body.contains("Does Not Answer"));
     reply.unwrap()
@@ -149,7 +150,7 @@ fn upgraded(old: u32, later: impl Fn(&Server) -> Reply) -> Cluster {
             })
             .collect();
         for at in 0..3 {
-            let refused = answered_by_all(|| later(cluster.server((at + 1) % 3)));
+            let refused = until_all_respond(|| later(cluster.server((at + 1) % 3)));
             let named = refused.body.trim_end().strip_prefix("Upgrade Not Finished: node");
             let named =
                 named.and_then(|rest| rest.strip_suffix(&*format!(" Reads Log Format {old}")));

@@ -4,7 +4,7 @@ use crate::cluster_faults::{FAULTS, Fault, SMALL, Target, assert_linearizable_wh
 use crate::support::cluster::Cluster;
 use crate::support::users::ROOT;
 
-/// Once a user, a role or a right is acknowledged, it applies on every machine.
+/// Once a user, a role or a permission is acknowledged, it applies on every machine.
 #[test]
 fn changes_of_users_apply_on_all_machines_at_once() {
     let mut cluster = Cluster::start(3, &[]);

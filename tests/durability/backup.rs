@@ -385,8 +385,7 @@ fn backup_killed_at_any_system_call_is_valid() {
     let last = set(&server, "a", "y");
     assert!(server.stop("-TERM").0.success());
     let make = ["backup", "make", text(&target), "-d", text(&data)];
-    for (call, least) in
-        [("openat", 10), ("pwrite64", 3), ("fsync", 2), ("linkat", 1), ("unlink", 2)]
+    for (call, min) in [("openat", 10), ("pwrite64", 3), ("fsync", 2), ("linkat", 1), ("unlink", 2)]
     {
         let is_killed = |time: &usize| {
             let copied = Command::new("cp").arg("-rT").args([&before, &target]).status();
@@ -406,7 +405,7 @@ fn backup_killed_at_any_system_call_is_valid() {
             is_killed
         };
         let times = (1..1000).take_while(is_killed).count();
-        assert!(times >= least, "{call} was the last one {times} times");
+        assert!(times >= min, "{call} was the last one {times} times");
     }
 }
 

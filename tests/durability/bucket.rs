@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 use crate::support::port::kept_port;
-use crate::support::{PATIENCE, Server, agent, etcd, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 /// A mock S3 server with one bucket.
 struct Bucket {
@@ -29,7 +29,7 @@ impl Bucket {
         let server = server.expect("moto_server is installed: pip install 'moto[server]'");
         let bucket = Self { server, address: format!("http://127.0.0.1:{port}") };
         let made =
-            || agent(PATIENCE).put(format!("{}/backups", bucket.address)).send_empty().is_ok();
+            || agent(WAIT_TIMEOUT).put(format!("{}/backups", bucket.address)).send_empty().is_ok();
         eventually("the bucket is created", made);
         bucket
     }

@@ -27,7 +27,7 @@ use etcd_projections::State;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::support::{PATIENCE, eventually, limit};
+use crate::support::{WAIT_TIMEOUT, eventually, timeout};
 
 const ME: NodeId = NodeId(1);
 const HOUR: i64 = 3600;
@@ -44,9 +44,9 @@ struct Restartable {
 
 impl Restartable {
     fn new(ahead: i64) -> Self {
-        limit::begin();
+        timeout::begin();
         let (dir, ahead) = (TempDir::new().unwrap(), Arc::new(AtomicI64::new(ahead)));
-        Self { dir, log: founded_log(), ahead }
+        Self { dir, log: bootstrapped_log(), ahead }
     }
 
     fn set_clock(&self, ahead: i64) {
@@ -78,7 +78,7 @@ impl Restartable {
 }
 
 async fn stop(consensus: &Consensus) {
-    tokio::time::timeout(PATIENCE, consensus.shutdown()).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, consensus.shutdown()).await.unwrap();
 }
 
 struct Running<'a> {
@@ -91,20 +91,20 @@ impl Running<'_> {
         let (key, value) = (KeyPath::clean(key).unwrap(), Arc::from("x"));
         let command = Command::Set { key, value, ttl: Ttl::new(ttl) };
         let client = self.node.client(Principal::Owner);
-        self.runtime.block_on(client.propose(command, PATIENCE)).unwrap();
+        self.runtime.block_on(client.propose(command, WAIT_TIMEOUT)).unwrap();
     }
 
     /// Whether a key exists, after a write has put the current time into the log.
     fn has(&self, key: &str) -> bool {
         self.set("/tick", 0);
         let (client, key) = (self.node.client(Principal::Owner), KeyPath::clean(key).unwrap());
-        let read = client.read(&key, Freshness::Linearizable, PATIENCE);
+        let read = client.read(&key, Freshness::Linearizable, WAIT_TIMEOUT);
         self.runtime.block_on(read).unwrap().state.tree().get(&key).is_some()
     }
 }
 
 /// Returns the log of a new cluster of one machine.
-pub(crate) fn founded_log() -> MemoryLog {
+pub(crate) fn bootstrapped_log() -> MemoryLog {
     let voters = vec![BTreeSet::from([ME])];
     let nodes = BTreeMap::from([(ME, Arc::from("127.0.0.1:1"))]);
     let payload = Payload::Membership(Membership { voters, nodes });
@@ -124,7 +124,7 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
     };
     let reads = LogFormat::NEWEST;
     NodeParts {
-        identity: NodeIdentity { cluster: ClusterId(1), machine, reads, founds: true },
+        identity: NodeIdentity { cluster: ClusterId(1), machine, reads, creates_cluster: true },
         environment: Environment {
             network: Arc::new(Sockets::Plain),
             hints: Vec::new(),
@@ -140,7 +140,7 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
         start: StartPoint {
             checkpoint: Checkpoint::empty(State::new(10)),
             file: None,
-            behind: None,
+            starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
         checkpoint_bytes: 1 << 20,

@@ -57,7 +57,7 @@ fn first_read_after_a_restart_returns_the_last_acknowledged_write() {
         let mut server = Server::launch(command.arg(dir.path()));
         if round > 1 {
             // The read begins before the machine reports that it is ready.
-            let value = first_answer(&format!("{url}/v1/keys/a?stale=true"));
+            let value = first_response(&format!("{url}/v1/keys/a?stale=true"));
             assert_eq!(value, format!("value {}", (round - 1) * 100), "round {round}");
         }
         server.wait_until_ready();
@@ -70,7 +70,7 @@ fn first_read_after_a_restart_returns_the_last_acknowledged_write() {
 }
 
 /// Retries a read until it is answered, and returns the value.
-fn first_answer(url: &str) -> String {
+fn first_response(url: &str) -> String {
     let mut value = None;
     eventually("the machine answers", || {
         let Ok(mut reply) = ureq::get(url).call() else { return false };

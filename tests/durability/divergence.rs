@@ -10,7 +10,7 @@ use etcd_log::{EventNumber, Index, KeyPath, NodeId};
 use etcd_projections::{SnapshotItem, State};
 
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, eventually};
+use crate::support::{WAIT_TIMEOUT, eventually};
 
 /// The capacity of a machine's event ring.
 const RING: usize = 1000;
@@ -101,13 +101,13 @@ fn diverged_machine_sends_no_events_to_other_machines() {
     let ask = |at| {
         let node = NodeId(cluster.id(at));
         peers.learn(node, &cluster.peer_address(at));
-        runtime.block_on(peers.ask(node, &request, &[], PATIENCE))
+        runtime.block_on(peers.ask(node, &request, &[], WAIT_TIMEOUT))
     };
     eventually("an intact machine answers", || matches!(ask(intact), Ok(Response::History { .. })));
-    let answer = ask(follower);
+    let response = ask(follower);
     let is_refused =
-        matches!(answer, Err(CallError::Refused { refusal: PeerRefusal::NotReady, .. }));
-    assert!(is_refused, "{answer:?}");
+        matches!(response, Err(CallError::Refused { refusal: PeerRefusal::NotReady, .. }));
+    assert!(is_refused, "{response:?}");
 }
 
 /// With two machines, no majority can tell which state is correct. If the log decided, one machine

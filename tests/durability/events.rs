@@ -12,7 +12,7 @@ use crate::support::{Server, eventually};
 
 const ARGS: [&str; 8] = ["-c", "0", "-s", "0", "-m", "10", "--checkpoint-bytes", "20000"];
 
-/// The number of events at the end. The founding of the cluster causes two of them.
+/// The number of events at the end. The creation of the cluster causes two of them.
 const EVENTS: usize = 202;
 
 fn files(dir: &Path) -> Vec<PathBuf> {

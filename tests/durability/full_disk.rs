@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, etcd, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
 
 const ARGS: [&str; 16] = [
     "-c",
@@ -106,10 +106,10 @@ fn is_refused(server: &Server) -> bool {
     server.post("/v1/keys/probe", &[("value", "x")]).status == 507
 }
 
-/// Calls a method of etcd v3 about a lease, and returns the answer.
+/// Calls a method of etcd v3 about a lease, and returns the response.
 fn call_lease(server: &Server, method: &str, request: &str) -> String {
-    let answer = server.agent(PATIENCE).post(format!("{}/v3/lease/{method}", server.url));
-    answer.send(request).unwrap().body_mut().read_to_string().unwrap_or_default()
+    let response = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/lease/{method}", server.url));
+    response.send(request).unwrap().body_mut().read_to_string().unwrap_or_default()
 }
 
 fn check(server: &Server, acknowledged: u64) {

@@ -13,8 +13,8 @@ use etcd_log::{LeaseId, LogTime, Ttl};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use crate::clock::{founded_log, parts};
-use crate::support::{PATIENCE, limit};
+use crate::clock::{bootstrapped_log, parts};
+use crate::support::{WAIT_TIMEOUT, timeout};
 
 const LEASE: LeaseId = LeaseId(1);
 const LIFETIME: Duration = Duration::from_secs(40);
@@ -40,7 +40,7 @@ impl Machine {
             let passed = LogTime(begun.elapsed().as_nanos().try_into().unwrap());
             passed.plus_seconds(1_373_500_000 + jumped.load(Ordering::Relaxed))
         });
-        let parts = parts(dir.path(), founded_log(), clock.clone());
+        let parts = parts(dir.path(), bootstrapped_log(), clock.clone());
         let (node, _) = assemble::start(parts).await.unwrap();
         node.introduce().await;
         Self { client: node.client(Principal::Owner), node, clock, ahead, _dir: dir }
@@ -53,13 +53,13 @@ impl Machine {
 
     async fn grant(&self) -> Instant {
         let (asked, ttl) = (Instant::now(), Ttl::new(LIFETIME.as_secs()).unwrap());
-        self.client.grant_lease(LEASE, ttl, PATIENCE).await.unwrap();
+        self.client.grant_lease(LEASE, ttl, WAIT_TIMEOUT).await.unwrap();
         asked
     }
 
     async fn keep_alive(&self) -> Instant {
         let asked = Instant::now();
-        assert!(self.client.keep_lease_alive(LEASE, PATIENCE).await.unwrap().is_some());
+        assert!(self.client.keep_lease_alive(LEASE, WAIT_TIMEOUT).await.unwrap().is_some());
         asked
     }
 
@@ -76,7 +76,7 @@ impl Machine {
 
 #[tokio::test(start_paused = true)]
 async fn lease_granted_before_a_jump_keeps_its_lifetime() {
-    limit::begin();
+    timeout::begin();
     for jump in JUMPS {
         let machine = Machine::start().await;
         let granted = machine.grant().await;
@@ -87,13 +87,13 @@ async fn lease_granted_before_a_jump_keeps_its_lifetime() {
 
 #[tokio::test(start_paused = true)]
 async fn lease_granted_after_a_jump_keeps_its_lifetime() {
-    limit::begin();
+    timeout::begin();
     for jump in JUMPS {
         let machine = Machine::start().await;
         machine.jump(jump).await;
         let granted = machine.grant().await;
         sleep(LIFETIME / 4).await;
-        let status = machine.client.lease(LEASE, false, PATIENCE).await.unwrap().unwrap();
+        let status = machine.client.lease(LEASE, false, WAIT_TIMEOUT).await.unwrap().unwrap();
         assert!(status.left <= LIFETIME * 3 / 4, "{status:?} after a jump of {jump} s");
         machine.lease_ends_in_time(granted, jump).await;
     }
@@ -101,7 +101,7 @@ async fn lease_granted_after_a_jump_keeps_its_lifetime() {
 
 #[tokio::test(start_paused = true)]
 async fn lease_extended_while_logged_time_catches_up_keeps_its_lifetime() {
-    limit::begin();
+    timeout::begin();
     let machine = Machine::start().await;
     let mut extended = machine.grant().await;
     machine.jump(86_400).await;
@@ -114,7 +114,7 @@ async fn lease_extended_while_logged_time_catches_up_keeps_its_lifetime() {
 
 #[tokio::test(start_paused = true)]
 async fn jumps_on_an_idle_machine_do_not_double_a_lifetime() {
-    limit::begin();
+    timeout::begin();
     let machine = Machine::start().await;
     let granted = machine.grant().await;
     let jumping = async {
@@ -131,7 +131,7 @@ async fn jumps_on_an_idle_machine_do_not_double_a_lifetime() {
 
 #[tokio::test(start_paused = true)]
 async fn logged_time_catches_up_although_a_lease_is_kept_alive() {
-    limit::begin();
+    timeout::begin();
     let machine = Machine::start().await;
     machine.grant().await;
     machine.jump(65).await;

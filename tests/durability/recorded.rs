@@ -29,7 +29,7 @@ use etcd_log::{Batch, RecordedBatch};
 use etcd_projections::{State, TreeNode};
 use test_each_file::test_each_path;
 
-use crate::support::{limit, scripts_are_tests};
+use crate::support::{scripts_are_tests, timeout};
 
 const RING: usize = 20;
 
@@ -64,7 +64,7 @@ fn replay(batches: &[Batch], to: u64) -> State {
 test_each_path! { in "tests/scripts/recorded" as scripts => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     goldenscript::run(&mut Runner::default(), script).unwrap();
 }
 

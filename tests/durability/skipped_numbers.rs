@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
 
-use crate::support::{PATIENCE, Server, agent, etcd, limit};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, timeout};
 
 const SKIPPED: u64 = Command::SKIPPED;
 
@@ -23,15 +23,15 @@ fn run(dir: &Path, line: &str) -> String {
 
 /// Sets `/app/a`, and returns the index.
 fn set(server: &Server, value: &str) -> u64 {
-    let answer = server.post("/v1/keys/app/a", &[("value", value)]);
-    serde_json::from_str::<Value>(&answer.body).unwrap()["index"].as_u64().unwrap()
+    let response = server.post("/v1/keys/app/a", &[("value", value)]);
+    serde_json::from_str::<Value>(&response.body).unwrap()["index"].as_u64().unwrap()
 }
 
-/// Returns a field of each line of an answer.
+/// Returns a field of each line of a response.
 fn fields(server: &Server, path: &str, name: &str) -> Vec<Value> {
-    let answer = server.get(path);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.body);
-    answer
+    let response = server.get(path);
+    assert_eq!(response.status, 200, "{path}: {}", response.body);
+    response
         .body
         .lines()
         .map(|line| serde_json::from_str::<Value>(line).unwrap()[name].take())
@@ -40,7 +40,8 @@ fn fields(server: &Server, path: &str, name: &str) -> Vec<Value> {
 
 fn revision(server: &Server) -> u64 {
     let url = format!("{}/v3/maintenance/status", server.url);
-    let status = agent(PATIENCE).post(url).send("{}").unwrap().body_mut().read_to_string().unwrap();
+    let status =
+        agent(WAIT_TIMEOUT).post(url).send("{}").unwrap().body_mut().read_to_string().unwrap();
     let status: Value = serde_json::from_str(&status).unwrap();
     status["header"]["revision"].as_str().unwrap().parse().unwrap()
 }
@@ -63,9 +64,11 @@ fn check_past(server: &Server) {
     let first = SKIPPED + 5;
     let last_skipped = format!("index={}", first - 1);
     for start in ["index=3", "index=6", "after=5", "after=0&stream=true", &last_skipped] {
-        let answer = server.get(&format!("/v1/watch/app?{start}"));
-        assert_eq!(answer.status, 410, "{start}: {}", answer.body);
-        assert!(answer.body.trim_end().ends_with(&format!("Was Restored; The Oldest Is {first}")));
+        let response = server.get(&format!("/v1/watch/app?{start}"));
+        assert_eq!(response.status, 410, "{start}: {}", response.body);
+        assert!(
+            response.body.trim_end().ends_with(&format!("Was Restored; The Oldest Is {first}"))
+        );
     }
     for start in [format!("index={first}"), format!("after={}", first - 1)] {
         assert_eq!(fields(server, &format!("/v1/watch/app?{start}"), "value"), ["new"]);
@@ -134,7 +137,7 @@ fn numbers_rise_with_each_restore_and_recovery() {
 
 #[tokio::test]
 async fn follower_starts_again_from_the_current_keys() {
-    limit::begin();
+    timeout::begin();
     let (_dir, server) = restored();
     let follower = Follower::new([&server.url]).prefix(KeyPath::clean("/app").unwrap());
     let missed = follower.clone().start(Start::After(EventNumber(5))).events().next().await;

@@ -19,7 +19,7 @@ use openraft::storage::RaftLogStorage as _;
 use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
-use crate::support::limit;
+use crate::support::timeout;
 
 /// Not the node that the suite votes for, because a machine's own vote is demoted when it is read.
 const ME: NodeId = NodeId(77);
@@ -69,20 +69,20 @@ impl StoreBuilder<TypeConfig, LogStore<MemoryLog>, StateMachine, TempDir> for In
 
 #[test]
 fn log_on_disk_passes_the_openraft_suite() {
-    limit::begin();
+    timeout::begin();
     Suite::test_all(OnDisk).unwrap();
 }
 
 #[test]
 fn log_in_memory_passes_the_openraft_suite() {
-    limit::begin();
+    timeout::begin();
     Suite::test_all(InMemory).unwrap();
 }
 
 /// After a restart, a machine must not continue to lead without an election.
 #[tokio::test]
 async fn own_committed_vote_is_not_committed_after_a_restart() {
-    limit::begin();
+    timeout::begin();
     let log = MemoryLog::new();
     let vote = etcd_log::Vote { term: etcd_log::Term(3), node: ME, committed: true };
     log.write(etcd_log::Write::Vote(vote), Box::new(drop));

@@ -7,14 +7,14 @@ use tempfile::TempDir;
 
 use crate::browser::{self, Browser};
 use crate::support::users::{ALICE, ROOT, enable_auth};
-use crate::support::{PATIENCE, Server};
+use crate::support::{Server, WAIT_TIMEOUT};
 use crate::{DETAIL, WIDE, value};
 
 /// They are written with the indexes 3 to 8.
 const KEYS: [&str; 6] = ["service/web/1", "/a//b", "/routes/", "foo", "foo/bar", "/foo"];
 
 fn put(server: &Server, key: &str, value: &str) {
-    let request = server.agent(PATIENCE).post(format!("{}/v3/kv/put", server.url));
+    let request = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/put", server.url));
     let body = json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value)});
     assert_eq!(request.send(body.to_string()).unwrap().status(), 200);
 }

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, agent, eventually};
+use crate::support::{WAIT_TIMEOUT, agent, eventually};
 
 /// The key of an element's id in responses.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
@@ -65,12 +65,12 @@ impl Browser {
         if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
             args.push("--no-sandbox".to_owned());
         }
-        let wanted = json!({ "capabilities": { "alwaysMatch": {
+        let expected = json!({ "capabilities": { "alwaysMatch": {
             "goog:chromeOptions": { "args": args },
             "goog:loggingPrefs": { "browser": "ALL" },
         } } });
         let address = format!("http://127.0.0.1:{port}/session");
-        let made = post(&address, &wanted);
+        let made = post(&address, &expected);
         let session = format!("{address}/{}", made["sessionId"].as_str().expect("a session"));
         let browser = Self { driver, session, _profile: profile };
         browser.go(url);
@@ -137,11 +137,11 @@ impl Browser {
 
     /// A screenshot of the window as PNG.
     pub(crate) fn picture(&self) -> Vec<u8> {
-        let mut answer =
-            agent(PATIENCE).get(format!("{}/screenshot", self.session)).call().unwrap();
-        let body = answer.body_mut().with_config().limit(64 << 20).read_to_string().unwrap();
-        let answer: Value = serde_json::from_str(&body).unwrap();
-        STANDARD.decode(answer["value"].as_str().unwrap()).unwrap()
+        let mut response =
+            agent(WAIT_TIMEOUT).get(format!("{}/screenshot", self.session)).call().unwrap();
+        let body = response.body_mut().with_config().limit(64 << 20).read_to_string().unwrap();
+        let response: Value = serde_json::from_str(&body).unwrap();
+        STANDARD.decode(response["value"].as_str().unwrap()).unwrap()
     }
 
     fn find(&self, what: &str) -> String {
@@ -172,16 +172,17 @@ impl Browser {
 }
 
 fn post(url: &str, with: &Value) -> Value {
-    let answer = try_post(url, with);
-    assert!(answer["error"].is_null(), "{url}: {}", answer["message"]);
-    answer
+    let response = try_post(url, with);
+    assert!(response["error"].is_null(), "{url}: {}", response["message"]);
+    response
 }
 
 fn try_post(url: &str, with: &Value) -> Value {
-    let answer = agent(PATIENCE).post(url).content_type("application/json").send(with.to_string());
-    let text = answer.unwrap().body_mut().read_to_string().unwrap();
-    let answer: Value = serde_json::from_str(&text).unwrap();
-    answer["value"].clone()
+    let response =
+        agent(WAIT_TIMEOUT).post(url).content_type("application/json").send(with.to_string());
+    let text = response.unwrap().body_mut().read_to_string().unwrap();
+    let response: Value = serde_json::from_str(&text).unwrap();
+    response["value"].clone()
 }
 
 impl Drop for Browser {

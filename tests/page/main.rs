@@ -287,7 +287,7 @@ fn page_is_served_to_browsers_unless_disabled() {
     assert!(server.get("/").body.starts_with("etcd 0."), "{}", server.get("/").body);
     let logged = server.startup_log.iter().find_map(|line| line.split_once("page: "));
     let (_, url) = logged.expect("the address of the page is logged");
-    let script = support::agent(support::PATIENCE).get(format!("{url}/page/main.js")).call();
+    let script = support::agent(support::WAIT_TIMEOUT).get(format!("{url}/page/main.js")).call();
     assert_eq!(script.unwrap().status(), 200);
     assert!(server.stop("-TERM").0.success());
     let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--no-ui"]);

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::support::port::kept_port;
 use crate::support::users::{ROOT, enable_auth};
-use crate::support::{KillOnDrop, Server, agent, etcd, eventually, limit, signal};
+use crate::support::{KillOnDrop, Server, agent, etcd, eventually, signal, timeout};
 
 /// Each workload, and what it measures.
 const WORKLOADS: [(&str, &[&str]); 5] = [
@@ -263,7 +263,7 @@ fn other_api_is_named() {
 
 #[test]
 fn etcd_2_and_3_are_measured() {
-    limit::begin();
+    timeout::begin();
     let Some(program) = std::env::var_os("ETCD_SERVER") else {
         eprintln!("skipped: ETCD_SERVER does not name the program of etcd 3.4");
         return;
@@ -281,8 +281,8 @@ fn etcd_2_and_3_are_measured() {
     let server = KillOnDrop(server);
     let health = format!("{url}/health");
     eventually("etcd is healthy", || {
-        let answer = agent(Duration::from_secs(1)).get(&health).call();
-        answer.is_ok_and(|answer| answer.status() == 200)
+        let response = agent(Duration::from_secs(1)).get(&health).call();
+        response.is_ok_and(|response| response.status() == 200)
     });
     for api in ["v2", "v3"] {
         run_all(&url, &["--api", api, "--clean"]);

@@ -25,8 +25,8 @@ mod shell;
 use std::path::Path;
 use std::{env, fs};
 
-use crate::support::limit;
 use crate::support::pages::{Block, PAGES, blocks};
+use crate::support::timeout;
 use shell::{Shell, each_word};
 
 #[test]
@@ -38,7 +38,7 @@ fn documented_commands_print_the_documented_output() {
     assert!(!pages.is_empty(), "PAGE must be one of {PAGES:?}");
     let mut blocks_run = 0;
     for page in pages {
-        limit::begin();
+        timeout::begin();
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
         let text = fs::read_to_string(&path).unwrap();
         blocks_run += blocks_to_run(&text).len();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::users::{ALICE, enable_auth};
-use crate::support::{PATIENCE, Server, etcd};
+use crate::support::{Server, WAIT_TIMEOUT, etcd};
 
 /// The exit status, the output and the standard error of a command.
 type Ran = (i32, String, String);
@@ -44,7 +44,10 @@ fn noted((status, out, error): Ran, expected: i32, message: &str) -> String {
 /// Sends a call of etcd v3.
 fn call(server: &Server, path: &str, request: &Value) {
     let url = format!("{}/v3/{path}", server.url);
-    assert_eq!(server.agent(PATIENCE).post(url).send(request.to_string()).unwrap().status(), 200);
+    assert_eq!(
+        server.agent(WAIT_TIMEOUT).post(url).send(request.to_string()).unwrap().status(),
+        200
+    );
 }
 
 fn put(server: &Server, key: &str, value: impl AsRef<[u8]>) {

@@ -23,7 +23,7 @@ use etcd_projections::{State, TreeNode};
 use lock::Lock;
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, etcd};
+use crate::support::{Server, WAIT_TIMEOUT, etcd};
 
 /// Replays an export with the example and returns its output.
 fn replayed(export: &[u8]) -> Result<String, String> {
@@ -108,7 +108,7 @@ fn lock_passes_from_one_holder_to_the_next() {
     // Whether bob waits already or has not yet tried, alice holds the lock.
     assert!(taken.try_recv().is_err());
     alice.release().unwrap();
-    let second = taken.recv_timeout(PATIENCE).unwrap();
+    let second = taken.recv_timeout(WAIT_TIMEOUT).unwrap();
     assert!(second > first, "{second} after {first}");
     assert!(server.get("/v1/keys/lock").body.contains(r#""value":"bob""#));
     // A second release by alice does not take the lock from bob.
@@ -136,7 +136,7 @@ fn keys_without_a_directory_are_counted() {
     let server = Server::start(dir.path());
     // `foo` and `foo/bar`.
     for key in ["Zm9v", "Zm9vL2Jhcg=="] {
-        let put = server.agent(PATIENCE).post(format!("{}/v3/kv/put", server.url));
+        let put = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/put", server.url));
         assert_eq!(put.send(format!(r#"{{"key":"{key}"}}"#)).unwrap().status(), 200);
     }
     assert!(server.stop("-TERM").0.success());

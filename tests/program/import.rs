@@ -31,9 +31,9 @@ fn import(args: &[&str], text: &str) -> (i32, String, String) {
 
 /// The value of a key, as JSON shows it.
 fn value(server: &Server, key: &str) -> Value {
-    let answer = server.get(&format!("/v1/keys{key}"));
-    serde_json::from_str::<Value>(&answer.body)
-        .map_or(json!(answer.status), |all| all["value"].clone())
+    let response = server.get(&format!("/v1/keys{key}"));
+    serde_json::from_str::<Value>(&response.body)
+        .map_or(json!(response.status), |all| all["value"].clone())
 }
 
 #[test]

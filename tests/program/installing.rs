@@ -82,7 +82,7 @@ fn program_installed_from_git_runs_outside_the_checkout() {
     let mut command = program(&installed, &["-c", "0", "-s", "0", "-d", data]);
     let server = Server::start_command(command.current_dir(outside.path()));
     server.post("/v1/keys/message", &[("value", "Hello world")]);
-    let answer = server.get("/v1/keys/message");
-    assert!(answer.body.contains(r#""value":"Hello world""#), "{}", answer.body);
+    let response = server.get("/v1/keys/message");
+    assert!(response.body.contains(r#""value":"Hello world""#), "{}", response.body);
     assert!(server.stop("-TERM").0.success());
 }

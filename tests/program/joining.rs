@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::port::kept_port;
-use crate::support::{PATIENCE, Server, agent, etcd, refusal};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, refusal};
 
 /// Starts a machine that joins through an address, and returns once it waits for that address.
 fn join(command: &mut Command, through: &str) -> Server {
@@ -28,11 +28,11 @@ fn free_address() -> String {
 }
 
 #[test]
-fn joining_machine_answers_health_checks() {
+fn joining_machine_responds_to_health_checks() {
     let dir = TempDir::new().unwrap();
     let (notify, founder) = (dir.path().join("notify"), free_address());
     let socket = UnixDatagram::bind(&notify).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let mut command = etcd(&["--metrics-address", "127.0.0.1:0", "-d"]);
     let mut server =
         join(command.arg(dir.path().join("two")).env("NOTIFY_SOCKET", &notify), &founder);
@@ -53,7 +53,7 @@ fn joining_machine_answers_health_checks() {
     for (path, status) in
         [("/livez", 200), ("/metrics", 200), ("/readyz", 503), ("/v1/keys/a", 404)]
     {
-        let reply = agent(PATIENCE).get(format!("{monitoring}{path}")).call().unwrap();
+        let reply = agent(WAIT_TIMEOUT).get(format!("{monitoring}{path}")).call().unwrap();
         assert_eq!(reply.status().as_u16(), status, "{path}");
     }
     for tool in [["machine", "list", "-u"], ["log", "show", "--url"]] {
@@ -69,7 +69,7 @@ fn joining_machine_answers_health_checks() {
     server.wait_until_ready();
     assert_eq!(server.post("/v1/keys/a", &[("value", "x")]).status, 200);
     assert_eq!(server.get("/readyz").status, 200);
-    let reply = agent(PATIENCE).get(format!("{monitoring}/readyz")).call().unwrap();
+    let reply = agent(WAIT_TIMEOUT).get(format!("{monitoring}/readyz")).call().unwrap();
     assert_eq!(reply.status().as_u16(), 200);
 }
 

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::support::{Server, etcd};
 
-/// An address at which no machine answers. It stays reserved while the socket exists.
+/// An address at which no machine responds. It stays reserved while the socket exists.
 fn unused_address() -> (Socket, String) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     let any = std::net::SocketAddr::from(([127, 0, 0, 1], 0));

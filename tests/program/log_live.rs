@@ -10,7 +10,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, agent, etcd, eventually, limit, refusal};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually, refusal, timeout};
 
 /// The output of a `log` subcommand.
 fn log(args: &[&str]) -> String {
@@ -43,7 +43,7 @@ impl RunningTool {
     }
 
     fn run(command: &mut Command) -> Self {
-        limit::begin();
+        timeout::begin();
         let mut child = command.spawn().unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
         Self(child, Some(out))
@@ -87,12 +87,12 @@ fn running_machine_and_its_log_give_the_same_history() {
         &["diff", "-1h", "-0s"],
     ];
     // The last query begins before the first command, which is an error.
-    let answers: Vec<_> =
+    let responses: Vec<_> =
         verbs[..6].iter().map(|verb| log(&[verb, &["-u", &url][..]].concat())).collect();
     let shown = log(&["show", "--key", "/d", "--action", "delete", "-u", &url]);
     assert_eq!(shown.lines().count(), 1, "{shown}");
-    // With several addresses, the first machine that answers is used.
-    assert_eq!(log(&["history", "/d/a", "-u", &format!("127.0.0.1:1,{url}")]), answers[0]);
+    // With several addresses, the first machine that responds is used.
+    assert_eq!(log(&["history", "/d/a", "-u", &format!("127.0.0.1:1,{url}")]), responses[0]);
     // A relative time counts from now, not from the last command.
     let since = ["history", "/d", "-r", "--from", "-1s", "-u", &url];
     eventually("there was no change in the last second", || log(&since).is_empty());
@@ -101,8 +101,8 @@ fn running_machine_and_its_log_give_the_same_history() {
     let peer = refusal(&["log", "history", "/d", "-u", &server.peer_url]);
     assert!(peer.contains("not the client port of a machine"), "{peer}");
     assert!(server.stop("-TERM").0.success());
-    for (verb, answer) in verbs.iter().zip(&answers) {
-        assert_eq!(log(&[verb, &["-d", text(dir.path())][..]].concat()), *answer, "{verb:?}");
+    for (verb, response) in verbs.iter().zip(&responses) {
+        assert_eq!(log(&[verb, &["-d", text(dir.path())][..]].concat()), *response, "{verb:?}");
     }
 }
 
@@ -128,11 +128,11 @@ fn expiries_after_a_command_are_the_same_from_machine_and_log() {
         (&["diff", "2"], 0),
     ];
     let url = server.url.clone();
-    let answers = verbs.map(|(verb, _)| log(&[verb, &["-u", &url][..]].concat()));
+    let responses = verbs.map(|(verb, _)| log(&[verb, &["-u", &url][..]].concat()));
     assert!(server.stop("-TERM").0.success());
-    for ((verb, lines), answer) in verbs.iter().zip(answers) {
-        assert_eq!(answer.lines().count(), *lines, "{verb:?}: {answer}");
-        assert_eq!(log(&[verb, &["-d", text(dir.path())][..]].concat()), answer, "{verb:?}");
+    for ((verb, lines), response) in verbs.iter().zip(responses) {
+        assert_eq!(response.lines().count(), *lines, "{verb:?}: {response}");
+        assert_eq!(log(&[verb, &["-d", text(dir.path())][..]].concat()), response, "{verb:?}");
     }
 }
 
@@ -217,7 +217,7 @@ fn replay_serves_a_past_state_read_only() {
     let line = serving.line();
     let url = line.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
     let url = url.strip_suffix("/v1/keys/?recursive=true").unwrap();
-    let ask = |path: &str| agent(PATIENCE).get(format!("{url}{path}")).call().unwrap();
+    let ask = |path: &str| agent(WAIT_TIMEOUT).get(format!("{url}{path}")).call().unwrap();
     for (path, then) in paths.iter().zip(&then) {
         let mut reply = ask(path);
         let header = |name| reply.headers().get(name).map(|it| it.to_str().unwrap().to_owned());
@@ -232,7 +232,7 @@ fn replay_serves_a_past_state_read_only() {
     assert_eq!(ask("/v1/watch/d").status(), 404);
     for path in ["/v1/keys/d/a", "/v1/testAndSet/d/a", "/v1/restore/d"] {
         let form = [("value", "x"), ("at", "3")];
-        let refused = agent(PATIENCE).post(format!("{url}{path}")).send_form(form).unwrap();
+        let refused = agent(WAIT_TIMEOUT).post(format!("{url}{path}")).send_form(form).unwrap();
         assert_eq!(refused.status(), 405, "{path}");
         assert_eq!(refused.headers()["allow"], "GET, HEAD");
     }
@@ -260,7 +260,7 @@ fn replay_server_recovers_from_too_many_connections() {
     // The process has reached the limit of open files.
     eventually("the process has reached its limit of open files", || serving.open_files() >= 24);
     drop(idle);
-    let mut reply = agent(PATIENCE).get(format!("{url}/v1/keys/a")).call().unwrap();
+    let mut reply = agent(WAIT_TIMEOUT).get(format!("{url}/v1/keys/a")).call().unwrap();
     assert!(reply.body_mut().read_to_string().unwrap().contains(r#""value":"1""#));
 }
 
@@ -273,7 +273,7 @@ fn first_sealed(dir: &Path) -> Option<PathBuf> {
 
 #[test]
 fn sealed_files_of_a_running_machine_can_be_read_and_verified() {
-    limit::begin();
+    timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = busy(dir.path(), 50);
     let mut key = 50;
@@ -330,7 +330,7 @@ fn bisect_finds_the_same_index_as_a_linear_search() {
 /// Damaged checkpoints are skipped in favour of the log, in both kinds of search.
 #[test]
 fn bisect_skips_damaged_checkpoints() {
-    limit::begin();
+    timeout::begin();
     let (dir, forked) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     assert!(busy(dir.path(), 100).stop("-TERM").0.success());
     let (log_dir, into) = (text(dir.path()), text(forked.path()));

@@ -21,12 +21,12 @@ use std::process::{Output, Stdio};
 use tempfile::TempDir;
 use test_each_file::test_each_path;
 
-use crate::support::{etcd, limit, scripts_are_tests};
+use crate::support::{etcd, scripts_are_tests, timeout};
 
 test_each_path! { in "tests/scripts/log" as scripts => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     goldenscript::run(&mut Runner { dir: TempDir::new().unwrap() }, script).unwrap();
 }
 

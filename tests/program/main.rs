@@ -11,7 +11,6 @@ mod import;
 mod installing;
 mod joining;
 mod keys;
-mod limit;
 mod lock;
 mod log_live;
 mod log_scripts;
@@ -25,4 +24,5 @@ mod settings;
 mod startup;
 #[path = "../support/mod.rs"]
 mod support;
+mod timeout;
 mod watch;

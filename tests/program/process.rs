@@ -78,10 +78,10 @@ fn directory_of_a_newer_format_gets_a_one_line_error() {
     assert_eq!(line, expected);
 }
 
-/// While no machine answers, a joining machine logs that and retries. It does not yet belong to a
+/// While no machine responds, a joining machine logs that and retries. It does not yet belong to a
 /// cluster.
 #[test]
-fn joining_machine_retries_until_a_member_answers() {
+fn joining_machine_retries_until_a_member_responds() {
     let dir = TempDir::new().unwrap();
     let unreachable = "127.0.0.1:1";
     let mut joining = etcd(&["-d", text(dir.path()), "-c", "0", "-s", "0", "-C", unreachable]);
@@ -183,12 +183,12 @@ fn signals_stop_the_process_cleanly() {
         let (dir, begun) = (TempDir::new().unwrap(), Instant::now());
         let server = Server::start(dir.path());
         // On a slow computer, the start takes long too. The shutdown must not wait unnecessarily.
-        let most = Duration::from_secs(5).max(begun.elapsed() * 10);
+        let max = Duration::from_secs(5).max(begun.elapsed() * 10);
         server.post("/v1/keys/a", &[("value", "x")]);
         let stopping = Instant::now();
         let (status, lines) = server.stop(signal);
         assert!(status.success(), "{signal}: {status}");
-        assert!(stopping.elapsed() < most, "{signal}: the shutdown took {:?}", stopping.elapsed());
+        assert!(stopping.elapsed() < max, "{signal}: the shutdown took {:?}", stopping.elapsed());
         assert!(lines.last().unwrap().contains("the log is complete on disk"), "{lines:?}");
     }
 }

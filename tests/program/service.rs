@@ -32,8 +32,8 @@ fn hangup_never_stops_a_machine() {
         server.signal("-HUP");
         assert!(!server.has_ended(), "{logged:?}");
         logged.extend(server.new_log_lines());
-        let mut wanted = [" ready in ", "received SIGHUP"].into_iter();
-        wanted.all(|wanted| logged.iter().any(|line: &String| line.contains(wanted)))
+        let mut expected = [" ready in ", "received SIGHUP"].into_iter();
+        expected.all(|expected| logged.iter().any(|line: &String| line.contains(expected)))
     });
     let url = logged.iter().find_map(|line| line.split_once("clients: ")).unwrap().1;
     url.split_whitespace().next().unwrap().clone_into(&mut server.url);

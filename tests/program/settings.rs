@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Server, etcd};
+use crate::support::{Server, WAIT_TIMEOUT, etcd};
 
 #[test]
 fn flags_can_be_set_in_the_environment_and_in_a_file() {
@@ -140,13 +140,13 @@ fn service_manager_is_notified_of_start_watchdog_and_stop() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let mut command = etcd(&["-c", "0", "-s", "0", "-d"]);
     command.arg(dir.path().join("data")).env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "200000");
     let server = Server::start_command(&mut command);
     let mut received = String::new();
-    let mut until = |wanted: &str| {
-        while !received.contains(wanted) {
+    let mut until = |expected: &str| {
+        while !received.contains(expected) {
             let mut message = [0; 1000];
             let length = socket.recv(&mut message).unwrap();
             received += &String::from_utf8_lossy(&message[..length]);

@@ -124,7 +124,7 @@ fn ignored_addresses_of_another_cluster_are_logged() {
     ];
     eventually("both addresses are logged", || {
         logged.extend(server.new_log_lines());
-        expected.iter().all(|wanted| logged.iter().any(|line| line.contains(wanted)))
+        expected.iter().all(|sought| logged.iter().any(|line| line.contains(sought)))
     });
     assert_eq!(server.post("/v1/keys/a", &[("value", "x")]).status, 200);
 }

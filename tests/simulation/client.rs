@@ -1,4 +1,4 @@
-//! Clients of a machine: they write and read and record the answers, and one watches all events.
+//! Clients of a machine: they write and read and record the responses, and one watches all events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use etcd::state::recent_commits::Receipt;
 use etcd_log::{Command, KeyPath, TestAndSet, Ttl};
 use etcd_projections::{Change, Commit, Event, RecordedResult, Refusal, TreeNode};
 
-use super::linearizability::order::{self, IndexedAnswer};
-use super::linearizability::{Answer, Call, Operation};
+use super::linearizability::order::{self, IndexedResponse};
+use super::linearizability::{Call, Operation, Response};
 use super::past;
 use super::world::World;
 
-/// The time limit of a request.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many times a write with an unknown outcome is retried, if it has an id that makes it
 /// idempotent.
@@ -39,10 +39,10 @@ pub(crate) const KEYS: [&str; 6] = ["/a", "/b", "/c", "/d/e", "/d/f", "/g"];
 pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
     let dice = world.dice();
     while !world.is_quiet() {
-        let (least, most) = if world.is_long() { SELDOM } else { OFTEN };
-        tokio::time::sleep(dice.millis(least, most)).await;
+        let (min, max) = if world.is_long() { SELDOM } else { OFTEN };
+        tokio::time::sleep(dice.millis(min, max)).await;
         if let Some(name) = world.take_removal_request() {
-            let left = node.leave(&Arc::from(name.clone()), LIMIT).await;
+            let left = node.leave(&Arc::from(name.clone()), TIMEOUT).await;
             world.note(format_args!("{name} leaves: {left:?}"));
             world.record_removal(&name, &left);
         }
@@ -70,37 +70,40 @@ pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
         let called = world.tick();
         // If the machine crashes, this task ends before `end`, and the operation stays pending.
         world.begin(key, &call, called);
-        let answer = ask(&world, &node, key, &call).await;
-        let answered = world.tick();
-        if let Some((answer, Some(index))) = &answer {
-            let (machine, index, what) = (name.to_string(), *index, what(key, &call, answer));
-            world.record_answer(IndexedAnswer { machine, called, answered, index, what });
+        let response = ask(&world, &node, key, &call).await;
+        let responded = world.tick();
+        if let Some((response, Some(index))) = &response {
+            let (machine, index, what) = (name.to_string(), *index, what(key, &call, response));
+            world.record_response(IndexedResponse { machine, called, responded, index, what });
         }
-        world
-            .end(called, answer.map(|(answer, _)| operation(key, &call, answer, called, answered)));
+        world.end(
+            called,
+            response.map(|(response, _)| operation(key, &call, response, called, responded)),
+        );
     }
 }
 
-/// Converts an answer to what the order check needs.
-fn what(key: &str, call: &Call, answer: &Answer) -> order::What {
+/// Converts a response to what the order check needs.
+fn what(key: &str, call: &Call, response: &Response) -> order::What {
     let key = key.to_owned();
-    let value = match (call, answer) {
-        (Call::Get, answer) => {
-            let value = if let Answer::Value(value) = answer { Some(value.clone()) } else { None };
+    let value = match (call, response) {
+        (Call::Get, response) => {
+            let value =
+                if let Response::Value(value) = response { Some(value.clone()) } else { None };
             return order::What::Read { key, value, freshness: order::Freshness::Linearizable };
         }
         (
             Call::Set(value) | Call::Create(value) | Call::TestAndSet { value, .. },
-            Answer::Done(_),
+            Response::Done(_),
         ) => Some(value.clone()),
-        (Call::Delete | Call::TestAndDelete { .. }, Answer::Done(_)) => None,
+        (Call::Delete | Call::TestAndDelete { .. }, Response::Done(_)) => None,
         _ => return order::What::Refused,
     };
     order::What::Wrote { key, value }
 }
 
-fn operation(key: &str, call: &Call, answer: Answer, called: u64, answered: u64) -> Operation {
-    Operation { key: key.to_owned(), call: call.clone(), answer, called, answered }
+fn operation(key: &str, call: &Call, response: Response, called: u64, responded: u64) -> Operation {
+    Operation { key: key.to_owned(), call: call.clone(), response, called, responded }
 }
 
 /// Sets or refreshes a key that expires, or deletes it with all others. The machines' watches must
@@ -114,26 +117,26 @@ async fn set_expiring_key(world: &World, node: &Client) {
         (1..=3, Some(ttl)) => Command::Refresh { key, prev_value: None, ttl },
         _ => Command::Set { key, value: Arc::from(world.unique()), ttl },
     };
-    let _answered = node.propose(command, LIMIT).await;
+    let _responded = node.propose(command, TIMEOUT).await;
 }
 
 /// Sets a key whose TTL, in logged time, is longer than the simulation.
 async fn set_lasting_key(world: &World, node: &Client, name: &'static str) {
     let (key, value) = (KeyPath::clean(name).unwrap(), Arc::from("kept"));
-    let kept = node.propose(Command::Set { key, value, ttl: Ttl::new(TEN_MINUTES) }, LIMIT).await;
+    let kept = node.propose(Command::Set { key, value, ttl: Ttl::new(TEN_MINUTES) }, TIMEOUT).await;
     if kept.is_err() {
         world.request_lasting_key(name);
     }
 }
 
-/// Sends a request and returns the answer with its index, if it has one. Returns `None` if the
+/// Sends a request and returns the response with its index, if it has one. Returns `None` if the
 /// request certainly had no effect. Half of the writes carry an id and are retried.
 async fn ask(
     world: &World,
     node: &Client,
     key: &str,
     call: &Call,
-) -> Option<(Answer, Option<u64>)> {
+) -> Option<(Response, Option<u64>)> {
     let key = KeyPath::clean(key).unwrap();
     let command = match call.clone() {
         Call::Get => return get(node, &key).await,
@@ -150,37 +153,37 @@ async fn ask(
         return propose(node, command).await;
     }
     let command = node.once(world.unique().parse().unwrap(), command);
-    let mut answer_with_index = propose(node, command.clone()).await;
+    let mut response_with_index = propose(node, command.clone()).await;
     for _ in 0..TRIES {
-        if !matches!(answer_with_index, Some((Answer::Unknown, _))) {
+        if !matches!(response_with_index, Some((Response::Unknown, _))) {
             break;
         }
         // A retry that certainly had no effect says nothing about the tries before it.
-        answer_with_index = propose(node, command.clone()).await.or(answer_with_index);
+        response_with_index = propose(node, command.clone()).await.or(response_with_index);
     }
     if world.dice().one_in(4)
-        && let Some((answer, Some(_))) = &answer_with_index
+        && let Some((response, Some(_))) = &response_with_index
         && let Some((again, Some(_))) = propose(node, command).await
-        && again != *answer
+        && again != *response
     {
-        world.violation(format_args!("{call:?} was {answer:?}, and then {again:?}"));
+        world.violation(format_args!("{call:?} was {response:?}, and then {again:?}"));
     }
-    answer_with_index
+    response_with_index
 }
 
 /// Proposes a command once.
-async fn propose(node: &Client, command: Command) -> Option<(Answer, Option<u64>)> {
-    match node.propose(command, LIMIT).await {
+async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u64>)> {
+    match node.propose(command, TIMEOUT).await {
         Err(WriteError::Denied(_)) => None,
         Ok(Receipt { commit, .. }) => {
             // Authentication was enabled in between: the write had no effect.
             if let Err(Refusal::Denied(_)) = commit.result {
                 return None;
             }
-            let (answer, index) = answer(&commit);
-            Some((answer, Some(index)))
+            let (response, index) = to_response(&commit);
+            Some((response, Some(index)))
         }
-        Err(WriteError::Unknown) => Some((Answer::Unknown, None)),
+        Err(WriteError::Unknown) => Some((Response::Unknown, None)),
         Err(
             WriteError::Unavailable(_)
             | WriteError::DiskFull
@@ -191,35 +194,35 @@ async fn propose(node: &Client, command: Command) -> Option<(Answer, Option<u64>
     }
 }
 
-async fn get(node: &Client, key: &KeyPath) -> Option<(Answer, Option<u64>)> {
-    let published = node.read(key, Freshness::Linearizable, LIMIT).await.ok()?;
-    let answer = match published.state.tree().get(key) {
-        Some(TreeNode::File { value, .. }) => Answer::Value(value.to_string()),
-        Some(TreeNode::Directory) | None => Answer::NotFound,
+async fn get(node: &Client, key: &KeyPath) -> Option<(Response, Option<u64>)> {
+    let published = node.read(key, Freshness::Linearizable, TIMEOUT).await.ok()?;
+    let response = match published.state.tree().get(key) {
+        Some(TreeNode::File { value, .. }) => Response::Value(value.to_string()),
+        Some(TreeNode::Directory) | None => Response::NotFound,
     };
-    Some((answer, Some(published.state.position().index.0)))
+    Some((response, Some(published.state.position().index.0)))
 }
 
-/// Returns the answer, and the index at which the command took effect: for a repeated request that
-/// of the first one.
-fn answer(commit: &Commit) -> (Answer, u64) {
+/// Returns the response, and the index at which the command took effect: for a repeated request
+/// that of the first one.
+fn to_response(commit: &Commit) -> (Response, u64) {
     let index = commit.position.index.0;
     match &commit.result {
         Ok(_) => (done(commit.changes[0].event()), index),
         Err(Refusal::Repeated(first)) => {
-            let answer = match &first.result {
+            let response = match &first.result {
                 RecordedResult::Succeeded(event) => done(event),
                 RecordedResult::Refused(refusal) => refused(refusal),
                 RecordedResult::Evicted => panic!("responses in the simulation are small"),
             };
-            (answer, first.index.0)
+            (response, first.index.0)
         }
         Err(refusal) => (refused(refusal), index),
     }
 }
 
-fn done(event: &Event) -> Answer {
-    Answer::Done(match &event.change {
+fn done(event: &Event) -> Response {
+    Response::Done(match &event.change {
         Change::Set { prev, .. } => prev.as_ref().map(ToString::to_string),
         Change::Delete { prev, .. } | Change::Expire { prev, .. } => Some(prev.to_string()),
         Change::DeleteDir => None,
@@ -227,11 +230,11 @@ fn done(event: &Event) -> Answer {
     })
 }
 
-fn refused(refusal: &Refusal) -> Answer {
+fn refused(refusal: &Refusal) -> Response {
     match refusal {
-        Refusal::KeyNotFound => Answer::NotFound,
-        Refusal::KeyExists(_) => Answer::Exists,
-        Refusal::TestFailed { found, .. } => Answer::Found(found.to_string()),
+        Refusal::KeyNotFound => Response::NotFound,
+        Refusal::KeyExists(_) => Response::Exists,
+        Refusal::TestFailed { found, .. } => Response::Found(found.to_string()),
         other => panic!("unexpected refusal {other:?}"),
     }
 }

@@ -32,8 +32,8 @@ impl Dice {
     }
 
     /// Returns a random duration between two bounds, in milliseconds.
-    pub(crate) fn millis(&self, least: u64, most: u64) -> Duration {
-        Duration::from_millis(least + self.number() % (most - least))
+    pub(crate) fn millis(&self, min: u64, max: u64) -> Duration {
+        Duration::from_millis(min + self.number() % (max - min))
     }
 
     pub(crate) fn pick<'t, T>(&self, among: &'t [T]) -> &'t T {

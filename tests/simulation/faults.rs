@@ -40,7 +40,7 @@ pub(crate) enum Fault {
     SendsNothing(String),
     /// A machine receives nothing.
     ReceivesNothing(String),
-    /// Requests of a machine, or the answers to them, are lost on open connections.
+    /// Requests of a machine, or the responses to them, are lost on open connections.
     Loses(Lost, String),
     /// The bandwidth of all links, in bytes per second.
     NarrowLinks(u32),
@@ -128,8 +128,8 @@ impl Simulation {
             let fault = self.choose_lasting();
             if self.may_begin(&fault) {
                 self.lasting_from = None;
-                let (least, most) = LONG;
-                let until = now + dice.millis(least, most);
+                let (min, max) = LONG;
+                let until = now + dice.millis(min, max);
                 self.faults_until = until.max(self.faults_until);
                 self.next = until;
                 self.begin(fault, until);
@@ -141,8 +141,8 @@ impl Simulation {
             }
             // If a fault may not begin now, another one is drawn.
             let fault = (0..DRAWS).map(|_| self.choose()).find(|fault| self.may_begin(fault));
-            let (least, most) = SHORT;
-            let until = now + dice.millis(least, most);
+            let (min, max) = SHORT;
+            let until = now + dice.millis(min, max);
             if let Some(fault) = fault {
                 self.begin(fault, until);
             }
@@ -231,7 +231,7 @@ impl Simulation {
             }
             3 => Fault::SendsNothing(name),
             4 => Fault::ReceivesNothing(name),
-            5 => Fault::Loses(Lost::Answers, name),
+            5 => Fault::Loses(Lost::ResponseSender, name),
             6 => Fault::Loses(Lost::Requests, name),
             7 => Fault::Forger,
             8 => match self.world.vote_of(&name) {
@@ -239,8 +239,8 @@ impl Simulation {
                 None => Fault::Forger,
             },
             _ => {
-                let (least, most) = NARROW;
-                let bandwidth = least + dice.number() % (most - least);
+                let (min, max) = NARROW;
+                let bandwidth = min + dice.number() % (max - min);
                 Fault::NarrowLinks(u32::try_from(bandwidth).unwrap())
             }
         }
@@ -308,7 +308,7 @@ impl Simulation {
             Fault::LoseMessages => self.sim.set_fail_rate(0.02),
             Fault::NarrowLinks(bandwidth) => self.world.links().set_bandwidth(Some(*bandwidth)),
             Fault::Loses(lost, name) => self.world.links().lose(*lost, name),
-            Fault::SlowDisk(name, most) => self.world.stored(name).disk().slowest = *most,
+            Fault::SlowDisk(name, max) => self.world.stored(name).disk().slowest = *max,
             Fault::DiskHangs(name) => self.world.stored(name).disk().hangs = true,
             Fault::ClockJumps(name, seconds) => self.world.stored(name).jump(*seconds),
             Fault::Pause(name) => {

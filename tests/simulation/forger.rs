@@ -37,8 +37,8 @@ const UNKNOWN: NodeId = NodeId(666);
 /// The pause between messages, in milliseconds.
 const PAUSE: (u64, u64) = (10, 100);
 
-/// The time limit of a request.
-const LIMIT: Duration = Duration::from_secs(1);
+/// The timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Terms that no cluster reaches.
 const IMPLAUSIBLE: [Term; 3] = [Term(u64::MAX), Term(1 << 62), Term(1 << 40)];
@@ -47,8 +47,8 @@ const IMPLAUSIBLE: [Term; 3] = [Term(u64::MAX), Term(1 << 62), Term(1 << 40)];
 pub(crate) async fn run(world: World) -> turmoil::Result {
     let dice = world.dice();
     loop {
-        let (least, most) = PAUSE;
-        tokio::time::sleep(dice.millis(least, most)).await;
+        let (min, max) = PAUSE;
+        tokio::time::sleep(dice.millis(min, max)).await;
         let up = world.machines_up();
         if !world.is_forging() || up.is_empty() {
             continue;
@@ -66,27 +66,27 @@ pub(crate) async fn run(world: World) -> turmoil::Result {
         let peers = Peers::new(from, CLUSTER, Arc::new(Network::of(&world, NAME)));
         peers.learn(consensus.me(), &world.stored(name).address(name));
         let payload = encode_entries(&entries);
-        let answer = peers.ask(consensus.me(), &request, &payload, LIMIT).await;
-        if is_accepted(&request, &answer) && can_detect(&world, name, &request) {
+        let response = peers.ask(consensus.me(), &request, &payload, TIMEOUT).await;
+        if is_accepted(&request, &response) && can_detect(&world, name, &request) {
             world.violation(format_args!(
-                "{name} accepts a forged {request:?} of {from}: {answer:?}"
+                "{name} accepts a forged {request:?} of {from}: {response:?}"
             ));
         }
-        if let Err(CallError::Refused { .. }) = answer {
+        if let Err(CallError::Refused { .. }) = response {
             world.count_refused_forgery();
         }
     }
 }
 
 /// Whether a machine acted on a forged message.
-fn is_accepted(request: &Request, answer: &Result<Response, CallError>) -> bool {
-    match (request, answer) {
+fn is_accepted(request: &Request, response: &Result<Response, CallError>) -> bool {
+    match (request, response) {
         // A machine tells anyone whether it would grant a vote; that changes nothing.
         (_, Err(_) | Ok(Response::PreVote { .. } | Response::Appended(Appended::NewerVote(_)))) => {
             false
         }
         (_, Ok(Response::Voted { granted, .. })) => *granted,
-        // If the answer has a newer vote, another machine leads, and nothing was installed.
+        // If the response has a newer vote, another machine leads, and nothing was installed.
         (Request::Checkpoint { vote: asked, .. }, Ok(Response::Installed { vote })) => {
             (vote.term, vote.node) <= (asked.term, asked.node)
         }

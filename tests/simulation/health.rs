@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A majority is healthy if the disks of its machines work and each can reach each other one in
-//! both directions. On narrow links, the transfer time of large values is added to the time limit.
+//! both directions. On narrow links, the transfer time of large values is added to the timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use etcd_log::NodeId;
 
 /// How long a healthy majority may take to acknowledge a write.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many large values are written at a time.
 const LARGE: usize = 2;
@@ -111,7 +111,7 @@ impl Probes {
     /// write.
     pub(crate) fn is_long(&self) -> bool {
         let inner = self.lock();
-        inner.elapsed > inner.disturbed + PATIENCE
+        inner.elapsed > inner.disturbed + WAIT_TIMEOUT
     }
 
     /// Checks that one of these machines recently acknowledged a write, and that none of their
@@ -149,7 +149,7 @@ impl Inner {
     fn allowed(&self, begun: Duration) -> (Duration, Duration) {
         let begun = begun.max(self.disturbed);
         let on_links = self.large.iter().filter(|large| large.is_since(begun));
-        let allowed = PATIENCE + on_links.map(|large| large.takes).sum::<Duration>();
+        let allowed = WAIT_TIMEOUT + on_links.map(|large| large.takes).sum::<Duration>();
         (self.elapsed.saturating_sub(begun), allowed)
     }
 }

@@ -42,8 +42,8 @@ const BURST: Duration = Duration::from_millis(3);
 pub(crate) enum Lost {
     /// The requests of the machine.
     Requests,
-    /// The answers to the machine's requests.
-    Answers,
+    /// The responses to the machine's requests.
+    ResponseSender,
 }
 
 /// All links. Clones share their state.
@@ -183,15 +183,15 @@ impl AsyncRead for Link {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.loses(Lost::Answers) || self.loses(Lost::Requests) {
+        if self.loses(Lost::ResponseSender) || self.loses(Lost::Requests) {
             self.wait(cx);
         }
-        if self.loses(Lost::Answers) {
+        if self.loses(Lost::ResponseSender) {
             return Poll::Pending;
         }
         if !self.loses(Lost::Requests) {
-            // A client that waits for an answer only polls for reading, so the lost request is sent
-            // here.
+            // A client that waits for a response only polls for reading, so the lost request is
+            // sent here.
             ready!(self.send_again(cx))?;
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)

@@ -108,22 +108,22 @@ impl SimLog {
     async fn sync(self, dice: Dice) {
         loop {
             let (waiting, notify) = &*self.waiting;
-            let (dones, written) = {
+            let (callbacks, written) = {
                 let disk = self.disk.lock().unwrap();
                 (std::mem::take(&mut *waiting.lock().unwrap()), disk.written.len())
             };
-            if dones.is_empty() {
+            if callbacks.is_empty() {
                 notify.notified().await;
                 continue;
             }
             let slowest = self.disk.lock().unwrap().slowest;
-            let most = u64::try_from(slowest.as_millis()).unwrap();
-            tokio::time::sleep(dice.millis(0, most) + Duration::from_micros(100)).await;
+            let max = u64::try_from(slowest.as_millis()).unwrap();
+            tokio::time::sleep(dice.millis(0, max) + Duration::from_micros(100)).await;
             while self.disk.lock().unwrap().hangs {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             self.disk.lock().unwrap().synced = written;
-            for done in dones {
+            for done in callbacks {
                 done(Ok(()));
             }
             if let Some(real) = &self.disk.lock().unwrap().real {

@@ -408,7 +408,7 @@ fn parts(
             cluster: identity.cluster,
             machine,
             reads: stored.reads(),
-            founds: identity.founder,
+            creates_cluster: identity.founder,
         },
         environment: Environment {
             network,
@@ -417,7 +417,7 @@ fn parts(
             clock: stored.clock(),
             metrics: Metrics::default(),
         },
-        start: StartPoint { behind: log.starts_after(checkpoint.applied), checkpoint, file },
+        start: StartPoint { starts_after: log.starts_after(checkpoint.applied), checkpoint, file },
         stored: Storage { log, checkpoints, disk: DiskSpace::default() },
         backfill: BackfillSource(Arc::new(move || filled.filler())),
         checkpoint_bytes: CHECKPOINT_BYTES,

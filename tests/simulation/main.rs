@@ -46,8 +46,6 @@ mod directed;
 mod faults;
 mod forger;
 mod health;
-#[path = "../support/limit.rs"]
-mod limit;
 #[path = "../support/linearizability/mod.rs"]
 mod linearizability;
 mod links;
@@ -59,6 +57,8 @@ mod probe;
 mod reads;
 mod real_log;
 mod scripts;
+#[path = "../support/timeout.rs"]
+mod timeout;
 mod users;
 mod v3;
 mod world;
@@ -73,7 +73,7 @@ use copies::MachineCopy;
 use faults::Fault;
 use health::MachineView;
 use turmoil::{Builder, Sim};
-use world::{CONVERGENCE_LIMIT, LOG, World};
+use world::{CONVERGENCE_TIMEOUT, LOG, World};
 
 /// How long faults occur. A lasting fault extends it.
 const FAULT_TIME: Duration = Duration::from_secs(12);
@@ -104,7 +104,7 @@ const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// If a majority was healthy for longer, clients must have done enough for the checks to prove
 /// something.
-const HEALTHY_LIMIT: Duration = Duration::from_secs(10);
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Simulation {
     world: World,
@@ -127,7 +127,7 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        limit::begin();
+        timeout::begin();
         let world = World::new(seed, 2);
         let sim = Builder::new()
             .rng_seed(seed)
@@ -138,8 +138,8 @@ impl Simulation {
             .max_message_latency(Duration::from_millis(8))
             .tcp_capacity(4096)
             .build();
-        let (least, most) = LASTING_FROM;
-        let lasting_from = Some(world.dice().millis(least, most));
+        let (min, max) = LASTING_FROM;
+        let lasting_from = Some(world.dice().millis(min, max));
         let mut simulation = Self {
             world,
             sim,
@@ -171,7 +171,7 @@ impl Simulation {
             self.step()?;
         }
         if !self.world.has_enough_activity() {
-            if self.healthy > HEALTHY_LIMIT {
+            if self.healthy > HEALTHY_TIMEOUT {
                 let healthy = self.healthy;
                 return Err(format!(
                     "a majority was healthy for {healthy:?}, but clients did little"
@@ -180,7 +180,7 @@ impl Simulation {
             self.heal();
             let healed = self.sim.elapsed();
             while !self.world.has_enough_activity() {
-                if self.sim.elapsed() > healed + CONVERGENCE_LIMIT {
+                if self.sim.elapsed() > healed + CONVERGENCE_TIMEOUT {
                     return Err("the clients have hardly done anything".to_owned());
                 }
                 self.step()?;
@@ -199,7 +199,7 @@ impl Simulation {
             if is_enough && !self.world.is_any_machine_damaged() {
                 self.world.quiet();
             }
-            if self.sim.elapsed() > healed + CONVERGENCE_LIMIT {
+            if self.sim.elapsed() > healed + CONVERGENCE_TIMEOUT {
                 let open = self.open_conditions().join(", ");
                 return Err(format!("{open}; {}", self.world.describe_machines()));
             }

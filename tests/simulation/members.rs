@@ -2,9 +2,9 @@
 
 use super::{Simulation, machine};
 
-/// The most machines at a time, and the most that join later.
-const MOST: usize = 5;
-const MOST_OTHERS: u32 = 4;
+/// The maximum number of machines at a time, and the most that join later.
+const MAX_MACHINES: usize = 5;
+const MAX_OTHERS: u32 = 4;
 
 impl Simulation {
     /// The machines that were not removed and are not dead.
@@ -56,7 +56,7 @@ impl Simulation {
         }
         let dice = self.world.dice();
         let live: Vec<_> = self.live_machines().cloned().collect();
-        let may_join = self.others < MOST_OTHERS && live.len() < MOST;
+        let may_join = self.others < MAX_OTHERS && live.len() < MAX_MACHINES;
         if dice.one_in(3) && may_join && self.world.can_lose_a_machine() {
             return self.kill(&dice.pick(&live).clone());
         }

@@ -16,8 +16,8 @@ use etcd_projections::{Event, KeyTree, State, TreeNode};
 
 use super::world::World;
 
-/// The time limit of a request.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before a retry of a request that needs more of the log to be read.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -50,9 +50,9 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
     let point = PointInTime::Index(at);
     let query = RestoreQuery { key: top.clone(), at: point, if_index: None, ttl: TtlPolicy::Rest };
     let id: Option<RequestId> = world.dice().one_in(2).then(|| world.unique().parse().unwrap());
-    let restored = node.restore(query.clone(), id.clone(), LIMIT).await;
+    let restored = node.restore(query.clone(), id.clone(), TIMEOUT).await;
     if let (Ok(first), Some(id)) = (&restored, id)
-        && let Ok(again) = node.restore(query, Some(id), LIMIT).await
+        && let Ok(again) = node.restore(query, Some(id), TIMEOUT).await
         && again != (Restored { is_repeated: true, ..first.clone() })
     {
         world.violation(format_args!("{name} restored {top}: {first:?}, and then {again:?}"));
@@ -63,7 +63,7 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
         Ok(_) => Vec::new(),
         Err(_) => vec![now],
     };
-    let Ok(published) = node.read(&top, Freshness::Linearizable, LIMIT).await else { return };
+    let Ok(published) = node.read(&top, Freshness::Linearizable, TIMEOUT).await else { return };
     let found = files(published.state.tree(), &top);
     if !expected.contains(&found) {
         world.violation(format_args!("{name} restored {top}: {restored:?}, and has {found:?}"));
@@ -74,7 +74,7 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
 async fn write(node: &Client, commands: impl IntoIterator<Item = Command>) -> Option<Index> {
     let mut last = None;
     for command in commands {
-        last = Some(node.propose(command, LIMIT).await.ok()?.commit.position.index);
+        last = Some(node.propose(command, TIMEOUT).await.ok()?.commit.position.index);
     }
     last
 }
@@ -160,7 +160,7 @@ fn replayed(log: &[Arc<Entry>], points: &BTreeSet<Index>) -> BTreeMap<Index, Key
 async fn read_tree(world: &World, name: &str, node: &Client, index: Index) -> Option<KeyTree> {
     loop {
         let root = KeyPath::root();
-        match node.view_at(PointInTime::Index(index), &root, Freshness::Stale, LIMIT).await {
+        match node.view_at(PointInTime::Index(index), &root, Freshness::Stale, TIMEOUT).await {
             Ok(view) => return Some(view.tree),
             Err(PastError::NotStored { .. } | PastError::Unavailable(_)) => {
                 tokio::time::sleep(PAUSE).await;
@@ -193,7 +193,8 @@ async fn history(world: &World, name: &str, node: &Client) -> Option<Vec<Arc<Eve
 }
 
 async fn history_once(node: &Client, query: HistoryQuery) -> Result<Vec<Arc<Event>>, PastError> {
-    let (mut found, mut events) = (Vec::new(), node.history(query, Freshness::Stale, LIMIT).await?);
+    let (mut found, mut events) =
+        (Vec::new(), node.history(query, Freshness::Stale, TIMEOUT).await?);
     while let Some(chunk) = events.next().await? {
         found.extend(chunk);
     }

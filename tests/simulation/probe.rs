@@ -15,20 +15,20 @@ use super::world::World;
 /// try another machine by then.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time limit of a small write.
-const LIMIT: Duration = Duration::from_secs(5);
+/// The timeout of a small write.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between large writes, in milliseconds.
 const LARGE_INTERVAL: (u64, u64) = (300, 3000);
 
-/// The most large writes in a run. They take long to encode as JSON.
-const MOST_LARGE: usize = 4;
+/// The maximum number of large writes in a run. They take long to encode as JSON.
+const MAX_LARGE: usize = 4;
 
-/// The time limit of one try of a large write.
-const LARGE_LIMIT: Duration = Duration::from_secs(40);
+/// The timeout of one try of a large write.
+const LARGE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The largest value.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 
 /// A control character, and its length in JSON.
 const CONTROL: &str = "\u{1}";
@@ -43,7 +43,7 @@ pub(crate) async fn small(world: World, name: Arc<str>, node: Client) {
         tokio::time::sleep(INTERVAL).await;
         let (world, name, node) = (world.clone(), Arc::clone(&name), node.clone());
         tokio::spawn(async move {
-            if node.propose(set("/probe", &world.unique()), LIMIT).await.is_ok() {
+            if node.propose(set("/probe", &world.unique()), TIMEOUT).await.is_ok() {
                 world.probes().acknowledged(&name);
             }
         });
@@ -52,17 +52,17 @@ pub(crate) async fn small(world: World, name: Arc<str>, node: Client) {
 
 /// Proposes one value, since a leader checks the states only when there is a write.
 pub(crate) async fn once(node: Client) {
-    let _answered = node.propose(set("/probe", "once"), LIMIT).await;
+    let _responded = node.propose(set("/probe", "once"), TIMEOUT).await;
 }
 
 /// Writes large values while links are narrow. Each is retried until it succeeds.
 pub(crate) async fn large(world: World, name: Arc<str>, node: Client) {
     let dice = world.dice();
     while !world.is_quiet() {
-        let (least, most) = LARGE_INTERVAL;
-        tokio::time::sleep(dice.millis(least, most)).await;
+        let (min, max) = LARGE_INTERVAL;
+        tokio::time::sleep(dice.millis(min, max)).await;
         let Some(bandwidth) = world.links().bandwidth() else { continue };
-        if world.probes().large() >= MOST_LARGE {
+        if world.probes().large() >= MAX_LARGE {
             continue;
         }
         let value = text(&dice);
@@ -71,7 +71,7 @@ pub(crate) async fn large(world: World, name: Arc<str>, node: Client) {
         let Some(number) = world.probes().begin_large(&name, takes) else { continue };
         let size = value.len();
         world.note(format_args!("{name} has {size} bytes to write, {bytes} as JSON"));
-        while let Err(error) = node.propose(set("/large", &value), LARGE_LIMIT).await {
+        while let Err(error) = node.propose(set("/large", &value), LARGE_TIMEOUT).await {
             world.note(format_args!("{size} bytes were not written: {error}"));
             tokio::time::sleep(INTERVAL).await;
         }
@@ -86,7 +86,7 @@ fn set(key: &str, value: &str) -> Command {
 
 /// A random value. Half of them have the largest size; some consist of control characters.
 fn text(dice: &Dice) -> String {
-    let size = if dice.one_in(2) { MOST_BYTES } else { 1 + dice.below(MOST_BYTES) };
+    let size = if dice.one_in(2) { MAX_BYTES } else { 1 + dice.below(MAX_BYTES) };
     dice.pick(&["x", CONTROL]).repeat(size)
 }
 

@@ -13,11 +13,11 @@ use etcd_log::{Index, KeyPath};
 use etcd_projections::TreeNode;
 
 use super::client::KEYS;
-use super::linearizability::order::{self, IndexedAnswer, What};
+use super::linearizability::order::{self, IndexedResponse, What};
 use super::world::World;
 
-/// The time limit of a read.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The timeout of a read.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause between reads, in milliseconds.
 const PAUSE: (u64, u64) = (20, 300);
@@ -43,7 +43,7 @@ pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
             order::Freshness::Stale | order::Freshness::Linearizable => Freshness::Stale,
         };
         let path = KeyPath::clean(key).unwrap();
-        if let Ok(published) = node.read(&path, asked, LIMIT).await {
+        if let Ok(published) = node.read(&path, asked, TIMEOUT).await {
             let value = match published.state.tree().get(&path) {
                 Some(TreeNode::File { value, .. }) => Some(value.to_string()),
                 Some(TreeNode::Directory) | None => None,
@@ -53,15 +53,15 @@ pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
             let is_whole = is_held || world.is_ready(&name);
             let machine = if is_whole { name.to_string() } else { cut_off.clone() };
             let index = published.state.position().index.0;
-            world.record_answer(IndexedAnswer {
+            world.record_response(IndexedResponse {
                 machine,
                 called,
-                answered: world.tick(),
+                responded: world.tick(),
                 index,
                 what,
             });
         }
-        let (least, most) = PAUSE;
-        tokio::time::sleep(dice.millis(least, most)).await;
+        let (min, max) = PAUSE;
+        tokio::time::sleep(dice.millis(min, max)).await;
     }
 }

@@ -1,5 +1,5 @@
-//! Users: every other run has authentication enabled. Each machine then has a user whose right to
-//! write is revoked and granted again and again. Every change must take effect at once, whatever
+//! Users: every other run has authentication enabled. Each machine then has a user whose permission
+//! to write is revoked and granted again and again. Every change must take effect at once, whatever
 //! crashes meanwhile.
 
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use etcd_projections::Refusal;
 
 use super::world::World;
 
-/// The time limit of a request.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause between changes, in milliseconds.
 const PAUSE: (u64, u64) = (200, 3000);
@@ -55,12 +55,12 @@ fn role(of: &str, below: &str) -> [Command; 4] {
 
 /// Proposes a command until it is in the log. It may be there twice.
 async fn propose_until_accepted(world: &World, owner: &Client, command: Command) {
-    while !world.is_quiet() && owner.propose(command.clone(), LIMIT).await.is_err() {
+    while !world.is_quiet() && owner.propose(command.clone(), TIMEOUT).await.is_err() {
         tokio::time::sleep(Duration::from_millis(PAUSE.0)).await;
     }
 }
 
-/// Enables authentication, and then revokes and grants a right until the machine crashes.
+/// Enables authentication, and then revokes and grants a permission until the machine crashes.
 pub(crate) async fn run(world: World, machine: Arc<str>, node: Node) {
     if !world.is_auth_enabled() {
         return;
@@ -98,18 +98,18 @@ pub(crate) async fn run(world: World, machine: Arc<str>, node: Node) {
     }
 }
 
-/// Whether a user may write; `None` if there is no answer.
+/// Whether a user may write; `None` if there is no response.
 async fn writes(world: &World, user_client: &Client, key: &KeyPath) -> Option<bool> {
     let set = Command::Set { key: key.clone(), value: world.unique().into(), ttl: None };
-    match user_client.propose(set, LIMIT).await {
+    match user_client.propose(set, TIMEOUT).await {
         Ok(receipt) => Some(!matches!(receipt.commit.result, Err(Refusal::Denied(_)))),
         Err(error) => matches!(error, etcd::node::WriteError::Denied(_)).then_some(false),
     }
 }
 
-/// Whether a user may read; `None` if there is no answer.
+/// Whether a user may read; `None` if there is no response.
 async fn reads(user_client: &Client, key: &KeyPath) -> Option<bool> {
-    match user_client.read(key, Freshness::Linearizable, LIMIT).await {
+    match user_client.read(key, Freshness::Linearizable, TIMEOUT).await {
         Ok(_) => Some(true),
         Err(ReadError::Denied(_)) => Some(false),
         Err(ReadError::Unavailable(_)) => None,

@@ -20,8 +20,8 @@ use etcd_projections::{Change, KeyChange};
 
 use super::world::World;
 
-/// The time limit of a request.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The lifetime of leases.
 const TTL: Duration = Duration::from_secs(3);
@@ -32,7 +32,7 @@ const COUNTER: [&str; 2] = ["left", "right"];
 /// What these clients have seen, on all machines.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
-    /// The highest revision in any answer or event.
+    /// The highest revision in any response or event.
     revision: Revision,
     /// The numbers whose transaction was acknowledged.
     counted: BTreeSet<u64>,
@@ -89,7 +89,7 @@ async fn count(world: World, client: Client) {
     while !world.is_quiet() {
         tokio::time::sleep(world.dice().millis(20, 500)).await;
         let known = world.v3(|seen| seen.revision);
-        let Ok(read) = client.evaluate(&Txn::of(vec![TxnStep::Read]), &[], LIMIT).await else {
+        let Ok(read) = client.evaluate(&Txn::of(vec![TxnStep::Read]), &[], TIMEOUT).await else {
             continue;
         };
         note(known, read.revision);
@@ -100,7 +100,7 @@ async fn count(world: World, client: Client) {
         let (range, target) = (KeyRange::of(&keys[0]), Target::Modified(modified));
         let conditions = vec![Condition { range, target, result: Comparison::Equal }];
         let puts = Txn::of(keys.clone().map(|key| put(key, number, PutLease::None)).into());
-        let Ok(written) = client.execute(Txn { conditions, ..puts }, &[], LIMIT).await else {
+        let Ok(written) = client.execute(Txn { conditions, ..puts }, &[], TIMEOUT).await else {
             continue;
         };
         note(read.revision.next(), written.revision);
@@ -120,8 +120,8 @@ async fn hold_leases(world: World, client: Client) {
         promise(asked);
         let attach = Txn::of(vec![put(key.clone(), 0, PutLease::Lease(id))]);
         if world.is_quiet()
-            || client.grant_lease(id, ttl, LIMIT).await.is_err()
-            || client.execute(attach, &[], LIMIT).await.is_err()
+            || client.grant_lease(id, ttl, TIMEOUT).await.is_err()
+            || client.execute(attach, &[], TIMEOUT).await.is_err()
         {
             continue;
         }
@@ -131,7 +131,7 @@ async fn hold_leases(world: World, client: Client) {
             if world.is_quiet() || dice.one_in(6) {
                 break;
             }
-            match client.keep_lease_alive(id, LIMIT).await {
+            match client.keep_lease_alive(id, TIMEOUT).await {
                 Ok(Some(_)) => drop(promise(asked)),
                 Ok(None) => break,
                 Err(_) => {}

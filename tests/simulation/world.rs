@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use super::dice::Dice;
 use super::health::{MachineView, Probes};
 use super::linearizability::Operation;
-use super::linearizability::order::IndexedAnswer;
+use super::linearizability::order::IndexedResponse;
 use super::links::Links;
 use super::machine::MachineStorage;
 
@@ -82,7 +82,7 @@ struct Inner {
     pending: BTreeMap<u64, Operation>,
     history: Vec<Operation>,
     /// What each read and write showed, with its index.
-    answers: Vec<IndexedAnswer>,
+    responses: Vec<IndexedResponse>,
     /// The last event that each running watch has seen.
     watching: BTreeMap<u64, EventNumber>,
     /// The last events of watches that currently run on no machine.
@@ -209,7 +209,7 @@ impl World {
     }
 
     /// Records that a machine stopped. Its disk keeps the synced writes, and pending requests have
-    /// no answer.
+    /// no response.
     pub(crate) fn down(&self, name: &str) {
         self.note(format_args!("{name} crashes"));
         self.probes.gone(name);
@@ -485,7 +485,7 @@ impl World {
 
 impl Inner {
     fn newest_shown(&self) -> u64 {
-        self.answers.iter().map(|answer| answer.index).max().unwrap_or_default()
+        self.responses.iter().map(|response| response.index).max().unwrap_or_default()
     }
 }
 
@@ -499,10 +499,10 @@ fn has_real_logs() -> bool {
 
 /// The number of commands after which a machine with a lost key must have stopped: a check follows
 /// every thousand, and a batch or two may be in progress.
-const DETECTION_LIMIT: u64 = 1_100;
+const MAX_DETECTION_COMMANDS: u64 = 1_100;
 
 /// How long the votes of an election may be in transit.
 const SETTLING: Duration = Duration::from_millis(100);
 
 /// How long the machines may take to agree after the last fault.
-pub(crate) const CONVERGENCE_LIMIT: Duration = Duration::from_mins(1);
+pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(1);

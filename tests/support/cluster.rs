@@ -12,7 +12,7 @@ use super::proxy::{Cut, Network};
 use super::users;
 use super::{Credentials, Server, etcd, eventually, program};
 
-/// A cluster, founded by its first machine.
+/// A cluster, created by its first machine.
 pub struct Cluster {
     dir: TempDir,
     /// The machines; `None` if one does not run.

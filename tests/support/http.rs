@@ -78,18 +78,18 @@ impl Iterator for Lines {
     }
 }
 
-/// An HTTP client with a time limit. It returns every status as a response.
-pub fn agent(limit: Duration) -> ureq::Agent {
-    config(limit).build().new_agent()
+/// An HTTP client with a timeout. It returns every status as a response.
+pub fn agent(timeout: Duration) -> ureq::Agent {
+    config(timeout).build().new_agent()
 }
 
 /// The same, with TLS or credentials.
 pub fn agent_of(
-    limit: Duration,
+    timeout: Duration,
     trust: Option<&ureq::tls::TlsConfig>,
     credentials: Option<&Credentials>,
 ) -> ureq::Agent {
-    let config = config(limit);
+    let config = config(timeout);
     let config = match trust {
         Some(trust) => config.tls_config(trust.clone()),
         None => config,
@@ -108,7 +108,7 @@ pub fn agent_of(
     config.build().new_agent()
 }
 
-fn config(limit: Duration) -> ureq::config::ConfigBuilder<ureq::typestate::AgentScope> {
+fn config(timeout: Duration) -> ureq::config::ConfigBuilder<ureq::typestate::AgentScope> {
     let config = ureq::Agent::config_builder().http_status_as_error(false);
-    config.timeout_global(Some(limit))
+    config.timeout_global(Some(timeout))
 }

@@ -8,11 +8,11 @@ pub mod certs;
 pub mod cluster;
 pub mod http;
 pub mod last_release;
-pub mod limit;
 pub mod pages;
 pub mod port;
 pub mod proxy;
 pub mod scripts_are_tests;
+pub mod timeout;
 pub mod users;
 
 use std::io::{BufRead as _, BufReader};
@@ -28,7 +28,7 @@ pub use http::{Lines, Reply, agent, agent_of};
 pub use users::Credentials;
 
 /// The longest time to wait for anything. It is far longer than needed on a busy machine.
-pub const PATIENCE: Duration = Duration::from_mins(1);
+pub const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Sets a flag when it is dropped, so that the threads of a scope stop even if the test fails.
 pub struct StopOnDrop<'a>(pub &'a AtomicBool);
@@ -79,7 +79,7 @@ pub fn etcd(args: &[&str]) -> Command {
 
 /// Another program with these arguments.
 pub fn program(program: &Path, args: &[&str]) -> Command {
-    limit::begin();
+    timeout::begin();
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
@@ -163,7 +163,7 @@ impl Server {
 
     /// Starts a command without waiting for the server.
     pub fn launch(command: &mut Command) -> Self {
-        limit::begin();
+        timeout::begin();
         let mut child = command.process_group(0).spawn().unwrap();
         let stderr = BufReader::new(child.stderr.take().unwrap());
         let (sender, lines) = mpsc::channel();
@@ -186,14 +186,14 @@ impl Server {
         self::signal(self.child.id(), signal);
     }
 
-    /// Sends a GET request; `None` if there is no answer.
+    /// Sends a GET request; `None` if there is no response.
     pub fn try_get(&self, path: &str) -> Option<Reply> {
-        Reply::read(self.agent(PATIENCE).get(format!("{}{path}", self.url)).call()).ok()
+        Reply::read(self.agent(WAIT_TIMEOUT).get(format!("{}{path}", self.url)).call()).ok()
     }
 
     /// Reads one log line of the start.
     fn read_log_line(&mut self) {
-        let line = self.lines.lock().unwrap().recv_timeout(PATIENCE);
+        let line = self.lines.lock().unwrap().recv_timeout(WAIT_TIMEOUT);
         let line = line.unwrap_or_else(|_| panic!("not ready: {:#?}", self.startup_log));
         if let Some((_, urls)) = line.split_once("INFO clients: ") {
             let (clients, peers) = urls.split_once("  peers: ").unwrap();
@@ -244,16 +244,16 @@ impl Server {
         Reply::of(result, || format!("{method} {path} {headers:?}"))
     }
 
-    /// Opens a stream, which is read line by line. The time limit applies to each read, since a
+    /// Opens a stream, which is read line by line. The timeout applies to each read, since a
     /// stream may be long.
     pub fn lines(&self, path: &str, headers: &[(&str, &str)]) -> Lines {
         let url = format!("{}{path}", self.url);
-        let agent = self.agent(PATIENCE);
+        let agent = self.agent(WAIT_TIMEOUT);
         let request = agent
             .get(&url)
             .config()
-            .timeout_global(Some(5 * PATIENCE))
-            .timeout_per_read(Some(PATIENCE));
+            .timeout_global(Some(5 * WAIT_TIMEOUT))
+            .timeout_per_read(Some(WAIT_TIMEOUT));
         let mut request = request.build();
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -267,17 +267,17 @@ impl Server {
     fn client(&self) -> ureq::Agent {
         thread_local! {
             /// It keeps connections open, since a new one takes more time than a request.
-            static CLIENT: ureq::Agent = agent(PATIENCE);
+            static CLIENT: ureq::Agent = agent(WAIT_TIMEOUT);
         }
         match (&self.trust, &self.credentials) {
             (None, None) => CLIENT.with(ureq::Agent::clone),
-            _ => self.agent(PATIENCE),
+            _ => self.agent(WAIT_TIMEOUT),
         }
     }
 
-    /// A new client of this server with a time limit.
-    pub fn agent(&self, limit: Duration) -> ureq::Agent {
-        agent_of(limit, self.trust.as_ref(), self.credentials.as_ref())
+    /// A new client of this server with a timeout.
+    pub fn agent(&self, timeout: Duration) -> ureq::Agent {
+        agent_of(timeout, self.trust.as_ref(), self.credentials.as_ref())
     }
 
     /// The client port and the peer port.
@@ -296,10 +296,10 @@ impl Server {
         self.child.id()
     }
 
-    /// Sends a POST request with a time limit; `None` if there is no answer.
-    pub fn try_post(&self, path: &str, form: &[(&str, &str)], limit: Duration) -> Option<Reply> {
+    /// Sends a POST request with a timeout; `None` if there is no response.
+    pub fn try_post(&self, path: &str, form: &[(&str, &str)], timeout: Duration) -> Option<Reply> {
         let url = format!("{}{path}", self.url);
-        Reply::read(self.agent(limit).post(&url).send_form(form.iter().copied())).ok()
+        Reply::read(self.agent(timeout).post(&url).send_form(form.iter().copied())).ok()
     }
 
     /// The resident memory of the process, in KiB.
@@ -312,7 +312,7 @@ impl Server {
         self.memory_kib("RssAnon:")
     }
 
-    /// The most memory that the process has used so far, in KiB.
+    /// The maximum memory that the process has used so far, in KiB.
     pub fn peak_kib(&self) -> u64 {
         self.memory_kib("VmHWM:")
     }
@@ -367,7 +367,7 @@ impl Server {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
-            assert!(begun.elapsed() < PATIENCE, "the process does not exit");
+            assert!(begun.elapsed() < WAIT_TIMEOUT, "the process does not exit");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -438,11 +438,11 @@ pub fn error_line_in(text: &str) -> String {
 ///
 /// # Panics
 ///
-/// If it does not hold within [`PATIENCE`].
+/// If it does not hold within [`WAIT_TIMEOUT`].
 pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < PATIENCE, "condition never held: {what}");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "condition never held: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

@@ -116,7 +116,7 @@ impl Network {
         machines[at].cut = Some(cut);
     }
 
-    /// Drops everything sent to a machine, including answers. What it sends still arrives.
+    /// Drops everything sent to a machine, including responses. What it sends still arrives.
     pub fn drop_incoming(&self, at: usize) {
         let mut machines = self.machines.lock();
         assert!(
@@ -279,7 +279,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, link: &Link, way: Way) -> io::Re
     Ok(())
 }
 
-/// Reads and discards everything, without an answer.
+/// Reads and discards everything, without a response.
 fn swallow(mut from: TcpStream) -> io::Result<()> {
     from.set_read_timeout(None)?;
     io::copy(&mut from, &mut io::sink()).map(drop)

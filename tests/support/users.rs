@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::{Lines, PATIENCE, Reply, Server, agent_of};
+use super::{Lines, Reply, Server, WAIT_TIMEOUT, agent_of};
 
 /// The password of `root`.
 pub const ROOT: &str = "r00t's own";
@@ -84,7 +84,7 @@ impl Server {
     }
 
     fn client_of(&self, credentials: Option<&Credentials>) -> Client<'_> {
-        Client { server: self, agent: agent_of(PATIENCE, self.trust.as_ref(), credentials) }
+        Client { server: self, agent: agent_of(WAIT_TIMEOUT, self.trust.as_ref(), credentials) }
     }
 }
 

@@ -161,8 +161,8 @@ fn module(path: &str) -> Vec<String> {
     if path == "lib" { Vec::new() } else { path.split('/').map(str::to_owned).collect() }
 }
 
-/// The limit of re-exports that are followed.
-const MOST_RE_EXPORTS: u32 = 10;
+/// The maximum number of re-exports that are followed.
+const MAX_RE_EXPORTS: u32 = 10;
 
 /// Returns the file that defines the item at a path; `None` for another crate.
 fn resolve<'a>(
@@ -177,7 +177,7 @@ fn resolve<'a>(
     let Some(name) = path.get(length) else { return Some(file) };
     let mut exports = sources[file].imports.iter();
     match exports.find(|import| import.binding.as_ref() == Some(name)) {
-        Some(export) if followed < MOST_RE_EXPORTS => {
+        Some(export) if followed < MAX_RE_EXPORTS => {
             let path = [export.path.as_deref()?, &path[length + 1..]].concat();
             resolve(&path, modules, sources, followed + 1)
         }

@@ -14,7 +14,7 @@ const SOURCES: &[&str] = &["src/api", "src/members", "src/node"];
 
 /// A quoted text must share this many bytes, and a third of its length, with the fixed parts of a
 /// literal.
-const LEAST_BYTES: usize = 8;
+const MIN_BYTES: usize = 8;
 
 #[test]
 fn errors_quoted_in_the_documentation_exist() {
@@ -93,7 +93,7 @@ fn is_of(text: &str, pieces: &[String]) -> bool {
         rest = remaining;
     }
     let fixed: usize = pieces.iter().map(String::len).sum();
-    fixed >= LEAST_BYTES && 3 * fixed >= text.len()
+    fixed >= MIN_BYTES && 3 * fixed >= text.len()
 }
 
 #[test]

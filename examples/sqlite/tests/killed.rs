@@ -164,8 +164,8 @@ impl Example {
     }
 }
 
-fn by_chance(most: u32) -> u32 {
-    getrandom::u32().unwrap() % most
+fn by_chance(max: u32) -> u32 {
+    getrandom::u32().unwrap() % max
 }
 
 #[test]

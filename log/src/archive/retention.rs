@@ -23,7 +23,7 @@ use crate::types::LogTime;
 
 /// The smallest number that is accepted as a size without a unit. `30` would keep almost no
 /// history, which is rarely intended.
-const LEAST_BYTES: u64 = 1 << 20;
+const MIN_BYTES: u64 = 1 << 20;
 
 /// The retention policy: a maximum size such as `10GiB`, a maximum age such as `30d`, or `forever`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,11 +65,11 @@ impl Retain {
     pub(crate) fn excess(self, files: &[Aged], now: Now) -> usize {
         match self {
             Self::Forever => 0,
-            Self::Bytes(most) => {
+            Self::Bytes(max) => {
                 let mut kept = 0;
                 let fits = |file: &&Aged| {
                     kept += file.bytes;
-                    kept <= most
+                    kept <= max
                 };
                 files.len() - files.iter().rev().take_while(fits).count()
             }
@@ -118,7 +118,7 @@ impl FromStr for Retain {
             return Ok(Self::Age(age));
         }
         if let Ok(number) = text.parse() {
-            let is_size = number == 0 || number >= LEAST_BYTES;
+            let is_size = number == 0 || number >= MIN_BYTES;
             return if is_size {
                 Ok(Self::Bytes(number))
             } else {

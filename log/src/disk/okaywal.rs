@@ -87,7 +87,7 @@ impl Manager {
     fn empty_if_spare(&self) -> io::Result<()> {
         let listing = segment::list(&self.dir).map_err(io::Error::other)?;
         match listing.segments.first() {
-            Some(oldest) if listing.spare.len() >= segment::MOST_SPARE_WHILE_OPEN => {
+            Some(oldest) if listing.spare.len() >= segment::MAX_SPARE_WHILE_OPEN => {
                 OpenOptions::new().write(true).open(&oldest.path)?.set_len(0)
             }
             Some(_) | None => Ok(()),

@@ -56,8 +56,8 @@ impl<R: BufRead> RecordingReader<R> {
             self.text.clear();
             self.line += 1;
             // The line break, and one more byte to detect a line that is too long.
-            let most = LINE_BYTES as u64 + 2;
-            if (&mut self.lines).take(most).read_until(b'\n', &mut self.text)? == 0 {
+            let max = LINE_BYTES as u64 + 2;
+            if (&mut self.lines).take(max).read_until(b'\n', &mut self.text)? == 0 {
                 return Ok(None);
             }
             if self.line == 1 {

@@ -11,7 +11,7 @@ use crate::segments::segment;
 /// Removes what okaywal would misread after the last commit of each segment, syncs the newest
 /// segment, and deletes superfluous spare segments.
 pub(crate) fn repair(disk: &dyn Disk, dir: &Path, scanned: &Scanned) -> Result<(), LogError> {
-    let spare = scanned.spare.iter().skip(segment::MOST_SPARE);
+    let spare = scanned.spare.iter().skip(segment::MAX_SPARE);
     for path in scanned.blank.iter().chain(spare) {
         disk.remove(path).map_err(IoError::at("remove", path))?;
     }

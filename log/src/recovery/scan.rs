@@ -34,10 +34,10 @@ use crate::types::{Index, LogId, RaftIndex};
 
 /// The maximum length of a segment, in bytes: a full one, exceeded by the largest commit. It bounds
 /// the memory of a scan.
-pub(crate) const MOST_SEGMENT_BYTES: u64 = 1 << 30;
+pub(crate) const MAX_SEGMENT_BYTES: u64 = 1 << 30;
 
 // Frame offsets are stored in 32 bits.
-const _: () = assert!(MOST_SEGMENT_BYTES <= u32::MAX as u64);
+const _: () = assert!(MAX_SEGMENT_BYTES <= u32::MAX as u64);
 
 /// Reads and verifies all segments in `dir`. Passes each record to the visitor, if there is one;
 /// otherwise entries are verified but not parsed.
@@ -47,11 +47,11 @@ const _: () = assert!(MOST_SEGMENT_BYTES <= u32::MAX as u64);
 /// If a file is damaged, written by a later version, or cannot be read.
 pub(crate) fn scan(
     dir: &Path,
-    cache_limit: usize,
+    max_cached_bytes: usize,
     mut visit: Option<Visitor<'_>>,
 ) -> Result<Scanned, LogError> {
     let mut scanned = Scanned {
-        tail: Tail::new(cache_limit),
+        tail: Tail::new(max_cached_bytes),
         recovered: Recovered::default(),
         chain: Chain::default(),
         commit: 0,
@@ -65,9 +65,9 @@ pub(crate) fn scan(
     for segment in listing.segments {
         let path = &segment.path;
         let length = fs::metadata(path).map_err(IoError::at("read", path))?.len();
-        if length > MOST_SEGMENT_BYTES {
+        if length > MAX_SEGMENT_BYTES {
             let what =
-                format!("file has {length} bytes, the limit of a segment is {MOST_SEGMENT_BYTES}");
+                format!("file has {length} bytes, the limit of a segment is {MAX_SEGMENT_BYTES}");
             let next = (scanned.tail.next().unwrap_or_default(), scanned.tail.index().next());
             return Err(Damage::at(path, 0, next, what));
         }
@@ -92,8 +92,8 @@ impl Scanned {
             }
             high_water::Found::Mark(mark) => mark,
         };
-        let as_it_was = commit < self.commit || (commit, crc) == (self.commit, self.chain.crc);
-        if as_it_was {
+        let is_unchanged = commit < self.commit || (commit, crc) == (self.commit, self.chain.crc);
+        if is_unchanged {
             return Ok(());
         }
         let (path, offset, what) = match (&self.recovered.torn, self.active()) {
@@ -120,7 +120,7 @@ impl Scanned {
         let command = archive.newest().map_or(Index(0), |file| file.footer.index);
         if self.whole.is_empty() {
             // This is a copy of an archive, without segments.
-            self.tail.start_behind(last, command);
+            self.tail.start_after(last, command);
             if let Some(before) = archive.first().and_then(|first| first.0.checked_sub(1)) {
                 // The term of the entry is unknown. Recording it as forgotten lets the next start
                 // accept that the archive begins here.

@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use crate::error::{Damage, Gap, LogError};
 use crate::recovery::scanned::{Scanned, Shown, TornTail, Visit, Visitor, WholeSegment};
 use crate::segments::frame::{
-    self, Base, Chain, EntryHead, FORMAT, HEADER, Header, Installed, Record,
+    self, Base, Chain, EntryHeader, FORMAT, HEADER, Header, Installed, Record,
 };
 use crate::segments::segment::{self, SegmentFile};
 use crate::segments::tail::Place;
@@ -177,13 +177,13 @@ impl SegmentScan<'_> {
         self.scanned.salt = header.salt;
         self.scanned.recovered.frames += 1;
         if header.kind == frame::ENTRY {
-            let head = EntryHead::read(payload).map_err(|what| self.damage(offset, what))?;
+            let prefix = EntryHeader::read(payload).map_err(|what| self.damage(offset, what))?;
             let place = Place {
                 segment: NonZeroU64::new(self.segment.first_commit).expect("okaywal counts from 1"),
                 offset: u32::try_from(offset).expect("segments are small"),
                 length: u32::try_from(HEADER + header.length).expect("segments are small"),
             };
-            return self.fold_entry(head, place, offset);
+            return self.fold_entry(prefix, place, offset);
         }
         match self.decode(header, payload, offset)? {
             Record::Base(base) => self.fold_base(&base, offset)?,
@@ -211,12 +211,17 @@ impl SegmentScan<'_> {
         })
     }
 
-    fn fold_entry(&mut self, head: EntryHead, place: Place, offset: usize) -> Result<(), LogError> {
-        if self.scanned.tail.next().is_some_and(|next| next != head.id.index) {
-            let (id, last) = (head.id, self.scanned.tail.last());
+    fn fold_entry(
+        &mut self,
+        header: EntryHeader,
+        place: Place,
+        offset: usize,
+    ) -> Result<(), LogError> {
+        if self.scanned.tail.next().is_some_and(|next| next != header.id.index) {
+            let (id, last) = (header.id, self.scanned.tail.last());
             return Err(self.damage(offset, format!("entry {id} does not follow {}", Shown(last))));
         }
-        self.scanned.tail.push_written(head.id, head.commands.into(), place);
+        self.scanned.tail.push_written(header.id, header.commands.into(), place);
         Ok(())
     }
 
@@ -255,7 +260,7 @@ impl SegmentScan<'_> {
         let rest = &self.bytes[at..];
         let rest = &rest[..segment::length_without_zeros(rest)];
         let survey = segment::survey(rest, commit);
-        if let Some((distance, header)) = survey.later {
+        if let Some((distance, header)) = survey.next_commit {
             let (other, place) = (header.commit, at + distance);
             let what = format!("{what}; a frame of commit {other} follows at byte {place}");
             return Err(self.damage(at, what));
@@ -295,10 +300,10 @@ impl SegmentScan<'_> {
     /// the end of the log.
     fn check_torn_before(&self) -> Result<(), LogError> {
         let Some(torn) = &self.scanned.recovered.torn else { return Ok(()) };
-        let behind_header = self.bytes.get(segment::FILE_HEADER..).unwrap_or_default();
+        let after_header = self.bytes.get(segment::FILE_HEADER..).unwrap_or_default();
         let commit = self.segment.first_commit;
         let begins = |header: &Header| header.commit >= commit;
-        if segment::find_frame(behind_header, begins).is_none() {
+        if segment::find_frame(after_header, begins).is_none() {
             return Ok(());
         }
         let what = format!("{}; the log continues in {}", torn.what, self.segment.path.display());

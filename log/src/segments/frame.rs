@@ -142,13 +142,13 @@ pub(crate) enum Undecodable {
     Damaged(String),
     /// A later version wrote it.
     #[error("{0}; this program reads log formats up to {newest}", newest = LogFormat::NEWEST)]
-    Later(LaterWord),
+    TooNew(LaterWord),
 }
 
 impl Undecodable {
     fn json(what: &str, json: &[u8], error: &serde_json::Error) -> Self {
         let damaged = || Self::Damaged(format!("cannot read {what}: {error}"));
-        LaterWord::of(json, error).map_or_else(damaged, Self::Later)
+        LaterWord::of(json, error).map_or_else(damaged, Self::TooNew)
     }
 
     /// Converts the error, with its position in a file. `next` is the first unreadable entry and
@@ -157,7 +157,7 @@ impl Undecodable {
         let (raft_index, index) = next;
         match self {
             Self::Damaged(what) => Damage::at(path, offset, next, what),
-            Self::Later(word) => {
+            Self::TooNew(word) => {
                 LogError::LaterWord { path: path.to_owned(), offset, raft_index, index, word }
             }
         }
@@ -166,23 +166,23 @@ impl Undecodable {
 
 /// The bytes before the JSON of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct EntryHead {
+pub(crate) struct EntryHeader {
     pub(crate) id: LogId,
     /// The number of commands in the entry.
     pub(crate) commands: u32,
 }
 
 /// The length of an entry's header, in bytes.
-const ENTRY_HEAD: usize = 28;
+const ENTRY_HEADER: usize = 28;
 
-impl EntryHead {
+impl EntryHeader {
     fn of(entry: &Entry) -> Self {
         let commands = u32::try_from(entry.commands()).expect("batches are bounded");
         Self { id: entry.id, commands }
     }
 
-    fn to_bytes(self) -> [u8; ENTRY_HEAD] {
-        let mut bytes = [0; ENTRY_HEAD];
+    fn to_bytes(self) -> [u8; ENTRY_HEADER] {
+        let mut bytes = [0; ENTRY_HEADER];
         bytes[0..8].copy_from_slice(&self.id.term.0.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.id.node.0.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.id.index.0.to_le_bytes());
@@ -197,7 +197,7 @@ impl EntryHead {
     /// Returns a description if the payload is too short.
     pub(crate) fn read(payload: &[u8]) -> Result<Self, String> {
         let bytes = payload
-            .first_chunk::<ENTRY_HEAD>()
+            .first_chunk::<ENTRY_HEADER>()
             .ok_or_else(|| format!("an entry of {} bytes is too short", payload.len()))?;
         let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
         let id =
@@ -368,7 +368,7 @@ impl Entry {
     ///
     /// Never: serialization of an entry cannot fail.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(EntryHead::of(self).to_bytes());
+        out.extend(EntryHeader::of(self).to_bytes());
         self.payload.encode(out);
     }
 
@@ -388,14 +388,14 @@ impl Entry {
 ///
 /// If the entry is invalid, or a later version wrote it.
 pub(crate) fn decode_entry(payload: &[u8]) -> Result<Entry, Undecodable> {
-    let head = EntryHead::read(payload).map_err(Undecodable::Damaged)?;
-    let id = head.id;
-    let json = &payload[ENTRY_HEAD..];
+    let header = EntryHeader::read(payload).map_err(Undecodable::Damaged)?;
+    let id = header.id;
+    let json = &payload[ENTRY_HEADER..];
     let payload = serde_json::from_slice::<Payload>(json)
         .map_err(|error| Undecodable::json(&format!("entry {id}"), json, &error))?;
     let entry = Entry { id, payload };
-    if EntryHead::of(&entry) != head {
-        let (found, expected) = (entry.commands(), head.commands);
+    if EntryHeader::of(&entry) != header {
+        let (found, expected) = (entry.commands(), header.commands);
         let what = format!("entry {id} has {found} commands, expected {expected}");
         return Err(Undecodable::Damaged(what));
     }
@@ -404,7 +404,7 @@ pub(crate) fn decode_entry(payload: &[u8]) -> Result<Entry, Undecodable> {
 
 /// Returns the JSON in the payload of an entry's frame.
 pub(crate) fn json_of_entry(payload: &[u8]) -> &[u8] {
-    payload.get(ENTRY_HEAD..).unwrap_or_default()
+    payload.get(ENTRY_HEADER..).unwrap_or_default()
 }
 
 /// Returns the field `format` of a record in JSON, even if a later version wrote the other fields.

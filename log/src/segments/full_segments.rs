@@ -45,7 +45,7 @@ struct State {
     /// The last commit in a released segment.
     released: u64,
     /// Whether anything has changed since the archiver last checked.
-    news: bool,
+    has_changed: bool,
     /// Whether the archiver must stop.
     stopped: bool,
     /// Whether no more segments are released. This is set after `stopped`, because okaywal's thread
@@ -105,16 +105,16 @@ impl FullSegments {
         state.unwrap_or_else(PoisonError::into_inner).released >= last_commit
     }
 
-    /// Blocks until something changes, at most for `limit`.
-    pub(crate) fn wait_for_news(&self, limit: Duration) {
+    /// Blocks until something changes, at most for `timeout`.
+    pub(crate) fn wait_for_change(&self, timeout: Duration) {
         let (_, changed) = &*self.shared;
-        let waits = |state: &mut State| !state.news && !state.stopped;
+        let waits = |state: &mut State| !state.has_changed && !state.stopped;
         #[cfg(test)]
         {
             self.lock().rounds += 1;
         }
-        let waited = changed.wait_timeout_while(self.lock(), limit, waits);
-        waited.unwrap_or_else(PoisonError::into_inner).0.news = false;
+        let waited = changed.wait_timeout_while(self.lock(), timeout, waits);
+        waited.unwrap_or_else(PoisonError::into_inner).0.has_changed = false;
     }
 
     /// Returns how often the archiver became idle.
@@ -141,7 +141,7 @@ impl FullSegments {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
-        state.news = true;
+        state.has_changed = true;
         drop(state);
         self.shared.1.notify_all();
     }

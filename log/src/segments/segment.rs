@@ -27,20 +27,20 @@ pub(crate) const VERSION: &[u8] = b"etcd";
 pub(crate) const BEFORE_FRAMES: usize = 1 + 8 + 1 + 4;
 
 /// The number of okaywal's bytes after the frames of a commit.
-pub(crate) const BEHIND_FRAMES: usize = 4 + 1;
+pub(crate) const AFTER_FRAMES: usize = 4 + 1;
 
 /// The length of a segment's file header, in bytes.
 pub(crate) const FILE_HEADER: usize = 5 + VERSION.len();
 
 /// The number of released segments that are kept for reuse after a restart. Creating one delays a
 /// commit by 12 ms.
-pub(crate) const MOST_SPARE: usize = 4;
+pub(crate) const MAX_SPARE: usize = 4;
 
 /// The number of released segments that keep their disk space while the log is open. It exceeds the
 /// number of segments between two checkpoints. Further ones are truncated, which makes commits
 /// slower when they are reused, because their space is no longer allocated. In tests it is small,
 /// so that the crash matrix covers truncation.
-pub(crate) const MOST_SPARE_WHILE_OPEN: usize = if cfg!(test) { 2 } else { 32 };
+pub(crate) const MAX_SPARE_WHILE_OPEN: usize = if cfg!(test) { 2 } else { 32 };
 
 const NEW_ENTRY: u8 = 1;
 const CHUNK: u8 = 2;
@@ -147,7 +147,7 @@ pub(crate) fn read_commit(bytes: &[u8], at: usize, number: u64) -> Result<Commit
         return Err(format!("commit {number} has marker {}, expected {CHUNK}", before[9]));
     }
     let length = u32::from_le_bytes(before[10..14].try_into().expect("four bytes")) as usize;
-    let room = rest.len().saturating_sub(BEFORE_FRAMES + BEHIND_FRAMES);
+    let room = rest.len().saturating_sub(BEFORE_FRAMES + AFTER_FRAMES);
     if length > room {
         return Err(format!("commit {number} claims {length} bytes, {room} are left"));
     }
@@ -157,7 +157,7 @@ pub(crate) fn read_commit(bytes: &[u8], at: usize, number: u64) -> Result<Commit
     if crc != expected {
         return Err(format!("commit {number} has checksum {crc:08x}, expected {expected:08x}"));
     }
-    let end = frames.end + BEHIND_FRAMES;
+    let end = frames.end + AFTER_FRAMES;
     if rest[end - 1] != END_OF_ENTRY {
         return Err(format!(
             "commit {number} ends with marker {}, expected {END_OF_ENTRY}",
@@ -187,7 +187,7 @@ pub(crate) fn find_frame(
 pub(crate) struct Survey {
     /// A frame of a later commit, and its offset. It shows that the expected commit was written and
     /// is damaged.
-    pub(crate) later: Option<(usize, frame::Header)>,
+    pub(crate) next_commit: Option<(usize, frame::Header)>,
     /// The length of an interrupted commit, in bytes. Data from an earlier use of the segment does
     /// not count.
     pub(crate) torn: usize,
@@ -204,25 +204,25 @@ pub(crate) fn survey(rest: &[u8], commit: u64) -> Survey {
     while let Some((distance, header)) = find_frame(&rest[at..], |_| true) {
         let begins = at + distance;
         if header.commit > commit {
-            return Survey { later: Some((begins, header)), torn: 0 };
+            return Survey { next_commit: Some((begins, header)), torn: 0 };
         }
         at = begins + frame::HEADER + header.length;
         if header.commit == commit {
             torn = torn.max(at);
         }
     }
-    Survey { later: None, torn }
+    Survey { next_commit: None, torn }
 }
 
 /// Returns how many bytes of the commit with this number exist, if it begins here.
 fn begun_length(rest: &[u8], commit: u64) -> usize {
-    let head = [[NEW_ENTRY].as_slice(), &commit.to_le_bytes(), &[CHUNK]].concat();
-    if rest.is_empty() || !head.starts_with(&rest[..rest.len().min(head.len())]) {
+    let header = [[NEW_ENTRY].as_slice(), &commit.to_le_bytes(), &[CHUNK]].concat();
+    if rest.is_empty() || !header.starts_with(&rest[..rest.len().min(header.len())]) {
         return 0;
     }
-    let length = rest.get(head.len()..BEFORE_FRAMES).and_then(|length| length.try_into().ok());
+    let length = rest.get(header.len()..BEFORE_FRAMES).and_then(|length| length.try_into().ok());
     let length = length.map_or(usize::MAX, |length| u32::from_le_bytes(length) as usize);
-    rest.len().min(length.saturating_add(BEFORE_FRAMES + BEHIND_FRAMES))
+    rest.len().min(length.saturating_add(BEFORE_FRAMES + AFTER_FRAMES))
 }
 
 /// Returns the length without trailing zeros.

@@ -69,13 +69,13 @@ pub(crate) struct Tail {
     /// The number of slots at the front whose entries are no longer cached.
     uncached: usize,
     cached_bytes: usize,
-    cache_limit: usize,
+    max_cached_bytes: usize,
 }
 
 impl Tail {
-    /// Creates an empty tail whose cache holds about `cache_limit` bytes.
-    pub(crate) fn new(cache_limit: usize) -> Self {
-        Self { cache_limit, ..Self::default() }
+    /// Creates an empty tail whose cache holds about `max_cached_bytes` bytes.
+    pub(crate) fn new(max_cached_bytes: usize) -> Self {
+        Self { max_cached_bytes, ..Self::default() }
     }
 
     /// Resets the commit index if it is beyond the last entry. Earlier versions wrote it before
@@ -297,7 +297,7 @@ impl Tail {
     }
 
     /// Sets the initial state for an archive without segments.
-    pub(crate) fn start_behind(&mut self, last: LogId, index: Index) {
+    pub(crate) fn start_after(&mut self, last: LogId, index: Index) {
         self.released = Some(last);
         self.committed = Some(last);
         self.index_before = index;
@@ -331,9 +331,8 @@ impl Tail {
     /// Returns the last entry in this segment or an older one, and its last command; `None` if
     /// there is none.
     pub(crate) fn last_in(&self, segment: u64) -> Option<(LogId, Index)> {
-        let lies_there =
-            |slot: &Slot| slot.place.is_some_and(|place| place.segment.get() <= segment);
-        let at = self.slots.partition_point(lies_there).checked_sub(1)?;
+        let is_at = |slot: &Slot| slot.place.is_some_and(|place| place.segment.get() <= segment);
+        let at = self.slots.partition_point(is_at).checked_sub(1)?;
         let Slot { term, node, index, .. } = self.slots[at];
         let raft_index = RaftIndex(self.first.0 + at as u64);
         Some((LogId { term, node, index: raft_index }, index))
@@ -393,7 +392,7 @@ impl Tail {
 
     /// Removes the oldest entries from the cache until it is within its limit.
     fn evict(&mut self) {
-        while self.cached_bytes > self.cache_limit {
+        while self.cached_bytes > self.max_cached_bytes {
             match self.slots.get_mut(self.uncached) {
                 Some(slot) if slot.place.is_some() => {
                     self.cached_bytes -= slot.entry.take().map_or(0, |entry| entry.size());
@@ -415,14 +414,14 @@ mod tests {
     #[test]
     fn position_of_a_truncated_entry_is_ignored() {
         let mut tail = Tail::new(0);
-        let (overruled, stands) = (entry(0, 1, "old"), entry(0, 2, "new"));
+        let (overruled, kept) = (entry(0, 1, "old"), entry(0, 2, "new"));
         tail.push(Arc::clone(&overruled));
         tail.truncate(RaftIndex(0));
-        tail.push(Arc::clone(&stands));
+        tail.push(Arc::clone(&kept));
         let place = Place { segment: NonZeroU64::MIN, offset: 0, length: 1 };
         tail.set_place(&overruled, place);
-        assert!(matches!(tail.get(RaftIndex(0)), Some(Found::Cached(found)) if found == stands));
-        tail.set_place(&stands, place);
+        assert!(matches!(tail.get(RaftIndex(0)), Some(Found::Cached(found)) if found == kept));
+        tail.set_place(&kept, place);
         assert!(matches!(tail.get(RaftIndex(0)), Some(Found::OnDisk(..))));
     }
 

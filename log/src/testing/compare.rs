@@ -20,13 +20,13 @@ pub(crate) fn wal_is(wal: &Wal, model: &Model) {
     assert_eq!(read.unwrap(), all);
     // Ranges that begin anywhere and end at a limit in bytes.
     for start in (first.0..=next.0).step_by(3) {
-        for most in [0, 700] {
+        for max in [0, 700] {
             let range = RaftIndex(start)..RaftIndex(start + 5);
-            let (read, all) = (wal.entries(range.clone(), most).unwrap(), model.read(range));
+            let (read, all) = (wal.entries(range.clone(), max).unwrap(), model.read(range));
             assert_eq!(read, all[..read.len()]);
             assert_eq!(read.is_empty(), all.is_empty());
             let bytes: usize = read.iter().map(|entry| entry.size()).sum();
-            assert!(read.len() <= 1 || bytes <= most, "{bytes} bytes instead of {most}");
+            assert!(read.len() <= 1 || bytes <= max, "{bytes} bytes instead of {max}");
         }
     }
     if let Some(before) = first.0.checked_sub(1) {

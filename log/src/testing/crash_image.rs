@@ -26,7 +26,7 @@ pub(crate) enum Crash {
     /// Only the first half of the last write to each file is kept.
     TearsTails,
     /// Only the second half of the last write to each file is kept.
-    TearsHeads,
+    TearsHeaders,
     /// A random part, determined by this seed, is kept.
     KeepsSome(u64),
 }
@@ -155,7 +155,7 @@ impl Inode {
             match crash {
                 Crash::LosesAll | Crash::LosesData => {}
                 Crash::TearsTails if is_last => change.half(true).apply(&mut content),
-                Crash::TearsHeads if is_last => change.half(false).apply(&mut content),
+                Crash::TearsHeaders if is_last => change.half(false).apply(&mut content),
                 Crash::KeepsSome(_) => match chance.next() % 4 {
                     0 => {}
                     1 => change.half(true).apply(&mut content),

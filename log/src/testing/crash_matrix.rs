@@ -223,7 +223,7 @@ const CRASHES: [Crash; 10] = [
     Crash::LosesData,
     Crash::LosesNames,
     Crash::TearsTails,
-    Crash::TearsHeads,
+    Crash::TearsHeaders,
     Crash::KeepsSome(1),
     Crash::KeepsSome(2),
     Crash::KeepsSome(3),
@@ -268,7 +268,7 @@ fn shown(step: &DiskOp) -> String {
 fn crash_at_any_step_loses_no_acknowledged_write() {
     let work = workload();
     let steps = work.disk.steps();
-    let count = |wanted: fn(&DiskOp) -> bool| steps.iter().filter(|step| wanted(step)).count();
+    let count = |is_match: fn(&DiskOp) -> bool| steps.iter().filter(|step| is_match(step)).count();
     // The workload must include these operations for the matrix to cover them.
     let reused = |step: &DiskOp| matches!(step, DiskOp::Rename(from, _) if from.to_string_lossy().ends_with("-cp"));
     assert!(steps.iter().any(reused), "no segment was used again");

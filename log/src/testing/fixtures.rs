@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::archive::retention::Retain;
 use crate::error::LogError;
 use crate::storage::{LogStorage as _, Write};
-use crate::testing::limit;
+use crate::testing::timeout;
 use crate::types::{
     Batch, Command, Entry, KeyPath, LogId, LogTime, NodeId, Payload, RaftIndex, Term,
 };
@@ -18,12 +18,12 @@ use crate::wal::options::WalOptions;
 pub(crate) const NODE: NodeId = NodeId(0xa1);
 
 /// The timeout for waiting: longer than any operation takes on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns options for the log in a directory, with segments of this size. Also restarts the time
 /// timeout of the test.
 pub(crate) fn options(dir: &Path, segment_bytes: u32) -> WalOptions {
-    limit::begin();
+    timeout::begin();
     let on_fatal = Arc::new(|error| panic!("the log failed: {error}"));
     let (wal, archive) = (dir.join("wal"), dir.join("archive"));
     let retain = Retain::Forever;
@@ -40,7 +40,7 @@ pub(crate) fn entry(index: u64, term: u64, value: &str) -> Arc<Entry> {
 
 /// Writes, and waits until the change is durable.
 pub(crate) fn write(wal: &Wal, write: Write) -> Result<(), LogError> {
-    wal.write_and_wait(write, PATIENCE)
+    wal.write_and_wait(write, WAIT_TIMEOUT)
 }
 
 /// Waits until the archiver has no more work.
@@ -54,7 +54,7 @@ pub(crate) fn wait_for_archiver(wal: &Wal) {
 pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "never came true: {what}");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "never came true: {what}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }

@@ -136,7 +136,7 @@ impl Mirror {
     /// Waits until all writes are durable.
     fn wait(&mut self) {
         for written in self.pending.drain(..) {
-            written.recv_timeout(fixtures::PATIENCE).unwrap().unwrap();
+            written.recv_timeout(fixtures::WAIT_TIMEOUT).unwrap().unwrap();
         }
         self.model.sync();
     }
@@ -292,8 +292,8 @@ fn three_logs_agree_after_random_operations() {
     }
     // The sequences must include these events for the test to cover them.
     let seen = seen.into_inner();
-    let wanted = ["truncated", "committed ahead", "installed", "backfilled", "sealed", "dropped"];
-    for what in wanted.into_iter().chain(["closed", "crashed"]) {
+    let expected = ["truncated", "committed ahead", "installed", "backfilled", "sealed", "dropped"];
+    for what in expected.into_iter().chain(["closed", "crashed"]) {
         assert!(seen.contains_key(what), "never {what}: {seen:?}");
     }
 }

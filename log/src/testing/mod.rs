@@ -11,9 +11,6 @@ pub mod crashing;
 #[cfg(test)]
 pub(crate) mod fixtures;
 #[cfg(test)]
-#[path = "../../../tests/support/limit.rs"]
-pub(crate) mod limit;
-#[cfg(test)]
 mod mirror;
 #[cfg(test)]
 mod model;
@@ -23,3 +20,6 @@ mod okaywal_hazards;
 mod simulated_disk;
 #[cfg(test)]
 mod steps;
+#[cfg(test)]
+#[path = "../../../tests/support/timeout.rs"]
+pub(crate) mod timeout;

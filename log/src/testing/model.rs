@@ -115,8 +115,8 @@ impl Model {
 
     /// The first readable entry.
     pub(crate) fn oldest(&self) -> RaftIndex {
-        let behind = [self.forgotten, self.missing].into_iter().flatten();
-        behind.map(|id| id.index.next()).max().unwrap_or_default()
+        let previous = [self.forgotten, self.missing].into_iter().flatten();
+        previous.map(|id| id.index.next()).max().unwrap_or_default()
     }
 
     /// The readable entries of a range.

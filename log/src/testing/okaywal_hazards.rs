@@ -15,8 +15,8 @@ use crate::segments::full_segments::FullSegments;
 use crate::segments::segment;
 use crate::storage::{LogStorage as _, Write};
 use crate::testing::fixtures::{entry, eventually, options, write};
-use crate::testing::limit;
 use crate::testing::simulated_disk::{DiskOp, RecordingDisk};
+use crate::testing::timeout;
 use crate::types::RaftIndex;
 use crate::wal::Wal;
 use crate::wal::options::WalOptions;
@@ -280,7 +280,7 @@ fn recovered_pages_are_synced_before_new_writes() {
     let (wal, _) = Wal::open_on(&disk, &options(dir.path(), 64 << 10)).unwrap();
     append(&wal, 3..4);
     let steps = disk.steps();
-    let first = |wanted: &dyn Fn(&DiskOp) -> bool| steps.iter().position(wanted).unwrap();
+    let first = |is_match: &dyn Fn(&DiskOp) -> bool| steps.iter().position(is_match).unwrap();
     let synced = first(&|step| matches!(step, DiskOp::Sync(path) if *path == newest));
     let named = first(&|step| matches!(step, DiskOp::SyncDir(path) if path.ends_with("wal")));
     let written = first(&|step| matches!(step, DiskOp::Write(path, ..) if *path == newest));
@@ -294,7 +294,7 @@ fn checkpoint_active_is_never_called() {
 
 #[test]
 fn checkpoint_to_fails_only_when_the_log_closes() {
-    limit::begin();
+    timeout::begin();
     let full_segments = FullSegments::default();
     let (waiting, (sender, released)) = (full_segments.clone(), mpsc::channel());
     let waiter = std::thread::spawn(move || sender.send(waiting.wait_until_released(5)));

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::disk::real::RealDisk;
 use crate::disk::{Disk, DiskFile, SegmentSize, Segments};
 use crate::segments::full_segments::FullSegments;
-use crate::segments::segment::{self, BEFORE_FRAMES, BEHIND_FRAMES, FILE_HEADER};
+use crate::segments::segment::{self, AFTER_FRAMES, BEFORE_FRAMES, FILE_HEADER};
 
 /// An operation on a disk.
 #[derive(Clone, Debug)]
@@ -209,7 +209,7 @@ impl Segments for RecordingSegments {
         let at = usize::try_from(place.1).map_err(io::Error::other)?;
         // The file header of a reused segment is rewritten with its first commit.
         let from = if at == FILE_HEADER { 0 } else { at };
-        let upto = at + BEFORE_FRAMES + frames.len() + BEHIND_FRAMES;
+        let upto = at + BEFORE_FRAMES + frames.len() + AFTER_FRAMES;
         let committed = (segment::path(&self.dir, place.0), from..upto);
         self.disk.note_segments(&self.dir, Some(&committed), &mut steps);
         Ok(place)

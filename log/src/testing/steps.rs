@@ -39,11 +39,11 @@ pub(crate) enum LogOp {
 #[derive(Clone, Debug)]
 pub(crate) enum Rest {
     /// All entries.
-    Comes,
+    Arrives,
     /// Only this many entries; then the backfill is interrupted.
-    ComesInPart(u64),
+    ArrivesInPart(u64),
     /// No machine has it.
-    IsKeptNowhere,
+    Unavailable,
 }
 
 /// Cache sizes in bytes: for no entries, some, or all.
@@ -56,9 +56,9 @@ pub(crate) fn steps() -> impl Strategy<Value = Vec<(LogOp, bool)>> {
     let commands = prop_oneof![1 => Just(0_usize), 4 => Just(1), 1 => 2..4_usize];
     let append = (prop::collection::vec(commands, 1..5), 0..400_usize);
     let rest = prop_oneof![
-        3 => Just(Rest::Comes),
-        1 => (1..8_u64).prop_map(Rest::ComesInPart),
-        1 => Just(Rest::IsKeptNowhere),
+        3 => Just(Rest::Arrives),
+        1 => (1..8_u64).prop_map(Rest::ArrivesInPart),
+        1 => Just(Rest::Unavailable),
     ];
     let skip = prop_oneof![Just(0_u64), 1..4_u64];
     let crash = prop_oneof![

@@ -101,7 +101,7 @@ impl UserName {
     /// The superuser, who may do everything.
     pub const ROOT: &str = "root";
 
-    /// The user whose rights apply to requests without credentials.
+    /// The user whose permissions apply to requests without credentials.
     pub const GUEST: &str = "guest";
 
     /// Returns the superuser, [`Self::ROOT`].
@@ -189,11 +189,11 @@ impl FromStr for Right {
     }
 }
 
-/// A right on some ranges of keys, as granted to a role.
+/// A permission on some ranges of keys, as granted to a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Grant {
-    /// The right.
+    /// The permission.
     pub right: Right,
     /// The ranges of keys that it applies to.
     pub ranges: Vec<KeyRange>,
@@ -227,9 +227,9 @@ pub enum UserChange {
 pub enum RoleChange {
     /// Create the role.
     Add,
-    /// Grant a right on some ranges. It replaces what was granted for exactly these ranges.
+    /// Grant a permission on some ranges. It replaces what was granted for exactly these ranges.
     Grant(Grant),
-    /// Remove all rights that were granted for exactly these ranges.
+    /// Remove all permissions that were granted for exactly these ranges.
     Revoke(Vec<KeyRange>),
     /// Delete the role, and withdraw it from all users.
     Remove,
@@ -283,7 +283,7 @@ pub enum TokenOf {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Read")]
 pub struct AuthenticatedCommand {
-    /// The user. The command is rejected if the user lacks the right to it.
+    /// The user. The command is rejected if the user lacks permission for it.
     pub user: UserName,
     /// The command.
     #[serde(rename = "do")]

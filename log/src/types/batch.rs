@@ -74,11 +74,11 @@ impl Batch {
         self.part(0, commands)
     }
 
-    /// Returns `commands` commands of the batch, without the first `behind`. The check is kept only
+    /// Returns `commands` commands of the batch, without the first `skip`. The check is kept only
     /// if the part starts with the first command, because it describes the state before that.
-    pub fn part(&self, behind: usize, commands: usize) -> Self {
-        let check = self.check.filter(|_| behind == 0);
-        let commands = self.commands.iter().skip(behind).take(commands).cloned().collect();
+    pub fn part(&self, skip: usize, commands: usize) -> Self {
+        let check = self.check.filter(|_| skip == 0);
+        let commands = self.commands.iter().skip(skip).take(commands).cloned().collect();
         Self { time: self.time, commands, check }
     }
 

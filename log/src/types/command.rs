@@ -103,7 +103,7 @@ pub enum Command {
         /// The new lifetime, in seconds.
         ttl: Ttl,
     },
-    /// Founds a cluster, or gives an existing one a new identity. The first command of every log.
+    /// Creates a cluster, or gives an existing one a new identity. The first command of every log.
     Sync {
         /// The identity of the cluster after this command.
         cluster: ClusterId,
@@ -120,7 +120,7 @@ pub enum Command {
         /// The format.
         format: LogFormat,
     },
-    /// Runs a command as a user, if the user has the right to it (format 4).
+    /// Runs a command as a user, if the user has permission for it (format 4).
     By(AuthenticatedCommand),
     /// Runs a command of a client without a user, and names its address (format 6).
     From(AddressedCommand),

@@ -71,7 +71,7 @@ fn batch_round_trips_through_json() {
     assert_eq!(String::from_utf8(encoded).unwrap(), format!(r#"{{"batch":{text}}}"#));
 }
 
-/// A size that is too low would produce messages that exceed the time limit of a connection.
+/// A size that is too low would produce messages that exceed the timeout of a connection.
 #[test]
 fn size_is_at_least_the_encoded_length() {
     let control = "\u{1}".repeat(10_000);

@@ -44,8 +44,8 @@ pub struct Vote {
 
 impl fmt::Display for Vote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let standing = if self.committed { "leads" } else { "stands" };
-        write!(f, "{} {standing} in {}", self.node, self.term)
+        let role = if self.committed { "leads" } else { "stands" };
+        write!(f, "{} {role} in {}", self.node, self.term)
     }
 }
 

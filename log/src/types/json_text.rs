@@ -16,7 +16,7 @@ pub(super) fn written(text: &str) -> usize {
 pub(super) fn needs_no_escape(text: &str) -> bool {
     // Zero for the bytes to escape. Flipping one bit puts `"` directly after the control characters.
     let distance = |byte: u8| (byte ^ 2).saturating_sub(b' ').min(byte ^ b'\\');
-    text.bytes().fold(u8::MAX, |least, byte| least.min(distance(byte))) != 0
+    text.bytes().fold(u8::MAX, |min, byte| min.min(distance(byte))) != 0
 }
 
 /// The largest portion for which [`more`] cannot overflow.

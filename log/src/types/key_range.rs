@@ -1,4 +1,4 @@
-//! Ranges of keys, for the rights of roles and for transactions.
+//! Ranges of keys, for the permissions of roles and for transactions.
 
 use std::fmt;
 use std::str::FromStr;

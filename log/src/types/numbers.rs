@@ -211,7 +211,7 @@ impl LogTime {
 
 impl fmt::Display for LogTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Each batch and its answers contain a time, and chrono formats it more slowly.
+        // Each batch and its responses contain a time, and chrono formats it more slowly.
         let time = self.to_utc();
         let mut text = *b"0000-00-00T00:00:00.000000000Z";
         for (digits, mut number) in [

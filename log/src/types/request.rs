@@ -4,7 +4,7 @@
 //! {"as":{"id":"7f3a-1","hash":"0123456789abcdef","since":41,"do":{"set":{"key":"/a","value":"b"}}}}
 //! ```
 //!
-//! A client that gets no answer does not know whether its command took effect, and retries under
+//! A client that gets no response does not know whether its command took effect, and retries under
 //! the same id. The state remembers the ids of executed commands, and does not execute them again
 //! (Raft, section 8).
 //!
@@ -52,8 +52,8 @@ impl TryFrom<Arc<str>> for RequestId {
 
     fn try_from(text: Arc<str>) -> Result<Self, InvalidRequestId> {
         let is_visible = text.bytes().all(|byte| byte.is_ascii_graphic());
-        let is_right = is_visible && (1..=Self::MAX_CHARS).contains(&text.len());
-        if is_right { Ok(Self(text)) } else { Err(InvalidRequestId) }
+        let is_valid = is_visible && (1..=Self::MAX_CHARS).contains(&text.len());
+        if is_valid { Ok(Self(text)) } else { Err(InvalidRequestId) }
     }
 }
 

@@ -11,7 +11,7 @@
 //! one revision.
 //!
 //! Every write of a client of etcd v3 is a transaction. Reads are not in the log, but for a mark:
-//! the machine that answers needs the keys as they were before the transaction.
+//! the machine that responds needs the keys as they were before the transaction.
 
 use std::sync::Arc;
 
@@ -99,9 +99,9 @@ pub enum TxnStep {
     },
     /// Deletes the keys of a range.
     Delete(KeyRange),
-    /// Marks that the answer contains keys of the current revision.
+    /// Marks that the response contains keys of the current revision.
     Read,
-    /// Marks that the answer contains keys of an earlier revision, which must still be readable.
+    /// Marks that the response contains keys of an earlier revision, which must still be readable.
     ReadAt(Revision),
     /// Executes another transaction.
     Txn(Txn),

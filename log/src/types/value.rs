@@ -7,7 +7,7 @@
 //! data:;base64,AP8=        data:;base64,ZGF0YTo7YmFzZTY0LEFQOD0=
 //! ```
 //!
-//! Commands, events and answers hold a value as text. Bytes that are not UTF-8 become a data URL
+//! Commands, events and responses hold a value as text. Bytes that are not UTF-8 become a data URL
 //! (RFC 2397) without a media type. So does text that looks like one, since it would be decoded
 //! otherwise. Every byte string is read back as it was written.
 //!

@@ -76,7 +76,7 @@ impl Archiver {
                 }
                 Err(error) => return (self.on_fatal)(error),
             }
-            self.full_segments.wait_for_news(INTERVAL);
+            self.full_segments.wait_for_change(INTERVAL);
             self.verify_suspects();
             if inspection.next.is_none_or(|next| next <= Instant::now()) {
                 self.inspect(&mut inspection);
@@ -127,7 +127,7 @@ impl Archiver {
     fn next_settled(&self) -> Option<Settled> {
         let committed = self.reader.state().committed?.index;
         let settled = committed.min(self.full_segments.covered().newest?);
-        if !self.reader.goes_on_from_archive() {
+        if !self.reader.continues_archive() {
             return None;
         }
         for segment in self.full_segments.all() {
@@ -202,7 +202,7 @@ impl Archiver {
         // Raft may still send entries that are not purged to another machine.
         let Some(purged) = self.reader.tail().state().purged else { return Ok(()) };
         let superfluous = covered.min(purged.index);
-        if !self.reader.goes_on_from_archive() {
+        if !self.reader.continues_archive() {
             return Ok(());
         }
         let archive = self.reader.archive();

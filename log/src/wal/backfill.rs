@@ -11,7 +11,7 @@
 use crate::archive::Archive;
 use crate::archive::sealed::{self, Predecessor, SealedWriter};
 use crate::error::LogError;
-use crate::segments::frame::EntryHead;
+use crate::segments::frame::EntryHeader;
 use crate::storage::{LogState, Write};
 use crate::types::{Entry, Index, LogId, RaftIndex};
 use crate::wal::pruner::Pruner;
@@ -29,7 +29,7 @@ pub struct Backfill {
     submitter: Submitter,
     upto: LogId,
     /// The last entry in the archive, which the next file follows.
-    behind: Option<LogId>,
+    previous: Option<LogId>,
     /// The last command before the first entry that is not sealed yet.
     before: Index,
     next: RaftIndex,
@@ -76,14 +76,14 @@ impl Backfill {
             || (reader.tail().forgotten().map_or(RaftIndex(0), |id| id.index.next()), Index(0)),
             |file| (file.footer.last.index.next(), file.footer.index),
         );
-        let behind = newest.map(|file| file.footer.last);
+        let previous = newest.map(|file| file.footer.last);
         let (ready, trailing, bytes) = (Vec::new(), Vec::new(), 0);
         let file_bytes = FILE_BYTES;
         let backfill = Self {
             pruner,
             submitter,
             upto,
-            behind,
+            previous,
             before,
             next,
             ready,
@@ -123,12 +123,12 @@ impl Backfill {
     /// If `before` is greater than the number of commands in the installed checkpoint, or if the
     /// log cannot be written.
     pub fn skip_to(&mut self, next: RaftIndex, before: Index) -> Result<(), BackfillError> {
-        let most = self.pruner.reader.tail().index_before_first();
-        if before > most {
-            let text = format!("{before} commands before entry {next}, expected at most {most}");
+        let max = self.pruner.reader.tail().index_before_first();
+        if before > max {
+            let text = format!("{before} commands before entry {next}, expected at most {max}");
             return Err(BackfillError::Foreign(text));
         }
-        let is_beginning = self.behind.is_none() && self.ready.is_empty();
+        let is_beginning = self.previous.is_none() && self.ready.is_empty();
         if next > self.next {
             // The existing files would be followed by a gap.
             let archive = self.archive();
@@ -139,7 +139,7 @@ impl Backfill {
         } else if !is_beginning {
             return Ok(());
         }
-        (self.next, self.before, self.behind) = (next, before, None);
+        (self.next, self.before, self.previous) = (next, before, None);
         self.ready.clear();
         self.trailing.clear();
         self.bytes = 0;
@@ -223,7 +223,7 @@ impl Backfill {
     fn seal(&mut self) -> Result<(), BackfillError> {
         let archive = self.archive();
         let _sealing = archive.sealing();
-        if archive.last() != self.behind {
+        if archive.last() != self.previous {
             return Err(BackfillError::Overtaken);
         }
         self.write_sealed(&archive).inspect_err(|_| {
@@ -241,12 +241,12 @@ impl Backfill {
         let mut commands = 0;
         let mut file = SealedWriter::create(&*self.pruner.disk, archive.dir(), from)?;
         for entry in self.ready.drain(..) {
-            let head = EntryHead::read(&entry).expect("it was read when it came");
-            commands += u64::from(head.commands);
+            let header = EntryHeader::read(&entry).expect("it was read when it came");
+            commands += u64::from(header.commands);
             file.push(&entry)?;
         }
         archive.push(file.finish()?);
-        self.behind = archive.last();
+        self.previous = archive.last();
         self.before = Index(self.before.0 + commands);
         self.bytes = self.trailing.iter().map(Vec::len).sum();
         Ok(())

@@ -23,7 +23,7 @@ pub(super) struct Group {
     /// The records to write, one per frame.
     pub(super) items: Vec<Item>,
     /// The callbacks for when the commit is durable.
-    pub(super) dones: Vec<Done>,
+    pub(super) callbacks: Vec<Done>,
     /// The state of the log after the commit.
     pub(super) after: Written,
     /// The size of its entries, in bytes.
@@ -68,7 +68,7 @@ impl Group {
         let committed = self.after.state.committed;
         self.after = after;
         self.after.state.committed = committed;
-        self.dones.push(done);
+        self.callbacks.push(done);
     }
 
     /// Returns whether the commit has reached its size limit.

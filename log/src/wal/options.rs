@@ -6,15 +6,15 @@ use std::sync::Arc;
 use crate::archive::retention::Retain;
 use crate::disk::SegmentSize;
 use crate::notice::{OnCommit, OnFatal, OnNotice};
-use crate::recovery::scan::MOST_SEGMENT_BYTES;
+use crate::recovery::scan::MAX_SEGMENT_BYTES;
 use crate::segments::frame::MAX_PAYLOAD;
 use crate::types::NodeId;
 
 /// The minimum size of a segment, in bytes. A base frame fits in it.
-const LEAST_BYTES: u32 = 1 << 10;
+const MIN_BYTES: u32 = 1 << 10;
 
 /// The maximum size of a segment, in bytes. A scan reads a whole segment into memory.
-const MOST_BYTES: u32 = 256 << 20;
+const MAX_BYTES: u32 = 256 << 20;
 
 /// The options for opening a [`Wal`](crate::Wal).
 #[derive(Clone)]
@@ -73,9 +73,9 @@ impl WalOptions {
         // The last commit of a segment may exceed this size, and a scan must still accept the
         // segment.
         const {
-            assert!(MOST_BYTES as u64 + (4 * MAX_PAYLOAD) as u64 <= MOST_SEGMENT_BYTES);
-            assert!(Self::SEGMENT_BYTES >= LEAST_BYTES && Self::SEGMENT_BYTES <= MOST_BYTES);
+            assert!(MAX_BYTES as u64 + (4 * MAX_PAYLOAD) as u64 <= MAX_SEGMENT_BYTES);
+            assert!(Self::SEGMENT_BYTES >= MIN_BYTES && Self::SEGMENT_BYTES <= MAX_BYTES);
         }
-        SegmentSize { allocated: self.segment_bytes.clamp(LEAST_BYTES, MOST_BYTES) }
+        SegmentSize { allocated: self.segment_bytes.clamp(MIN_BYTES, MAX_BYTES) }
     }
 }

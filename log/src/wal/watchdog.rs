@@ -14,7 +14,7 @@ use crate::files::IoError;
 use crate::notice::{Notice, OnFatal, OnNotice};
 
 /// The maximum duration of a write. Any working disk is faster.
-const LIMIT: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The duration from which on a write is reported as slow.
 const STALL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const IDLE_CHECKS: u32 = 4;
 
 // A slow write must be reported before the log stops because of it.
 const _: () = assert!(INTERVAL.as_millis() < STALL.as_millis());
-const _: () = assert!(STALL.as_millis() + 2 * INTERVAL.as_millis() < LIMIT.as_millis());
+const _: () = assert!(STALL.as_millis() + 2 * INTERVAL.as_millis() < TIMEOUT.as_millis());
 
 /// Watches the writer. Its thread ends when this is dropped.
 pub(crate) struct Watchdog {
@@ -118,8 +118,8 @@ fn watch(
             (writing.begun, writing.is_asleep)
         };
         let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
-        if took > LIMIT {
-            let (dir, seconds) = (dir.to_owned(), LIMIT.as_secs());
+        if took > TIMEOUT {
+            let (dir, seconds) = (dir.to_owned(), TIMEOUT.as_secs());
             return on_fatal(LogError::Stalled { dir, seconds });
         }
         is_hanging.store(took > HANGS, Ordering::Relaxed);

@@ -29,7 +29,7 @@ use crate::recovery::high_water::HighWaterFile;
 use crate::recovery::scanned::Scanned;
 use crate::segments::frame::{Base, Chain, Encoder, FORMAT, Record};
 use crate::segments::full_segments::{FullSegment, FullSegments};
-use crate::segments::segment::{self, BEFORE_FRAMES, BEHIND_FRAMES, FILE_HEADER};
+use crate::segments::segment::{self, AFTER_FRAMES, BEFORE_FRAMES, FILE_HEADER};
 use crate::segments::tail::Place;
 use crate::storage::{Done, LogState, Write};
 use crate::types::NodeId;
@@ -207,7 +207,7 @@ impl Writer {
                     return (self.on_fatal)(error);
                 }
             }
-            group.dones.into_iter().for_each(|done| done(Ok(())));
+            group.callbacks.into_iter().for_each(|done| done(Ok(())));
             if group.close.is_some() {
                 return self.close(group.close);
             }
@@ -270,7 +270,7 @@ impl Writer {
             self.disk.sync_dir(&self.dir).map_err(IoError::at("sync", &self.dir))?;
         }
         self.high_water.write(self.commit, self.chain)?;
-        let end = offset + (BEFORE_FRAMES + self.buffer.len() + BEHIND_FRAMES) as u64;
+        let end = offset + (BEFORE_FRAMES + self.buffer.len() + AFTER_FRAMES) as u64;
         self.segment = Some((segment, end));
         self.note_places(&group.items, &places, segment, offset);
         self.written = group.after;

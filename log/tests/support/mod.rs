@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(unreachable_pub, reason = "several test programs share this")]
 
-#[path = "../../../tests/support/limit.rs"]
-pub mod limit;
+#[path = "../../../tests/support/timeout.rs"]
+pub mod timeout;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use etcd_log::{
 /// The machine that writes the log.
 pub const NODE: NodeId = NodeId(0xa1);
 
-/// The time limit for waiting: longer than any operation takes on a busy machine.
-pub const PATIENCE: Duration = Duration::from_mins(1);
+/// The timeout for waiting: longer than any operation takes on a busy machine.
+pub const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Returns options for the log in a directory. Also restarts the time limit of the test.
+/// Returns options for the log in a directory. Also restarts the timeout of the test.
 pub fn options(dir: &Path) -> WalOptions {
-    limit::begin();
+    timeout::begin();
     let on_fatal = Arc::new(|error| panic!("the log failed: {error}"));
     let (wal, archive) = (dir.join("wal"), dir.join("archive"));
     WalOptions { retain: Retain::Forever, ..WalOptions::new(wal, archive, NODE, on_fatal) }
@@ -44,14 +44,14 @@ pub fn entry(index: u64, value: &str) -> Arc<Entry> {
 
 /// Writes, and waits until the change is durable.
 pub fn write(wal: &Wal, write: Write) {
-    wal.write_and_wait(write, PATIENCE).unwrap();
+    wal.write_and_wait(write, WAIT_TIMEOUT).unwrap();
 }
 
 /// Waits until a condition holds.
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "never came true: {what}");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "never came true: {what}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }

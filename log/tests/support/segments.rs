@@ -45,8 +45,8 @@ fn sign(bytes: &mut [u8]) {
             if let Some(previous) = previous {
                 bytes[frame + 32..frame + 36].copy_from_slice(&u32::to_le_bytes(previous));
             }
-            let head = crc32c::crc32c(&bytes[frame..frame + 36]);
-            let crc = crc32c::crc32c_append(head, &bytes[frame + FRAME_HEADER..next]);
+            let header = crc32c::crc32c(&bytes[frame..frame + 36]);
+            let crc = crc32c::crc32c_append(header, &bytes[frame + FRAME_HEADER..next]);
             bytes[frame + 36..frame + FRAME_HEADER].copy_from_slice(&crc.to_le_bytes());
             (previous, frame) = (Some(crc), next);
         }

@@ -10,10 +10,10 @@
 //! While authentication is disabled, every client may do everything. While it is enabled:
 //!
 //! * `root` and users with the role `root` may do everything.
-//! * Other users have the rights that their roles grant on ranges of keys. To read several keys at
-//!   once, a user needs the right for the whole range that contains them.
-//! * A command is checked at its position in the log. So a withdrawn right is ineffective from the
-//!   next command on.
+//! * Other users have the permissions that their roles grant on ranges of keys. To read several
+//!   keys at once, a user needs the permission for the whole range that contains them.
+//! * A command is checked at its position in the log. So a withdrawn permission is ineffective from
+//!   the next command on.
 //!
 //! An expired token is an expired key: an event at the same position of the log on every machine.
 //!
@@ -107,8 +107,8 @@ impl Access {
 
     /// Returns the ids of a user's tokens.
     pub(crate) fn tokens_of<'a>(&'a self, user: &'a UserName) -> impl Iterator<Item = TokenId> {
-        let is_his = move |token: &Token| matches!(&token.of, TokenOf::User(of) if of == user);
-        self.tokens().filter(move |(_, token)| is_his(token)).map(|(id, _)| id)
+        let is_own = move |token: &Token| matches!(&token.of, TokenOf::User(of) if of == user);
+        self.tokens().filter(move |(_, token)| is_own(token)).map(|(id, _)| id)
     }
 
     /// Returns whether a user may do everything.
@@ -124,16 +124,16 @@ impl Access {
         self.user(UserName::ROOT).is_some_and(|root| root.password.is_some())
     }
 
-    /// Checks whether a user has a right; `by` is `None` for an unauthenticated client.
+    /// Checks whether a user has a permission; `by` is `None` for an unauthenticated client.
     ///
     /// # Errors
     ///
-    /// If the user lacks the right.
-    pub fn permit(&self, by: Option<&UserName>, wanted: &Permission) -> Result<(), Denied> {
-        if !self.enabled || by.is_some_and(|by| self.may(by, wanted)) {
+    /// If the user lacks the permission.
+    pub fn permit(&self, by: Option<&UserName>, required: &Permission) -> Result<(), Denied> {
+        if !self.enabled || by.is_some_and(|by| self.may(by, required)) {
             return Ok(());
         }
-        Err(Denied { by: by.cloned(), wanted: wanted.clone() })
+        Err(Denied { by: by.cloned(), wanted: required.clone() })
     }
 
     /// Checks whether a user may run a command. `by` is `None` for an unauthenticated client and
@@ -141,13 +141,13 @@ impl Access {
     ///
     /// # Errors
     ///
-    /// If the user lacks the right.
+    /// If the user lacks the permission.
     pub fn permit_command(&self, by: Option<&UserName>, command: &Command) -> Result<(), Denied> {
         if !self.enabled {
             return Ok(());
         }
         let write = |key: &KeyPath| Some(Permission::Write(key.clone()));
-        let wanted = match command {
+        let required = match command {
             Command::Set { key, .. }
             | Command::Create { key, .. }
             | Command::TestAndSet(TestAndSet { key, .. })
@@ -162,7 +162,7 @@ impl Access {
             }
             Command::From(addressed) => return self.permit_command(by, &addressed.command),
             Command::Txn(txn) => return self.permit_txn(by, txn),
-            // Any user can have leases. The rights to their keys are checked with the state.
+            // Any user can have leases. The permissions to their keys are checked with the state.
             Command::Lease { .. } if by.is_none() => Some(Permission::Everything),
             Command::Lease { .. }
             | Command::ExtendLeases { .. }
@@ -183,11 +183,11 @@ impl Access {
             | Command::Quota { .. } => Some(Permission::Everything),
             _ => unknown_variant(command),
         };
-        wanted.map_or(Ok(()), |wanted| self.permit(by, &wanted))
+        required.map_or(Ok(()), |required| self.permit(by, &required))
     }
 
     /// Checks the conditions and the writes of both branches of a transaction. The machine that
-    /// answers checks the reads.
+    /// responds checks the reads.
     fn permit_txn(&self, by: Option<&UserName>, txn: &Txn) -> Result<(), Denied> {
         for condition in &txn.conditions {
             self.permit(by, &Permission::ReadRange(condition.range.clone()))?;
@@ -216,7 +216,7 @@ impl Access {
         if let TokenOf::User(user) = of { Some(user) } else { None }
     }
 
-    fn may(&self, user: &UserName, wanted: &Permission) -> bool {
+    fn may(&self, user: &UserName, required: &Permission) -> bool {
         if self.is_root(user) {
             return true;
         }
@@ -225,7 +225,7 @@ impl Access {
         let covers_below = |right, key: &KeyPath| {
             KeyRange::subtree(key).iter().all(|range| self.covers(user, right, range))
         };
-        match wanted {
+        match required {
             Permission::Read(key) => granted(Right::Read).any(|range| range.holds(key)),
             Permission::Write(key) => granted(Right::Write).any(|range| range.holds(key)),
             Permission::ReadBelow(key) => covers_below(Right::Read, key),
@@ -236,7 +236,7 @@ impl Access {
         }
     }
 
-    /// Returns the ranges on which a user has a right.
+    /// Returns the ranges on which a user has a permission.
     fn granted<'a>(&'a self, user: &'a User, right: Right) -> impl Iterator<Item = &'a KeyRange> {
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
         let all = roles.flat_map(|role| &role.0);
@@ -244,7 +244,7 @@ impl Access {
         all.filter(move |(_, found)| fits(**found)).map(|(range, _)| range)
     }
 
-    /// Returns whether a user has a right on a whole range, by one grant or several.
+    /// Returns whether a user has a permission on a whole range, by one grant or several.
     fn covers(&self, user: &User, right: Right, range: &KeyRange) -> bool {
         let mut from = range.start();
         loop {
@@ -259,7 +259,7 @@ impl Access {
             match ends.max() {
                 None => return false,
                 Some((true, _)) => return true,
-                Some((false, end)) if range.end().is_some_and(|wanted| end >= Some(wanted)) => {
+                Some((false, end)) if range.end().is_some_and(|required| end >= Some(required)) => {
                     return true;
                 }
                 Some((false, end)) => from = end.expect("it has one"),

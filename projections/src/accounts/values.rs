@@ -32,7 +32,7 @@ pub struct UserValue {
     pub roles: Vec<RoleName>,
 }
 
-/// The value of a role's key: the right on each granted range.
+/// The value of a role's key: the permission on each granted range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoleValue(pub BTreeMap<KeyRange, Right>);
 

@@ -46,7 +46,7 @@ pub enum Rejection {
     },
     /// No change of the restore was necessary.
     NothingToDo,
-    /// The command is a retry. The client gets the first outcome as its answer.
+    /// The command is a retry. The client gets the first outcome as its response.
     #[serde(skip)]
     Repeated(Arc<FirstAnswer>),
     /// The request id was used for another command.
@@ -56,7 +56,7 @@ pub enum Rejection {
     /// already run.
     #[serde(skip)]
     RequestForgotten,
-    /// The user lacks the right to the command.
+    /// The user lacks permission for the command.
     #[serde(skip)]
     Denied(Denied),
     /// The user, role, token or quota does not exist.
@@ -186,7 +186,7 @@ impl fmt::Display for Rejection {
     }
 }
 
-/// The recorded outcome of a command with a request id. Retries get it as their answer.
+/// The recorded outcome of a command with a request id. Retries get it as their response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[deprecated(note = "use `RequestRecord`")]

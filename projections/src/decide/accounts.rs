@@ -20,7 +20,7 @@ use crate::model::unknown::unknown_variant;
 
 /// The maximum number of tokens per user. Users can create their own tokens, and deleting a user
 /// deletes them with one command.
-const MOST_TOKENS: usize = 100;
+const MAX_TOKENS: usize = 100;
 
 /// The effect of a command for accounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Before<'_> {
         let secret = match change {
             UserChange::Password(password) => Some(password.clone()),
             UserChange::Grant(role) => {
-                self.insist_on_role(role)?;
+                self.require_role(role)?;
                 if let Err(at) = roles.binary_search(role) {
                     roles.insert(at, role.clone());
                 }
@@ -132,7 +132,7 @@ impl Before<'_> {
             }
             TokenChange::Add { of, secret, ttl } => {
                 if let TokenOf::User(user) = of {
-                    self.insist_on_room(user)?;
+                    self.require_token_capacity(user)?;
                 }
                 let change = self.put_until(&account, TokenValue(of.clone()).to_string(), *ttl);
                 Ok(AccountChanges { changes: vec![change], secret: Some(secret.clone()) })
@@ -142,11 +142,11 @@ impl Before<'_> {
     }
 
     /// Rejects a new token if the user does not exist or has the maximum number of tokens.
-    fn insist_on_room(self, user: &UserName) -> Result<(), Refusal> {
+    fn require_token_capacity(self, user: &UserName) -> Result<(), Refusal> {
         if self.access.user(user.as_str()).is_none() {
             return Err(Refusal::AccountNotFound(Account::User(user.clone()).key()));
         }
-        let full = self.access.tokens_of(user).count() >= MOST_TOKENS;
+        let full = self.access.tokens_of(user).count() >= MAX_TOKENS;
         if full { Err(Refusal::TooManyTokens(user.clone())) } else { Ok(()) }
     }
 
@@ -173,7 +173,7 @@ impl Before<'_> {
         AccountChanges { changes, secret: None }
     }
 
-    fn insist_on_role(self, role: &RoleName) -> Result<(), Refusal> {
+    fn require_role(self, role: &RoleName) -> Result<(), Refusal> {
         let is_there = role.as_str() == UserName::ROOT || self.access.role(role.as_str()).is_some();
         if is_there { Ok(()) } else { Err(no_role(role)) }
     }

@@ -94,7 +94,7 @@ impl Attachments {
         }
     }
 
-    /// Sets the lease of a key in a copy, to answer a client.
+    /// Sets the lease of a key in a copy, to respond to a client.
     pub(crate) fn set(&mut self, key: &KeyPath, lease: Option<LeaseId>) {
         match lease {
             Some(lease) => self.leases.insert(key.clone(), lease),

@@ -85,7 +85,7 @@ impl Directories {
     }
 
     /// Removes a directory and its parents, `made` in total: reverts [`Self::make`].
-    pub(crate) fn unmake(&mut self, path: &KeyPath, made: u32) {
+    pub(crate) fn remove_made(&mut self, path: &KeyPath, made: u32) {
         let above = std::iter::successors(Some(path.clone()), KeyPath::parent);
         for path in above.take(made as usize) {
             self.remove(&path);

@@ -37,25 +37,25 @@ impl ExpiryIndex {
         due.map(|(_, key)| key)
     }
 
-    /// Returns how many keys are due at a time, at most `most`.
-    pub fn due(&self, time: LogTime, most: usize) -> usize {
-        self.by_time.iter().take(most).take_while(|(deadline, _)| *deadline <= time).count()
+    /// Returns how many keys are due at a time, at most `max`.
+    pub fn due(&self, time: LogTime, max: usize) -> usize {
+        self.by_time.iter().take(max).take_while(|(deadline, _)| *deadline <= time).count()
     }
 
-    /// Returns the latest time up to `time` at which at most `most` keys are due. If several keys
+    /// Returns the latest time up to `time` at which at most `max` keys are due. If several keys
     /// share the deadline of the last one, they are all due at that time.
     ///
     /// The clock always advances: the returned time reaches at least the next deadline.
     ///
     /// # Panics
     ///
-    /// If `most` is zero.
-    pub fn time_for(&self, time: LogTime, most: usize) -> LogTime {
-        assert!(most > 0, "time would stand still");
-        if self.due(time, most + 1) <= most {
+    /// If `max` is zero.
+    pub fn time_for(&self, time: LogTime, max: usize) -> LogTime {
+        assert!(max > 0, "time would stand still");
+        if self.due(time, max + 1) <= max {
             return time;
         }
-        self.by_time.iter().nth(most - 1).map_or(time, |(deadline, _)| *deadline)
+        self.by_time.iter().nth(max - 1).map_or(time, |(deadline, _)| *deadline)
     }
 
     /// Returns all deadlines, the earliest first.

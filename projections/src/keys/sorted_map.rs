@@ -15,14 +15,14 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 use std::{fmt, mem, slice};
 
-/// The most entries of a leaf. Copying a shared leaf touches each of its values.
+/// The maximum number of entries of a leaf. Copying a shared leaf touches each of its values.
 const LEAF: usize = 16;
 
-/// The most children of a branch.
+/// The maximum number of children of a branch.
 const BRANCH: usize = 32;
 
 /// A node with fewer entries or children is joined with its neighbour.
-const FEWEST: usize = 4;
+const MIN_ENTRIES: usize = 4;
 
 /// The number of entries by which the memory of a node grows.
 const GROWTH: usize = 2;
@@ -205,7 +205,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 let children = Arc::make_mut(children);
                 let at = child_with(children, key);
                 let value = children[at].1.remove(key)?;
-                if children[at].1.len() < FEWEST && children.len() > 1 {
+                if children[at].1.len() < MIN_ENTRIES && children.len() > 1 {
                     let first = at.saturating_sub(1);
                     let (_, second) = remove_at(children, first + 1);
                     children[first].1.append(second);

@@ -151,10 +151,10 @@ impl<'a, I: Iterator<Item = (&'a str, Number)>> Iterator for AsText<'a, I> {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let held = self.held.last().map(|(name, _)| *name);
-            let goes_before = |(next, _): &(&str, Number)| {
+            let precedes = |(next, _): &(&str, Number)| {
                 held.is_none_or(|held| with_slash(next).cmp(with_slash(held)).is_lt())
             };
-            match self.by_name.next_if(goes_before) {
+            match self.by_name.next_if(precedes) {
                 Some(next) => self.held.push(next),
                 None => return self.held.pop(),
             }

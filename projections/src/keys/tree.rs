@@ -146,7 +146,7 @@ impl KeyTree {
     }
 
     /// Returns the same files as [`Self::subtree`], step by step: `None` marks the beginning or end
-    /// of a directory. There can be many of these between two files, so a caller with a time limit
+    /// of a directory. There can be many of these between two files, so a caller with a timeout
     /// can stop in between.
     pub fn subtree_by_steps<'a>(
         &'a self,
@@ -329,7 +329,7 @@ impl KeyTree {
             Change::Set { prev: None, .. } => {
                 self.files.remove(key);
                 if let Some(directory) = key.parent() {
-                    self.directories.unmake(&directory, undo.made);
+                    self.directories.remove_made(&directory, undo.made);
                 }
             }
             Change::Delete { prev, deadline } => {

@@ -1,11 +1,11 @@
-//! Denied access: the requested right and the user who lacks it.
+//! Denied access: the requested permission and the user who lacks it.
 
 use std::fmt;
 
 use etcd_log::{KeyPath, KeyRange, UserName};
 use serde::{Deserialize, Serialize};
 
-/// A requested right.
+/// A requested permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -28,12 +28,12 @@ pub enum Permission {
     InPerson,
 }
 
-/// The error of a request whose user lacks the right to it.
+/// The error of a request whose user lacks permission for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub struct Denied {
     /// The user; `None` for an unauthenticated client.
     pub by: Option<UserName>,
-    /// The requested right.
+    /// The requested permission.
     #[serde(rename = "permission")]
     pub wanted: Permission,
 }

@@ -149,8 +149,8 @@ mod tests {
             prop_assert_eq!(index.get(hash_of(ids)), None);
             let runs: Vec<_> = index.runs.iter().map(|run| run.entries.len()).collect();
             prop_assert!(runs.windows(2).all(|pair| pair[0] >= 2 * pair[1]), "{runs:?}");
-            let most = 2 * FRESH.max(usize::try_from(window).expect("a few thousand"));
-            prop_assert!(runs.iter().sum::<usize>() <= most, "{runs:?}, {window} are known");
+            let max = 2 * FRESH.max(usize::try_from(window).expect("a few thousand"));
+            prop_assert!(runs.iter().sum::<usize>() <= max, "{runs:?}, {window} are known");
         }
     }
 }

@@ -161,17 +161,17 @@ fn restored_requests_are_equal_or_refused() {
 
     let first = items.len() - header.requests;
     let wrong: [fn(&mut RequestRecord); 4] = [
-        |answer| answer.index = Index(3),
-        |answer| answer.index = Index(1000),
-        |answer| answer.time = LogTime(2),
-        |answer| Arc::make_mut(&mut answer.request).id = "r2".parse().expect("an id"),
+        |response| response.index = Index(3),
+        |response| response.index = Index(1000),
+        |response| response.time = LogTime(2),
+        |response| Arc::make_mut(&mut response.request).id = "r2".parse().expect("an id"),
     ];
     for wrong in wrong {
         let mut items = items.clone();
-        let SnapshotItem::Request(answer) = &mut items[first + 1] else { panic!("{first}") };
-        let mut record = RequestRecord::from(&**answer);
+        let SnapshotItem::Request(response) = &mut items[first + 1] else { panic!("{first}") };
+        let mut record = RequestRecord::from(&**response);
         wrong(&mut record);
-        *answer = Arc::new((&record).into());
+        *response = Arc::new((&record).into());
         let refused = State::from_snapshot(&header, items, 1).map(drop);
         assert_eq!(refused, Err(RestoreError::Order));
     }

@@ -56,7 +56,7 @@ impl State {
         (on_range, on_key): (impl Fn(KeyRange) -> Permission, impl Fn(KeyPath) -> Permission),
     ) -> Result<(), Denied> {
         let Some(span) = self.tree.leases().span(id) else { return Ok(()) };
-        // Usually one right covers all keys. Checking each would make n puts take n² checks.
+        // Usually one permission covers all keys. Checking each would make n puts take n² checks.
         if self.access.permit(by, &on_range(span.clone())).is_ok() {
             return Ok(());
         }

@@ -98,7 +98,7 @@ fn right_of(word: &str) -> Parsed<Right> {
 pub(super) fn may(state: &State, words: &[String]) -> Parsed<String> {
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     let key = |key: &&str| KeyPath::clean(key);
-    let (user, wanted) = match &words[..] {
+    let (user, required) = match &words[..] {
         [user, "read", path] => (user, Permission::Read(key(path)?)),
         [user, "below", path] => (user, Permission::ReadBelow(key(path)?)),
         [user, "write", path] => (user, Permission::Write(key(path)?)),
@@ -106,6 +106,6 @@ pub(super) fn may(state: &State, words: &[String]) -> Parsed<String> {
         _ => return Err(format!("no question: {words:?}").into()),
     };
     let user = Some(user.parse()?).filter(|_| *user != "anonymous");
-    let permitted = state.access().permit(user.as_ref(), &wanted);
+    let permitted = state.access().permit(user.as_ref(), &required);
     Ok(permitted.map_or_else(|denied| format!("{denied}\n"), |()| "yes\n".to_owned()))
 }

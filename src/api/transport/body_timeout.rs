@@ -22,13 +22,13 @@ pub(super) struct TimedOut;
 /// The time that a client may still keep the server waiting for a body.
 #[derive(Debug)]
 pub(super) struct BodyTimeout {
-    limit: Duration,
+    timeout: Duration,
     left: Duration,
 }
 
 impl BodyTimeout {
-    pub(super) fn new(limit: Duration) -> Self {
-        Self { limit, left: limit }
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { timeout, left: timeout }
     }
 
     /// Waits for the next part of the body.
@@ -38,7 +38,7 @@ impl BodyTimeout {
     /// If the client has used up its time.
     pub(super) async fn wait<T>(&mut self, part: impl Future<Output = T>) -> Result<T, TimedOut> {
         let mut part = pin!(part);
-        // Most bodies arrive with their head. A timer would then take longer than reading them.
+        // Most bodies arrive with their header. A timer would then take longer than reading them.
         if let Poll::Ready(received) = poll_fn(|cx| Poll::Ready(part.as_mut().poll(cx))).await {
             return Ok(received);
         }
@@ -60,8 +60,8 @@ impl BodyTimeout {
     /// fast enough never runs out of it.
     pub(super) fn extend(&mut self, received: usize, longest: usize) {
         let count = |bytes| u32::try_from(bytes).unwrap_or(u32::MAX);
-        let earned = self.limit * count(received) / count(longest);
-        self.left = self.limit.min(self.left + earned);
+        let earned = self.timeout * count(received) / count(longest);
+        self.left = self.timeout.min(self.left + earned);
     }
 }
 
@@ -71,9 +71,9 @@ mod tests {
     use tokio::time::{advance, sleep};
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
-    const LIMIT: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
     const LONGEST: usize = 1 << 20;
 
     /// The size of hyper's reads when the data is available.
@@ -82,21 +82,21 @@ mod tests {
     /// Receives a body that a client sends in parts of a size, each after a pause. Returns whether
     /// all came in time, and how long it took.
     async fn receive(parts: usize, size: usize, pause: Duration) -> (bool, Duration) {
-        let (begin, mut limit) = (Instant::now(), BodyTimeout::new(LIMIT));
+        let (begin, mut timeout) = (Instant::now(), BodyTimeout::new(TIMEOUT));
         for _ in 0..parts {
-            if limit.wait(sleep(pause)).await.is_err() {
+            if timeout.wait(sleep(pause)).await.is_err() {
                 return (false, begin.elapsed());
             }
-            limit.extend(size, LONGEST);
+            timeout.extend(size, LONGEST);
         }
         (true, begin.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_clients_are_ended_and_steady_ones_are_not() {
-        limit::begin();
+        timeout::begin();
         let ms = Duration::from_millis;
-        let within = |took: Duration| took >= LIMIT && took < LIMIT + ms(500);
+        let within = |took: Duration| took >= TIMEOUT && took < TIMEOUT + ms(500);
         let (in_time, took) = receive(1, 1, ms(60_000)).await;
         assert!(!in_time && within(took), "silent: {took:?}");
         for pause in [ms(10), ms(40), ms(900)] {
@@ -113,20 +113,20 @@ mod tests {
     /// The time moves on while nothing is polled, as on a computer that is too busy.
     #[tokio::test(start_paused = true)]
     async fn delays_of_the_server_do_not_count() {
-        limit::begin();
+        timeout::begin();
         let (client, mut server) = mpsc::unbounded_channel();
-        let mut limit = BodyTimeout::new(LIMIT);
+        let mut timeout = BodyTimeout::new(TIMEOUT);
         for _ in 0..LONGEST / PART {
             let late = async {
                 client.send(()).unwrap();
                 advance(Duration::from_secs(3)).await;
             };
-            let (received, ()) = tokio::join!(limit.wait(server.recv()), late);
+            let (received, ()) = tokio::join!(timeout.wait(server.recv()), late);
             assert_eq!(received, Ok(Some(())));
-            limit.extend(PART, LONGEST);
+            timeout.extend(PART, LONGEST);
         }
         let begin = Instant::now();
-        assert_eq!(limit.wait(server.recv()).await, Err(TimedOut), "silence still counts");
-        assert!(begin.elapsed() <= LIMIT);
+        assert_eq!(timeout.wait(server.recv()).await, Err(TimedOut), "silence still counts");
+        assert!(begin.elapsed() <= TIMEOUT);
     }
 }

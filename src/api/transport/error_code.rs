@@ -68,7 +68,7 @@ codes! {
     TlsRequired = "tls-required", BAD_REQUEST;
     /// The client must authenticate, or its credentials are wrong.
     Unauthenticated = "unauthenticated", UNAUTHORIZED;
-    /// The user lacks the right.
+    /// The user lacks the permission.
     NotPermitted = "not-permitted", FORBIDDEN;
     /// The key is reserved for the system.
     Reserved = "reserved", FORBIDDEN;
@@ -104,7 +104,7 @@ codes! {
     Internal = "internal", INTERNAL_SERVER_ERROR;
     /// There is no leader.
     NoLeader = "no-leader", SERVICE_UNAVAILABLE;
-    /// A majority of the machines does not answer.
+    /// A majority of the machines does not respond.
     NoMajority = "no-majority", SERVICE_UNAVAILABLE;
     /// The machine or the cluster has too much to do.
     Overloaded = "overloaded", SERVICE_UNAVAILABLE;

@@ -33,7 +33,7 @@ use super::slow_readers::{PIECE_BYTES, PIECE_TIMEOUT, Unsent};
 use crate::node::ReadPermit;
 use crate::util::task;
 
-/// The content type of requests and answers. Requests may name an encoding after it.
+/// The content type of requests and responses. Requests may name an encoding after it.
 pub(in crate::api) const GRPC: &str = "application/grpc";
 
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -108,16 +108,16 @@ impl Code {
 /// The requests of a stream.
 pub(in crate::api) type Requests<M> = Pin<Box<dyn Stream<Item = Result<M, Failure>> + Send>>;
 
-/// The other end of [`Answers`].
-pub(in crate::api) type SentAnswers<M> = ReceiverStream<Result<(M, Option<Unsent>), Failure>>;
+/// The other end of [`ResponseSender`].
+pub(in crate::api) type ResponseStream<M> = ReceiverStream<Result<(M, Option<Unsent>), Failure>>;
 
 /// Takes the responses of a stream. It holds only one, so that a slow client delays those that follow.
-pub(in crate::api) struct Answers<M> {
+pub(in crate::api) struct ResponseSender<M> {
     sender: mpsc::Sender<Result<(M, Option<Unsent>), Failure>>,
     connection: Arc<ConnectionState>,
 }
 
-impl<M> Answers<M> {
+impl<M> ResponseSender<M> {
     /// Sends a small response. Returns whether the client is still there.
     pub(in crate::api) async fn send(&self, message: M) -> bool {
         self.sender.send(Ok((message, None))).await.is_ok()
@@ -231,27 +231,27 @@ where
 }
 
 /// Returns the response with the messages that a task sends, until it ends.
-pub(in crate::api) fn answer_stream<M: Message + 'static>(
-    messages: SentAnswers<M>,
+pub(in crate::api) fn stream_response<M: Message + 'static>(
+    messages: ResponseStream<M>,
 ) -> Response<GrpcBody> {
-    let messages = messages.map(|answer| {
-        let (message, unsent) = answer?;
+    let messages = messages.map(|reply| {
+        let (message, unsent) = reply?;
         Ok((framed(&message).ok_or(TOO_LARGE)?, unsent))
     });
     response(GrpcBody { messages: Some(Box::pin(messages)), ..GrpcBody::default() })
 }
 
 /// Returns the messages that a task sends, until it ends. Its failure is the last one.
-pub(in crate::api) fn answers<M, F>(
+pub(in crate::api) fn responses<M, F>(
     connection: Arc<ConnectionState>,
-    serve: impl FnOnce(Answers<M>) -> F,
-) -> SentAnswers<M>
+    serve: impl FnOnce(ResponseSender<M>) -> F,
+) -> ResponseStream<M>
 where
     M: Send + 'static,
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     let (sender, messages) = mpsc::channel(1);
-    let serving = serve(Answers { sender: sender.clone(), connection });
+    let serving = serve(ResponseSender { sender: sender.clone(), connection });
     task::spawn(async move {
         if let Err(failure) = serving.await {
             // The client may be gone.
@@ -276,11 +276,11 @@ pub(in crate::api) fn timeout(headers: &HeaderMap) -> Option<Duration> {
         "n" => Duration::from_nanos(count),
         _ => return None,
     })
-    .map(|limit| limit.min(MAX_TIMEOUT))
+    .map(|timeout| timeout.min(MAX_TIMEOUT))
 }
 
 /// Returns the response with a message. A large one has a permit until it is sent.
-pub(in crate::api) async fn answer(
+pub(in crate::api) async fn respond(
     message: &impl Message,
     permit: Option<ReadPermit>,
     connection: &Arc<ConnectionState>,

@@ -149,7 +149,7 @@ mod tests {
     use super::super::socket::Wire;
     use super::*;
     use crate::tls::testing::{Port, connected};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     fn monitor(wire: Wire) -> Monitor {
         let connection = ConnectionState::new(MemoryBudget::of(0));
@@ -178,7 +178,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silent_client_causes_no_wakeups() {
-        limit::begin();
+        timeout::begin();
         let (mut client, mut monitor) = plain().await;
         let _request = monitor.connection.begin_request();
         assert_eq!(outlast_checks(&mut monitor).await, 2, "at the start and at the end");
@@ -193,7 +193,7 @@ mod tests {
     /// Load balancers reuse connections for 60 s, and clients for up to 90 s.
     #[tokio::test(start_paused = true)]
     async fn idle_connection_outlasts_load_balancers_unless_slots_are_full() {
-        limit::begin();
+        timeout::begin();
         for (is_full, seconds) in [(false, 120), (true, 30)] {
             for is_used in [false, true] {
                 let (_client, mut monitor) = plain().await;
@@ -211,7 +211,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn incomplete_headers_have_less_time_than_idle_connection() {
-        limit::begin();
+        timeout::begin();
         let (_client, mut monitor) = plain().await;
         assert!(timeout(Duration::from_secs(65), end(&mut monitor)).await.is_err());
         monitor.socket.state().guard.record(b"GET / HTTP/1.1\r\n");
@@ -223,7 +223,7 @@ mod tests {
     /// The end of the data is inside the TLS stream, after everything that the client has sent.
     #[tokio::test]
     async fn closed_tls_client_is_detected_when_slots_are_full() {
-        limit::begin();
+        timeout::begin();
         let port = Port::new();
         let (here, there, address) = connected().await;
         let shaking = tokio::join!(port.tls.accept(there), port.client.connect(&address, here));

@@ -211,7 +211,7 @@ mod tests {
     use crate::api::transport::connection_state::ConnectionState;
     use crate::api::transport::memory_budget::MemoryBudget;
     use crate::api::transport::response::{Pieces, TruncatedBody};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     fn park(response: Response<Body>) -> ParkedResponse {
         let request = ConnectionState::new(MemoryBudget::of(0)).begin_request();
@@ -264,7 +264,7 @@ mod tests {
 
     #[tokio::test]
     async fn responses_are_those_of_hyper() {
-        limit::begin();
+        timeout::begin();
         let responses: [fn() -> Response<Body>; 6] = [
             || whole(StatusCode::OK, "{}\n"),
             || whole(StatusCode::OK, ""),
@@ -282,14 +282,14 @@ mod tests {
 
     #[tokio::test]
     async fn truncated_stream_has_no_last_chunk() {
-        limit::begin();
+        timeout::begin();
         let (written, text) = parked(streamed(vec![Ok("a".into()), Err(TruncatedBody)])).await;
         assert!(written.is_err() && text.ends_with("\r\n1\r\na\r\n"), "{text}");
     }
 
     #[tokio::test]
     async fn large_piece_is_shared_while_the_client_does_not_read() {
-        limit::begin();
+        timeout::begin();
         let ((_client, mut server), piece) = (duplex(1024), Bytes::from(vec![0; 1 << 20]));
         let whole = Response::new(Either::Left(Full::new(piece.clone())));
         let mut response = park(whole);

@@ -7,7 +7,7 @@
 //! | `PUT /v1/auth/users/U` | `password=` | changes the password |
 //! | `PUT /v1/auth/users/U/roles/R` | | grants a role to the user |
 //! | `POST /v1/auth/roles/R` | | adds a role |
-//! | `PUT /v1/auth/roles/R/grants` | `right=`; `key=`, `exact=`, `range=` or `all=true` | grants a right to the role |
+//! | `PUT /v1/auth/roles/R/grants` | `right=`; `key=`, `exact=`, `range=` or `all=true` | grants a permission to the role |
 //! | `POST /v1/auth/tokens` | `user=`, or `newcomer=true`; `ttl=` | adds a token, and returns it once |
 //! | `POST /v1/auth/authority` | | rotates the certificate authority |
 //!
@@ -104,7 +104,7 @@ fn name<N: FromStr>(text: &str) -> Result<N, Problem> {
     })
 }
 
-/// Parses a request with these fields and a time limit. A password in the query is refused, because
+/// Parses a request with these fields and a timeout. A password in the query is refused, because
 /// proxies and servers log it.
 async fn fields(request: &mut ApiRequest, known: &[&str]) -> Result<Fields, Problem> {
     if Fields::of_query(request).password()?.is_some() {
@@ -129,7 +129,7 @@ async fn add_user(
     let fields = fields(request, &["password"]).await?;
     let add = |password| Command::User { name: name.clone(), change: UserChange::Add { password } };
     // Check the permission first: hashing is expensive.
-    client.precheck(&add(None), limit(&fields)?).await?;
+    client.precheck(&add(None), timeout(&fields)?).await?;
     let password = match fields.password()? {
         Some(password) => Some(hashed(&password).await?),
         None => None,
@@ -144,7 +144,7 @@ async fn set_password(
 ) -> Result<Response, Problem> {
     let fields = fields(request, &["password"]).await?;
     let change = |hash| Command::User { name: name.clone(), change: UserChange::Password(hash) };
-    client.precheck(&change(SecretHash::locked()), limit(&fields)?).await?;
+    client.precheck(&change(SecretHash::locked()), timeout(&fields)?).await?;
     let password = fields.password()?.ok_or(Problem::invalid("User: Password Required"))?;
     propose(client, change(hashed(&password).await?), &fields).await
 }
@@ -209,7 +209,7 @@ async fn add_token(client: &Client, request: &mut ApiRequest) -> Result<Response
         (None, false) => return Err(Problem::invalid("Token: User Required")),
         (Some(_), true) => return Err(Problem::invalid("User And Newcomer Cannot Be Combined")),
     };
-    let (token, receipt) = client.add_token(of, fields.ttl()?, limit(&fields)?).await?;
+    let (token, receipt) = client.add_token(of, fields.ttl()?, timeout(&fields)?).await?;
     Ok(Response::json(json::token(&token, &*super::write::first_event(&receipt.commit)?)))
 }
 
@@ -227,10 +227,10 @@ pub(super) async fn propose(
     command: Command,
     fields: &Fields,
 ) -> Result<Response, Problem> {
-    let receipt = client.propose(command, limit(fields)?).await?;
+    let receipt = client.propose(command, timeout(fields)?).await?;
     Ok(changed(&*super::write::first_event(&receipt.commit)?))
 }
 
-fn limit(fields: &Fields) -> Result<Duration, Problem> {
+fn timeout(fields: &Fields) -> Result<Duration, Problem> {
     Ok(fields.timeout()?.unwrap_or(REQUEST_TIMEOUT))
 }

@@ -76,10 +76,10 @@ async fn remove(
 ) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&["timeout"])?;
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let name = percent_decode_str(name).decode_utf8();
     let name = name.map_err(|_| Problem::invalid("Key Must Be UTF-8"))?;
-    match client.leave(&Arc::from(name), limit).await {
+    match client.leave(&Arc::from(name), timeout).await {
         Ok(()) => Ok(Response::empty()),
         Err(LeaveError::NotFound(_)) => Err(Problem::unknown_name()),
         Err(LeaveError::Write(error)) => Err(error.into()),
@@ -88,7 +88,7 @@ async fn remove(
     }
 }
 
-/// Copies as much of the log of this machine as the time limit allows, for the owner of its data
+/// Copies as much of the log of this machine as the timeout allows, for the owner of its data
 /// directory. Returns how far the copy reaches.
 async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
@@ -107,7 +107,7 @@ async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, 
 /// Returns all machines with their status.
 async fn list(client: &Client) -> Result<Response, Problem> {
     let listed = client.list_machines().await?;
-    let newest = listed.iter().filter_map(|listed| Some(listed.standing.as_ref()?.applied)).max();
+    let newest = listed.iter().filter_map(|listed| Some(listed.status.as_ref()?.applied)).max();
     let lines = listed.iter().map(|listed| json::machine(listed, newest.unwrap_or_default()));
     Ok(Response::json([b"[", &lines.collect::<Vec<_>>().join(&b","[..])[..], b"]"].concat()))
 }
@@ -124,8 +124,8 @@ fn leader(client: &Client) -> Result<Response, Problem> {
 
 async fn machines<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let machines = client.machines(limit).await?;
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let machines = client.machines(timeout).await?;
     if fields.flag("detail")? {
         return list(client).await;
     }

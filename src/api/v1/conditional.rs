@@ -35,36 +35,36 @@ pub(super) async fn execute(
     write: Write,
     precondition: Precondition,
 ) -> Result<Response, Problem> {
-    let Write { command, id, limit } = write;
-    client.precheck(&command, limit).await?;
+    let Write { command, id, timeout } = write;
+    client.precheck(&command, timeout).await?;
     let written = match (precondition, command) {
         (
             Precondition::Absent,
             Command::Set { key, value, ttl } | Command::Create { key, value, ttl },
         ) => {
-            Write { command: Command::Create { key, value, ttl }, id, limit }
+            Write { command: Command::Create { key, value, ttl }, id, timeout }
                 .propose(client)
                 .await?
         }
         (Precondition::Exists, Command::Set { value, ttl, .. }) => {
-            replace(client, key, (value, ttl), id, limit).await?
+            replace(client, key, (value, ttl), id, timeout).await?
         }
         (Precondition::Exists, Command::Create { .. }) => {
             return Err(Problem::invalid("Set: If-Match And PrevExist Cannot Be Combined"));
         }
         (Precondition::Exists, command) => {
-            return Write { command, id, limit }.execute(client).await;
+            return Write { command, id, timeout }.execute(client).await;
         }
         (Precondition::Unsatisfiable, Command::Set { .. } | Command::Create { .. }) => {
             return Err(precondition.failed());
         }
         (Precondition::Absent | Precondition::Unsatisfiable, _) => {
-            let now = client.read_current(key, Freshness::Linearizable, limit).await?;
+            let now = client.read_current(key, Freshness::Linearizable, timeout).await?;
             let exists = now.state.tree().get(key).is_some();
             return Err(if exists { precondition.failed() } else { Problem::not_found() });
         }
     };
-    Ok(written.answer(|refusal| match refusal {
+    Ok(written.respond(|refusal| match refusal {
         Refusal::KeyExists(_) | Refusal::KeyNotFound => precondition.failed(),
         refusal => refusal.into(),
     }))
@@ -80,13 +80,13 @@ async fn replace(
     key: &KeyPath,
     (value, ttl): (Arc<str>, Option<Ttl>),
     id: Option<RequestId>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Written, Problem> {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     let seconds = ttl.map(|ttl| ttl.to_string()).unwrap_or_default();
     let hash = id.is_some().then(|| RequestHash::of(["replace", key.as_str(), &value, &seconds]));
     let (mut prev_value, since) = {
-        let now = client.read_current(key, Freshness::Linearizable, limit).await?;
+        let now = client.read_current(key, Freshness::Linearizable, timeout).await?;
         let current = match now.state.tree().get(key) {
             Some(TreeNode::File { value, .. }) => value,
             // The log answers this, too: an earlier request with this id may have succeeded.
@@ -102,8 +102,8 @@ async fn replace(
             command =
                 Command::As(IdempotentCommand { id, hash, since, command: Box::new(command) });
         }
-        let limit = deadline.saturating_duration_since(Instant::now());
-        let written = Write { command, id: None, limit }.propose(client).await?;
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let written = Write { command, id: None, timeout }.propose(client).await?;
         let Err(Refusal::TestFailed { found, .. }) = written.result else { return Ok(written) };
         prev_value = found.encoded();
         if Instant::now() >= deadline {

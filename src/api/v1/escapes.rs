@@ -1,6 +1,6 @@
 //! JSON escaping as in Go's `encoding/json` of 2013.
 //!
-//! The exact bytes of the first etcd's answers are part of the API. Go escapes `<`, `>` and `&`,
+//! The exact bytes of the first etcd's responses are part of the API. Go escapes `<`, `>` and `&`,
 //! which browsers could take for markup, and U+2028 and U+2029, which end a line in JavaScript, as
 //! `\uXXXX`. Of the control characters, only `\n` and `\r` have short forms, where serde has more.
 //! Any JSON parser reads the same text from both.
@@ -18,7 +18,7 @@ use serde_json::ser::{CharEscape, Formatter, Serializer};
 /// If the value cannot be represented in JSON. Plain data always can.
 pub(in crate::api) fn to_vec(value: &impl Serialize) -> Vec<u8> {
     let mut line = Vec::with_capacity(128);
-    let mut serializer = Serializer::with_formatter(&mut line, AsGoDid);
+    let mut serializer = Serializer::with_formatter(&mut line, GoFormatter);
     value.serialize(&mut serializer).expect("a line is plain data");
     line
 }
@@ -26,15 +26,15 @@ pub(in crate::api) fn to_vec(value: &impl Serialize) -> Vec<u8> {
 const HEX: [u8; 16] = *b"0123456789abcdef";
 
 /// Escapes text as Go did.
-pub(super) struct AsGoDid;
+pub(super) struct GoFormatter;
 
-impl Formatter for AsGoDid {
+impl Formatter for GoFormatter {
     fn write_string_fragment<W: ?Sized + Write>(
         &mut self,
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        if !needs_a_look(fragment.as_bytes()) {
+        if !needs_check(fragment.as_bytes()) {
             return writer.write_all(fragment.as_bytes());
         }
         let mut written = 0;
@@ -96,7 +96,7 @@ fn may_need_escape(byte: u8) -> bool {
 
 /// Returns whether there may be characters to escape, besides those that every JSON writer escapes.
 /// The loop has no early exit, either.
-fn needs_a_look(bytes: &[u8]) -> bool {
+fn needs_check(bytes: &[u8]) -> bool {
     // U+2028 and U+2029 begin with E2 in UTF-8, which is rare in European text.
     bytes.iter().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xE2))
 }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn only_line_ends_have_short_escapes() {
+    fn only_newlines_have_short_escapes() {
         assert_eq!(json("\n\r"), r#""\n\r""#);
         assert_eq!(json("\t\u{8}\u{c}\0\u{1f}"), r#""\u0009\u0008\u000c\u0000\u001f""#);
     }

@@ -7,7 +7,7 @@ use etcd_log::{Index, KeyPath};
 use super::json_object::JsonObject;
 
 /// The size of a line without its key and values: more than the names of the fields, the numbers
-/// and a line end take in the answers to most requests.
+/// and a newline take in the responses to most requests.
 const FRAME_BYTES: usize = 128;
 
 /// An event, or the value of a key. The fields have the order in which they are written; those that
@@ -36,7 +36,7 @@ impl<'a> EventLine<'a> {
         Self { action, key: key.as_str(), index: index.0, ..Self::default() }
     }
 
-    /// Returns the line, without a line end.
+    /// Returns the line, without a newline.
     pub(super) fn to_vec(&self) -> Vec<u8> {
         let values = [self.prev_value, self.value].into_iter().flatten().map(str::len);
         let bytes = FRAME_BYTES + self.key.len() + values.sum::<usize>();

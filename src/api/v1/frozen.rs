@@ -1,4 +1,4 @@
-//! Read-only access to a state of the past, with the same answers as the regular API.
+//! Read-only access to a state of the past, with the same responses as the regular API.
 //!
 //! ```text
 //! GET /v1/keys/K, /v1/list/P, /v1/machines, /version     as in the regular API
@@ -20,13 +20,13 @@ use crate::api::same_origin::SameOrigin;
 use crate::api::transport::response::{Body, Response};
 use crate::node::{PointInTime, View};
 
-/// Answers a request from a fixed state.
+/// Responds to a request from a fixed state.
 pub async fn respond<B>(state: &State, request: &Request<B>) -> hyper::Response<Body> {
-    let answer = answer(state, request).await.map_or_else(Problem::into_response, |answer| {
-        conditional_response(answer, request.headers())
+    let response = handle(state, request).await.map_or_else(Problem::into_response, |response| {
+        conditional_response(response, request.headers())
             .with_ignored(ignored::of_read(request, false))
     });
-    answer.read_at(state.position(), None).into_http_of(Some(&cluster(state)))
+    response.read_at(state.position(), None).into_http_of(Some(&cluster(state)))
 }
 
 /// Returns the cluster id of a state, or an empty header value if it has none yet.
@@ -35,7 +35,7 @@ fn cluster(state: &State) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }
 
-async fn answer<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
+async fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
     // This is a local tool: only loopback host names, and no web pages of other origins.
     let rules = SameOrigin::new(Vec::new(), Vec::new(), true);
     rules.check(request)?;
@@ -81,7 +81,7 @@ async fn read(
     let key = fields.exact_or(key)?;
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
     match kind.unlisted(&view.tree, &key, view.position.index, || view.time) {
-        Some(answer) => Ok(answer),
+        Some(response) => Ok(response),
         None => Ok(Listing { key, kind, selection }.complete(view).await),
     }
 }
@@ -91,11 +91,11 @@ mod tests {
     use etcd_log::{Batch, ClusterId, Command, LogFormat, LogTime};
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     #[tokio::test]
-    async fn answer_has_cluster_id_in_every_log_format() {
-        limit::begin();
+    async fn response_has_cluster_id_in_every_log_format() {
+        timeout::begin();
         let mut state = State::new(1);
         for (format, id) in
             [(None, ""), (Some(1), "00000000000000c1"), (Some(2), "00000000000000c1")]

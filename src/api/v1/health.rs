@@ -32,19 +32,19 @@ const CHECKS: [&str; 6] = [
 pub(in crate::api) const NEW_CLUSTER: &str =
     "This Cluster Is New: A Majority Of Its Machines Has Not Joined Yet";
 
-/// The default time limit. Probes are frequent, and most give up after a second.
-const PROBE_LIMIT: Duration = Duration::from_millis(900);
+/// The default timeout. Probes are frequent, and most give up after a second.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Answers whether clients can rely on the machine.
+/// Reports whether clients can rely on the machine.
 pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
-    let limit = limit(&Fields::of_query(request))?;
+    let max_wait = timeout(&Fields::of_query(request))?;
     if !client.has_working_disk() {
         return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
     }
     if !client.has_room() {
         return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
     }
-    client.until_it_reads(limit).await?;
+    client.until_readable(max_wait).await?;
     if !client.has_vote() {
         return Err(not_ready("This Machine Has No Vote Yet"));
     }
@@ -58,17 +58,17 @@ fn not_ready(why: &'static str) -> Problem {
     Problem::unavailable(ErrorCode::NotReady, why)
 }
 
-/// Answers as long as the process responds. A missing majority, a full disk or an exceeded quota is
-/// no reason for a restart, which would not help.
+/// Responds as long as the process responds. A missing majority, a full disk or an exceeded quota
+/// is no reason for a restart, which would not help.
 pub(in crate::api) fn live() -> Response {
     Response::text("ok")
 }
 
-/// Answers which checks pass. Excluded ones do not count.
+/// Reports which checks pass. Excluded ones do not count.
 pub(super) async fn ready<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     fields.allow_names(&["exclude", "verbose", "timeout"])?;
-    let (excluded, limit) = (fields.text("exclude")?.unwrap_or_default(), limit(&fields)?);
+    let (excluded, max_wait) = (fields.text("exclude")?.unwrap_or_default(), timeout(&fields)?);
     if let Some(other) = excluded.split(',').find(|name| !name.is_empty() && !CHECKS.contains(name))
     {
         return Err(Problem::unknown("Exclude: Unknown Check", other));
@@ -79,7 +79,7 @@ pub(super) async fn ready<B>(client: &Client, request: &Request<B>) -> Result<Re
             writeln!(lines, "[+]{name} excluded").expect("writing to a string cannot fail");
             continue;
         }
-        let failure = check(client, name, limit).await;
+        let failure = check(client, name, max_wait).await;
         is_ready &= failure.is_none();
         let written = match failure {
             None => writeln!(lines, "[+]{name} ok"),
@@ -95,10 +95,10 @@ pub(super) async fn ready<B>(client: &Client, request: &Request<B>) -> Result<Re
 }
 
 /// Returns why a check fails; `None` if it passes.
-async fn check(client: &Client, name: &str, limit: Duration) -> Option<Cow<'static, str>> {
+async fn check(client: &Client, name: &str, timeout: Duration) -> Option<Cow<'static, str>> {
     let (passes, why) = match name {
         "linearizable_read" => (
-            client.until_it_reads(limit).await.is_ok(),
+            client.until_readable(timeout).await.is_ok(),
             "no linearizable read in time: no leader or no majority",
         ),
         "non_learner" if client.is_founding() => {
@@ -116,7 +116,7 @@ async fn check(client: &Client, name: &str, limit: Duration) -> Option<Cow<'stat
     (!passes).then_some(why.into())
 }
 
-/// Returns the time limit. It is bounded, since the request may occupy a reserve slot.
-fn limit(fields: &Fields) -> Result<Duration, Problem> {
-    Ok(fields.timeout()?.unwrap_or(PROBE_LIMIT).min(REQUEST_TIMEOUT))
+/// Returns the timeout. It is bounded, since the request may occupy a reserve slot.
+fn timeout(fields: &Fields) -> Result<Duration, Problem> {
+    Ok(fields.timeout()?.unwrap_or(PROBE_TIMEOUT).min(REQUEST_TIMEOUT))
 }

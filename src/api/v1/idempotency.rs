@@ -82,8 +82,8 @@ fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Problem> {
 }
 
 fn malformed(header: &str) -> Problem {
-    let most = RequestId::MAX_CHARS;
-    Problem::invalid(format!("{header} Must Have 1 To {most} Visible ASCII Characters"))
+    let max = RequestId::MAX_CHARS;
+    Problem::invalid(format!("{header} Must Have 1 To {max} Visible ASCII Characters"))
 }
 
 #[cfg(test)]

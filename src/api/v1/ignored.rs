@@ -1,4 +1,4 @@
-//! The fields of a read that have no effect, which its answer names in `X-Etcd-Ignored`.
+//! The fields of a read that have no effect, which its response names in `X-Etcd-Ignored`.
 //!
 //! ```text
 //! GET /v1/history/?user=bob&children=true     x-etcd-ignored: children, user

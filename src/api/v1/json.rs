@@ -1,7 +1,7 @@
 //! The JSON lines of the v1 API. The order of the fields is part of the API; zero and absent
 //! fields are omitted, but an empty value is shown.
 //!
-//! Times are in UTC, except `expiration` in the answers of the first etcd, which is in the local
+//! Times are in UTC, except `expiration` in the responses of the first etcd, which is in the local
 //! time zone as it was there.
 
 use std::sync::Arc;
@@ -28,7 +28,7 @@ struct MachineLine<'a> {
     role: &'a str,
     peer_url: &'a str,
     client_url: &'a str,
-    /// The index of the last applied command; absent if the machine does not answer.
+    /// The index of the last applied command; absent if the machine does not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
     /// How many commands the machine is behind the most advanced one.
@@ -38,14 +38,14 @@ struct MachineLine<'a> {
 
 /// Serializes a machine; `newest` is the highest applied index of all machines.
 pub fn machine(listed: &MemberStatus, newest: Index) -> Vec<u8> {
-    let MemberStatus { machine, votes, standing } = listed;
-    let role = match standing {
+    let MemberStatus { machine, votes, status } = listed;
+    let role = match status {
         None => "unreachable",
-        Some(standing) if standing.leads => "leader",
+        Some(status) if status.leads => "leader",
         Some(_) if *votes => "follower",
         Some(_) => "learner",
     };
-    let index = standing.as_ref().map(|standing| standing.applied.0);
+    let index = status.as_ref().map(|status| status.applied.0);
     to_vec(&MachineLine {
         name: &machine.name,
         id: machine.node.to_string(),
@@ -360,7 +360,7 @@ mod tests {
         String::from_utf8(bytes).unwrap()
     }
 
-    fn happened(change: Change) -> Event {
+    fn event_of(change: Change) -> Event {
         let key = KeyPath::clean("/foo").unwrap();
         let (number, index) = (EventNumber(9), Index(6));
         Event { number, index, time: LogTime(1_000_000_000), key, change, by: None }
@@ -370,7 +370,7 @@ mod tests {
     fn fields_are_in_the_order_of_the_first_etcd() {
         let deadline = Some(LogTime(6_000_000_000));
         let (value, prev) = (Arc::from("bar"), Some(Arc::from("old")));
-        let line = text(event(&happened(Change::Set { value, prev, deadline })));
+        let line = text(event(&event_of(Change::Set { value, prev, deadline })));
         let names: Vec<_> = line.split(',').map(|field| field.split(':').next().unwrap()).collect();
         let expected = [
             "{\"action\"",
@@ -388,9 +388,9 @@ mod tests {
     #[test]
     fn empty_value_is_not_absent() {
         let (value, prev) = (Arc::from(""), Some(Arc::from("")));
-        let line = text(event(&happened(Change::Set { value, prev, deadline: None })));
+        let line = text(event(&event_of(Change::Set { value, prev, deadline: None })));
         assert_eq!(line, r#"{"action":"SET","key":"/foo","prevValue":"","value":"","index":6}"#);
-        let deleted = happened(Change::Delete { prev: Arc::from(""), deadline: None });
+        let deleted = event_of(Change::Delete { prev: Arc::from(""), deadline: None });
         assert_eq!(
             text(event(&deleted)),
             r#"{"action":"DELETE","key":"/foo","prevValue":"","index":6}"#
@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn history_names_what_made_a_change() {
-        let deleted = happened(Change::DeleteDir);
+        let deleted = event_of(Change::DeleteDir);
         let origin = Origin {
             client: Some([10, 0, 0, 7].into()),
             restored: Some(Index(5)),
@@ -414,7 +414,7 @@ mod tests {
     fn zero_ttl_is_omitted() {
         let deadline = Some(LogTime(2_000_000_000));
         let (value, prev) = (Arc::from("bar"), None);
-        let line = text(event(&happened(Change::Set { value, prev, deadline })));
+        let line = text(event(&event_of(Change::Set { value, prev, deadline })));
         assert!(
             line.contains(r#""newKey":true,"expiration":""#) && !line.contains("ttl"),
             "{line}"
@@ -424,7 +424,7 @@ mod tests {
     #[test]
     fn expiry_is_delete_outside_streams() {
         let deadline = LogTime(1_000_000_000);
-        let expired = happened(Change::Expire { prev: Arc::from("bar"), deadline });
+        let expired = event_of(Change::Expire { prev: Arc::from("bar"), deadline });
         assert!(
             text(event(&expired))
                 .starts_with(r#"{"action":"DELETE","key":"/foo","prevValue":"bar""#)

@@ -5,7 +5,7 @@
 
 use serde::Serialize as _;
 
-use super::escapes::{AsGoDid, needs_no_escape};
+use super::escapes::{GoFormatter, needs_no_escape};
 
 /// A JSON object that is being written.
 pub(in crate::api) struct JsonObject {
@@ -88,7 +88,7 @@ impl JsonObject {
 
     #[cold]
     fn escaped(&mut self, text: &str) {
-        let mut serializer = serde_json::Serializer::with_formatter(&mut self.text, AsGoDid);
+        let mut serializer = serde_json::Serializer::with_formatter(&mut self.text, GoFormatter);
         text.serialize(&mut serializer).expect("any text can be written");
     }
 }

@@ -74,16 +74,16 @@ async fn read(
         return Box::pin(past::get(client, key, at, request, fields, kind)).await;
     }
     let selection = Selection::of(fields, false)?;
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let brief = {
-        let now = client.read_current(&key, fields.freshness()?, limit).await?;
+        let now = client.read_current(&key, fields.freshness()?, timeout).await?;
         let (tree, index) = (now.state.tree(), now.state.position().index);
-        if let Some(answer) = kind.unlisted(tree, &key, index, || client.time(&now)) {
-            return Ok(answer.read_from(&now));
+        if let Some(response) = kind.unlisted(tree, &key, index, || client.time(&now)) {
+            return Ok(response.read_from(&now));
         }
         client.brief_view(&now)
     };
-    Box::pin(Listing { key, kind, selection }.answer(client, brief, request, limit)).await
+    Box::pin(Listing { key, kind, selection }.respond(client, brief, request, timeout)).await
 }
 
 /// Sets or deletes a key.
@@ -103,7 +103,7 @@ pub(super) async fn write(
     let key = written_key(path, &fields)?;
     let condition = precondition.map(|precondition| Box::new((key.clone(), precondition)));
     let command = kind.command(key, &fields)?;
-    let write = Write { command, id, limit: fields.timeout()?.unwrap_or(REQUEST_TIMEOUT) };
+    let write = Write { command, id, timeout: fields.timeout()?.unwrap_or(REQUEST_TIMEOUT) };
     fields.clear();
     match condition {
         None => write.execute(client).await,

@@ -75,8 +75,8 @@ pub(super) enum ListingKind {
 }
 
 impl ListingKind {
-    /// Answers a request for a key that does not exist, or for the value of one. Returns `None` if
-    /// there is something to list.
+    /// Responds to a request for a key that does not exist, or for the value of one. Returns `None`
+    /// if there is something to list.
     pub(super) fn unlisted(
         self,
         tree: &KeyTree,
@@ -107,14 +107,14 @@ impl ListingKind {
     /// Adds the position of the state, and the start of the next part.
     fn described(
         self,
-        answer: Response,
+        response: Response,
         position: Position,
         applied: Option<LogId>,
         next: Option<&str>,
     ) -> Response {
         let is_subtree = matches!(self, Self::Subtree { .. });
         let event = is_subtree.then_some(position.event);
-        answer.read_at(position, applied).with_event(event).with_next(next)
+        response.read_at(position, applied).with_event(event).with_next(next)
     }
 }
 
@@ -152,13 +152,13 @@ impl Selection {
 }
 
 impl Listing {
-    /// Answers with the listing of an existing directory, from a brief view if it is short enough.
-    pub(super) async fn answer(
+    /// Responds with the listing of an existing directory, from a brief view if it is short enough.
+    pub(super) async fn respond(
         self,
         client: &Client,
         brief: View,
         request: &ApiRequest,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Response, Problem> {
         client.permit_listing(&brief.tree, &self.key)?;
         if let Some((complete, next)) = self.short(&brief) {
@@ -172,7 +172,7 @@ impl Listing {
         }
         // Waiting for a lasting view must not keep the old state in memory.
         drop(brief);
-        let view = client.lasting_view(&self.key, limit).await?;
+        let view = client.lasting_view(&self.key, timeout).await?;
         if view.tree.get(&self.key).is_none() {
             return Err(Problem::not_found());
         }
@@ -185,11 +185,11 @@ impl Listing {
         let next = self.next(&view.tree).await;
         let (kind, View { position, applied, .. }) = (self.kind, &view);
         let (position, applied) = (*position, *applied);
-        let answer = Response::pieces(self.pieces(view, Arc::clone(&request.connection)));
-        kind.described(answer, position, applied, next.as_deref())
+        let response = Response::pieces(self.pieces(view, Arc::clone(&request.connection)));
+        kind.described(response, position, applied, next.as_deref())
     }
 
-    /// Answers with the complete listing, from a view that may be held for any time.
+    /// Responds with the complete listing, from a view that may be held for any time.
     pub(super) async fn complete(self, view: &View) -> Response {
         let next = self.next(&view.tree).await;
         let (mut out, mut writer) = (Vec::new(), self.writer());

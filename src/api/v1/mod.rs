@@ -1,4 +1,4 @@
-//! The v1 API: the routes of the first etcd, with its answers, and their extensions.
+//! The v1 API: the routes of the first etcd, with its responses, and their extensions.
 
 mod accounts;
 mod admin;
@@ -44,21 +44,25 @@ pub(super) use health::{NEW_CLUSTER, live};
 
 /// The result of a route.
 pub(super) enum Reply {
-    /// An answer, which may be streamed.
+    /// A response, which may be streamed.
     Response(Response),
-    /// An answer that may take long. It does not borrow from the route.
+    /// A response that may take long. It does not borrow from the route.
     Deferred(Deferred),
 }
 
-/// An answer that is not ready yet.
+/// A response that is not ready yet.
 pub(super) type Deferred = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
 
 /// Routes a request by its path.
 pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<Reply, Problem> {
     let Some(path) = below(request.uri().path(), "/v1/watch") else {
-        let answer = answer(client, request).await?;
+        let response = respond(client, request).await?;
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        return Ok(Reply::Response(if is_read { finish_read(answer, request) } else { answer }));
+        return Ok(Reply::Response(if is_read {
+            finish_read(response, request)
+        } else {
+            response
+        }));
     };
     let prefix = request::key(path)?;
     match *request.method() {
@@ -70,14 +74,14 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 }
 
 /// Applies the preconditions of a read, and names the fields that had no effect.
-fn finish_read(answer: Response, request: &ApiRequest) -> Response {
+fn finish_read(response: Response, request: &ApiRequest) -> Response {
     let ignored = ignored::of_read(request, !request.body().is_end_stream());
-    conditional_response(answer, request.headers()).with_ignored(ignored)
+    conditional_response(response, request.headers()).with_ignored(ignored)
 }
 
-/// Answers requests that do not wait for events. Rare routes are boxed, because all others would
-/// reserve memory for them.
-async fn answer(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
+/// Responds to requests that do not wait for events. Rare routes are boxed, because all others
+/// would reserve memory for them.
+async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let (route, rest) = split(request.uri().path());
     let key = request::key(rest);
     match (route, request.method()) {

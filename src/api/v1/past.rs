@@ -45,12 +45,12 @@ pub(super) async fn get(
     kind: ListingKind,
 ) -> Result<Response, Problem> {
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let view = client.view_at(at, &key, fields.freshness()?, limit).await;
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let view = client.view_at(at, &key, fields.freshness()?, timeout).await;
     let view = view.map_err(|error| Problem::past("At", error))?;
     let (position, applied) = (view.position, view.applied);
-    if let Some(answer) = kind.unlisted(&view.tree, &key, position.index, || view.time) {
-        return Ok(answer.read_at(position, applied));
+    if let Some(response) = kind.unlisted(&view.tree, &key, position.index, || view.time) {
+        return Ok(response.read_at(position, applied));
     }
     client.permit_listing(&view.tree, &key)?;
     Ok(Listing { key, kind, selection }.streamed(view, request).await)
@@ -70,20 +70,20 @@ pub(super) async fn history(
         to: fields.point_in_time("to", "To")?,
         reverse: fields.flag("reverse")?,
     };
-    let (from, limit) = (query.from, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
+    let (from, timeout) = (query.from, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
     let (by, left) = (fields.by()?, fields.limit()?.unwrap_or(usize::MAX));
-    let first_by = Instant::now() + limit;
-    let events = client.history(query, fields.freshness()?, limit).await;
+    let first_by = Instant::now() + timeout;
+    let events = client.history(query, fields.freshness()?, timeout).await;
     let events = events.map_err(|error| Problem::past(field_of(from, &error), error))?;
     let (newest, applied) = events.newest();
     let mut lines =
         HistoryLines { events, by, left, pending_error: None, first_by: Some(first_by) };
     // An error before the first event becomes the status, so it must be known before the body
     // begins.
-    let answer = match lines.next().await.map_err(|error| Problem::past("History", error))? {
+    let response = match lines.next().await.map_err(|error| Problem::past("History", error))? {
         None => Response::json_lines(Vec::new()),
         Some(first) => {
-            // It holds no view, so it has no time limit.
+            // It holds no view, so it has no timeout.
             let write = |output| lines.write_pieces(first, output);
             Response::pieces(slow_readers::spawn_writer(
                 Arc::clone(&request.connection),
@@ -92,7 +92,7 @@ pub(super) async fn history(
             ))
         }
     };
-    Ok(answer.read_at(newest, applied))
+    Ok(response.read_at(newest, applied))
 }
 
 /// The lines of a history, read on demand.
@@ -133,8 +133,8 @@ impl HistoryLines {
                     break;
                 }
             };
-            let is_wanted = |event: &Event| self.by.is_none() || event.by == self.by;
-            for (event, origin) in events.iter().filter(|(it, _)| is_wanted(it)).take(self.left) {
+            let is_selected = |event: &Event| self.by.is_none() || event.by == self.by;
+            for (event, origin) in events.iter().filter(|(it, _)| is_selected(it)).take(self.left) {
                 piece.extend(json::past_event(event, origin));
                 piece.push(b'\n');
                 self.left -= 1;
@@ -161,8 +161,9 @@ impl HistoryLines {
 
     /// Returns the last line after an error: the reason, and where to continue.
     fn last_line(&self, error: &PastError) -> Vec<u8> {
-        let goes_on = self.events.goes_on();
-        let mut line = json::error(&format!("History Incomplete: {error}; Resume With {goes_on}"));
+        let continuation = self.events.continuation();
+        let mut line =
+            json::error(&format!("History Incomplete: {error}; Resume With {continuation}"));
         line.push(b'\n');
         line
     }
@@ -177,9 +178,10 @@ pub(super) async fn diff(
     let fields = Fields::of_query(request);
     let from =
         fields.point_in_time("from", "From")?.ok_or(Problem::invalid("Diff: From Required"))?;
-    let (to, limit) =
+    let (to, timeout) =
         (fields.point_in_time("to", "To")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
-    let compared = client.diff(fields.exact_or(key)?, (from, to), fields.freshness()?, limit).await;
+    let compared =
+        client.diff(fields.exact_or(key)?, (from, to), fields.freshness()?, timeout).await;
     let diff = compared.map_err(|error| {
         let is_too_much = matches!(error, PastError::TooMuch { .. });
         Problem::past(if is_too_much { "Diff" } else { field_of(Some(from), &error) }, error)
@@ -197,8 +199,8 @@ pub(super) async fn timeline<B>(
     let fields = Fields::of_query(request);
     let prefix = fields.prefix()?;
     let parts = fields.limit()?.unwrap_or(PARTS.0).min(PARTS.1);
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let parts = client.timeline(prefix, parts, fields.freshness()?, limit).await;
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let parts = client.timeline(prefix, parts, fields.freshness()?, timeout).await;
     let parts = parts.map_err(|error| Problem::past("Timeline", error))?;
     let lines: Vec<_> =
         parts.iter().map(|(end, changes)| json::timeline_part(*end, *changes)).collect();
@@ -221,7 +223,7 @@ pub(super) async fn restore(
     let at = fields.point_in_time("at", "At")?.ok_or(Problem::invalid("Restore: At Required"))?;
     let (if_index, ttl) = (fields.if_index()?, fields.ttl_policy()?);
     let query = RestoreQuery { key: key.clone(), at, if_index, ttl };
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let problem = |error| {
         let problem_in = match error {
             PastError::NotReached { .. } | PastError::BeforeFirst { .. } => "At",
@@ -232,13 +234,13 @@ pub(super) async fn restore(
         Problem::past(problem_in, error)
     };
     if fields.flag("dry_run")? {
-        return Ok(changed(client.dry_restore(query, limit).await.map_err(problem)?, connection));
+        return Ok(changed(client.dry_restore(query, timeout).await.map_err(problem)?, connection));
     }
-    let restored = client.restore(query, id, limit).await.map_err(problem)?;
+    let restored = client.restore(query, id, timeout).await.map_err(problem)?;
     let Restored { at, changed, index, is_repeated } = restored;
     let index = index.unwrap_or_else(|| client.position().index);
-    let answer = Response::json(json::restored(&key, at, changed, index));
-    Ok(if is_repeated { answer.replayed() } else { answer })
+    let response = Response::json(json::restored(&key, at, changed, index));
+    Ok(if is_repeated { response.replayed() } else { response })
 }
 
 /// Streams differences, one line for each key.

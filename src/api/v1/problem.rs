@@ -36,7 +36,7 @@ pub struct Problem {
     /// Boxed, so that results are small.
     header: Option<Box<(HeaderName, HeaderValue)>>,
     closes_connection: bool,
-    /// Whether the cause is that other machines do not answer.
+    /// Whether the cause is that other machines do not respond.
     lacks_machines: bool,
 }
 
@@ -88,7 +88,7 @@ impl Problem {
         Self::new(ErrorCode::NotPermitted, text)
     }
 
-    /// The machine cannot answer now.
+    /// The machine cannot respond now.
     pub fn unavailable(code: ErrorCode, text: &'static str) -> Self {
         Self::new(code, text).with(header::RETRY_AFTER, HeaderValue::from_static("1"))
     }
@@ -132,14 +132,14 @@ impl Problem {
             PastError::Backwards { from, to } => {
                 Self::invalid(format!("From {from} Is After To {to}"))
             }
-            PastError::TooMuch { most } => {
-                let text = format!("{subject}: More Than {} MiB Changed", most >> 20);
+            PastError::TooMuch { max } => {
+                let text = format!("{subject}: More Than {} MiB Changed", max >> 20);
                 let advice = "Choose A Shorter Span Or A Smaller Directory";
                 Self::new(ErrorCode::TooMuch, format!("{text}; {advice}"))
             }
-            PastError::TooLarge { what, found, most } => {
+            PastError::TooLarge { what, found, max } => {
                 let text =
-                    format!("{subject}: {found} {what} Exceed The Limit Of One Batch, {most}");
+                    format!("{subject}: {found} {what} Exceed The Limit Of One Batch, {max}");
                 Self::new(ErrorCode::TooMuch, text)
             }
             PastError::Changed { key, index: Index(index) } => {
@@ -162,7 +162,7 @@ impl Problem {
         Self { closes_connection: true, ..self }
     }
 
-    /// Adds the names of the machines that do not answer, if that is the cause.
+    /// Adds the names of the machines that do not respond, if that is the cause.
     pub fn explained(self, node: &Node) -> Self {
         let names = if self.lacks_machines { node.missing() } else { Vec::new() };
         if names.is_empty() {
@@ -208,14 +208,16 @@ impl Unavailable {
 
 /// Describes that a watch starts before the oldest kept event.
 pub(in crate::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {
-    let (from, wanted) = start_of(cursor);
-    format!("Watch {from}: {wanted} Is No Longer Kept; The Oldest Is {}", oldest.0)
+    let (from, requested) = start_of(cursor);
+    format!("Watch {from}: {requested} Is No Longer Kept; The Oldest Is {}", oldest.0)
 }
 
 /// Describes a watch that begins before the cluster was restored.
 pub(in crate::api) fn before_restore(cursor: Cursor, first: Cursor) -> String {
-    let ((from, wanted), (_, first)) = (start_of(cursor), start_of(first));
-    format!("Watch {from}: {wanted} Is From Before The Cluster Was Restored; The Oldest Is {first}")
+    let ((from, requested), (_, first)) = (start_of(cursor), start_of(first));
+    format!(
+        "Watch {from}: {requested} Is From Before The Cluster Was Restored; The Oldest Is {first}"
+    )
 }
 
 fn start_of(cursor: Cursor) -> (&'static str, u64) {
@@ -325,7 +327,7 @@ impl From<Refusal> for Problem {
 }
 
 impl From<Denied> for Problem {
-    /// Answers 401 without a user, and 403 with one.
+    /// Responds with 401 without a user, and 403 with one.
     fn from(denied: Denied) -> Self {
         let text = not_permitted(&denied);
         match denied.by {

@@ -72,8 +72,8 @@ pub(super) async fn pulse<B>(client: &Client, request: &Request<B>) -> Result<Re
     let fields = Fields::of_query(request);
     let prefix = fields.prefix()?;
     let filter = Filter { prefix, children: false, actions: Actions::ALL };
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let watch = client.watch(filter, Start::Now, limit).await?;
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let watch = client.watch(filter, Start::Now, timeout).await?;
     let is_sse = StreamFormat::is_requested_by(request);
     let format = if is_sse {
         StreamFormat::ServerSentEvents

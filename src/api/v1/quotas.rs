@@ -45,8 +45,8 @@ async fn list<B>(
     request: &Request<B>,
 ) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let limit = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let now = client.read_current(prefix, fields.freshness()?, limit).await?;
+    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let now = client.read_current(prefix, fields.freshness()?, timeout).await?;
     let covered = now.state.quotas().iter().filter(|quota| prefix.covers(&quota.prefix));
     let lines: Vec<_> = covered.map(json::quota).collect();
     Ok(Response::json(lines.join(&b"\n"[..])).read_from(&now))

@@ -37,7 +37,7 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 const WAKEUP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a stream searches for its first event before the headers are sent.
-const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(2);
+const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 thread_local! {
     /// The last event that this thread has serialized. An event wakes all its watches, and is
@@ -142,7 +142,7 @@ impl EventStream {
     ) -> Result<Self, Problem> {
         let mut stream = Self::new(watch, deadline, format);
         if stream.watch.is_behind() {
-            let until = deadline.into_iter().chain([Instant::now() + FIRST_EVENT_LIMIT]).min();
+            let until = deadline.into_iter().chain([Instant::now() + FIRST_EVENT_TIMEOUT]).min();
             let until = until.expect("the iterator is not empty");
             stream.first = match tokio::time::timeout_at(until, stream.watch.next()).await {
                 Ok(Ok(event)) => Some(event),
@@ -235,7 +235,7 @@ mod tests {
     use etcd_projections::Position;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     fn text(bytes: Vec<u8>) -> String {
         String::from_utf8(bytes).unwrap()
@@ -273,7 +273,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bookmarks_of_quiet_streams_are_due_together() {
-        limit::begin();
+        timeout::begin();
         let mut times = Vec::new();
         for _ in 0..1000 {
             let now = Instant::now();

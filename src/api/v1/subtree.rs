@@ -42,7 +42,7 @@ pub(super) async fn subtree(
 ) -> Result<Response, Problem> {
     let format = format(fields, StreamFormat::is_requested_by(request))?;
     let filter = filter(fields, key.clone())?;
-    let (time, selection) = (fields.timeout()?, Selection::of(fields, true)?);
+    let (given, selection) = (fields.timeout()?, Selection::of(fields, true)?);
     let kind = ListingKind::Subtree { children: filter.children, format };
     let listing = Listing { key, kind, selection };
     if let Some(at) = fields.point_in_time("at", "At")? {
@@ -54,15 +54,15 @@ pub(super) async fn subtree(
     if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
         return follow(client, listing, filter, format, request, fields).await;
     }
-    let limit = time.unwrap_or(REQUEST_TIMEOUT);
+    let timeout = given.unwrap_or(REQUEST_TIMEOUT);
     let brief = {
-        let now = client.read_current(&listing.key, fields.freshness()?, limit).await?;
+        let now = client.read_current(&listing.key, fields.freshness()?, timeout).await?;
         if now.state.tree().get(&listing.key).is_none() {
             return Ok(Problem::not_found().into_response().read_from(&now));
         }
         client.brief_view(&now)
     };
-    listing.answer(client, brief, request, limit).await
+    listing.respond(client, brief, request, timeout).await
 }
 
 /// Streams a listing and the events after it.
@@ -77,19 +77,19 @@ async fn follow(
     if !listing.selection.is_all() {
         return Err(Problem::invalid("Stream Cannot Be Combined With Limit Or Start"));
     }
-    let limit = fields.timeout()?;
+    let timeout = fields.timeout()?;
     let waits = request.method() != Method::HEAD;
-    let deadline = if waits { limit } else { Some(Duration::ZERO) };
-    let deadline = deadline.map(|limit| Instant::now() + limit);
-    let limit = limit.unwrap_or(REQUEST_TIMEOUT);
+    let deadline = if waits { timeout } else { Some(Duration::ZERO) };
+    let deadline = deadline.map(|timeout| Instant::now() + timeout);
+    let timeout = timeout.unwrap_or(REQUEST_TIMEOUT);
     let is_sse = format == StreamFormat::ServerSentEvents;
     if let Some(number) = last_event_id(request)?.or(fields.after()?) {
-        let watch = client.watch(filter, Start::After(number), limit).await?;
+        let watch = client.watch(filter, Start::After(number), timeout).await?;
         let events = EventStream::begin(watch, deadline, format).await?;
         return Ok(Response::stream(events.into_pieces(), is_sse));
     }
     let brief = {
-        let now = client.read_current(&listing.key, fields.freshness()?, limit).await?;
+        let now = client.read_current(&listing.key, fields.freshness()?, timeout).await?;
         client.brief_view(&now)
     };
     let position_of = |view: &View| (view.position, view.applied);
@@ -97,15 +97,15 @@ async fn follow(
         (position_of(&brief), once(lines))
     } else {
         drop(brief);
-        let view = client.lasting_view(&listing.key, limit).await?;
+        let view = client.lasting_view(&listing.key, timeout).await?;
         (position_of(&view), listing.clone().pieces(view, Arc::clone(&request.connection)))
     };
-    let watch = client.watch(filter, Start::After(position.event), limit).await?;
+    let watch = client.watch(filter, Start::After(position.event), timeout).await?;
     let state = format.line_at(position.event, &json::state(&listing.key, position));
     let events = EventStream::new(watch, deadline, format).into_pieces();
     let pieces = lines.chain(once(state)).chain(events);
-    let answer = Response::stream(Box::pin(pieces), is_sse);
-    Ok(answer.read_at(position, applied).with_event(Some(position.event)))
+    let response = Response::stream(Box::pin(pieces), is_sse);
+    Ok(response.read_at(position, applied).with_event(Some(position.event)))
 }
 
 fn once(piece: Vec<u8>) -> Pieces {

@@ -40,23 +40,23 @@ pub(super) async fn watch(
         (None, Some(index)) => Start::Index(index),
         (None, None) => Start::Now,
     };
-    let limit = if waits { fields.timeout()? } else { Some(Duration::ZERO) };
-    let deadline = limit.map(|limit| Instant::now() + limit);
+    let timeout = if waits { fields.timeout()? } else { Some(Duration::ZERO) };
+    let deadline = timeout.map(|timeout| Instant::now() + timeout);
     let streams = server_sent_events || fields.flag("stream")?;
     let format = format(&fields, server_sent_events)?;
     let filter = filter(&fields, fields.exact_or(prefix)?)?;
     let ignored = ignored::of_watch(request, &fields);
-    let mut watch = client.watch(filter, start, limit.unwrap_or(REQUEST_TIMEOUT)).await?;
+    let mut watch = client.watch(filter, start, timeout.unwrap_or(REQUEST_TIMEOUT)).await?;
     if streams {
         let stream = EventStream::begin(watch, deadline, format).await?;
-        let answer = Response::stream(stream.into_pieces(), server_sent_events);
-        return Ok(Reply::Response(answer.with_ignored(ignored)));
+        let response = Response::stream(stream.into_pieces(), server_sent_events);
+        return Ok(Reply::Response(response.with_ignored(ignored)));
     }
-    let answer = async move { Ok(one(&mut watch, deadline).await?.with_ignored(ignored)) };
-    Ok(Reply::Deferred(Box::pin(answer)))
+    let response = async move { Ok(one(&mut watch, deadline).await?.with_ignored(ignored)) };
+    Ok(Reply::Deferred(Box::pin(response)))
 }
 
-/// Waits for one event. After the time limit, or if the machine closes, the answer states where to
+/// Waits for one event. After the timeout, or if the machine closes, the response states where to
 /// continue.
 async fn one(watch: &mut Watch, deadline: Option<Instant>) -> Result<Response, Problem> {
     let event = match deadline {
@@ -73,7 +73,7 @@ async fn one(watch: &mut Watch, deadline: Option<Instant>) -> Result<Response, P
     }
 }
 
-/// Returns the answer for a watch that fails before its first event.
+/// Returns the response for a watch that fails before its first event.
 pub(super) fn problem(error: WatchError) -> Problem {
     match error {
         WatchError::Gone { cursor, oldest } => {
@@ -92,7 +92,7 @@ pub(super) fn problem(error: WatchError) -> Problem {
     }
 }
 
-/// Creates an empty answer that states where to continue: after the last event read, or from the
+/// Creates an empty response that states where to continue: after the last event read, or from the
 /// requested index if it is not reached yet.
 fn empty(watch: &mut Watch) -> Response {
     match watch.seen() {

@@ -1,4 +1,4 @@
-//! The write of a key: proposes its command, and answers with the outcome. A request with a known
+//! The write of a key: proposes its command, and responds with the outcome. A request with a known
 //! idempotency key gets the outcome of the first one.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) struct Write {
     pub(super) command: Command,
     /// The idempotency key.
     pub(super) id: Option<RequestId>,
-    pub(super) limit: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// The outcome of a write.
@@ -29,13 +29,13 @@ pub(super) struct Written {
 }
 
 impl Write {
-    /// Proposes the command, and answers with its outcome.
+    /// Proposes the command, and responds with its outcome.
     pub(super) async fn execute(self, client: &Client) -> Result<Response, Problem> {
         if let Command::DeleteTree { key } = &self.command {
             let key = key.clone();
             return Box::pin(self.delete_tree(client, key)).await;
         }
-        Ok(self.propose(client).await?.answer(Problem::from))
+        Ok(self.propose(client).await?.respond(Problem::from))
     }
 
     /// Proposes the command, which is applied only once if it has an idempotency key.
@@ -44,13 +44,14 @@ impl Write {
             Some(id) => client.once(id, self.command),
             None => self.command,
         };
-        match first_event(&client.propose(command, self.limit).await?.commit) {
-            Err(Refusal::Repeated(first)) => Box::pin(repeated(client, first, self.limit)).await,
+        match first_event(&client.propose(command, self.timeout).await?.commit) {
+            Err(Refusal::Repeated(first)) => Box::pin(repeated(client, first, self.timeout)).await,
             result => Ok(Written { result, first: None }),
         }
     }
 
-    /// Deletes a key, or a directory with everything below it, and answers with the number of keys.
+    /// Deletes a key, or a directory with everything below it, and responds with the number of
+    /// keys.
     async fn delete_tree(self, client: &Client, key: KeyPath) -> Result<Response, Problem> {
         // The number of deleted keys is recorded with the request id.
         let random = || NodeId::random().to_string().parse().expect("it is hexadecimal");
@@ -66,22 +67,22 @@ impl Write {
         };
         Ok(match &written.result {
             Ok(event) if !is_one_key(event) => {
-                let answer = Response::json(json::deleted_tree(&key, count, event.index));
-                if first.is_some() { answer.replayed() } else { answer }
+                let response = Response::json(json::deleted_tree(&key, count, event.index));
+                if first.is_some() { response.replayed() } else { response }
             }
-            Ok(_) | Err(_) => written.answer(Problem::from),
+            Ok(_) | Err(_) => written.respond(Problem::from),
         })
     }
 }
 
 impl Written {
-    /// Returns the answer. `problem` describes a refusal.
-    pub(super) fn answer(self, problem: impl FnOnce(Refusal) -> Problem) -> Response {
-        let answer = match self.result {
+    /// Returns the response. `problem` describes a refusal.
+    pub(super) fn respond(self, problem: impl FnOnce(Refusal) -> Problem) -> Response {
+        let response = match self.result {
             Ok(event) => changed(&event),
             Err(refusal) => problem(refusal).into_response(),
         };
-        if self.first.is_some() { answer.replayed() } else { answer }
+        if self.first.is_some() { response.replayed() } else { response }
     }
 }
 
@@ -95,13 +96,13 @@ pub(super) fn first_event(commit: &Commit) -> Result<Arc<Event>, Refusal> {
 async fn repeated(
     client: &Client,
     first: Arc<RequestRecord>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Written, Problem> {
     let result = match &first.result {
         RecordedResult::Succeeded(event) => Ok(Arc::clone(event)),
         RecordedResult::Refused(refusal) => Err(refusal.clone()),
         RecordedResult::Evicted => {
-            let event = client.event_again(&first, limit).await;
+            let event = client.event_again(&first, timeout).await;
             let event = event.map_err(|error| Problem::past("Request", error))?;
             event.ok_or_else(|| Refusal::Repeated(Arc::clone(&first)))
         }
@@ -109,7 +110,7 @@ async fn repeated(
     Ok(Written { result, first: Some(first) })
 }
 
-/// Returns the answer for an event.
+/// Returns the response for an event.
 pub(super) fn changed(event: &Event) -> Response {
     Response::json(json::event(event)).with_event(Some(event.number))
 }

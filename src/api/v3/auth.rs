@@ -78,12 +78,12 @@ pub(super) async fn name_of<N: FromStr>(
     client: &Client,
     name: &str,
     invalid: Failure,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<N, Failure> {
     if let Ok(name) = name.parse() {
         return Ok(name);
     }
-    client.require_root(Freshness::Linearizable, limit).await?;
+    client.require_root(Freshness::Linearizable, timeout).await?;
     Err(invalid)
 }
 
@@ -91,10 +91,10 @@ pub(super) async fn name_of<N: FromStr>(
 pub(super) async fn change(
     client: &Client,
     command: Command,
-    limit: Duration,
+    timeout: Duration,
     explain: &(dyn Fn(&Refusal) -> Option<Failure> + Sync),
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let commit = client.propose(command, limit).await?.commit;
+    let commit = client.propose(command, timeout).await?.commit;
     match &commit.result {
         Ok(_) => Ok(header_only(client, commit.revision)),
         Err(refusal) => Err(explain(refusal).unwrap_or_else(|| refusal.clone().into())),
@@ -105,33 +105,33 @@ pub(super) async fn change(
 pub(super) async fn enable(
     client: &Client,
     _request: Empty,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let access = client.accounts(Accounts::All, limit).await?;
+    let access = client.accounts(Accounts::All, timeout).await?;
     // The user needs no role here, but clients rely on this error to grant it.
     if !access.is_enabled() && !access.user(UserName::ROOT).ok_or(NO_ROOT)?.has(UserName::ROOT) {
         return Err(NO_ROOT_ROLE);
     }
     let explain = |why: &Refusal| (*why == Refusal::RootNeeded).then_some(NO_ROOT_PASSWORD);
-    change(client, Command::Auth { enabled: true }, limit, &explain).await
+    change(client, Command::Auth { enabled: true }, timeout, &explain).await
 }
 
 /// Disables authentication.
 pub(super) async fn disable(
     client: &Client,
     _request: Empty,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    change(client, Command::Auth { enabled: false }, limit, &|_| None).await
+    change(client, Command::Auth { enabled: false }, timeout, &|_| None).await
 }
 
 /// Returns whether authentication is enabled.
 pub(super) async fn status(
     client: &Client,
     _request: Empty,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<AuthStatusResponse>, Failure> {
-    let (enabled, changed) = client.auth_status(limit).await?;
+    let (enabled, changed) = client.auth_status(timeout).await?;
     let header = header(client, client.revision());
     Ok(AuthStatusResponse { header, enabled, auth_revision: changed.0.max(1) }.into())
 }
@@ -140,10 +140,10 @@ pub(super) async fn status(
 pub(super) async fn authenticate(
     client: &Client,
     request: AuthenticateRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<AuthenticateResponse>, Failure> {
     // This also waits for passwords that were changed through other machines.
-    if !client.auth_status(limit).await?.0 {
+    if !client.auth_status(timeout).await?.0 {
         return Err(NOT_ENABLED);
     }
     let user = request.name.parse().ok().filter(|_| request.password.len() <= PASSWORD_BYTES);

@@ -45,10 +45,10 @@ messages! {
 pub(super) async fn member_list(
     client: &Client,
     request: MemberListRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<MemberListResponse>, Failure> {
     let freshness = if request.linearizable { Freshness::Linearizable } else { Freshness::Stale };
-    let members = client.members(freshness, limit).await?;
+    let members = client.members(freshness, timeout).await?;
     let members = members.into_iter().map(|(machine, is_learner)| Member {
         id: machine.node.0,
         name: machine.name.to_string(),
@@ -64,14 +64,14 @@ pub(super) async fn member_list(
 pub(super) async fn member_remove(
     client: &Client,
     request: MemberRemoveRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<MemberListResponse>, Failure> {
-    client.require_root(Freshness::Linearizable, limit).await?;
+    client.require_root(Freshness::Linearizable, timeout).await?;
     // Listed before, since this may be the machine that stops.
-    let mut list = member_list(client, MemberListRequest::default(), limit).await?;
+    let mut list = member_list(client, MemberListRequest::default(), timeout).await?;
     let members = &mut list.message.members;
     let at = members.iter().position(|member| member.id == request.id).ok_or(MEMBER_NOT_FOUND)?;
-    match client.leave(&members.remove(at).name.into(), limit).await {
+    match client.leave(&members.remove(at).name.into(), timeout).await {
         Ok(()) => Ok(list),
         Err(LeaveError::NotFound(_)) => Err(MEMBER_NOT_FOUND),
         Err(LeaveError::Denied(denied)) => Err(denied.into()),

@@ -16,7 +16,7 @@ use super::range::{key_value, signed};
 use super::watch::count_watch;
 use super::wire::{HeaderResponse, KeyValue, ResponseHeader};
 use super::{DEFAULT_TIMEOUT, Reply};
-use crate::api::transport::grpc::{Answers, Code, Failure, Requests};
+use crate::api::transport::grpc::{Code, Failure, Requests, ResponseSender};
 use crate::node::Client;
 
 const NO_LEADER: Failure = Failure(Code::Unknown, "election: no leader");
@@ -63,11 +63,11 @@ messages! {
 pub(super) async fn campaign(
     client: &Client,
     request: CampaignRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<CampaignResponse>, Failure> {
     let CampaignRequest { name, lease, value } = request;
     let QueueHead { key, lease, created, revision } =
-        WaitQueue::of(client, &name, limit)?.enter(lease, &value).await?;
+        WaitQueue::of(client, &name, timeout)?.enter(lease, &value).await?;
     let leader = LeaderKey { name, key: key.as_str().into(), rev: signed(created.0), lease };
     Ok(CampaignResponse { header: header(client, revision), leader: Some(leader) }.into())
 }
@@ -76,12 +76,12 @@ pub(super) async fn campaign(
 pub(super) async fn proclaim(
     client: &Client,
     request: ProclaimRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     let leader = request.leader.ok_or(NO_LEADER_KEY)?;
     let key = key_of(&leader.key)?;
     let txn = only_if(&key, Target::Created(leader.rev), put(&key, &request.value, leader.lease));
-    let receipt = client.execute(txn, &[], limit).await?;
+    let receipt = client.execute(txn, &[], timeout).await?;
     if !receipt.result.succeeded {
         return Err(NOT_LEADER);
     }
@@ -92,12 +92,12 @@ pub(super) async fn proclaim(
 pub(super) async fn resign(
     client: &Client,
     request: ProclaimRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     let leader = request.leader.ok_or(NO_LEADER_KEY)?;
     let key = key_of(&leader.key)?;
     let txn = only_if(&key, Target::Created(leader.rev), TxnStep::Delete(KeyRange::of(&key)));
-    let receipt = client.execute(txn, &[], limit).await?;
+    let receipt = client.execute(txn, &[], timeout).await?;
     Ok(header_only(client, receipt.revision))
 }
 
@@ -105,9 +105,9 @@ pub(super) async fn resign(
 pub(super) async fn leader(
     client: &Client,
     request: LeaderRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<LeaderResponse>, Failure> {
-    let (revision, kv) = current_leader(&WaitQueue::of(client, &request.name, limit)?).await?;
+    let (revision, kv) = current_leader(&WaitQueue::of(client, &request.name, timeout)?).await?;
     Ok(LeaderResponse { header: header(client, revision), kv: Some(kv.ok_or(NO_LEADER)?) }.into())
 }
 
@@ -116,15 +116,15 @@ pub(super) async fn leader(
 pub(super) async fn observe(
     client: Client,
     mut requests: Requests<LeaderRequest>,
-    answers: Answers<LeaderResponse>,
+    responses: ResponseSender<LeaderResponse>,
 ) -> Result<(), Failure> {
     let Some(request) = requests.next().await.transpose()? else { return Ok(()) };
     let (queue, _counted) =
         (WaitQueue::of(&client, &request.name, DEFAULT_TIMEOUT)?, count_watch()?);
     loop {
         tokio::select! {
-            observed = observe_one(&client, &queue, &answers) => observed?,
-            () = answers.closed() => return Ok(()),
+            observed = observe_one(&client, &queue, &responses) => observed?,
+            () = responses.closed() => return Ok(()),
         }
     }
 }
@@ -133,11 +133,11 @@ pub(super) async fn observe(
 async fn observe_one(
     client: &Client,
     queue: &WaitQueue<'_>,
-    answers: &Answers<LeaderResponse>,
+    responses: &ResponseSender<LeaderResponse>,
 ) -> Result<(), Failure> {
     let send = |revision, kv| {
-        let answer = LeaderResponse { header: header(client, revision), kv };
-        answers.send_large(answer.encoded_len(), || answer)
+        let response = LeaderResponse { header: header(client, revision), kv };
+        responses.send_large(response.encoded_len(), || response)
     };
     let (revision, leader) = current_leader(queue).await?;
     let Some(leader) = leader else {

@@ -41,7 +41,7 @@ pub(super) const STOPPED: Failure = Failure(IsUnavailable, "etcdserver: server s
 pub(super) const DUPLICATE_WATCH: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 pub(super) const EMPTY_WATCH: &str = "mvcc: watcher range is empty";
 
-pub(super) const ANSWER_TOO_LARGE: Failure =
+pub(super) const RESPONSE_TOO_LARGE: Failure =
     Failure(ResourceExhausted, "etcdserver: the answer is larger than 256 MiB: use a limit");
 
 /// This program stores keys as text.

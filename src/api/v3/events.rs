@@ -1,4 +1,4 @@
-//! The events in the answers to a watch: its filters, and the fragments of a large answer.
+//! The events in the responses to a watch: its filters, and the fragments of a large response.
 
 use etcd_log::Revision;
 use etcd_projections::{Change, KeyChange};
@@ -62,7 +62,7 @@ impl Options {
     }
 }
 
-/// The changes of one answer.
+/// The changes of one response.
 #[derive(Default)]
 pub(super) struct Fragment<'c> {
     changes: Vec<&'c KeyChange>,

@@ -19,24 +19,24 @@ use crate::util::text_file::without_mark;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred
 /// times as much memory once it is read.
-const MOST_FIELDS: usize = 100_000;
+const MAX_FIELDS: usize = 100_000;
 
 /// The fields of requests that etcd's definition has in camel case.
 const IN_CAMEL_CASE: [&str; 3] = ["memberID", "permType", "targetID"];
 
-/// How a request is read and an answer written.
+/// How a request is read and a response written.
 pub(in crate::api) trait Encoding {
     type Response;
 
-    /// Decodes a request, or returns the answer to an invalid one.
+    /// Decodes a request, or returns the response to an invalid one.
     fn decode<M: Message + Default + DeserializeOwned>(
         &self,
         body: Vec<u8>,
     ) -> Result<M, Self::Response>;
 
-    async fn answer<M: Message + Serialize>(
+    async fn respond<M: Message + Serialize>(
         self,
-        answer: Result<Reply<M>, Failure>,
+        response: Result<Reply<M>, Failure>,
     ) -> Self::Response;
 }
 
@@ -52,9 +52,11 @@ impl Encoding for Protobuf {
         grpc::decode(body).map_err(grpc::failed)
     }
 
-    async fn answer<M: Message>(self, answer: Result<Reply<M>, Failure>) -> Self::Response {
-        match answer {
-            Ok(Reply { message, permit }) => grpc::answer(&message, permit, &self.connection).await,
+    async fn respond<M: Message>(self, response: Result<Reply<M>, Failure>) -> Self::Response {
+        match response {
+            Ok(Reply { message, permit }) => {
+                grpc::respond(&message, permit, &self.connection).await
+            }
             Err(failure) => grpc::failed(failure),
         }
     }
@@ -75,8 +77,8 @@ impl Encoding for Json {
         value.and_then(serde_json::from_value).map_err(|error| invalid(&error))
     }
 
-    async fn answer<M: Serialize>(self, answer: Result<Reply<M>, Failure>) -> Self::Response {
-        let Reply { message, permit } = match answer {
+    async fn respond<M: Serialize>(self, response: Result<Reply<M>, Failure>) -> Self::Response {
+        let Reply { message, permit } = match response {
             Ok(reply) => reply,
             Err(failure) => return failed(failure),
         };
@@ -104,19 +106,19 @@ pub(super) fn line(message: &impl Serialize) -> Vec<u8> {
 
 /// Checks the text of a request, before it is read as JSON.
 pub(super) fn check(body: Vec<u8>) -> io::Result<Vec<u8>> {
-    if body.iter().filter(|byte| b"{[,".contains(byte)).count() > MOST_FIELDS {
+    if body.iter().filter(|byte| b"{[,".contains(byte)).count() > MAX_FIELDS {
         return Err(io::Error::other(TOO_MANY_FIELDS.1));
     }
     without_mark(body)
 }
 
-/// Returns the answer to a request that is not valid JSON for its method.
+/// Returns the response to a request that is not valid JSON for its method.
 pub(super) fn invalid(error: &impl Display) -> Response {
     let text = format!("invalid request: {error}");
     Response::json_with(StatusCode::BAD_REQUEST, described(Code::InvalidArgument, &text))
 }
 
-/// Returns the answer to a call that failed.
+/// Returns the response to a call that failed.
 pub(in crate::api) fn failed(Failure(code, text): Failure) -> Response {
     Response::json_with(code.http_status(), described(code, text))
 }

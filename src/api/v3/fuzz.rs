@@ -1,4 +1,4 @@
-//! Fuzz tests of what is read from a call before its user or its rights are checked.
+//! Fuzz tests of what is read from a call before its user or its permissions are checked.
 
 use hyper::header::{self, HeaderMap, HeaderValue};
 use prost::Message;
@@ -84,6 +84,6 @@ fn paths_and_headers() {
         let names = [header::AUTHORIZATION, "grpc-timeout".parse().unwrap()];
         let headers = HeaderMap::from_iter(names.map(|name| (name, value.clone())));
         assert!(auth::credentials(method, &headers).is_none_or(|shown| shown.ends_with(bytes)));
-        assert!(grpc::timeout(&headers).is_none_or(|limit| limit.as_secs() <= 86_400));
+        assert!(grpc::timeout(&headers).is_none_or(|timeout| timeout.as_secs() <= 86_400));
     });
 }

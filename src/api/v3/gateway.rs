@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! curl localhost:2379/v3/kv/put -d '{"key":"Zm9v","value":"YmFy"}'
-//! curl localhost:2379/v3/watch -N -d '{"create_request":{"key":"Zm9v"}}'     a line for each answer
+//! curl localhost:2379/v3/watch -N -d '{"create_request":{"key":"Zm9v"}}'     a line for each response
 //! ```
 
 use std::sync::Arc;
@@ -89,7 +89,7 @@ pub(in crate::api) fn version() -> Response {
     Response::json(line(&json!({"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION})))
 }
 
-/// Answers a request to the gateway.
+/// Responds to a request to the gateway.
 pub(in crate::api) async fn gateway(
     client: &Client,
     method: &str,
@@ -109,15 +109,16 @@ pub(in crate::api) async fn gateway(
     };
     let settings = StreamSettings { notify_interval, requires_leader: false };
     Ok(match route_stream(client, method, body, &connection, settings) {
-        Ok(answer) => answer,
+        Ok(response) => response,
         Err(body) => {
             // A client that has stopped waiting must not get the lock.
             let ends_at_half_close = &request.connection.ends_at_half_close;
             ends_at_half_close.store(may_wait(method), Ordering::Relaxed);
-            let answer =
-                route(method, Call { client, body, limit: None, form: Json { connection } }).await;
+            let response =
+                route(method, Call { client, body, timeout: None, form: Json { connection } })
+                    .await;
             ends_at_half_close.store(false, Ordering::Relaxed);
-            answer
+            response
         }
     })
 }

@@ -7,7 +7,9 @@ use etcd_projections::Permission;
 
 use super::Reply;
 use super::lease::lease_id;
-use super::range::{AnswerLimits, Query, directory_of, guarded_range, key_value, range_of, signed};
+use super::range::{
+    Query, ResponseLimits, directory_of, guarded_range, key_value, range_of, signed,
+};
 use super::txn;
 use super::txn_response::Responder;
 use super::wire::{
@@ -19,10 +21,10 @@ use crate::api::transport::grpc::Failure;
 use crate::node::{Client, Freshness, ReadPermit};
 use crate::util::blocking::busy;
 
-/// Returns the header of an answer.
+/// Returns the header of a response.
 #[expect(clippy::unnecessary_wraps, reason = "messages have it as an optional field")]
 pub(super) fn header(client: &Client, revision: Revision) -> Option<ResponseHeader> {
-    let by = client.answered_by();
+    let by = client.responder();
     Some(ResponseHeader {
         cluster_id: by.cluster.0,
         member_id: by.machine.0,
@@ -41,7 +43,7 @@ pub(super) fn header_only(client: &Client, revision: Revision) -> Reply<HeaderRe
 pub(super) async fn range(
     client: &Client,
     request: RangeRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<RangeResponse>, Failure> {
     if request.key.is_empty() {
         return Err(error::EMPTY_KEY);
@@ -50,44 +52,45 @@ pub(super) async fn range(
     let range = range_of(&request.key, &request.range_end);
     let read = guarded_range(&request.key, &request.range_end);
     let freshness = if request.serializable { Freshness::Stale } else { Freshness::Linearizable };
-    let wanted = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
-    let (revision, answer) = {
-        let now = client.read_range(&read, freshness, cap_timeout(limit)).await?;
+    let requested = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
+    let (revision, response) = {
+        let now = client.read_range(&read, freshness, cap_timeout(timeout)).await?;
         let tree = now.state.tree();
         let current = tree.revision();
-        match wanted.map(Revision).filter(|wanted| *wanted != current) {
-            Some(wanted) => {
-                tree.check_readable(wanted)?;
+        match requested.map(Revision).filter(|requested| *requested != current) {
+            Some(requested) => {
+                tree.check_readable(requested)?;
                 (current, None)
             }
-            None => (current, query.answer(tree, range.as_ref(), AnswerLimits::SMALL)),
+            None => (current, query.respond(tree, range.as_ref(), ResponseLimits::SMALL)),
         }
     };
-    if let Some(answer) = answer {
-        return Ok(RangeResponse { header: header(client, revision), ..answer }.into());
+    if let Some(response) = response {
+        return Ok(RangeResponse { header: header(client, revision), ..response }.into());
     }
-    let (tree, revision, permit) = if let Some(wanted) = wanted {
-        let view = client.view_at_revision(Revision(wanted), &directory_of(&read), limit).await?;
+    let (tree, revision, permit) = if let Some(requested) = requested {
+        let view =
+            client.view_at_revision(Revision(requested), &directory_of(&read), timeout).await?;
         client.permit_range(&read)?;
-        (view.tree.clone(), revision, view.into_place())
+        (view.tree.clone(), revision, view.into_permit())
     } else {
-        let view = client.lasting_range(&read, limit).await?;
-        (view.tree.clone(), view.tree.revision(), view.into_place())
+        let view = client.lasting_range(&read, timeout).await?;
+        (view.tree.clone(), view.tree.revision(), view.into_permit())
     };
-    let answer = busy(true, || query.answer(&tree, range.as_ref(), AnswerLimits::LARGE));
-    let answer = answer.ok_or(error::ANSWER_TOO_LARGE)?;
-    Ok(Reply::large(RangeResponse { header: header(client, revision), ..answer }, permit))
+    let response = busy(true, || query.respond(&tree, range.as_ref(), ResponseLimits::LARGE));
+    let response = response.ok_or(error::RESPONSE_TOO_LARGE)?;
+    Ok(Reply::large(RangeResponse { header: header(client, revision), ..response }, permit))
 }
 
 /// Sets a key.
 pub(super) async fn put(
     client: &Client,
     request: PutRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<PutResponse>, Failure> {
     let (step, key) = put_step(&request)?;
     let reads = request.prev_kv.then(|| KeyRange::of(&key));
-    let receipt = client.execute(Txn::of(vec![step]), reads.as_slice(), limit).await?;
+    let receipt = client.execute(Txn::of(vec![step]), reads.as_slice(), timeout).await?;
     let before =
         receipt.changes().next().filter(|_| request.prev_kv).and_then(|change| change.before());
     let prev_kv = before.map(|before| key_value(&before, false));
@@ -125,7 +128,7 @@ pub(super) fn put_step(request: &PutRequest) -> Result<(TxnStep, KeyPath), Failu
 pub(super) async fn delete_range(
     client: &Client,
     request: DeleteRangeRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<DeleteRangeResponse>, Failure> {
     if request.key.is_empty() {
         return Err(error::EMPTY_KEY);
@@ -133,12 +136,12 @@ pub(super) async fn delete_range(
     let range = range_of(&request.key, &request.range_end);
     let guarded = || guarded_range(&request.key, &request.range_end);
     if range.is_none() {
-        client.require(&[Permission::WriteRange(guarded())], limit).await?;
+        client.require(&[Permission::WriteRange(guarded())], timeout).await?;
     }
     let reads: Vec<_> = request.prev_kv.then(guarded).into_iter().collect();
     let txn = Txn::of(range.map(TxnStep::Delete).into_iter().collect());
-    let receipt = client.execute(txn, &reads, limit).await?;
-    let mut responder = Responder::new(client, &receipt, limit);
+    let receipt = client.execute(txn, &reads, timeout).await?;
+    let mut responder = Responder::new(client, &receipt, timeout);
     // The keys are deleted, whether a response is possible or not.
     let response = responder.deleted(receipt.changes().count(), request.prev_kv).await;
     let response = response.map_err(|_| error::OUTCOME_UNKNOWN)?;
@@ -150,18 +153,18 @@ pub(super) async fn delete_range(
 pub(super) async fn txn(
     client: &Client,
     request: TxnRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<TxnResponse>, Failure> {
     let converted = txn::convert(&request)?;
     let reads = txn::reads(&request);
-    client.require(&txn::empty_deletions(&request), limit).await?;
+    client.require(&txn::empty_deletions(&request), timeout).await?;
     let has_writes = txn::has_writes(&converted);
     let receipt = if has_writes {
-        client.execute(converted, &reads, limit).await?
+        client.execute(converted, &reads, timeout).await?
     } else {
-        client.evaluate(&converted, &reads, limit).await?
+        client.evaluate(&converted, &reads, timeout).await?
     };
-    let mut responder = Responder::new(client, &receipt, limit);
+    let mut responder = Responder::new(client, &receipt, timeout);
     // If the transaction has written, an error must not suggest that it failed.
     let response = responder.txn(&request, &receipt.result).await;
     let response = response.map_err(|it| if has_writes { error::OUTCOME_UNKNOWN } else { it })?;
@@ -172,15 +175,15 @@ pub(super) async fn txn(
 pub(super) async fn compact(
     client: &Client,
     request: CompactionRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     let Ok(revision) = u64::try_from(request.revision) else {
-        client.require(&[Permission::Everything], limit).await?;
+        client.require(&[Permission::Everything], timeout).await?;
         return Err(error::COMPACTED);
     };
     Ok(header_only(
         client,
-        client.commit(Command::Compact { revision: Revision(revision) }, limit).await?,
+        client.commit(Command::Compact { revision: Revision(revision) }, timeout).await?,
     ))
 }
 

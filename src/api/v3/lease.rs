@@ -14,17 +14,17 @@ use super::wire::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
-use crate::api::transport::grpc::{Answers, Failure, Requests};
+use crate::api::transport::grpc::{Failure, Requests, ResponseSender};
 use crate::node::Client;
 
 /// The shortest lifetime, in seconds: a client must be able to extend it in time.
-const SHORTEST: i64 = 2;
+const MIN_TTL: i64 = 2;
 
 /// The longest lifetime, as in etcd.
-const LONGEST: i64 = 9_000_000_000;
+const MAX_TTL: i64 = 9_000_000_000;
 
 /// How many extensions of one stream may wait for the log.
-const MOST_WAITING: usize = 1024;
+const MAX_WAITING: usize = 1024;
 
 /// Converts the id of a lease.
 pub(super) fn lease_id(id: i64) -> LeaseId {
@@ -44,14 +44,14 @@ fn seconds(ttl: Ttl) -> i64 {
 pub(super) async fn grant(
     client: &Client,
     request: LeaseGrantRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<LeaseGrantResponse>, Failure> {
-    if request.ttl > LONGEST {
+    if request.ttl > MAX_TTL {
         return Err(error::TTL_TOO_LARGE);
     }
     let id = if request.id == 0 { LeaseId::random_positive() } else { lease_id(request.id) };
-    let ttl = Ttl::new(request.ttl.max(SHORTEST).cast_unsigned()).ok_or(error::TTL_TOO_LARGE)?;
-    let header = header(client, client.grant_lease(id, ttl, cap_timeout(limit)).await?);
+    let ttl = Ttl::new(request.ttl.max(MIN_TTL).cast_unsigned()).ok_or(error::TTL_TOO_LARGE)?;
+    let header = header(client, client.grant_lease(id, ttl, cap_timeout(timeout)).await?);
     Ok(LeaseGrantResponse { header, id: id_of(id), ttl: seconds(ttl), error: String::new() }.into())
 }
 
@@ -59,9 +59,9 @@ pub(super) async fn grant(
 pub(super) async fn revoke(
     client: &Client,
     request: LeaseRevokeRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let revision = client.revoke_lease(lease_id(request.id), cap_timeout(limit)).await?;
+    let revision = client.revoke_lease(lease_id(request.id), cap_timeout(timeout)).await?;
     Ok(header_only(client, revision))
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn revoke(
 pub(super) async fn keep_alive(
     client: Client,
     requests: Requests<LeaseKeepAliveRequest>,
-    answers: Answers<LeaseKeepAliveResponse>,
+    responses: ResponseSender<LeaseKeepAliveResponse>,
 ) -> Result<(), Failure> {
     let extend = async |request: Result<LeaseKeepAliveRequest, Failure>| {
         let id = request?.id;
@@ -80,9 +80,9 @@ pub(super) async fn keep_alive(
         Ok::<_, Failure>(LeaseKeepAliveResponse { header: header(&client, revision), id, ttl })
     };
     // Clients send the extensions of all their leases at once, and one batch can have them all.
-    let mut extended = pin!(requests.map(extend).buffered(MOST_WAITING));
-    while let Some(answer) = extended.next().await {
-        if !answers.send(answer?).await {
+    let mut extended = pin!(requests.map(extend).buffered(MAX_WAITING));
+    while let Some(response) = extended.next().await {
+        if !responses.send(response?).await {
             break;
         }
     }
@@ -93,9 +93,9 @@ pub(super) async fn keep_alive(
 pub(super) async fn time_to_live(
     client: &Client,
     request: LeaseTimeToLiveRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<LeaseTimeToLiveResponse>, Failure> {
-    let lease = client.lease(lease_id(request.id), request.keys, cap_timeout(limit)).await?;
+    let lease = client.lease(lease_id(request.id), request.keys, cap_timeout(timeout)).await?;
     let (header, id) = (header(client, client.revision()), request.id);
     let Some(lease) = lease else {
         return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }.into());
@@ -109,9 +109,9 @@ pub(super) async fn time_to_live(
 pub(super) async fn leases(
     client: &Client,
     _request: Empty,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<LeaseLeasesResponse>, Failure> {
-    let leases = client.leases(cap_timeout(limit)).await?;
+    let leases = client.leases(cap_timeout(timeout)).await?;
     let leases = leases.into_iter().map(|lease| LeaseStatus { id: id_of(lease) }).collect();
     Ok(LeaseLeasesResponse { header: header(client, client.revision()), leases }.into())
 }

@@ -32,9 +32,9 @@ messages! {
 pub(super) async fn lock(
     client: &Client,
     request: LockRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<LockResponse>, Failure> {
-    let queue = WaitQueue::of(client, &request.name, limit)?;
+    let queue = WaitQueue::of(client, &request.name, timeout)?;
     let QueueHead { key, revision, .. } = queue.enter(request.lease, b"").await?;
     Ok(LockResponse { header: header(client, revision), key: key.as_str().into() }.into())
 }
@@ -43,9 +43,9 @@ pub(super) async fn lock(
 pub(super) async fn unlock(
     client: &Client,
     request: UnlockRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     let delete = TxnStep::Delete(KeyRange::of(&key_of(&request.key)?));
-    let result = client.execute(Txn::of(vec![delete]), &[], limit).await?;
+    let result = client.execute(Txn::of(vec![delete]), &[], timeout).await?;
     Ok(header_only(client, result.revision))
 }

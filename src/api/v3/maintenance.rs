@@ -102,7 +102,7 @@ pub(super) fn status(client: &Client) -> Reply<StatusResponse> {
     .into()
 }
 
-/// Returns that this machine answers calls.
+/// Returns that this machine responds to calls.
 pub(super) fn health() -> Reply<HealthResponse> {
     HealthResponse { status: ServingStatus::Serving as i32 }.into()
 }
@@ -111,7 +111,7 @@ pub(super) fn health() -> Reply<HealthResponse> {
 pub(super) async fn alarm(
     client: &Client,
     request: AlarmRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<AlarmResponse>, Failure> {
     let action = AlarmAction::try_from(request.action).map_err(|_| ALARM_ACTION)?;
     let kind = match request.alarm() {
@@ -121,9 +121,9 @@ pub(super) async fn alarm(
     };
     let (mut alarms, mut revision) = (Vec::new(), None);
     if action == AlarmAction::Get {
-        alarms = client.alarms(limit).await?;
+        alarms = client.alarms(timeout).await?;
         // A full disk needs no stored alarm: writes resume as soon as there is space.
-        let full = Alarm { machine: client.answered_by().machine, kind: AlarmKind::NoSpace };
+        let full = Alarm { machine: client.responder().machine, kind: AlarmKind::NoSpace };
         if !client.has_room() && !alarms.contains(&full) {
             alarms.push(full);
         }
@@ -131,7 +131,7 @@ pub(super) async fn alarm(
     } else if let Some(kind) = kind {
         let alarm = Alarm { machine: NodeId(request.member_id), kind };
         let raised = action == AlarmAction::Activate;
-        let commit = client.propose(Command::Alarm { alarm, raised }, limit).await?.commit;
+        let commit = client.propose(Command::Alarm { alarm, raised }, timeout).await?.commit;
         revision = Some(commit.revision);
         match commit.result.clone() {
             Err(Refusal::NothingToDo) if !raised => {}
@@ -139,7 +139,7 @@ pub(super) async fn alarm(
             Err(refusal) => return Err(refusal.into()),
         }
     } else {
-        client.require_root(Freshness::Linearizable, limit).await?;
+        client.require_root(Freshness::Linearizable, timeout).await?;
     }
     let header = header(client, revision.unwrap_or_else(|| client.revision()));
     Ok(AlarmResponse { header, alarms: alarms.into_iter().map(alarm_member).collect() }.into())
@@ -154,13 +154,13 @@ fn alarm_member(Alarm { machine, kind }: Alarm) -> AlarmMember {
     AlarmMember { member_id: machine.0, alarm: alarm as i32 }
 }
 
-/// Succeeds at once, since a log has no fragments. As in etcd, the answer has no header.
+/// Succeeds at once, since a log has no fragments. As in etcd, the response has no header.
 pub(super) async fn defragment(
     client: &Client,
     _request: Empty,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<Empty>, Failure> {
-    client.require_root(Freshness::Stale, limit).await?;
+    client.require_root(Freshness::Stale, timeout).await?;
     Ok(Empty {}.into())
 }
 
@@ -168,10 +168,10 @@ pub(super) async fn defragment(
 pub(super) async fn move_leader(
     client: &Client,
     request: MoveLeaderRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<Empty>, Failure> {
-    client.require_root(Freshness::Stale, limit).await?;
-    let me = client.answered_by().machine;
+    client.require_root(Freshness::Stale, timeout).await?;
+    let me = client.responder().machine;
     if client.raft_status().leader != Some(me) {
         return Err(NOT_LEADER);
     }
@@ -182,10 +182,10 @@ pub(super) async fn move_leader(
 pub(super) async fn hash(
     client: &Client,
     request: HashRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HashResponse>, Failure> {
-    client.require_root(Freshness::Stale, limit).await?;
-    let mut view = client.lasting_range(&KeyRange::all(), limit).await?;
+    client.require_root(Freshness::Stale, timeout).await?;
+    let mut view = client.lasting_range(&KeyRange::all(), timeout).await?;
     let (current, compacted) = (view.tree.revision(), compacted(&view.tree));
     let revision =
         if request.revision > 0 { Revision(request.revision.cast_unsigned()) } else { current };
@@ -193,15 +193,15 @@ pub(super) async fn hash(
         view.tree.check_readable(revision)?;
         // Calls that each hold a read permit and wait for another would block each other.
         drop(view);
-        view = client.view_at_revision(revision, &KeyPath::top(), limit).await?;
+        view = client.view_at_revision(revision, &KeyPath::top(), timeout).await?;
     }
-    let answer = HashResponse {
+    let response = HashResponse {
         header: header(client, current),
         hash: busy(true, || hash_of(&view.tree)),
         compact_revision: compacted.map_or(-1, |revision| signed(revision.0)),
         hash_revision: signed(revision.0),
     };
-    Ok(answer.into())
+    Ok(response.into())
 }
 
 fn hash_of(tree: &KeyTree) -> u32 {

@@ -1,7 +1,7 @@
 //! The etcd v3 API: gRPC calls on the same keys as the v1 API.
 //!
 //! ```text
-//! call ─▶ message (`wire`) ─▶ service ─▶ node: read a range, execute a transaction ─▶ answer
+//! call ─▶ message (`wire`) ─▶ service ─▶ node: read a range, execute a transaction ─▶ response
 //! ```
 //!
 //! Every write becomes one transaction in the log. Codes and texts of errors are those of etcd
@@ -54,7 +54,7 @@ pub(super) use streams::{StreamSettings, route_stream};
 /// The maximum size of a request, as in etcd.
 const REQUEST_BYTES: usize = 3 << 19;
 
-/// The time limit of a call that names none, as in etcd.
+/// The timeout of a call that names none, as in etcd.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The version of etcd whose API this is. Clients use features according to it.
@@ -66,41 +66,44 @@ pub(super) struct Reply<M> {
     permit: Option<ReadPermit>,
 }
 
-/// A call: its client, the body of its request, its time limit, and its form.
+/// A call: its client, the body of its request, its timeout, and its form.
 pub(super) struct Call<'c, F> {
     pub(super) client: &'c Client,
     pub(super) body: Vec<u8>,
-    /// The time limit that the client has set.
-    pub(super) limit: Option<Duration>,
+    /// The timeout that the client has set.
+    pub(super) timeout: Option<Duration>,
     pub(super) form: F,
 }
 
 impl<'c, F: Encoding> Call<'c, F> {
     /// Decodes the request, and answers it with a method of the API.
-    async fn answer<Q, A, R>(self, method: impl FnOnce(&'c Client, Q, Duration) -> R) -> F::Response
+    async fn respond<Q, A, R>(
+        self,
+        method: impl FnOnce(&'c Client, Q, Duration) -> R,
+    ) -> F::Response
     where
         Q: Message + Default + DeserializeOwned,
         A: Message + Serialize,
         R: Future<Output = Result<Reply<A>, Failure>>,
     {
-        let Self { client, body, limit, form } = self;
+        let Self { client, body, timeout, form } = self;
         let request: Q = match form.decode(body) {
             Ok(request) => request,
-            Err(answer) => return answer,
+            Err(response) => return response,
         };
-        let answer = if request.encoded_len() > REQUEST_BYTES {
+        let response = if request.encoded_len() > REQUEST_BYTES {
             Err(REQUEST_TOO_LARGE)
         } else {
-            method(client, request, limit.unwrap_or(DEFAULT_TIMEOUT)).await
+            method(client, request, timeout.unwrap_or(DEFAULT_TIMEOUT)).await
         };
-        form.answer(answer).await
+        form.respond(response).await
     }
 }
 
 /// Caps the timeout of a call that clients retry on another machine, so that it fails early enough for
 /// that, as in etcd.
-fn cap_timeout(limit: Duration) -> Duration {
-    limit.min(DEFAULT_TIMEOUT)
+fn cap_timeout(timeout: Duration) -> Duration {
+    timeout.min(DEFAULT_TIMEOUT)
 }
 
 /// Returns whether a method waits for other clients, and may take any time.
@@ -108,67 +111,67 @@ pub(super) fn may_wait(method: &str) -> bool {
     matches!(method, "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign")
 }
 
-/// Answers a call of a method, whose path is `/SERVICE/METHOD`.
+/// Responds to a call of a method, whose path is `/SERVICE/METHOD`.
 pub(super) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response {
     match method {
-        "/etcdserverpb.KV/Range" => call.answer(kv::range).await,
-        "/etcdserverpb.KV/Put" => call.answer(kv::put).await,
+        "/etcdserverpb.KV/Range" => call.respond(kv::range).await,
+        "/etcdserverpb.KV/Put" => call.respond(kv::put).await,
         // Boxed, so that the most frequent calls need not reserve and copy the memory of the others.
-        "/etcdserverpb.KV/DeleteRange" => Box::pin(call.answer(kv::delete_range)).await,
-        "/etcdserverpb.KV/Txn" => Box::pin(call.answer(kv::txn)).await,
+        "/etcdserverpb.KV/DeleteRange" => Box::pin(call.respond(kv::delete_range)).await,
+        "/etcdserverpb.KV/Txn" => Box::pin(call.respond(kv::txn)).await,
         _ => Box::pin(route_rare(method, call)).await,
     }
 }
 
 async fn route_rare<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response {
     match method {
-        "/etcdserverpb.KV/Compact" => call.answer(kv::compact).await,
-        "/etcdserverpb.Lease/LeaseGrant" => call.answer(lease::grant).await,
-        "/etcdserverpb.Lease/LeaseRevoke" => call.answer(lease::revoke).await,
-        "/etcdserverpb.Lease/LeaseTimeToLive" => call.answer(lease::time_to_live).await,
-        "/etcdserverpb.Lease/LeaseLeases" => call.answer(lease::leases).await,
-        "/etcdserverpb.Cluster/MemberList" => call.answer(cluster::member_list).await,
-        "/etcdserverpb.Maintenance/Alarm" => call.answer(maintenance::alarm).await,
+        "/etcdserverpb.KV/Compact" => call.respond(kv::compact).await,
+        "/etcdserverpb.Lease/LeaseGrant" => call.respond(lease::grant).await,
+        "/etcdserverpb.Lease/LeaseRevoke" => call.respond(lease::revoke).await,
+        "/etcdserverpb.Lease/LeaseTimeToLive" => call.respond(lease::time_to_live).await,
+        "/etcdserverpb.Lease/LeaseLeases" => call.respond(lease::leases).await,
+        "/etcdserverpb.Cluster/MemberList" => call.respond(cluster::member_list).await,
+        "/etcdserverpb.Maintenance/Alarm" => call.respond(maintenance::alarm).await,
         "/etcdserverpb.Maintenance/Status" => {
-            call.answer(async |client, _: Empty, _| Ok(maintenance::status(client))).await
+            call.respond(async |client, _: Empty, _| Ok(maintenance::status(client))).await
         }
-        "/etcdserverpb.Maintenance/Defragment" => call.answer(maintenance::defragment).await,
+        "/etcdserverpb.Maintenance/Defragment" => call.respond(maintenance::defragment).await,
         "/etcdserverpb.Maintenance/Hash" | "/etcdserverpb.Maintenance/HashKV" => {
-            call.answer(maintenance::hash).await
+            call.respond(maintenance::hash).await
         }
-        "/etcdserverpb.Maintenance/MoveLeader" => call.answer(maintenance::move_leader).await,
-        "/etcdserverpb.Cluster/MemberRemove" => call.answer(cluster::member_remove).await,
-        "/v3lockpb.Lock/Lock" => call.answer(lock::lock).await,
-        "/v3lockpb.Lock/Unlock" => call.answer(lock::unlock).await,
-        "/v3electionpb.Election/Campaign" => call.answer(election::campaign).await,
-        "/v3electionpb.Election/Proclaim" => call.answer(election::proclaim).await,
-        "/v3electionpb.Election/Resign" => call.answer(election::resign).await,
-        "/v3electionpb.Election/Leader" => call.answer(election::leader).await,
-        "/etcdserverpb.Auth/AuthEnable" => call.answer(auth::enable).await,
-        "/etcdserverpb.Auth/AuthDisable" => call.answer(auth::disable).await,
-        "/etcdserverpb.Auth/AuthStatus" => call.answer(auth::status).await,
-        "/etcdserverpb.Auth/Authenticate" => call.answer(auth::authenticate).await,
-        "/etcdserverpb.Auth/UserAdd" => call.answer(users::add).await,
-        "/etcdserverpb.Auth/UserGet" => call.answer(users::get).await,
-        "/etcdserverpb.Auth/UserList" => call.answer(users::list).await,
-        "/etcdserverpb.Auth/UserDelete" => call.answer(users::delete).await,
-        "/etcdserverpb.Auth/UserChangePassword" => call.answer(users::change_password).await,
-        "/etcdserverpb.Auth/UserGrantRole" => call.answer(users::grant_role).await,
-        "/etcdserverpb.Auth/UserRevokeRole" => call.answer(users::revoke_role).await,
-        "/etcdserverpb.Auth/RoleAdd" => call.answer(roles::add).await,
-        "/etcdserverpb.Auth/RoleGet" => call.answer(roles::get).await,
-        "/etcdserverpb.Auth/RoleList" => call.answer(roles::list).await,
-        "/etcdserverpb.Auth/RoleDelete" => call.answer(roles::delete).await,
-        "/etcdserverpb.Auth/RoleGrantPermission" => call.answer(roles::grant).await,
-        "/etcdserverpb.Auth/RoleRevokePermission" => call.answer(roles::revoke).await,
+        "/etcdserverpb.Maintenance/MoveLeader" => call.respond(maintenance::move_leader).await,
+        "/etcdserverpb.Cluster/MemberRemove" => call.respond(cluster::member_remove).await,
+        "/v3lockpb.Lock/Lock" => call.respond(lock::lock).await,
+        "/v3lockpb.Lock/Unlock" => call.respond(lock::unlock).await,
+        "/v3electionpb.Election/Campaign" => call.respond(election::campaign).await,
+        "/v3electionpb.Election/Proclaim" => call.respond(election::proclaim).await,
+        "/v3electionpb.Election/Resign" => call.respond(election::resign).await,
+        "/v3electionpb.Election/Leader" => call.respond(election::leader).await,
+        "/etcdserverpb.Auth/AuthEnable" => call.respond(auth::enable).await,
+        "/etcdserverpb.Auth/AuthDisable" => call.respond(auth::disable).await,
+        "/etcdserverpb.Auth/AuthStatus" => call.respond(auth::status).await,
+        "/etcdserverpb.Auth/Authenticate" => call.respond(auth::authenticate).await,
+        "/etcdserverpb.Auth/UserAdd" => call.respond(users::add).await,
+        "/etcdserverpb.Auth/UserGet" => call.respond(users::get).await,
+        "/etcdserverpb.Auth/UserList" => call.respond(users::list).await,
+        "/etcdserverpb.Auth/UserDelete" => call.respond(users::delete).await,
+        "/etcdserverpb.Auth/UserChangePassword" => call.respond(users::change_password).await,
+        "/etcdserverpb.Auth/UserGrantRole" => call.respond(users::grant_role).await,
+        "/etcdserverpb.Auth/UserRevokeRole" => call.respond(users::revoke_role).await,
+        "/etcdserverpb.Auth/RoleAdd" => call.respond(roles::add).await,
+        "/etcdserverpb.Auth/RoleGet" => call.respond(roles::get).await,
+        "/etcdserverpb.Auth/RoleList" => call.respond(roles::list).await,
+        "/etcdserverpb.Auth/RoleDelete" => call.respond(roles::delete).await,
+        "/etcdserverpb.Auth/RoleGrantPermission" => call.respond(roles::grant).await,
+        "/etcdserverpb.Auth/RoleRevokePermission" => call.respond(roles::revoke).await,
         "/grpc.health.v1.Health/Check" => {
-            call.answer(async |_, _: Empty, _| Ok(maintenance::health())).await
+            call.respond(async |_, _: Empty, _| Ok(maintenance::health())).await
         }
         "/etcdserverpb.Cluster/MemberAdd"
         | "/etcdserverpb.Cluster/MemberUpdate"
         | "/etcdserverpb.Cluster/MemberPromote" => {
-            call.form.answer::<Empty>(Err(cluster::JOINS_BY_ITSELF)).await
+            call.form.respond::<Empty>(Err(cluster::JOINS_BY_ITSELF)).await
         }
-        _ => call.form.answer::<Empty>(Err(error::UNKNOWN_METHOD)).await,
+        _ => call.form.respond::<Empty>(Err(error::UNKNOWN_METHOD)).await,
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use super::kv::key_of;
 use super::lease::{self, lease_id};
-use super::range::{AnswerLimits, directory_of, range_of, signed};
+use super::range::{ResponseLimits, directory_of, range_of, signed};
 use super::watch::count_watch;
 use super::wire::LeaseGrantRequest;
 use super::{DEFAULT_TIMEOUT, error};
@@ -41,8 +41,8 @@ pub(super) struct WaitQueue<'c> {
     client: &'c Client,
     name: &'c [u8],
     pub(super) keys: KeyRange,
-    /// The time limit of each read and write. Waiting has none.
-    limit: Duration,
+    /// The timeout of each read and write. Waiting has none.
+    timeout: Duration,
 }
 
 /// The first place of a queue.
@@ -55,19 +55,23 @@ pub(super) struct QueueHead {
 }
 
 impl<'c> WaitQueue<'c> {
-    pub(super) fn of(client: &'c Client, name: &'c [u8], limit: Duration) -> Result<Self, Failure> {
+    pub(super) fn of(
+        client: &'c Client,
+        name: &'c [u8],
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
         let keys = range_of(&[name, b"/"].concat(), &[name, b"0"].concat());
-        Ok(Self { client, name, keys: keys.ok_or(error::INVALID_KEY)?, limit })
+        Ok(Self { client, name, keys: keys.ok_or(error::INVALID_KEY)?, timeout })
     }
 
     /// Takes a place, or keeps the one that the lease has, and waits until it is the first. If the call
     /// ends while it waits, the place is removed.
     pub(super) async fn enter(&self, mut lease: i64, value: &[u8]) -> Result<QueueHead, Failure> {
-        let Self { client, limit, .. } = *self;
+        let Self { client, timeout, .. } = *self;
         let _counted = count_watch()?;
         if lease == 0 {
             let request = LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 };
-            lease = lease::grant(client, request, limit).await?.message.id;
+            lease = lease::grant(client, request, timeout).await?.message.id;
         }
         let key = key_of(&[self.name, format!("/{lease:x}").as_bytes()].concat())?;
         let mut waiter = self.take_place(&key, put(&key, value, lease)).await?;
@@ -89,12 +93,12 @@ impl<'c> WaitQueue<'c> {
 
     /// Sets the key of a place. A task does that, so that the key is removed if the call ends meanwhile.
     async fn take_place(&self, key: &KeyPath, put: TxnStep) -> Result<Waiter, Failure> {
-        let (client, key, reads, limit) =
-            (self.client.clone(), key.clone(), [self.keys.clone()], self.limit);
+        let (client, key, reads, timeout) =
+            (self.client.clone(), key.clone(), [self.keys.clone()], self.timeout);
         let txn = Txn::of(vec![put]);
         let (sender, taken) = oneshot::channel();
         task::spawn(async move {
-            let result = client.execute(txn, &reads, limit).await;
+            let result = client.execute(txn, &reads, timeout).await;
             let waiter = |receipt: TxnReceipt| {
                 // A key that existed before may hold the lock.
                 let is_waiting =
@@ -123,10 +127,10 @@ impl<'c> WaitQueue<'c> {
         &self,
         look: impl FnOnce(&KeyTree) -> T,
     ) -> Result<(Revision, T), Failure> {
-        let now = self.client.read_range(&self.keys, Freshness::Linearizable, self.limit).await?;
+        let now = self.client.read_range(&self.keys, Freshness::Linearizable, self.timeout).await?;
         let tree = now.state.tree().clone();
         drop(now);
-        let is_long = tree.range(&self.keys).nth(AnswerLimits::SMALL.keys).is_some();
+        let is_long = tree.range(&self.keys).nth(ResponseLimits::SMALL.keys).is_some();
         Ok((tree.revision(), busy(is_long, || look(&tree))))
     }
 
@@ -137,7 +141,7 @@ impl<'c> WaitQueue<'c> {
         after: Revision,
     ) -> Result<RangeWatch, Failure> {
         let directory = directory_of(&keys);
-        Ok(self.client.watch_range(keys, directory, Some(after.next()), self.limit).await?.0)
+        Ok(self.client.watch_range(keys, directory, Some(after.next()), self.timeout).await?.0)
     }
 }
 

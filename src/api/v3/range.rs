@@ -1,6 +1,6 @@
-//! Ranges: which keys a request reads, and its answer from a tree of keys.
+//! Ranges: which keys a request reads, and its response from a tree of keys.
 //!
-//! Nothing here waits, so that the same code answers a request of its own and a part of a
+//! Nothing here waits, so that the same code responds to a request of its own and a part of a
 //! transaction.
 
 use std::cmp::Ordering;
@@ -53,20 +53,21 @@ pub(super) fn directory_of(range: &KeyRange) -> KeyPath {
     text.map_or_else(KeyPath::top, KeyPath::of_children)
 }
 
-/// The limits of an answer.
+/// The limits of a response.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AnswerLimits {
+pub(super) struct ResponseLimits {
     /// How many keys may be visited.
     pub(super) keys: usize,
-    /// How large the answer may be.
+    /// How large the response may be.
     pub(super) bytes: usize,
 }
 
-impl AnswerLimits {
-    /// The limits of an answer without a permit. More keys take longer than a few hundred microseconds.
+impl ResponseLimits {
+    /// The limits of a response without a permit. More keys take longer than a few hundred
+    /// microseconds.
     pub(super) const SMALL: Self = Self { keys: 1000, bytes: 64 << 10 };
 
-    /// The limits of an answer with a permit.
+    /// The limits of a response with a permit.
     pub(super) const LARGE: Self = Self { keys: usize::MAX, bytes: 256 << 20 };
 }
 
@@ -126,18 +127,18 @@ impl Query {
         })
     }
 
-    /// Answers from a tree, without a header. Returns `None` if that exceeds the limits.
-    pub(super) fn answer(
+    /// Responds from a tree, without a header. Returns `None` if that exceeds the limits.
+    pub(super) fn respond(
         &self,
         tree: &KeyTree,
         range: Option<&KeyRange>,
-        most: AnswerLimits,
+        limits: ResponseLimits,
     ) -> Option<RangeResponse> {
         let (mut found, mut count, mut bytes) = (Vec::new(), 0, 0);
         let is_sorted = self.target == SortTarget::Key && self.order == SortOrder::Ascend;
         for next in range.into_iter().flat_map(|range| tree.range(range)) {
             count += 1;
-            if count > most.keys {
+            if count > limits.keys {
                 return None;
             }
             let is_enough =
@@ -147,8 +148,8 @@ impl Query {
                 && self.modified.holds(revisions.modified)
                 && self.created.holds(revisions.created)
             {
-                bytes += size_of_answer(&next, self.keys_only);
-                if bytes > most.bytes && (is_sorted || found.len() < self.limit) {
+                bytes += response_size(&next, self.keys_only);
+                if bytes > limits.bytes && (is_sorted || found.len() < self.limit) {
                     return None;
                 }
                 found.push(next);
@@ -159,8 +160,8 @@ impl Query {
         }
         let more = found.len() > self.limit;
         found.truncate(self.limit);
-        let bytes: usize = found.iter().map(|found| size_of_answer(found, self.keys_only)).sum();
-        if bytes > most.bytes {
+        let bytes: usize = found.iter().map(|found| response_size(found, self.keys_only)).sum();
+        if bytes > limits.bytes {
             return None;
         }
         let kvs = found.iter().map(|found| key_value(&found.into(), self.keys_only)).collect();
@@ -187,8 +188,8 @@ impl Query {
     }
 }
 
-/// Returns about how large a key is in an answer.
-pub(super) fn size_of_answer(found: &projections::KeyValue<'_>, keys_only: bool) -> usize {
+/// Returns about how large a key is in a response.
+pub(super) fn response_size(found: &projections::KeyValue<'_>, keys_only: bool) -> usize {
     32 + found.key.as_str().len() + if keys_only { 0 } else { found.value.len() }
 }
 

@@ -1,4 +1,4 @@
-//! The service `Auth`: roles, and their rights on ranges of keys.
+//! The service `Auth`: roles, and their permissions on ranges of keys.
 //!
 //! In etcd, the role `root` has to be created. Here it always exists and permits everything, so creating it
 //! and granting to it succeed without effect.
@@ -76,24 +76,24 @@ enumerations! {
 pub(super) async fn add(
     client: &Client,
     request: RoleAddRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     if request.name.is_empty() {
         return Err(EMPTY_NAME);
     }
-    change(client, &request.name, RoleChange::Add, limit).await
+    change(client, &request.name, RoleChange::Add, timeout).await
 }
 
 /// Deletes a role, and revokes it from all users.
 pub(super) async fn delete(
     client: &Client,
     request: RoleRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     if request.role != ROOT {
-        return change(client, &request.role, RoleChange::Remove, limit).await;
+        return change(client, &request.role, RoleChange::Remove, timeout).await;
     }
-    let access = client.accounts(Accounts::All, limit).await?;
+    let access = client.accounts(Accounts::All, timeout).await?;
     if access.is_enabled() {
         return Err(ROOT_IS_NEEDED);
     }
@@ -102,7 +102,7 @@ pub(super) async fn delete(
         if let Some(root) = user.roles.iter().find(|role| role.as_str() == ROOT) {
             let revoke =
                 Command::User { name: name.clone(), change: UserChange::Revoke(root.clone()) };
-            let commit = client.propose(revoke, limit).await?.commit;
+            let commit = client.propose(revoke, timeout).await?.commit;
             if let Err(Refusal::Denied(denied)) = commit.result.clone() {
                 return Err(denied.into());
             }
@@ -112,11 +112,11 @@ pub(super) async fn delete(
     Ok(header_only(client, revision))
 }
 
-/// Grants a right on a range. It replaces an earlier one on the same range.
+/// Grants a permission on a range. It replaces an earlier one on the same range.
 pub(super) async fn grant(
     client: &Client,
     request: GrantRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     let RangePermission { perm_type, key, range_end } = request.perm.ok_or(NO_PERMISSION)?;
     let right = match PermissionType::try_from(perm_type).map_err(|_| NO_PERMISSION)? {
@@ -125,31 +125,31 @@ pub(super) async fn grant(
         PermissionType::ReadWrite => Right::ReadWrite,
     };
     let ranges = vec![range_of(&key, &range_end).ok_or(EMPTY_RANGE)?];
-    change(client, &request.name, RoleChange::Grant(Grant { right, ranges }), limit).await
+    change(client, &request.name, RoleChange::Grant(Grant { right, ranges }), timeout).await
 }
 
-/// Revokes the right on a range.
+/// Revokes the permission on a range.
 pub(super) async fn revoke(
     client: &Client,
     request: RevokeRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    // The log has the same refusal for a missing role and for a missing right.
-    if client.accounts(Accounts::All, limit).await?.role(&request.role).is_none() {
+    // The log has the same refusal for a missing role and for a missing permission.
+    if client.accounts(Accounts::All, timeout).await?.role(&request.role).is_none() {
         return Err(if request.role == ROOT { ROOT_IS_NEEDED } else { ROLE_NOT_FOUND });
     }
     let range = range_of(&request.key, &request.range_end).ok_or(NOT_GRANTED)?;
-    let revoked = change(client, &request.role, RoleChange::Revoke(vec![range]), limit).await;
+    let revoked = change(client, &request.role, RoleChange::Revoke(vec![range]), timeout).await;
     revoked.map_err(|failure| if failure == ROLE_NOT_FOUND { NOT_GRANTED } else { failure })
 }
 
-/// Returns the rights of a role.
+/// Returns the permissions of a role.
 pub(super) async fn get(
     client: &Client,
     request: RoleRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<RoleResponse>, Failure> {
-    let access = client.accounts(Accounts::Role(&request.role), limit).await?;
+    let access = client.accounts(Accounts::Role(&request.role), timeout).await?;
     let perm = match access.role(&request.role) {
         Some(role) => role.0.iter().map(|(range, right)| permission(range, *right)).collect(),
         None if request.role == ROOT => vec![permission(&KeyRange::all(), Right::ReadWrite)],
@@ -162,9 +162,9 @@ pub(super) async fn get(
 pub(super) async fn list(
     client: &Client,
     _request: Empty,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<RolesResponse>, Failure> {
-    let access = client.accounts(Accounts::All, limit).await?;
+    let access = client.accounts(Accounts::All, timeout).await?;
     let granted = access.users().flat_map(|(_, user)| &user.roles);
     let roles: BTreeSet<_> = access.roles().chain(granted).collect();
     let roles = roles.into_iter().map(ToString::to_string).collect();
@@ -185,18 +185,18 @@ async fn change(
     client: &Client,
     name: &str,
     change: RoleChange,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     if name == ROOT {
-        client.accounts(Accounts::All, limit).await?;
+        client.accounts(Accounts::All, timeout).await?;
         return Ok(header_only(client, client.revision()));
     }
     let invalid = if change == RoleChange::Add { INVALID_NAME } else { ROLE_NOT_FOUND };
-    let name = auth::name_of(client, name, invalid, limit).await?;
+    let name = auth::name_of(client, name, invalid, timeout).await?;
     let explain = |why: &Refusal| match why {
         Refusal::KeyExists(_) => Some(ROLE_EXISTS),
         Refusal::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
         _ => None,
     };
-    auth::change(client, Command::Role { name, change }, limit, &explain).await
+    auth::change(client, Command::Role { name, change }, timeout, &explain).await
 }

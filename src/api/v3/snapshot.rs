@@ -9,16 +9,16 @@ use tokio::runtime::Handle;
 use super::message::{self, messages};
 use super::wire::Empty;
 use super::{DEFAULT_TIMEOUT, ETCD_VERSION};
-use crate::api::transport::grpc::{Answers, Code, Failure, Requests};
+use crate::api::transport::grpc::{Code, Failure, Requests, ResponseSender};
 use crate::node::{Client, Freshness};
 use crate::storage::etcd_snapshot::SnapshotWriter;
 use crate::util::blocking::blocking;
 
-/// The size of the file's piece in one answer.
+/// The size of the file's piece in one response.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// How long a snapshot waits for a majority.
-const MAJORITY_LIMIT: Duration = Duration::from_secs(2);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 const INCOMPLETE: Failure = Failure(Code::Internal, "the snapshot is incomplete");
 
@@ -35,9 +35,9 @@ messages! {
 pub(super) async fn snapshot(
     client: Client,
     _requests: Requests<Empty>,
-    answers: Answers<SnapshotResponse>,
+    responses: ResponseSender<SnapshotResponse>,
 ) -> Result<(), Failure> {
-    if client.require_root(Freshness::Linearizable, MAJORITY_LIMIT).await.is_err() {
+    if client.require_root(Freshness::Linearizable, MAJORITY_TIMEOUT).await.is_err() {
         client.require_root(Freshness::Stale, DEFAULT_TIMEOUT).await?;
     }
     let view = client.lasting_range(&KeyRange::all(), DEFAULT_TIMEOUT).await?;
@@ -45,7 +45,7 @@ pub(super) async fn snapshot(
         // All of it, since its permit limits the number of snapshots in progress.
         let view = view;
         let writer = SnapshotWriter::new(&view.tree, view.time)?;
-        let pieces = Pieces { answers, remaining: writer.database_bytes() };
+        let pieces = Pieces { responses, remaining: writer.database_bytes() };
         writer.write(&mut BufWriter::with_capacity(PIECE_BYTES, pieces))
     };
     blocking(send).await.map_err(|_| INCOMPLETE)
@@ -53,7 +53,7 @@ pub(super) async fn snapshot(
 
 /// Sends what is written, and blocks until the client takes it.
 struct Pieces {
-    answers: Answers<SnapshotResponse>,
+    responses: ResponseSender<SnapshotResponse>,
     remaining: u64,
 }
 
@@ -61,13 +61,13 @@ impl Write for Pieces {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
         self.remaining = self.remaining.saturating_sub(piece.len() as u64);
-        let answer = || SnapshotResponse {
+        let response = || SnapshotResponse {
             remaining_bytes: self.remaining,
             blob: piece.to_vec(),
             version: ETCD_VERSION.to_owned(),
         };
         // Each piece counts as large, so that a client that stops reading is disconnected.
-        let is_sent = Handle::current().block_on(self.answers.send_large(PIECE_BYTES, answer));
+        let is_sent = Handle::current().block_on(self.responses.send_large(PIECE_BYTES, response));
         if is_sent { Ok(piece.len()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
     }
 

@@ -1,8 +1,8 @@
-//! The methods whose requests or answers are a stream, in both forms.
+//! The methods whose requests or responses are a stream, in both forms.
 //!
 //! ```text
 //! gRPC      messages in both directions, for as long as the call lasts
-//! gateway   all requests in the body, then a line of JSON for each answer
+//! gateway   all requests in the body, then a line of JSON for each response
 //! ```
 
 use std::future::Future;
@@ -21,7 +21,7 @@ use super::form::{in_snake_case, invalid, last_line, line};
 use super::watch::watch;
 use super::{election, error, lease, snapshot};
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::grpc::{self, Answers, Failure, GrpcBody, Requests};
+use crate::api::transport::grpc::{self, Failure, GrpcBody, Requests, ResponseSender};
 use crate::api::transport::response::Response;
 use crate::node::Client;
 
@@ -38,7 +38,7 @@ pub(in crate::api) struct StreamSettings {
     pub(in crate::api) requires_leader: bool,
 }
 
-/// Answers a call of such a method. Returns the body if it is another one.
+/// Responds to a call of such a method. Returns the body if it is another one.
 pub(in crate::api) fn route_stream<B: StreamBody>(
     client: &Client,
     method: &str,
@@ -50,8 +50,8 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
     Ok(match method {
         "/etcdserverpb.Watch/Watch" => {
             let interval = settings.notify_interval;
-            serve(stream, body, |client, requests, answers| {
-                watch(client, requests, answers, interval)
+            serve(stream, body, |client, requests, responses| {
+                watch(client, requests, responses, interval)
             })
         }
         "/etcdserverpb.Lease/LeaseKeepAlive" => serve(stream, body, lease::keep_alive),
@@ -73,7 +73,7 @@ struct Stream<'c> {
 fn serve<B, Q, A, F>(
     Stream { client, connection, settings }: Stream<'_>,
     body: B,
-    method: impl FnOnce(Client, Requests<Q>, Answers<A>) -> F,
+    method: impl FnOnce(Client, Requests<Q>, ResponseSender<A>) -> F,
 ) -> B::Response
 where
     B: StreamBody,
@@ -83,11 +83,11 @@ where
 {
     let requests = match body.requests() {
         Ok(requests) => requests,
-        Err(answer) => return answer,
+        Err(response) => return response,
     };
     let mut shutdown = client.shutdown();
-    B::answer(grpc::answers(Arc::clone(connection), |answers| {
-        let serving = method(client.clone(), requests, answers);
+    B::respond(grpc::responses(Arc::clone(connection), |responses| {
+        let serving = method(client.clone(), requests, responses);
         let client = client.clone();
         async move {
             tokio::select! {
@@ -116,12 +116,14 @@ async fn until_leaderless(client: &Client) {
 pub(in crate::api) trait StreamBody {
     type Response;
 
-    /// Decodes the requests, or returns the answer to invalid ones.
+    /// Decodes the requests, or returns the response to invalid ones.
     fn requests<Q: Message + Default + DeserializeOwned + 'static>(
         self,
     ) -> Result<Requests<Q>, Self::Response>;
 
-    fn answer<A: Message + Serialize + 'static>(answers: grpc::SentAnswers<A>) -> Self::Response;
+    fn respond<A: Message + Serialize + 'static>(
+        responses: grpc::ResponseStream<A>,
+    ) -> Self::Response;
 }
 
 /// Protobuf, as it arrives.
@@ -132,8 +134,8 @@ impl StreamBody for Incoming {
         Ok(grpc::requests(self))
     }
 
-    fn answer<A: Message + 'static>(answers: grpc::SentAnswers<A>) -> Self::Response {
-        grpc::answer_stream(answers)
+    fn respond<A: Message + 'static>(responses: grpc::ResponseStream<A>) -> Self::Response {
+        grpc::stream_response(responses)
     }
 }
 
@@ -148,10 +150,10 @@ impl StreamBody for Vec<u8> {
         Ok(Box::pin(stream::iter(requests.into_iter().map(Ok))))
     }
 
-    fn answer<A: Message + Serialize + 'static>(answers: grpc::SentAnswers<A>) -> Response {
-        let lines = answers.map(|answer| {
-            let mut line = match answer {
-                Ok((answer, _unsent)) => line(&json!({"result": answer})),
+    fn respond<A: Message + Serialize + 'static>(responses: grpc::ResponseStream<A>) -> Response {
+        let lines = responses.map(|response| {
+            let mut line = match response {
+                Ok((response, _unsent)) => line(&json!({"result": response})),
                 Err(failure) => last_line(failure),
             };
             line.push(b'\n');

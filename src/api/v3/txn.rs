@@ -18,13 +18,13 @@ use crate::api::transport::grpc::Failure;
 
 /// The maximum number of conditions, and of steps in each branch. A nested transaction has what the
 /// one around it leaves.
-const MOST_STEPS: usize = 128;
+const MAX_STEPS: usize = 128;
 
 /// How many transactions may contain each other. The log's JSON reads no more than 40 levels.
-const MOST_LEVELS: usize = 16;
+const MAX_LEVELS: usize = 16;
 
 /// The maximum number of operations and conditions, with those of nested transactions.
-const MOST_OPERATIONS: usize = 10_000;
+const MAX_OPERATIONS: usize = 10_000;
 
 /// Returns the number of operations and conditions, with those of nested transactions.
 fn operations(request: &TxnRequest) -> usize {
@@ -38,21 +38,21 @@ fn operations(request: &TxnRequest) -> usize {
 
 /// Checks a transaction, and converts it to a command.
 pub(super) fn convert(request: &TxnRequest) -> Result<Txn, Failure> {
-    if operations(request) > MOST_OPERATIONS {
+    if operations(request) > MAX_OPERATIONS {
         return Err(error::TOO_MANY_OPERATIONS);
     }
-    let txn = convert_nested(request, MOST_STEPS, MOST_LEVELS)?;
+    let txn = convert_nested(request, MAX_STEPS, MAX_LEVELS)?;
     for branch in [&request.success, &request.failure] {
         Writes::of(branch)?;
     }
     Ok(txn)
 }
 
-fn convert_nested(request: &TxnRequest, most: usize, levels: usize) -> Result<Txn, Failure> {
+fn convert_nested(request: &TxnRequest, max: usize, levels: usize) -> Result<Txn, Failure> {
     let TxnRequest { compare, success, failure } = request;
     let count = compare.len().max(success.len()).max(failure.len());
     let levels = levels.checked_sub(1).ok_or(error::TOO_MANY_OPERATIONS)?;
-    let left = most.checked_sub(count).ok_or(error::TOO_MANY_OPERATIONS)?;
+    let left = max.checked_sub(count).ok_or(error::TOO_MANY_OPERATIONS)?;
     let steps = |operations: &[RequestOp]| -> Result<Vec<TxnStep>, Failure> {
         let mut steps = Vec::with_capacity(operations.len() + 1);
         for operation in operations {
@@ -139,7 +139,7 @@ pub(super) fn past_revision(request: &RangeRequest) -> Option<Revision> {
     u64::try_from(request.revision).ok().filter(|revision| *revision > 0).map(Revision)
 }
 
-/// Returns the ranges whose keys the answer can contain.
+/// Returns the ranges whose keys the response can contain.
 pub(super) fn reads(request: &TxnRequest) -> Vec<KeyRange> {
     let operations = request.success.iter().chain(&request.failure);
     let of = |operation: &RequestOp| match &operation.request {

@@ -11,7 +11,7 @@ use etcd_log::Revision;
 use etcd_projections::{KeyChange, KeyTree, StepResult, TxnResult};
 use prost::Message as _;
 
-use super::range::{AnswerLimits, Query, directory_of, key_value, range_of, signed};
+use super::range::{Query, ResponseLimits, directory_of, key_value, range_of, signed};
 use super::txn::past_revision;
 use super::wire::{
     DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
@@ -31,7 +31,7 @@ pub(super) struct Responder<'r> {
     written: usize,
     /// The keys that the last range has read, and how many changes they contain.
     keys: Option<(KeyTree, usize)>,
-    limit: Duration,
+    timeout: Duration,
     /// The permit of a large response.
     permit: Option<ReadPermit>,
     /// The size of the responses so far.
@@ -39,9 +39,9 @@ pub(super) struct Responder<'r> {
 }
 
 impl<'r> Responder<'r> {
-    pub(super) fn new(client: &'r Client, receipt: &'r TxnReceipt, limit: Duration) -> Self {
+    pub(super) fn new(client: &'r Client, receipt: &'r TxnReceipt, timeout: Duration) -> Self {
         let changes = receipt.changes().collect();
-        Self { client, receipt, changes, written: 0, keys: None, limit, permit: None, bytes: 0 }
+        Self { client, receipt, changes, written: 0, keys: None, timeout, permit: None, bytes: 0 }
     }
 
     /// Returns a message with the permit that its parts have taken.
@@ -114,7 +114,7 @@ impl<'r> Responder<'r> {
         let bytes = before.iter().map(|it| 32 + it.key.as_bytes().len() + it.value.size()).sum();
         self.count(bytes).await?;
         let convert = || before.iter().map(|before| key_value(before, false)).collect();
-        Ok(busy(bytes > AnswerLimits::SMALL.bytes, convert))
+        Ok(busy(bytes > ResponseLimits::SMALL.bytes, convert))
     }
 
     async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
@@ -125,21 +125,21 @@ impl<'r> Responder<'r> {
         let tree =
             if revision == Some(before.revision()) { before.clone() } else { self.keys(before) };
         let small =
-            past.is_none().then(|| query.answer(&tree, range.as_ref(), AnswerLimits::SMALL));
+            past.is_none().then(|| query.respond(&tree, range.as_ref(), ResponseLimits::SMALL));
         let response = if let Some(response) = small.flatten() {
             response
         } else {
             self.take_permit().await?;
-            let bytes = AnswerLimits::LARGE.bytes.saturating_sub(self.bytes);
-            let limits = AnswerLimits { bytes, ..AnswerLimits::LARGE };
+            let bytes = ResponseLimits::LARGE.bytes.saturating_sub(self.bytes);
+            let limits = ResponseLimits { bytes, ..ResponseLimits::LARGE };
             let tree = match past.zip(range.as_ref().map(directory_of)) {
                 Some((revision, directory)) => {
-                    self.client.view_at_revision(revision, &directory, self.limit).await?.tree
+                    self.client.view_at_revision(revision, &directory, self.timeout).await?.tree
                 }
                 None => tree,
             };
-            busy(true, || query.answer(&tree, range.as_ref(), limits))
-                .ok_or(error::ANSWER_TOO_LARGE)?
+            busy(true, || query.respond(&tree, range.as_ref(), limits))
+                .ok_or(error::RESPONSE_TOO_LARGE)?
         };
         self.count(response.encoded_len()).await?;
         Ok(RangeResponse { header: Some(self.header()), ..response })
@@ -149,7 +149,7 @@ impl<'r> Responder<'r> {
     fn keys(&mut self, before: &KeyTree) -> KeyTree {
         let (keys, known) = self.keys.get_or_insert_with(|| (before.clone(), 0));
         let missing = &self.changes[std::mem::replace(known, self.written)..self.written];
-        busy(missing.len() > AnswerLimits::SMALL.keys, || {
+        busy(missing.len() > ResponseLimits::SMALL.keys, || {
             missing.iter().for_each(|it| keys.redo(it))
         });
         keys.clone()
@@ -158,15 +158,15 @@ impl<'r> Responder<'r> {
     /// Counts a part of the response, which needs a permit once it is large.
     async fn count(&mut self, bytes: usize) -> Result<(), Failure> {
         self.bytes += bytes;
-        if self.bytes > AnswerLimits::LARGE.bytes {
-            return Err(error::ANSWER_TOO_LARGE);
+        if self.bytes > ResponseLimits::LARGE.bytes {
+            return Err(error::RESPONSE_TOO_LARGE);
         }
-        if self.bytes > AnswerLimits::SMALL.bytes { self.take_permit().await } else { Ok(()) }
+        if self.bytes > ResponseLimits::SMALL.bytes { self.take_permit().await } else { Ok(()) }
     }
 
     async fn take_permit(&mut self) -> Result<(), Failure> {
         if self.permit.is_none() {
-            self.permit = self.client.large_permit(self.limit).await?;
+            self.permit = self.client.large_permit(self.timeout).await?;
         }
         Ok(())
     }

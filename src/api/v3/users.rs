@@ -71,16 +71,16 @@ messages! {
 pub(super) async fn add(
     client: &Client,
     request: UserAddRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     let name: UserName = match request.name.as_str() {
         "" => return Err(EMPTY_NAME),
         UserName::GUEST => return Err(GUEST),
-        name => name_of(client, name, INVALID_NAME, limit).await?,
+        name => name_of(client, name, INVALID_NAME, timeout).await?,
     };
     // The permission is checked first, since hashing is expensive.
     client
-        .precheck(&Command::User { name, change: UserChange::Add { password: None } }, limit)
+        .precheck(&Command::User { name, change: UserChange::Add { password: None } }, timeout)
         .await?;
     let is_empty = request.password.is_empty() && request.hashed_password.is_empty();
     let password = if is_empty || request.options.is_some_and(|options| options.no_password) {
@@ -88,63 +88,63 @@ pub(super) async fn add(
     } else {
         Some(hashed(request.password, &request.hashed_password).await?)
     };
-    change(client, &request.name, UserChange::Add { password }, limit).await
+    change(client, &request.name, UserChange::Add { password }, timeout).await
 }
 
 /// Replaces the password of a user, which ends its sessions.
 pub(super) async fn change_password(
     client: &Client,
     request: PasswordRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let name = name_of(client, &request.name, USER_NOT_FOUND, limit).await?;
+    let name = name_of(client, &request.name, USER_NOT_FOUND, timeout).await?;
     let any = UserChange::Password(SecretHash::locked());
-    client.precheck(&Command::User { name, change: any }, limit).await?;
+    client.precheck(&Command::User { name, change: any }, timeout).await?;
     let password = hashed(request.password, &request.hashed_password).await?;
-    change(client, &request.name, UserChange::Password(password), limit).await
+    change(client, &request.name, UserChange::Password(password), timeout).await
 }
 
 /// Deletes a user.
 pub(super) async fn delete(
     client: &Client,
     request: UserRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    change(client, &request.name, UserChange::Remove, limit).await
+    change(client, &request.name, UserChange::Remove, timeout).await
 }
 
 /// Grants a role to a user.
 pub(super) async fn grant_role(
     client: &Client,
     request: GrantRoleRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let role = name_of(client, &request.role, ROLE_NOT_FOUND, limit).await?;
-    change(client, &request.user, UserChange::Grant(role), limit).await
+    let role = name_of(client, &request.role, ROLE_NOT_FOUND, timeout).await?;
+    change(client, &request.user, UserChange::Grant(role), timeout).await
 }
 
 /// Revokes a role from a user.
 pub(super) async fn revoke_role(
     client: &Client,
     request: RevokeRoleRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     if [&request.name, &request.role] == [UserName::ROOT; 2]
-        && client.accounts(Accounts::All, limit).await?.is_enabled()
+        && client.accounts(Accounts::All, timeout).await?.is_enabled()
     {
         return Err(ROOT_IS_NEEDED);
     }
-    let role = name_of(client, &request.role, ROLE_NOT_GRANTED, limit).await?;
-    change(client, &request.name, UserChange::Revoke(role), limit).await
+    let role = name_of(client, &request.role, ROLE_NOT_GRANTED, timeout).await?;
+    change(client, &request.name, UserChange::Revoke(role), timeout).await
 }
 
 /// Returns the roles of a user.
 pub(super) async fn get(
     client: &Client,
     request: UserRequest,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<RolesResponse>, Failure> {
-    let access = client.accounts(Accounts::User(&request.name), limit).await?;
+    let access = client.accounts(Accounts::User(&request.name), timeout).await?;
     let user = access.user(&request.name).ok_or(USER_NOT_FOUND)?;
     let roles = user.roles.iter().map(ToString::to_string).collect();
     Ok(RolesResponse { header: header(client, client.revision()), roles }.into())
@@ -154,9 +154,9 @@ pub(super) async fn get(
 pub(super) async fn list(
     client: &Client,
     _request: Empty,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<UsersResponse>, Failure> {
-    let access = client.accounts(Accounts::All, limit).await?;
+    let access = client.accounts(Accounts::All, timeout).await?;
     let users = access.users().map(|(name, _)| name.to_string()).collect();
     Ok(UsersResponse { header: header(client, client.revision()), users }.into())
 }
@@ -173,9 +173,9 @@ async fn change(
     client: &Client,
     name: &str,
     change: UserChange,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    let name: UserName = name_of(client, name, USER_NOT_FOUND, limit).await?;
+    let name: UserName = name_of(client, name, USER_NOT_FOUND, timeout).await?;
     let (user, revokes) =
         (Account::User(name.clone()).key(), matches!(change, UserChange::Revoke(_)));
     let explain = |why: &Refusal| match why {
@@ -186,5 +186,5 @@ async fn change(
         Refusal::RootNeeded => Some(ROOT_IS_NEEDED),
         _ => None,
     };
-    auth::change(client, Command::User { name, change }, limit, &explain).await
+    auth::change(client, Command::User { name, change }, timeout, &explain).await
 }

@@ -1,14 +1,14 @@
 //! The service `Watch`: one stream carries any number of watches.
 //!
 //! ```text
-//! requests ─▶ create, cancel ─▶ watches, each waits for its changes ─▶ answers
+//! requests ─▶ create, cancel ─▶ watches, each waits for its changes ─▶ responses
 //! ```
 //!
-//! No answer is queued: a watch continues when its last answer was taken. All changes of a revision are
-//! in one answer, or in fragments of it.
+//! No response is queued: a watch continues when its last response was taken. All changes of a
+//! revision are in one response, or in fragments of it.
 //!
 //! Each watch waits in a task of its own. A read of the past holds permits that all clients share, so it
-//! must finish even while the client of its stream takes no answers.
+//! must finish even while the client of its stream takes no responses.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,17 +28,17 @@ use super::events::{Fragment, Options};
 use super::kv::header;
 use super::range::{directory_of, range_of, signed};
 use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
-use crate::api::transport::grpc::{Answers, Failure, Requests};
+use crate::api::transport::grpc::{Failure, Requests, ResponseSender};
 use crate::node::{Client, RangeWatch, WatchError};
 use crate::util::{memory, task};
 
-/// The id in answers that concern no watch.
+/// The id in responses that concern no watch.
 const NO_WATCH: i64 = -1;
 
 /// The watches of all clients. Each takes a few KiB, and all together an eighth of the memory.
 static WATCHES: LazyLock<Semaphore> = LazyLock::new(|| {
-    let most = usize::try_from(memory::limit() / 8 / (4 << 10)).unwrap_or(usize::MAX);
-    Semaphore::new(most.min(Semaphore::MAX_PERMITS))
+    let max = usize::try_from(memory::limit() / 8 / (4 << 10)).unwrap_or(usize::MAX);
+    Semaphore::new(max.min(Semaphore::MAX_PERMITS))
 });
 
 /// Counts a watch, or a call that waits with one, until the result is dropped.
@@ -50,7 +50,7 @@ pub(super) fn count_watch() -> Result<SemaphorePermit<'static>, Failure> {
 pub(super) async fn watch(
     client: Client,
     mut requests: Requests<WatchRequest>,
-    answers: Answers<WatchResponse>,
+    responses: ResponseSender<WatchResponse>,
     notify_interval: Duration,
 ) -> Result<(), Failure> {
     let mut notify = interval(notify_interval);
@@ -58,7 +58,7 @@ pub(super) async fn watch(
     notify.reset();
     let mut stream = WatchStream {
         client: &client,
-        answers: &answers,
+        responses: &responses,
         watches: BTreeMap::new(),
         waiting: JoinSet::new(),
         progress: None,
@@ -72,7 +72,7 @@ pub(super) async fn watch(
                 // The client may still want events after its last request.
                 has_requests = request.is_some();
                 match request.transpose()? {
-                    Some(request) => stream.answer(request).await?,
+                    Some(request) => stream.respond(request).await?,
                     None => true,
                 }
             }
@@ -88,7 +88,7 @@ pub(super) async fn watch(
                 }
                 true
             }
-            () = answers.closed() => false,
+            () = responses.closed() => false,
         };
         if !is_taken {
             return Ok(());
@@ -96,10 +96,10 @@ pub(super) async fn watch(
     }
 }
 
-/// The state of a stream. Its methods return whether the client still takes answers.
+/// The state of a stream. Its methods return whether the client still takes responses.
 struct WatchStream<'s> {
     client: &'s Client,
-    answers: &'s Answers<WatchResponse>,
+    responses: &'s ResponseSender<WatchResponse>,
     watches: BTreeMap<i64, Watched>,
     waiting: JoinSet<WatchResult>,
     /// The revision of the pending progress request.
@@ -121,7 +121,7 @@ struct Watched {
     first: Revision,
     /// The last revision that the client was sent. It continues after that if the stream breaks.
     sent: Revision,
-    _place: SemaphorePermit<'static>,
+    _permit: SemaphorePermit<'static>,
 }
 
 impl Watched {
@@ -143,8 +143,8 @@ struct WatchResult {
 }
 
 impl WatchStream<'_> {
-    /// Answers a request.
-    async fn answer(&mut self, request: WatchRequest) -> Result<bool, Failure> {
+    /// Responds to a request.
+    async fn respond(&mut self, request: WatchRequest) -> Result<bool, Failure> {
         match request.request_union {
             Some(WatchRequestUnion::Create(options)) => self.create(options).await,
             Some(WatchRequestUnion::Cancel(request)) => {
@@ -222,7 +222,7 @@ impl WatchStream<'_> {
             waiting,
             first,
             sent: Revision(0),
-            _place: place,
+            _permit: place,
         };
         self.watches.insert(id, watched);
         Ok(true)
@@ -279,7 +279,8 @@ impl WatchStream<'_> {
         let is_taken = match sent {
             Ok(is_taken) => {
                 // The result may predate the request, and a busy watch never returns an empty one.
-                let has_passed = |wanted| watch.reached() >= wanted || watched.sent > wanted;
+                let has_passed =
+                    |requested| watch.reached() >= requested || watched.sent > requested;
                 if self.progress.is_some_and(has_passed) {
                     self.unconfirmed.remove(&id);
                 }
@@ -299,12 +300,12 @@ impl WatchStream<'_> {
         Ok(is_taken && self.send_progress().await)
     }
 
-    /// Answers the pending progress request once all watches have reached its revision.
+    /// Responds to the pending progress request once all watches have reached its revision.
     async fn send_progress(&mut self) -> bool {
         let Some(revision) = self.progress.take_if(|_| self.unconfirmed.is_empty()) else {
             return true;
         };
-        // As in etcd, there is no answer while a watch begins in the future.
+        // As in etcd, there is no response while a watch begins in the future.
         let next = self.client.revision().next();
         if self.watches.values().any(|watched| watched.first > next) {
             return true;
@@ -324,8 +325,8 @@ impl WatchStream<'_> {
         self.send_all(notices).await
     }
 
-    /// Sends changes with the rest of their last revision, in fragments if they are large. No other answer
-    /// may come between fragments: clients join them without regard to their watch.
+    /// Sends changes with the rest of their last revision, in fragments if they are large. No other
+    /// response may come between fragments: clients join them without regard to their watch.
     async fn send_changes(
         &mut self,
         id: i64,
@@ -347,14 +348,14 @@ impl WatchStream<'_> {
             let count = parts.len();
             for (at, part) in parts.into_iter().enumerate() {
                 is_unfinished = continues || at + 1 < count;
-                let answer = || WatchResponse {
+                let response = || WatchResponse {
                     header,
                     watch_id: id,
                     fragment: is_unfinished,
                     events: part.events(options),
                     ..Default::default()
                 };
-                if !self.answers.send_large(part.bytes, answer).await {
+                if !self.responses.send_large(part.bytes, response).await {
                     return Ok(false);
                 }
             }
@@ -377,11 +378,11 @@ impl WatchStream<'_> {
 
     async fn send(&mut self, response: WatchResponse) -> bool {
         let header = response.header.or_else(|| header(self.client, self.client.revision()));
-        self.answers.send(WatchResponse { header, ..response }).await
+        self.responses.send(WatchResponse { header, ..response }).await
     }
 }
 
-/// Returns the answer with which a watch ends.
+/// Returns the response with which a watch ends.
 fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchResponse, Failure> {
     match error {
         WatchError::Shutdown => Err(error::STOPPED),
@@ -389,7 +390,8 @@ fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchRespons
             let cancel_reason = error::PERMISSION_DENIED.to_string();
             Ok(WatchResponse { watch_id: id, canceled: true, cancel_reason, ..Default::default() })
         }
-        // Only this answer makes a client read its keys again. It takes any other for a normal end.
+        // Only this response makes a client read its keys again. It takes any other for a normal
+        // end.
         WatchError::Gone { .. }
         | WatchError::Restored { .. }
         | WatchError::Log(_)
@@ -397,8 +399,8 @@ fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchRespons
     }
 }
 
-/// Returns the answer to a watch that begins before the first readable revision. Clients recognise it by
-/// that, and by the missing reason.
+/// Returns the response to a watch that begins before the first readable revision. Clients
+/// recognise it by that, and by the missing reason.
 fn is_compacted(id: i64, first: Revision) -> WatchResponse {
     let (canceled, compact_revision) = (true, signed(first.0));
     WatchResponse { watch_id: id, canceled, compact_revision, ..Default::default() }

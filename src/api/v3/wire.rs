@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::message::{self, Oneof, enumerations, messages};
 
 messages! {
-    /// What every answer begins with. Answers within a transaction have only the revision.
+    /// What every response begins with. Responses within a transaction have only the revision.
     #[derive(Copy)]
     ResponseHeader {
         "1" cluster_id: uint64,
@@ -17,10 +17,10 @@ messages! {
         "4" raft_term: uint64,
     }
 
-    /// Any request or answer without fields.
+    /// Any request or response without fields.
     Empty {}
 
-    /// Any answer that has only a header.
+    /// Any response that has only a header.
     HeaderResponse {
         "1" header: ResponseHeader,
     }

@@ -35,7 +35,7 @@ fn log() -> MemoryLog {
 fn validator(log: &MemoryLog) -> (MessageValidator, LocalState) {
     let (read, state) = (log.clone(), log.state());
     let validator =
-        MessageValidator::new(move |range, most| read.entries(range, most).unwrap_or_default());
+        MessageValidator::new(move |range, max| read.entries(range, max).unwrap_or_default());
     let vote = state.vote.unwrap_or_default();
     (validator, LocalState { me: ME, vote, log: state, committed: state.committed })
 }
@@ -230,16 +230,20 @@ fn responses_are_checked_against_the_request() {
         assert!(matches!(refused, Err(Implausible::ImplausibleTerm(_))), "{refused:?}");
     }
     let entries = [Arc::new(entry(5, 5)), Arc::new(entry(6, 5))];
-    let answered = |previous, answer| check_append_response(asked, previous, &entries, answer);
-    assert_eq!(answered(None, Appended::All), Ok(()));
-    assert_eq!(answered(Some(id(4, 4)), Appended::Conflict), Ok(()));
-    assert_eq!(answered(None, Appended::Conflict), Err(Implausible::NoPrevious));
-    assert_eq!(answered(None, Appended::UpTo(Some(id(5, 5)))), Ok(()));
+    let response_vote =
+        |previous, response| check_append_response(asked, previous, &entries, response);
+    assert_eq!(response_vote(None, Appended::All), Ok(()));
+    assert_eq!(response_vote(Some(id(4, 4)), Appended::Conflict), Ok(()));
+    assert_eq!(response_vote(None, Appended::Conflict), Err(Implausible::NoPrevious));
+    assert_eq!(response_vote(None, Appended::UpTo(Some(id(5, 5)))), Ok(()));
     let beyond = id(7, 5);
-    assert_eq!(answered(None, Appended::UpTo(Some(beyond))), Err(Implausible::NotSent(beyond)));
+    assert_eq!(
+        response_vote(None, Appended::UpTo(Some(beyond))),
+        Err(Implausible::NotSent(beyond))
+    );
     let before = Some(id(4, 4));
-    assert_eq!(answered(before, Appended::UpTo(before)), Ok(()));
-    assert_eq!(answered(before, Appended::UpTo(None)), Err(Implausible::NoEntry));
+    assert_eq!(response_vote(before, Appended::UpTo(before)), Ok(()));
+    assert_eq!(response_vote(before, Appended::UpTo(None)), Err(Implausible::NoEntry));
 }
 
 #[test]

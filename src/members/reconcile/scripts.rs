@@ -34,15 +34,15 @@ use etcd_projections::State;
 use test_each_file::test_each_path;
 
 use super::*;
-use crate::util::{limit, scripts_are_tests};
+use crate::util::{scripts_are_tests, timeout};
 
 /// More steps than any script takes: they must be repeating.
-const MOST_STEPS: usize = 20;
+const MAX_STEPS: usize = 20;
 
 test_each_path! { in "tests/scripts/reconcile" as reconcile => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     let recorded = goldenscript::run(&mut Runner::new(), script);
     recorded.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
 }
@@ -127,7 +127,7 @@ impl Runner {
 
     fn settle(&mut self) -> String {
         let mut steps = String::new();
-        for _ in 0..MOST_STEPS {
+        for _ in 0..MAX_STEPS {
             if self.next().is_none() {
                 return steps + "nothing to do\n";
             }

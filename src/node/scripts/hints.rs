@@ -8,7 +8,7 @@ use etcd_log::{ClusterId, NodeId};
 use super::RING;
 use super::world::{World, id};
 use crate::peers::{Handler, Incoming, LeaderHint, PeerRefusal, Request, Response};
-use crate::util::limit;
+use crate::util::timeout;
 
 /// A member that reports this leader to every request.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ impl Handler for Hinting {
         true
     }
 
-    async fn answer(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
+    async fn respond(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         match request {
             Request::PreVote { .. } => {
                 Ok(Response::PreVote { granted: false, following: Some(self.leader.clone()) })
@@ -39,7 +39,7 @@ impl Handler for Hinting {
 
 #[test]
 fn hint_does_not_change_a_members_address() {
-    limit::begin();
+    timeout::begin();
     let mut world = World::new();
     world.found(3, RING, usize::MAX);
     let node = world.machines["n2"].node().clone();
@@ -54,7 +54,7 @@ fn hint_does_not_change_a_members_address() {
     // It also receives a false removal notice.
     let sender = node.clone();
     world
-        .run(async move { sender.inner.members.answer_removal_notice().await })
+        .run(async move { sender.inner.members.handle_removal_notice().await })
         .expect_err("no member confirms the removal");
     assert_eq!(node.inner.peers.address(id("n1")).as_deref(), Some("n1"));
     assert!(world.network.was_looked_for("elsewhere"), "the hint was followed");

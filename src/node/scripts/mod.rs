@@ -65,12 +65,12 @@ use crate::security::Principal;
 use crate::state::filter::{Actions, Filter};
 use crate::storage::checkpoint::Checkpoint;
 use crate::util::lock::lock;
-use crate::util::{limit, scripts_are_tests};
+use crate::util::{scripts_are_tests, timeout};
 use action::Action;
 use world::World;
 
-/// The default time limit of a request, in milliseconds.
-const LIMIT: u64 = 10_000;
+/// The default timeout of a request, in milliseconds.
+const TIMEOUT_MILLIS: u64 = 10_000;
 
 /// The default number of events in a ring.
 const RING: usize = 5;
@@ -79,7 +79,7 @@ test_each_path! { in "tests/scripts/proposer" as proposer => run }
 test_each_path! { in "tests/scripts/watch" as watch => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     let recorded = goldenscript::run(&mut Runner::new(), script);
     recorded.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
 }
@@ -217,13 +217,13 @@ impl Runner {
                     }
                     let by = by.as_ref().map(|by| by.parse()).transpose()?;
                     let command = authored(by, command);
-                    let limit = Duration::from_millis(limit.unwrap_or(LIMIT));
+                    let limit = Duration::from_millis(limit.unwrap_or(TIMEOUT_MILLIS));
                     self.request(on(name.as_ref()), key, command, limit, only_in.map(Term));
                 }
             }
             Action::Delete { key, on: name } => {
                 let command = Command::Delete { key: KeyPath::clean(key)? };
-                let limit = Duration::from_millis(LIMIT);
+                let limit = Duration::from_millis(TIMEOUT_MILLIS);
                 self.request(on(name.as_ref()), key, command, limit, None);
             }
             Action::Many { .. } => self.many(action)?,
@@ -238,20 +238,21 @@ impl Runner {
             unreachable!("{action:?} is not many");
         };
         let node = self.node(on(name.as_ref()));
-        let (request, answers) = (self.another(), Arc::new(Mutex::new(BTreeMap::new())));
+        let (request, responses) = (self.another(), Arc::new(Mutex::new(BTreeMap::new())));
         let numbers: Vec<_> = (1..=*count).collect();
         for numbers in numbers.chunks(batch.unwrap_or(*count)) {
             for number in numbers.iter().copied() {
                 let command = set(&format!("{key}/{number}"), "x", *ttl, *bytes)?;
                 let (node, output) = (node.clone(), self.world.output.clone());
-                let (answers, key, count) = (Arc::clone(&answers), key.clone(), *count);
+                let (responses, key, count) = (Arc::clone(&responses), key.clone(), *count);
                 self.world.spawn(async move {
-                    let answer = node.propose(command, Duration::from_millis(LIMIT)).await;
-                    let mut all = lock(&answers);
-                    all.insert(number, answer);
+                    let response =
+                        node.propose(command, Duration::from_millis(TIMEOUT_MILLIS)).await;
+                    let mut all = lock(&responses);
+                    all.insert(number, response);
                     if all.len() == count {
                         let all: Vec<_> = all.values().cloned().collect();
-                        for line in shown::answers(&all) {
+                        for line in shown::responses(&all) {
                             output.add(request, format!("{key}: {line}"));
                         }
                     }
@@ -267,17 +268,17 @@ impl Runner {
         name: &str,
         key: &str,
         command: Command,
-        limit: Duration,
+        timeout: Duration,
         only_in: Option<Term>,
     ) {
         let (node, output, label) = (self.node(name), self.world.output.clone(), key.to_owned());
         let request = self.another();
         let waiting = self.world.spawn(async move {
-            let answer = match only_in {
-                Some(term) => node.inner.proposer.propose_in(term, command, limit).await,
-                None => node.propose(command, limit).await,
+            let response = match only_in {
+                Some(term) => node.inner.proposer.propose_in(term, command, timeout).await,
+                None => node.propose(command, timeout).await,
             };
-            output.add(request, format!("{label}: {}", shown::answer(&answer)));
+            output.add(request, format!("{label}: {}", shown::response(&response)));
         });
         self.waiting.insert(key.to_owned(), waiting);
     }
@@ -294,11 +295,11 @@ impl Runner {
         let keys = pairs.iter().map(|(key, _)| &**key).collect::<Vec<_>>().join(" ");
         let request = self.another();
         self.world.spawn(async move {
-            let answer = match node.inner.proposer.propose_group(commands).await {
+            let response = match node.inner.proposer.propose_group(commands).await {
                 Ok(placed) => format!("{keys}: in {}, after {}", placed.entry, placed.skip),
                 Err(why) => format!("{keys}: {}", super::WriteError::from(why)),
             };
-            output.add(request, answer);
+            output.add(request, response);
         });
         Ok(String::new())
     }
@@ -367,9 +368,9 @@ impl Runner {
                     (None, Some(number)) => Start::After(EventNumber(*number)),
                     (None, None) => Start::Now,
                 };
-                let limit = Duration::from_millis(LIMIT);
+                let timeout = Duration::from_millis(TIMEOUT_MILLIS);
                 let client = node.client(Principal::Owner);
-                let watch = self.world.run(client.watch(filter, start, limit))?;
+                let watch = self.world.run(client.watch(filter, start, timeout))?;
                 self.watches.insert(name.clone(), watch);
             }
             Action::Drop(name) => drop(self.watches.remove(name)),

@@ -15,8 +15,8 @@ use crate::state::recent_commits::Receipt;
 const NAMED: usize = 6;
 
 /// Formats the response to a write.
-pub(super) fn answer(answer: &Result<Receipt, WriteError>) -> String {
-    match answer {
+pub(super) fn response(response: &Result<Receipt, WriteError>) -> String {
+    match response {
         Ok(Receipt { commit, .. }) => match &commit.result {
             Ok(_) => format!("done at {}", commit.position.index),
             Err(why) => format!("refused at {}: {why}", commit.position.index),
@@ -26,7 +26,7 @@ pub(super) fn answer(answer: &Result<Receipt, WriteError>) -> String {
 }
 
 /// Formats the responses to many writes, with one line for equal ones in a row.
-pub(super) fn answers(answers: &[Result<Receipt, WriteError>]) -> Vec<String> {
+pub(super) fn responses(responses: &[Result<Receipt, WriteError>]) -> Vec<String> {
     let alike =
         |one: &Result<Receipt, WriteError>, other: &Result<Receipt, WriteError>| match (one, other)
         {
@@ -40,9 +40,9 @@ pub(super) fn answers(answers: &[Result<Receipt, WriteError>]) -> Vec<String> {
         let (first, last) = (&alike[0], &alike[alike.len() - 1]);
         let upto = last.as_ref().ok().filter(|_| alike.len() > 1);
         let upto = upto.map_or(String::new(), |last| format!(" to {}", last.commit.position.index));
-        format!("{} of them {}{upto}", alike.len(), answer(first))
+        format!("{} of them {}{upto}", alike.len(), response(first))
     };
-    answers.chunk_by(alike).map(line).collect()
+    responses.chunk_by(alike).map(line).collect()
 }
 
 /// Formats a log entry.

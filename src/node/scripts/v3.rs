@@ -16,11 +16,11 @@ use std::time::Duration;
 use etcd_log::{Command, KeyPath, KeyRange, LeaseId, PutLease, Revision, Ttl, Txn, TxnStep};
 
 use super::action::Action;
-use super::{LIMIT, Output, Runner, lines};
+use super::{Output, Runner, TIMEOUT_MILLIS, lines};
 use crate::node::{Client, RangeWatch};
 use crate::security::Principal;
 
-const TIMEOUT: Duration = Duration::from_millis(LIMIT);
+const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MILLIS);
 
 impl Runner {
     /// Sets keys in one transaction.

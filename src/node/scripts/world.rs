@@ -162,7 +162,7 @@ impl World {
                 cluster: CLUSTER,
                 machine: machine.described(),
                 reads: LogFormat::NEWEST,
-                founds: false,
+                creates_cluster: false,
             },
             environment: Environment {
                 network: Arc::new(self.network.of(name)),
@@ -179,7 +179,7 @@ impl World {
             start: StartPoint {
                 checkpoint: Checkpoint::empty(State::new(machine.ring)),
                 file: None,
-                behind: None,
+                starts_after: None,
             },
             backfill: BackfillSource(Arc::new(|| None)),
             checkpoint_bytes: machine.checkpoint_bytes,

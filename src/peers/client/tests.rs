@@ -4,9 +4,9 @@ use super::*;
 use crate::peers::hints::HINT_BYTES;
 use crate::peers::testing::{Respond, peers_and_dialled, peers_with};
 use crate::peers::{Appended, Incoming, PeerRefusal};
-use crate::util::limit;
+use crate::util::timeout;
 
-const LIMIT: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long the mock machine works on a request.
 const BUSY: Duration = Duration::from_secs(3);
@@ -27,12 +27,12 @@ impl Respond for Busy {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_appends_may_exceed_their_time_limit() {
-    limit::begin();
+async fn only_appends_may_exceed_their_timeout() {
+    timeout::begin();
     let (peers, begun) = (peers_with(Busy), Instant::now());
-    let result = peers.ask(NodeId(2), &Request::Barrier, &[], LIMIT).await;
+    let result = peers.ask(NodeId(2), &Request::Barrier, &[], TIMEOUT).await;
     assert!(matches!(result, Err(CallError::Lost { .. })), "{result:?}");
-    assert!(begun.elapsed() <= LIMIT);
+    assert!(begun.elapsed() <= TIMEOUT);
     append(&peers).await;
     assert!(begun.elapsed() >= BUSY);
 }
@@ -40,14 +40,14 @@ async fn only_appends_may_exceed_their_time_limit() {
 async fn append(peers: &Peers) {
     let (vote, time) = (etcd_log::Vote::default(), etcd_log::LogTime::default());
     let append = Request::Append { vote, previous: None, committed: None, time };
-    let result = peers.ask(NodeId(2), &append, &[], LIMIT).await;
+    let result = peers.ask(NodeId(2), &append, &[], TIMEOUT).await;
     assert!(result.is_ok(), "{result:?}");
 }
 
 /// A connection that was opened before the name was known is not reused under that name.
 #[tokio::test(start_paused = true)]
 async fn connection_is_reused_for_the_same_machine_name() {
-    limit::begin();
+    timeout::begin();
     let (peers, dialled) = peers_and_dialled(Busy);
     let names = || std::mem::take(&mut *dialled.lock().unwrap());
     let name = |name: &str| peers.set_name(NodeId(2), &Arc::from(name));
@@ -71,12 +71,12 @@ async fn connection_is_reused_for_the_same_machine_name() {
 
 #[tokio::test(start_paused = true)]
 async fn hint_is_limited_and_not_stored() {
-    limit::begin();
+    timeout::begin();
     let peers = peers_with(Busy);
     let hint = |bytes| LeaderHint { node: NodeId(2), address: Arc::from("x".repeat(bytes)) };
-    let result = peers.ask_hinted(&hint(HINT_BYTES), &Request::Barrier, LIMIT).await;
+    let result = peers.ask_hinted(&hint(HINT_BYTES), &Request::Barrier, TIMEOUT).await;
     assert!(matches!(result, Err(CallError::Lost { .. })), "{result:?}");
-    let result = peers.ask_hinted(&hint(HINT_BYTES + 1), &Request::Barrier, LIMIT).await;
+    let result = peers.ask_hinted(&hint(HINT_BYTES + 1), &Request::Barrier, TIMEOUT).await;
     assert!(matches!(result, Err(CallError::NotSent { .. })), "{result:?}");
     assert_eq!(peers.address(NodeId(2)).as_deref(), Some("machine2:1"));
 }
@@ -93,18 +93,18 @@ impl Respond for Removing {
 
 #[tokio::test(start_paused = true)]
 async fn hinted_address_must_belong_to_the_leader() {
-    limit::begin();
+    timeout::begin();
     let (peers, dialled) = peers_and_dialled(Removing);
     let request = Request::PreVote { last: None, address: Arc::from("machine1:1") };
     let hint = |node, number| LeaderHint {
         node: NodeId(node),
         address: Arc::from(format!("elsewhere{number}:1")),
     };
-    let result = peers.ask_hinted(&hint(2, 0), &request, LIMIT).await;
+    let result = peers.ask_hinted(&hint(2, 0), &request, TIMEOUT).await;
     assert!(matches!(result, Err(CallError::Refused { refusal: PeerRefusal::Removed, .. })));
     // Machine 2 responds at every address, where machine 3 is expected.
     for number in 0..100 {
-        let result = peers.ask_hinted(&hint(3, number), &request, LIMIT).await;
+        let result = peers.ask_hinted(&hint(3, number), &request, TIMEOUT).await;
         let is_refused =
             matches!(result, Err(CallError::Refused { refusal: PeerRefusal::Removed, .. }));
         assert!(result.is_err() && !is_refused, "{result:?}");
@@ -128,11 +128,11 @@ impl Respond for ForeverBusy {
 
 #[tokio::test(start_paused = true)]
 async fn append_to_a_machine_that_stays_busy_times_out() {
-    limit::begin();
+    timeout::begin();
     let (peers, begun) = (peers_with(ForeverBusy), Instant::now());
     let (vote, time) = (etcd_log::Vote::default(), etcd_log::LogTime::default());
     let append = Request::Append { vote, previous: None, committed: None, time };
-    let result = peers.ask(NodeId(2), &append, &[], LIMIT).await;
+    let result = peers.ask(NodeId(2), &append, &[], TIMEOUT).await;
     assert!(matches!(result, Err(CallError::Lost { .. })), "{result:?}");
-    assert!(begun.elapsed() < BUSY_LIMIT + KEEP_ALIVE_LIMIT);
+    assert!(begun.elapsed() < BUSY_TIMEOUT + KEEP_ALIVE_TIMEOUT);
 }

@@ -8,16 +8,16 @@ use tokio::io::{ReadBuf, empty, join, sink};
 
 use super::*;
 use crate::util::fuzz::fuzz;
-use crate::util::limit;
+use crate::util::timeout;
 
 fn now<T>(future: impl Future<Output = T>) -> T {
-    limit::begin();
+    timeout::begin();
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_time().build().unwrap().block_on(future)
 }
 
 fn of_any_length(_: &Envelope) -> usize {
-    MOST_BYTES
+    MAX_BYTES
 }
 
 const ENVELOPE: Envelope = Envelope { cluster: ClusterId(1), from: NodeId(2), to: NodeId(3) };
@@ -30,9 +30,9 @@ fn written(body: &[u8]) -> Vec<u8> {
 
 async fn read_back(
     bytes: &[u8],
-    most: impl FnOnce(&Envelope) -> usize,
+    max: impl FnOnce(&Envelope) -> usize,
 ) -> Result<Option<Frame>, FrameError> {
-    read(&mut join(bytes, sink()), None, most).await
+    read(&mut join(bytes, sink()), None, max).await
 }
 
 /// Arbitrary bytes are refused or have a valid hash, and never allocate more than a non-member
@@ -41,14 +41,14 @@ async fn read_back(
 fn fuzzed_frames_are_valid_or_refused() {
     let good = [written(b""), written(b"hello"), written(&[b'x'; 300])];
     fuzz(&good, &["etcd"], |bytes| {
-        match now(read_back(bytes, |_| MOST_NON_MEMBER_BYTES)) {
+        match now(read_back(bytes, |_| MAX_NON_MEMBER_BYTES)) {
             Ok(Some(frame)) => {
                 let mut again = Vec::new();
                 write_header(&mut again, VERSION, frame.kind, frame.envelope, &frame.body);
                 // Bytes 6 and 7 are reserved.
                 assert_eq!(&again[..6], &bytes[..6]);
                 assert_eq!(&again[8..HASH], &bytes[8..HASH]);
-                assert!(frame.body.len() <= MOST_NON_MEMBER_BYTES);
+                assert!(frame.body.len() <= MAX_NON_MEMBER_BYTES);
             }
             Ok(None) => assert!(bytes.is_empty()),
             Err(_) => {}
@@ -85,19 +85,19 @@ fn length_is_bounded_before_anything_is_read() {
 #[test]
 fn length_limit_depends_on_sender() {
     let by_cluster = |envelope: &Envelope| {
-        if envelope.cluster == ClusterId(1) { MOST_BYTES } else { 2 }
+        if envelope.cluster == ClusterId(1) { MAX_BYTES } else { 2 }
     };
     let bytes = written(b"hello");
     assert!(now(read_back(&bytes, by_cluster)).is_ok());
     let for_others = |_: &Envelope| 2;
     let refused = now(read_back(&bytes, for_others));
-    assert!(matches!(refused, Err(FrameError::Length { found: 5, most: 2 })));
+    assert!(matches!(refused, Err(FrameError::Length { found: 5, max: 2 })));
 }
 
 /// The paused clock advances whenever all tasks are idle.
 #[tokio::test(start_paused = true)]
-async fn begun_frame_has_time_limit() {
-    limit::begin();
+async fn begun_frame_has_timeout() {
+    timeout::begin();
     let (mut bytes, body) = (Vec::new(), vec![7; 1_000_000]);
     let mut stream = join(empty(), &mut bytes);
     write(&mut stream, FrameKind::Response, Envelope::default(), &body).await.unwrap();
@@ -108,31 +108,31 @@ async fn begun_frame_has_time_limit() {
         let late = read(&mut here, None, of_any_length).await;
         let is_late = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
         assert!(matches!(&late, Err(FrameError::Io(error)) if is_late(error)), "{late:?}");
-        let limit = if cut < HEADER { 5 } else { 15 };
-        assert_eq!(begun.elapsed().as_secs(), limit);
+        let timeout = if cut < HEADER { 5 } else { 15 };
+        assert_eq!(begun.elapsed().as_secs(), timeout);
     }
 }
 
 /// At most one portion is in flight.
 #[tokio::test]
 async fn long_request_is_sent_in_portions() {
-    limit::begin();
+    timeout::begin();
     let body = [&vec![7; 3 * PORTION][..], b"end"].concat();
     let (mut here, there) = tokio::io::duplex(2 * PORTION);
     let writing = {
         let body = body.clone();
         tokio::spawn(async move { write(&mut here, FrameKind::Request, ENVELOPE, &body).await })
     };
-    let mut there = Counted { stream: there, read: 0, most: 0 };
+    let mut there = Counted { stream: there, read: 0, max: 0 };
     let frame = read(&mut there, None, of_any_length).await.unwrap().unwrap();
     assert!(frame.body == body && writing.await.unwrap().is_ok());
-    assert_eq!(there.most, HEADER + PORTION);
+    assert_eq!(there.max, HEADER + PORTION);
 }
 
 /// A request fails if its receiver stops acknowledging portions.
 #[tokio::test(start_paused = true)]
 async fn unacknowledged_portion_times_out() {
-    limit::begin();
+    timeout::begin();
     let (mut here, _there) = tokio::io::duplex(4 * PORTION);
     let late = write(&mut here, FrameKind::Request, ENVELOPE, &vec![7; 2 * PORTION]).await;
     assert_eq!(late.unwrap_err().kind(), io::ErrorKind::TimedOut);
@@ -142,7 +142,7 @@ async fn unacknowledged_portion_times_out() {
 struct Counted<S> {
     stream: S,
     read: usize,
-    most: usize,
+    max: usize,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
@@ -154,7 +154,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<S> {
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
         self.read += buf.filled().len() - before;
-        self.most = self.most.max(self.read);
+        self.max = self.max.max(self.read);
         polled
     }
 }

@@ -12,7 +12,7 @@
 //! no check for now. That misses nothing, as the digest covers all of history.
 //!
 //! If the majority has another state than the leader, the check does not wait for a later batch: the
-//! leader would answer reads from its damaged state until then.
+//! leader would serve reads from its damaged state until then.
 //!
 //! A single machine is its own majority.
 
@@ -34,8 +34,8 @@ use crate::util::task;
 /// The number of commands between checks. The digest covers all of history, so none is missed.
 const CHECK_COMMANDS: u64 = 1000;
 
-/// How long another machine may take to apply the entry and to answer.
-pub(crate) const LIMIT: Duration = Duration::from_secs(1);
+/// How long another machine may take to apply the entry and to respond.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delay before the other machines are asked again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ pub(super) struct Checks {
 
 impl Checks {
     /// Waits until a majority has agreed on another state than this machine's. Cancelling this loses
-    /// no answer.
+    /// no response.
     pub(super) async fn until_outvoted(&mut self, context: &ProposerContext) {
         if let Some(request) = &mut self.request {
             self.agreed = request.await.ok().flatten();
@@ -130,7 +130,7 @@ pub(crate) async fn is_confirmed(consensus: &Consensus, peers: &Peers, here: Che
 }
 
 /// Asks the other voters for their state after an entry until a majority agrees. Returns all
-/// answers if none does.
+/// responses if none does.
 async fn ask_voters(
     peers: &Peers,
     membership: &Membership,
@@ -140,21 +140,21 @@ async fn ask_voters(
     let Some(entry) = here.entry else { return Err(states) };
     let others: BTreeSet<_> =
         membership.voters.iter().flatten().filter(|node| **node != me).collect();
-    let mut answers: FuturesUnordered<_> =
+    let mut responses: FuturesUnordered<_> =
         others.into_iter().map(|node| ask_one(peers, *node, entry)).collect();
     loop {
         if let Some(check) = agreed(membership, &states) {
             return Ok(check);
         }
-        let Some(answer) = answers.next().await else { return Err(states) };
-        states.extend(answer);
+        let Some(response) = responses.next().await else { return Err(states) };
+        states.extend(response);
     }
 }
 
-/// Returns the state of another machine after an entry. Returns `None` if it does not answer, no
+/// Returns the state of another machine after an entry. Returns `None` if it does not respond, no
 /// longer knows, or is of a version without this request.
 async fn ask_one(peers: &Peers, node: NodeId, entry: RaftIndex) -> Option<(NodeId, Check)> {
-    match peers.ask(node, &Request::StateAfter { entry }, &[], LIMIT).await {
+    match peers.ask(node, &Request::StateAfter { entry }, &[], TIMEOUT).await {
         Ok(Response::StateAfter { check }) => Some((node, check?)),
         Ok(_) | Err(_) => None,
     }
@@ -183,7 +183,7 @@ mod tests {
         Check { entry: Some(RaftIndex(1)), index, event, time, digest: Digest(digest) }
     }
 
-    /// Returns what is agreed if machines 1, 2, … give these digests; 0 stands for no answer.
+    /// Returns what is agreed if machines 1, 2, … give these digests; 0 stands for no response.
     fn agreed_by(voters: &[&[u64]], digests: &[u128]) -> Option<u128> {
         let voters = voters.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect();
         let membership = Membership { voters, ..Membership::default() };

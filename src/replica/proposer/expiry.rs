@@ -169,8 +169,8 @@ mod tests {
             let create =
                 Command::Create { key: KeyPath::root(), value: Arc::from("x"), ttl: Ttl::new(ttl) };
             let asked = Command::As(IdempotentCommand { command: Box::new(set(1, ttl)), ..asked });
-            let made_up = [set(1, ttl), commands[1].clone(), restore(ttl), create, asked];
-            assert_eq!(commands, made_up, "after {lag} ns");
+            let compensated = [set(1, ttl), commands[1].clone(), restore(ttl), create, asked];
+            assert_eq!(commands, compensated, "after {lag} ns");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Forwarding: sends waiting commands from a follower to the leader.
 //!
 //! ```text
-//! waiting commands ─▶ leader: position in the log ─▶ applied here ─▶ answers
+//! waiting commands ─▶ leader: position in the log ─▶ applied here ─▶ responses
 //! ```
 //!
-//! The answers are sent once this machine has applied the commands: a client can read here what it
-//! has written here.
+//! The responses are sent once this machine has applied the commands: a client can read here what
+//! it has written here.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use etcd_log::{Command, NodeId};
 use tokio::time::Instant;
 
 use super::{
-    BATCH_LIMIT, LEADERSHIP_LOST_LIMIT, Queued, RETRY, Recipient, Task, answer_all, refuse_all,
+    BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Queued, RETRY, Recipient, Task, refuse_all,
+    respond_to_all,
 };
 use crate::consensus::{Applied, Consensus};
 use crate::peers::{
@@ -23,9 +24,9 @@ use crate::state::published::StateReader;
 use crate::state::recent_commits::Ticket;
 use crate::util::task;
 
-/// How long a leader may take to answer after it has received the commands. Later commands wait as
+/// How long a leader may take to respond after it has received the commands. Later commands wait as
 /// long. A dead connection is only detected by its silence.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Task {
     /// Forwards the waiting commands to the leader, in one message.
@@ -45,9 +46,10 @@ impl Task {
         }
         let ticket = self.context.published.take_ticket();
         let count = commands.len();
-        let limit = ANSWER_LIMIT + transfer_time(commands.iter().map(Command::written_size).sum());
+        let timeout =
+            RESPONSE_TIMEOUT + transfer_time(commands.iter().map(Command::written_size).sum());
         let request = Request::Propose { commands };
-        let asked = self.context.peers.ask(leader, &request, &[], limit);
+        let asked = self.context.peers.ask(leader, &request, &[], timeout);
         let asked = tokio::select! {
             asked = asked => asked.map_err(|error| to_proposal_error(&error)),
             // The former leader may or may not have the commands.
@@ -56,7 +58,7 @@ impl Task {
         match asked {
             Ok(Response::Applied(placed)) => {
                 let published = self.context.published.clone();
-                task::spawn(answer_when_applied(published, ticket, placed, count, waiting));
+                task::spawn(respond_when_applied(published, ticket, placed, count, waiting));
             }
             Ok(_) => refuse_all(waiting, ProposalError::Unknown),
             Err(error) => {
@@ -70,7 +72,7 @@ impl Task {
 }
 
 /// Waits until the commands are applied here, and sends their outcomes.
-async fn answer_when_applied(
+async fn respond_when_applied(
     published: StateReader,
     ticket: Ticket,
     placed: LogPosition,
@@ -79,9 +81,9 @@ async fn answer_when_applied(
 ) {
     let LogPosition { entry, skip } = placed;
     let applied = published.wait_for(|now| now.applied.map(|id| id.index) >= Some(entry));
-    let applied = tokio::time::timeout(BATCH_LIMIT, applied).await;
+    let applied = tokio::time::timeout(BATCH_TIMEOUT, applied).await;
     match applied.ok().flatten().and_then(|_| ticket.receipts(entry, skip, count)) {
-        Some(receipts) => answer_all(waiting, Applied { entry, receipts }),
+        Some(receipts) => respond_to_all(waiting, Applied { entry, receipts }),
         // The commands are in the log, but their outcomes were skipped by a received checkpoint.
         None => refuse_all(waiting, ProposalError::Unknown),
     }
@@ -107,7 +109,7 @@ async fn leader_lost(consensus: &Consensus, leader: NodeId) {
             Some(_) => return,
             None => {
                 let since = *unheard_since.get_or_insert_with(Instant::now);
-                if since.elapsed() >= LEADERSHIP_LOST_LIMIT {
+                if since.elapsed() >= LEADERSHIP_LOST_TIMEOUT {
                     return;
                 }
             }

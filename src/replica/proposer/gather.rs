@@ -5,7 +5,7 @@
 //! with      │ batch of A  │░│ batch of A and B │░│ …          each takes little more than one
 //! ```
 //!
-//! Many clients send their next write as soon as they have an answer. It just misses the next
+//! Many clients send their next write as soon as they have a response. It just misses the next
 //! batch, and waits for all of it. With slow links or a slow disk, that is long.
 //!
 //! So the proposer waits, one slice of time after another. A slice pays if requests arrive more than
@@ -28,7 +28,7 @@ const MANY: usize = 8;
 const SLICE: Duration = Duration::from_millis(1);
 
 /// The longest wait, however slow a batch is.
-const LONGEST: Duration = Duration::from_millis(25);
+const MAX_WAIT: Duration = Duration::from_millis(25);
 
 /// A batch that was applied.
 #[derive(Clone, Copy, Debug)]
@@ -40,19 +40,19 @@ pub(super) struct AppliedBatch {
 }
 
 impl AppliedBatch {
-    /// Adds the requests that arrive soon to those that wait, up to `most` in all.
+    /// Adds the requests that arrive soon to those that wait, up to `max` in all.
     pub(super) async fn gather<T>(
         self,
         waiting: &mut Vec<T>,
         queue: &mut mpsc::Receiver<T>,
-        most: usize,
+        max: usize,
     ) {
         if self.took < SLOW || self.requests < MANY {
             return;
         }
         let before = waiting.len() + queue.len();
-        let expected = most.min(before + self.requests);
-        let end = Instant::now() + LONGEST.min(self.took / 2);
+        let expected = max.min(before + self.requests);
+        let end = Instant::now() + MAX_WAIT.min(self.took / 2);
         // In seconds, summed over requests.
         let mut allowed_loss = to_f64(self.requests) * self.took.as_secs_f64() / 10.0;
         let mut count = before;
@@ -86,11 +86,11 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::util::{limit, task};
+    use crate::util::{task, timeout};
 
     /// Gathers after a batch of 100 requests, during which 100 others have arrived. So many more arrive
     /// each millisecond. Returns the milliseconds of the wait, and the size of the next batch.
-    async fn gather(batch_millis: u64, arriving: usize, most: usize) -> (u128, usize) {
+    async fn gather(batch_millis: u64, arriving: usize, max: usize) -> (u128, usize) {
         let (sender, mut queue) = mpsc::channel(1000);
         (0..100).for_each(|_| sender.try_send(()).unwrap());
         task::spawn(async move {
@@ -100,19 +100,19 @@ mod tests {
         });
         let (begun, mut waiting) = (Instant::now(), Vec::new());
         let batch = AppliedBatch { took: Duration::from_millis(batch_millis), requests: 100 };
-        batch.gather(&mut waiting, &mut queue, most).await;
+        batch.gather(&mut waiting, &mut queue, max).await;
         (begun.elapsed().as_millis(), waiting.len() + queue.len())
     }
 
     #[tokio::test(start_paused = true)]
     async fn clients_that_return_join_the_next_batch() {
-        limit::begin();
+        timeout::begin();
         assert_eq!(gather(20, 25, 1000).await, (3, 200));
     }
 
     #[tokio::test(start_paused = true)]
     async fn steady_or_absent_clients_cost_a_tenth_of_a_batch() {
-        limit::begin();
+        timeout::begin();
         assert_eq!(gather(20, 4, 1000).await.0, 2);
         assert_eq!(gather(25, 0, 1000).await, (3, 100));
     }
@@ -120,7 +120,7 @@ mod tests {
     /// Otherwise batches of one request and of all others would alternate.
     #[tokio::test(start_paused = true)]
     async fn first_client_to_return_waits_for_the_others() {
-        limit::begin();
+        timeout::begin();
         let (sender, mut queue) = mpsc::channel(100);
         task::spawn(async move {
             for count in [1, 99] {
@@ -136,14 +136,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nothing_waits_after_a_fast_batch_or_for_a_full_one() {
-        limit::begin();
+        timeout::begin();
         assert_eq!(gather(9, 25, 1000).await, (0, 100));
         assert_eq!(gather(20, 25, 100).await, (0, 100));
     }
 
     #[tokio::test(start_paused = true)]
     async fn nothing_waits_after_a_few_requests() {
-        limit::begin();
+        timeout::begin();
         let (begun, (_sender, mut queue)) = (Instant::now(), mpsc::channel::<()>(1));
         let batch = AppliedBatch { took: 100 * SLOW, requests: MANY - 1 };
         batch.gather(&mut Vec::new(), &mut queue, 1000).await;
@@ -152,7 +152,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn wait_is_limited_however_slow_a_batch_is() {
-        limit::begin();
-        assert_eq!(gather(60_000, 2, 1000).await.0, LONGEST.as_millis());
+        timeout::begin();
+        assert_eq!(gather(60_000, 2, 1000).await.0, MAX_WAIT.as_millis());
     }
 }

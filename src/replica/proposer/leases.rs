@@ -99,14 +99,14 @@ impl Reading {
     /// Returns whether the clock has jumped, or begun or ceased to catch up, since an earlier reading.
     fn has_jumped_since(self, last: Self) -> bool {
         let elapsed = last.at.elapsed();
-        let most = match last.speed {
+        let max = match last.speed {
             // It steps ahead when the wall clock returns to the right time, maybe by very little.
             Speed::Slower => elapsed,
             Speed::Normal => elapsed + JUMP,
             Speed::Faster => elapsed * 11 / 10 + JUMP,
         };
         let advanced = Duration::from_nanos(self.time.0.saturating_sub(last.time.0));
-        self.is_catching_up() != last.is_catching_up() || advanced > most
+        self.is_catching_up() != last.is_catching_up() || advanced > max
     }
 
     /// Returns the time of an earlier moment, counted back from this reading.
@@ -182,12 +182,12 @@ impl LeaseGuard {
     /// Returns whether this machine leads, and has to extend the leases even if nothing is written.
     /// Otherwise a later write would start the lifetime of an abandoned lease again.
     pub(super) fn is_extension_due(&self, consensus: &Consensus, tree: &KeyTree) -> bool {
-        let is_owed = |term| self.is_owed_in(term) && consensus.leads();
+        let is_owed = |term| self.is_due_in(term) && consensus.leads();
         tree.leases().len() > 0 && consensus.leads_in().is_some_and(is_owed)
     }
 
     /// Returns whether clients were unable to extend their leases since the last extension.
-    fn is_owed_in(&self, term: Term) -> bool {
+    fn is_due_in(&self, term: Term) -> bool {
         self.term != Some(term) || self.is_interrupted.load(Ordering::Relaxed)
     }
 
@@ -207,8 +207,8 @@ impl LeaseGuard {
         }
         if clock.is_catching_up() {
             // If the clock gained the margin during the extension itself, no other command would follow.
-            let least = SECOND * (1 + self.took.as_secs() / 5);
-            let margin = least.max(2 * clock.gained_since(time));
+            let min = SECOND * (1 + self.took.as_secs() / 5);
+            let margin = min.max(2 * clock.gained_since(time));
             self.catch_up_extension = Some(LifetimeStart { time, margin });
         }
         let from = self.catch_up_extension.map_or(time, LifetimeStart::with_margin);
@@ -219,7 +219,7 @@ impl LeaseGuard {
     /// Returns the time from which all leases need their whole lifetime; `None` if they have it.
     fn extends_from(&mut self, term: Term, clock: Reading) -> Option<LogTime> {
         let last = self.reading.replace(clock);
-        if self.is_owed_in(term) {
+        if self.is_due_in(term) {
             return Some(clock.time);
         }
         if let Some(last) = last.filter(|last| clock.has_jumped_since(*last)) {

@@ -33,7 +33,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// are a burst.
 const BATCHES: u32 = 10;
 
-/// The longest expected time to answer all requests in progress.
+/// The longest expected time to respond to all requests in progress.
 const MAX_DELAY: Duration = Duration::from_millis(300);
 
 /// Up to this many requests in progress are always accepted: a few large values over a slow link
@@ -87,11 +87,11 @@ impl Load {
         RequestInProgress(&self.shared)
     }
 
-    /// Returns whether to admit a request with this time limit.
-    pub(super) fn admits(&self, is_small: bool, limit: Duration) -> bool {
+    /// Returns whether to admit a request with this timeout.
+    pub(super) fn admits(&self, is_small: bool, timeout: Duration) -> bool {
         let wait = if is_small { &self.shared.small_wait } else { &self.shared.wait };
         let wait = Duration::from_millis(wait.load(Ordering::Relaxed));
-        !self.is_closed() && wait <= limit && !self.is_crowded()
+        !self.is_closed() && wait <= timeout && !self.is_crowded()
     }
 
     /// Returns whether there are more requests in progress than can be answered soon.
@@ -200,9 +200,9 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
-    const LONG_LIMIT: Duration = Duration::from_secs(5);
+    const LONG_TIMEOUT: Duration = Duration::from_secs(5);
 
     fn millis(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -211,37 +211,37 @@ mod tests {
     /// Small requests do not wait for large ones, and are not refused because of them.
     #[tokio::test(start_paused = true)]
     async fn small_request_is_admitted_by_its_own_wait() {
-        limit::begin();
+        timeout::begin();
         let (mut gauge, load) = gauge();
-        advance(LONG_LIMIT * 4).await;
+        advance(LONG_TIMEOUT * 4).await;
         for selection in
             [BatchSelection::WithLarge, BatchSelection::SmallFirst, BatchSelection::WithLarge]
         {
             let waited =
-                if selection == BatchSelection::WithLarge { LONG_LIMIT * 2 } else { millis(300) };
+                if selection == BatchSelection::WithLarge { LONG_TIMEOUT * 2 } else { millis(300) };
             gauge.packed(Instant::now() - waited, 1, true, selection);
             assert!(
-                load.admits(true, LONG_LIMIT) && !load.admits(false, LONG_LIMIT),
+                load.admits(true, LONG_TIMEOUT) && !load.admits(false, LONG_TIMEOUT),
                 "{selection:?}"
             );
         }
-        gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, true, BatchSelection::SmallFirst);
-        assert!(!load.admits(true, LONG_LIMIT));
+        gauge.packed(Instant::now() - LONG_TIMEOUT * 2, 1, true, BatchSelection::SmallFirst);
+        assert!(!load.admits(true, LONG_TIMEOUT));
     }
 
     /// No later batch would open the queue, as no request is admitted.
     #[tokio::test(start_paused = true)]
     async fn queue_emptied_by_small_requests_is_open() {
-        limit::begin();
+        timeout::begin();
         let (mut gauge, load) = gauge();
-        advance(LONG_LIMIT * 4).await;
+        advance(LONG_TIMEOUT * 4).await;
         for _ in 0..=BATCHES {
-            gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, true, BatchSelection::WithLarge);
+            gauge.packed(Instant::now() - LONG_TIMEOUT * 2, 1, true, BatchSelection::WithLarge);
             advance(INTERVAL).await;
         }
         assert!(!load.admits(true, Duration::MAX), "it is closed");
-        gauge.packed(Instant::now() - LONG_LIMIT * 2, 1, false, BatchSelection::SmallFirst);
-        assert!(load.admits(true, LONG_LIMIT) && load.admits(false, LONG_LIMIT));
+        gauge.packed(Instant::now() - LONG_TIMEOUT * 2, 1, false, BatchSelection::SmallFirst);
+        assert!(load.admits(true, LONG_TIMEOUT) && load.admits(false, LONG_TIMEOUT));
     }
 
     fn gauge() -> (LoadGauge, Load) {
@@ -251,18 +251,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn standing_queue_refuses_requests_until_it_is_short() {
-        limit::begin();
+        timeout::begin();
         let (mut gauge, load) = gauge();
         for _ in 0..BATCHES {
             gauge.packed(Instant::now() - millis(900), 1, true, BatchSelection::AllSmall);
-            assert!(load.admits(true, LONG_LIMIT));
+            assert!(load.admits(true, LONG_TIMEOUT));
         }
         let mut admits = Vec::new();
         // For each batch: how long ago its last request arrived, and whether more are waiting.
         for (waited, is_more) in [(800, true), (800, true), (300, true), (200, true), (900, true)] {
             advance(millis(1000)).await;
             gauge.packed(Instant::now() - millis(waited), 1, is_more, BatchSelection::AllSmall);
-            admits.push(load.admits(true, LONG_LIMIT));
+            admits.push(load.admits(true, LONG_TIMEOUT));
         }
         assert_eq!(admits, [false, false, false, true, true]);
     }
@@ -270,51 +270,51 @@ mod tests {
     /// After a pause, all requests have waited long, but the queue soon empties.
     #[tokio::test(start_paused = true)]
     async fn burst_is_admitted() {
-        limit::begin();
+        timeout::begin();
         let (mut gauge, load) = gauge();
-        advance(LONG_LIMIT).await;
+        advance(LONG_TIMEOUT).await;
         let arrived = Instant::now() - millis(3000);
         for _ in 0..9 {
             gauge.packed(arrived, 1, true, BatchSelection::AllSmall);
-            assert!(load.admits(true, LONG_LIMIT));
+            assert!(load.admits(true, LONG_TIMEOUT));
             advance(millis(100)).await;
         }
         advance(millis(500)).await;
         gauge.packed(arrived, 1, false, BatchSelection::AllSmall);
-        assert!(load.admits(true, LONG_LIMIT), "nothing is left");
+        assert!(load.admits(true, LONG_TIMEOUT), "nothing is left");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn request_with_a_short_time_limit_is_refused_at_once() {
-        limit::begin();
+    async fn request_with_a_short_timeout_is_refused_at_once() {
+        timeout::begin();
         let (mut gauge, load) = gauge();
-        advance(LONG_LIMIT).await;
+        advance(LONG_TIMEOUT).await;
         gauge.packed(Instant::now() - millis(150), 1, true, BatchSelection::AllSmall);
         assert!(load.admits(true, millis(150)) && !load.admits(true, millis(149)));
         gauge.failed();
         assert!(load.admits(true, Duration::ZERO));
     }
 
-    /// Before the queue has been standing for long, it may already be too long to answer all
+    /// Before the queue has been standing for long, it may already be too long to respond to all
     /// requests in time.
     #[tokio::test(start_paused = true)]
     async fn requests_in_progress_are_limited_by_their_expected_time() {
-        limit::begin();
+        timeout::begin();
         let (mut gauge, load) = gauge();
         let mut in_progress: Vec<_> = (0..1000).map(|_| load.begin()).collect();
         gauge.packed(Instant::now(), 100, true, BatchSelection::AllSmall);
-        assert!(load.admits(true, LONG_LIMIT), "the time for each is not known yet");
+        assert!(load.admits(true, LONG_TIMEOUT), "the time for each is not known yet");
         advance(millis(100)).await;
         gauge.packed(Instant::now(), 100, true, BatchSelection::AllSmall);
-        assert!(!load.admits(true, LONG_LIMIT), "a second");
+        assert!(!load.admits(true, LONG_TIMEOUT), "a second");
         in_progress.truncate(300);
-        assert!(load.admits(true, LONG_LIMIT), "300 ms");
+        assert!(load.admits(true, LONG_TIMEOUT), "300 ms");
         // A few requests may take any time.
         advance(millis(100_000)).await;
         gauge.packed(Instant::now(), 1, true, BatchSelection::AllSmall);
-        assert!(!load.admits(true, LONG_LIMIT));
+        assert!(!load.admits(true, LONG_TIMEOUT));
         in_progress.truncate(64);
-        assert!(load.admits(true, LONG_LIMIT));
+        assert!(load.admits(true, LONG_TIMEOUT));
         in_progress.extend((0..1000).map(|_| load.begin()));
         // Batches of other machines' requests take time, but none of this machine's requests.
         gauge.packed(Instant::now(), 10, true, BatchSelection::AllSmall);
@@ -322,8 +322,8 @@ mod tests {
             advance(millis(100)).await;
             gauge.packed(Instant::now(), took, true, BatchSelection::AllSmall);
         }
-        assert!(!load.admits(true, LONG_LIMIT), "ten in 300 ms");
+        assert!(!load.admits(true, LONG_TIMEOUT), "ten in 300 ms");
         gauge.failed();
-        assert!(load.admits(true, LONG_LIMIT), "a fault is no load");
+        assert!(load.admits(true, LONG_TIMEOUT), "a fault is no load");
     }
 }

@@ -15,7 +15,7 @@
 //! queue. A small write therefore waits for at most one large one, however many there are, and
 //! however slow the machine is.
 //!
-//! A request that was cancelled is not proposed. Whether the time limit or the proposer comes first
+//! A request that was cancelled is not proposed. Whether the timeout or the proposer comes first
 //! is decided atomically by its queued command (`ticket`). A command is only retried if it was
 //! certainly not proposed, or if it has a request id, which makes it idempotent.
 
@@ -54,42 +54,42 @@ use leases::{Extension, LeaseGuard, Reading};
 use load::{BatchSelection, Load, LoadGauge};
 use queue::{Queue, Queued, SMALL_BYTES, queue};
 use rebase::rebase;
-use recipient::{Recipient, answer_all, refuse_all};
+use recipient::{Recipient, refuse_all, respond_to_all};
 use ticket::QueueTicket;
 
-pub(crate) use check::LIMIT as CHECK_LIMIT;
+pub(crate) use check::TIMEOUT as CHECK_TIMEOUT;
 pub(crate) use check::is_confirmed;
 pub(crate) use rebase::concerns;
 
-/// The limit of commands in a batch: enough that the cost of an fsync per command is negligible,
-/// and few enough that applying them delays no other request.
+/// The maximum number of commands in a batch: enough that the cost of an fsync per command is
+/// negligible, and few enough that applying them delays no other request.
 const BATCH_COMMANDS: usize = 2048;
 
-/// The limit of the encoded size of the commands in a batch. A larger request gets a batch of its
+/// The maximum encoded size of the commands in a batch. A larger request gets a batch of its
 /// own. This bounds the memory of log readers, and the time that a small write waits behind others
 /// on a slow link.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The limit of the encoded size of one command: more than any client can send. The largest is a
+/// The maximum encoded size of one command: more than any client can send. The largest is a
 /// request of etcd v3 of 1.5 MiB of control characters, each of which takes six bytes in JSON.
 const COMMAND_BYTES: usize = 12 << 20;
 
 /// The delay between attempts while there is no leader.
 pub(crate) const RETRY: Duration = Duration::from_millis(20);
 
-/// How many times the answers to a batch yield to the scheduler, so that the next batch is sent
+/// How many times the responses to a batch yield to the scheduler, so that the next batch is sent
 /// before hundreds of connections are served: 10 % more writes.
 const MAX_YIELDS: usize = 3;
 
 /// Up to this many recipients of a batch get their outcomes at once: that is faster than yielding.
-const FEW_ANSWERS: usize = 4;
+const FEW_RESPONSES: usize = 4;
 
 /// How long a batch may take before its outcome counts as unknown.
-const BATCH_LIMIT: Duration = Duration::from_mins(1);
+const BATCH_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long a former leader waits for its last batch: another leader may have the batch, or it is
 /// lost.
-const LEADERSHIP_LOST_LIMIT: Duration = Duration::from_secs(1);
+const LEADERSHIP_LOST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether a command was refused because it may have been executed before.
 fn is_forgotten(receipt: &Receipt) -> bool {
@@ -99,8 +99,8 @@ fn is_forgotten(receipt: &Receipt) -> bool {
 /// Returns whether a group of another machine exceeds the limits that every machine keeps to.
 pub(crate) fn is_too_large(commands: &[Command]) -> bool {
     let bytes = commands.iter().map(Command::written_size).sum::<usize>();
-    let most = if commands.len() > 1 { BATCH_BYTES } else { COMMAND_BYTES };
-    commands.len() > BATCH_COMMANDS || bytes > most
+    let max = if commands.len() > 1 { BATCH_BYTES } else { COMMAND_BYTES };
+    commands.len() > BATCH_COMMANDS || bytes > max
 }
 
 /// The dependencies of the proposer.
@@ -145,13 +145,14 @@ impl Proposer {
         Self { queue, load, consensus }
     }
 
-    /// Proposes a command, and waits for its outcome up to `limit` after `begun`. Retries while there
-    /// is no leader, as nothing has been proposed then. A command with a request id is idempotent, and
-    /// is also retried if it may have been proposed. Notes when the command entered a batch.
+    /// Proposes a command, and waits for its outcome up to `timeout` after `begun`. Retries while
+    /// there is no leader, as nothing has been proposed then. A command with a request id is
+    /// idempotent, and is also retried if it may have been proposed. Notes when the command entered
+    /// a batch.
     pub(crate) async fn propose(
         &self,
         command: Command,
-        (begun, limit): (Instant, Duration),
+        (begun, timeout): (Instant, Duration),
         proposed: &Proposed,
     ) -> Result<Receipt, WriteError> {
         let _in_progress = self.load.begin();
@@ -172,7 +173,7 @@ impl Proposer {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        let tried = tokio::time::timeout_at(begun + limit, trying).await.ok();
+        let tried = tokio::time::timeout_at(begun + timeout, trying).await.ok();
         if let Some(at) = ticket.as_ref().and_then(QueueTicket::taken_at) {
             proposed.note(begun, at);
         }
@@ -189,17 +190,17 @@ impl Proposer {
         &self,
         term: Term,
         command: Command,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Receipt, WriteError> {
         let mut ticket = None;
         let trying = self.try_once(command, Some(term), &mut ticket);
-        let tried = tokio::time::timeout(limit, trying).await;
+        let tried = tokio::time::timeout(timeout, trying).await;
         tried.unwrap_or_else(|_| self.timed_out(ticket))
     }
 
-    /// Admits a request of this size and time limit.
-    pub(crate) fn admit(&self, bytes: usize, limit: Duration) -> Result<(), Unavailable> {
-        let is_admitted = self.load.admits(bytes <= SMALL_BYTES, limit);
+    /// Admits a request of this size and timeout.
+    pub(crate) fn admit(&self, bytes: usize, timeout: Duration) -> Result<(), Unavailable> {
+        let is_admitted = self.load.admits(bytes <= SMALL_BYTES, timeout);
         if is_admitted { Ok(()) } else { Err(Unavailable::Overloaded) }
     }
 
@@ -208,7 +209,7 @@ impl Proposer {
         self.queue.len()
     }
 
-    /// Returns the result of a command whose time limit has passed.
+    /// Returns the result of a command whose timeout has passed.
     fn timed_out(&self, ticket: Option<QueueTicket>) -> Result<Receipt, WriteError> {
         if ticket.is_some_and(|ticket| !ticket.cancel()) {
             return Err(WriteError::Unknown);
@@ -224,7 +225,7 @@ impl Proposer {
         only_in: Option<Term>,
         ticket: &mut Option<QueueTicket>,
     ) -> Result<Receipt, WriteError> {
-        ticket.insert(self.queue.push(command, only_in).await?).answered().await
+        ticket.insert(self.queue.push(command, only_in).await?).response().await
     }
 
     /// Proposes commands that another machine forwarded. Returns their position in the log once
@@ -350,7 +351,7 @@ impl Task {
             let counts = request.counts_in(term);
             match request {
                 Queued::Command { queued, .. } if !counts => {
-                    queued.answer(Err(Unavailable::NoLeader.into()));
+                    queued.respond(Err(Unavailable::NoLeader.into()));
                 }
                 Queued::Command { queued, .. } => {
                     if let Some(command) = queued.take(now) {
@@ -358,8 +359,8 @@ impl Task {
                         waiting.push(Recipient::Command(queued));
                     }
                 }
-                Queued::Group { commands, answer, .. } => {
-                    waiting.push(Recipient::Group { count: commands.len(), answer });
+                Queued::Group { commands, response, .. } => {
+                    waiting.push(Recipient::Group { count: commands.len(), response });
                     packed.extend(commands);
                 }
             }
@@ -421,13 +422,13 @@ impl Task {
         };
         let is_applied = applied.is_ok();
         match applied {
-            Ok(applied) if waiting.len() <= FEW_ANSWERS => answer_all(waiting, applied),
+            Ok(applied) if waiting.len() <= FEW_RESPONSES => respond_to_all(waiting, applied),
             Ok(applied) => {
                 task::spawn(async move {
                     for _ in 0..MAX_YIELDS {
                         tokio::task::yield_now().await;
                     }
-                    answer_all(waiting, applied);
+                    respond_to_all(waiting, applied);
                 });
             }
             Err(error) => {
@@ -441,14 +442,14 @@ impl Task {
         is_applied
     }
 
-    /// Answers all waiting requests that they were not proposed.
+    /// Responds to all waiting requests that they were not proposed.
     fn refuse(&mut self, why: ProposalError) {
         self.gauge.failed();
         for request in self.waiting.drain(..) {
             match request {
-                Queued::Command { queued, .. } => queued.answer(Err(why.into())),
-                Queued::Group { answer, .. } => {
-                    let _gone = answer.send(Err(why));
+                Queued::Command { queued, .. } => queued.respond(Err(why.into())),
+                Queued::Group { response, .. } => {
+                    let _gone = response.send(Err(why));
                 }
             }
         }
@@ -458,12 +459,12 @@ impl Task {
 /// Waits until the time for a batch has passed, or this machine has not led for a while: another one
 /// may lead, or the majority is unreachable.
 async fn batch_timeout(consensus: &Consensus) {
-    let (end, mut since) = (Instant::now() + BATCH_LIMIT, None);
+    let (end, mut since) = (Instant::now() + BATCH_TIMEOUT, None);
     while Instant::now() < end {
         tokio::time::sleep(consensus.timing.heartbeat).await;
         if consensus.leads() {
             since = None;
-        } else if since.get_or_insert_with(Instant::now).elapsed() >= LEADERSHIP_LOST_LIMIT {
+        } else if since.get_or_insert_with(Instant::now).elapsed() >= LEADERSHIP_LOST_TIMEOUT {
             return;
         }
     }

@@ -20,21 +20,21 @@ use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::keep_alive::keeps_alive;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
 
-/// The limit of queued requests. Further ones wait for a slot.
+/// The maximum number of queued requests. Further ones wait for a slot.
 const MAX_QUEUED: usize = 16 << 10;
 
-/// The limit of queued bytes, encoded. Further requests wait, each holding its own body. This is
-/// a few times the largest request, so that one of them does not block all others.
+/// The maximum number of queued bytes, encoded. Further requests wait, each holding its own body.
+/// This is a few times the largest request, so that one of them does not block all others.
 const MAX_QUEUED_BYTES: usize = 32 << 20;
 
 /// The largest encoded size of a small request.
 pub(super) const SMALL_BYTES: usize = 16 << 10;
 
-/// The limit of queued bytes of small requests.
+/// The maximum number of queued bytes of small requests.
 const MAX_SMALL_QUEUED_BYTES: usize = 8 << 20;
 
 /// How long commands of another machine wait for space. That machine retries.
-const SPACE_LIMIT: Duration = Duration::from_secs(1);
+const SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request in the queue.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub(super) enum Queued {
         /// Their space in the queue.
         _space: OwnedSemaphorePermit,
         /// The receiver of their position in the log.
-        answer: oneshot::Sender<Result<LogPosition, ProposalError>>,
+        response: oneshot::Sender<Result<LogPosition, ProposalError>>,
     },
 }
 
@@ -154,10 +154,11 @@ impl Queue {
         let (bytes, are_small) = sizes.fold((0, true), |(sum, are_small), bytes| {
             (sum + bytes, are_small && bytes <= SMALL_BYTES)
         });
-        let space = tokio::time::timeout(SPACE_LIMIT, self.space(bytes, are_small)).await;
+        let space = tokio::time::timeout(SPACE_TIMEOUT, self.space(bytes, are_small)).await;
         let space = space.map_err(|_| ProposalError::NoMajority)?;
-        let (answer, placed) = oneshot::channel();
-        let request = Queued::Group { commands, bytes, are_small, arrived, _space: space, answer };
+        let (response, placed) = oneshot::channel();
+        let request =
+            Queued::Group { commands, bytes, are_small, arrived, _space: space, response };
         self.requests.send(request).await.map_err(|_| ProposalError::NotLeader)?;
         Ok(placed)
     }
@@ -168,12 +169,12 @@ impl Queue {
     }
 
     async fn space(&self, bytes: usize, are_small: bool) -> OwnedSemaphorePermit {
-        let (space, most) = if are_small {
+        let (space, max) = if are_small {
             (&self.small_space, MAX_SMALL_QUEUED_BYTES)
         } else {
             (&self.space, MAX_QUEUED_BYTES)
         };
-        let permits = u32::try_from(bytes.min(most)).expect("the queue is no larger");
+        let permits = u32::try_from(bytes.min(max)).expect("the queue is no larger");
         // Faster than a wait that ends at once. It does not overtake requests that wait.
         if let Ok(space) = Arc::clone(space).try_acquire_many_owned(permits) {
             return space;
@@ -189,7 +190,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     fn set(bytes: usize) -> Command {
         let key = KeyPath::clean("/foo").expect("a key");
@@ -205,7 +206,7 @@ mod tests {
 
     #[tokio::test]
     async fn command_is_either_proposed_or_cancelled() {
-        limit::begin();
+        timeout::begin();
         let (queue, mut exit) = queue();
         let ticket = queue.push(set(1), None).await.unwrap();
         assert_eq!(queued(exit.recv().await.unwrap()).take(Instant::now()), Some(set(1)));
@@ -222,7 +223,7 @@ mod tests {
     /// Otherwise a machine that was removed in between could be added back.
     #[tokio::test]
     async fn command_bound_to_a_term_is_only_proposed_in_it() {
-        limit::begin();
+        timeout::begin();
         let (queue, mut exit) = queue();
         let _ticket = queue.push(set(1), Some(Term(3))).await.unwrap();
         let _other = queue.push(set(1), None).await.unwrap();
@@ -236,7 +237,7 @@ mod tests {
     /// Cancelled requests would otherwise fill the memory until the others are proposed.
     #[tokio::test]
     async fn cancelled_command_releases_its_space_at_once() {
-        limit::begin();
+        timeout::begin();
         let (queue, mut exit) = queue();
         let mut tickets = Vec::new();
         for _ in 0..4 {
@@ -252,8 +253,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn forwarded_commands_wait_for_space_with_a_limit() {
-        limit::begin();
+    async fn forwarded_commands_wait_for_space_with_a_timeout() {
+        timeout::begin();
         let (queue, _exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES - 1000), None).await.unwrap();
         let refused = queue.push_group(vec![set(SMALL_BYTES)]).await;
@@ -264,7 +265,7 @@ mod tests {
     /// Another machine forwards all its waiting commands at once.
     #[tokio::test(start_paused = true)]
     async fn many_small_forwarded_commands_count_as_small() {
-        limit::begin();
+        timeout::begin();
         let (queue, mut exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES), None).await.unwrap();
         let _placed = queue.push_group(vec![set(1000); 100]).await.unwrap();
@@ -275,7 +276,7 @@ mod tests {
     /// No client can send more, but a request that cannot fit would wait for ever.
     #[tokio::test]
     async fn command_larger_than_the_queue_gets_all_of_it() {
-        limit::begin();
+        timeout::begin();
         let (queue, _exit) = queue();
         assert!(
             queue.push(set(MAX_QUEUED_BYTES + 1), None).now_or_never().is_some_and(|it| it.is_ok())

@@ -22,14 +22,14 @@ pub(super) fn rebase(state: &State, commands: &mut [Command]) {
         let Command::Restore(restore) = rest[0].inner_mut() else { continue };
         let scope = restore.scope();
         let is_untouched = before.iter().all(|command| !touches(command, &scope));
-        if is_untouched && is_as_it_was(state, restore) {
+        if is_untouched && is_unchanged(state, restore) {
             restore.base = Index(last.0 + at as u64);
         }
     }
 }
 
 /// Returns whether the ring shows that no event has affected a restore since it was computed.
-fn is_as_it_was(state: &State, restore: &Restore) -> bool {
+fn is_unchanged(state: &State, restore: &Restore) -> bool {
     let (ring, next) = (state.ring(), restore.base.next());
     if restore.base > state.position().index || !ring.reaches_back_to(next) {
         return false;

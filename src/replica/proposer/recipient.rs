@@ -9,11 +9,11 @@ use crate::peers::{LogPosition, ProposalError};
 /// The receiver of the outcomes of a part of a batch.
 pub(super) enum Recipient {
     Command(QueuedCommand),
-    Group { count: usize, answer: oneshot::Sender<Result<LogPosition, ProposalError>> },
+    Group { count: usize, response: oneshot::Sender<Result<LogPosition, ProposalError>> },
 }
 
 /// Sends each receiver the outcomes of its part of a batch.
-pub(super) fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
+pub(super) fn respond_to_all(waiting: Vec<Recipient>, applied: Applied) {
     let Applied { entry, receipts } = applied;
     let mut receipts = receipts.into_iter();
     let mut skip = 0;
@@ -21,12 +21,12 @@ pub(super) fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
         // A closed receiver has already reported the timeout.
         match one {
             Recipient::Command(queued) => {
-                queued.answer(Ok(receipts.next().expect("each command has one result")));
+                queued.respond(Ok(receipts.next().expect("each command has one result")));
                 skip += 1;
             }
-            Recipient::Group { count, answer } => {
+            Recipient::Group { count, response } => {
                 receipts.by_ref().take(count).for_each(drop);
-                let _gone = answer.send(Ok(LogPosition { entry, skip }));
+                let _gone = response.send(Ok(LogPosition { entry, skip }));
                 skip += count;
             }
         }
@@ -37,9 +37,9 @@ pub(super) fn answer_all(waiting: Vec<Recipient>, applied: Applied) {
 pub(super) fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
     for one in waiting {
         match one {
-            Recipient::Command(queued) => queued.answer(Err(why.into())),
-            Recipient::Group { answer, .. } => {
-                let _gone = answer.send(Err(why));
+            Recipient::Command(queued) => queued.respond(Err(why.into())),
+            Recipient::Group { response, .. } => {
+                let _gone = response.send(Err(why));
             }
         }
     }

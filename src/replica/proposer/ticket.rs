@@ -17,7 +17,7 @@ use crate::replica::error::WriteError;
 use crate::state::recent_commits::Receipt;
 use crate::util::lock::lock;
 
-/// The proposer's side. If it is dropped without an answer, the outcome is unknown.
+/// The proposer's side. If it is dropped without a response, the outcome is unknown.
 #[derive(Debug)]
 pub(super) struct QueuedCommand {
     shared: Arc<Mutex<Shared>>,
@@ -55,15 +55,15 @@ impl QueuedCommand {
         Some(command)
     }
 
-    /// Answers the request, which may be gone.
-    pub(super) fn answer(self, answer: Result<Receipt, WriteError>) {
-        let _gone = self.sender.send(answer);
+    /// Responds to the request, which may be gone.
+    pub(super) fn respond(self, response: Result<Receipt, WriteError>) {
+        let _gone = self.sender.send(response);
     }
 }
 
 impl QueueTicket {
-    /// Waits for the answer, which is returned once.
-    pub(super) async fn answered(&mut self) -> Result<Receipt, WriteError> {
+    /// Waits for the response, which is returned once.
+    pub(super) async fn response(&mut self) -> Result<Receipt, WriteError> {
         (&mut self.receiver).await.unwrap_or(Err(WriteError::Unknown))
     }
 
@@ -91,21 +91,21 @@ mod tests {
 
     use super::*;
     use crate::replica::error::Unavailable;
-    use crate::util::{limit, task};
+    use crate::util::{task, timeout};
 
     #[tokio::test]
-    async fn request_gets_its_answer_or_learns_that_there_is_none() {
-        limit::begin();
-        for is_answered in [true, false] {
+    async fn request_gets_its_response_or_learns_that_there_is_none() {
+        timeout::begin();
+        for has_response in [true, false] {
             let space = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
             let (queued, mut ticket) = share(Command::Skip {}, space);
             task::spawn(async move {
-                if is_answered {
-                    queued.answer(Err(Unavailable::NoLeader.into()));
+                if has_response {
+                    queued.respond(Err(Unavailable::NoLeader.into()));
                 }
             });
-            let is_unknown = matches!(ticket.answered().await.unwrap_err(), WriteError::Unknown);
-            assert_eq!(is_unknown, !is_answered);
+            let is_unknown = matches!(ticket.response().await.unwrap_err(), WriteError::Unknown);
+            assert_eq!(is_unknown, !has_response);
         }
     }
 }

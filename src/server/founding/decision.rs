@@ -10,7 +10,7 @@ use etcd_log::{ClusterId, NodeId};
 
 /// The response at a listed address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum FoundingAnswer {
+pub(super) enum FoundingResponse {
     /// A new machine.
     New {
         /// The id of its process.
@@ -48,7 +48,7 @@ pub(super) struct FoundingRounds {
     /// The list with which this machine was started.
     list: Vec<String>,
     /// The responses of the previous round.
-    previous: Vec<FoundingAnswer>,
+    previous: Vec<FoundingResponse>,
 }
 
 impl FoundingRounds {
@@ -57,10 +57,10 @@ impl FoundingRounds {
     }
 
     /// Decides from the responses of a round, one for each listed address.
-    pub(super) fn decide(&mut self, answers: &[FoundingAnswer]) -> Decision {
-        let decision = decide(self.process, &self.list, answers);
-        let is_confirmed = self.previous == answers;
-        self.previous = answers.to_vec();
+    pub(super) fn decide(&mut self, responses: &[FoundingResponse]) -> Decision {
+        let decision = decide(self.process, &self.list, responses);
+        let is_confirmed = self.previous == responses;
+        self.previous = responses.to_vec();
         match decision {
             // The responses of one round come from different times. If two rounds are equal, all
             // machines were new at one time, between the two.
@@ -70,12 +70,12 @@ impl FoundingRounds {
     }
 }
 
-fn decide(process: NodeId, list: &[String], answers: &[FoundingAnswer]) -> Decision {
-    if answers.iter().any(|answer| matches!(answer, FoundingAnswer::Member(_))) {
+fn decide(process: NodeId, list: &[String], responses: &[FoundingResponse]) -> Decision {
+    if responses.iter().any(|response| matches!(response, FoundingResponse::Member(_))) {
         return Decision::Join;
     }
-    let agreeing = answers.iter().map_while(|answer| match answer {
-        FoundingAnswer::New { process, list: theirs } if theirs == list => Some(*process),
+    let agreeing = responses.iter().map_while(|response| match response {
+        FoundingResponse::New { process, list: theirs } if theirs == list => Some(*process),
         _ => None,
     });
     let mut agreeing: Vec<_> = agreeing.collect();

@@ -60,11 +60,11 @@ use crate::peers::{CallError, Connect, PeerRefusal, Peers, Request, Response, SA
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
-use decision::{Decision, FoundingAnswer, FoundingRounds};
+use decision::{Decision, FoundingResponse, FoundingRounds};
 use shared_address::shared_address;
 
 /// How long a machine may take to respond.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The minimum time between two log lines that say why the machine waits.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ pub(super) enum BootstrapMode {
     /// A cluster has accepted it.
     Joined(ClusterId),
     /// It creates a cluster with the other machines of the list.
-    Founds {
+    Create {
         /// The number of machines in the list.
         machines: usize,
     },
@@ -132,25 +132,26 @@ impl<'a> Search<'a> {
         let (shortest, longest) = PAUSES;
         let mut pause = shortest;
         loop {
-            let (answers, failures) = self.ask_all().await;
-            match rounds.decide(&answers) {
+            let (responses, failures) = self.ask_all().await;
+            match rounds.decide(&responses) {
                 Decision::Found { machines } => {
                     let Some(address) = shared_address(self.list).await else {
                         self.machine.set_waiting(false);
-                        return Ok(BootstrapMode::Founds { machines });
+                        return Ok(BootstrapMode::Create { machines });
                     };
                     self.report_shared(address);
                 }
                 Decision::Join => {
                     // A machine that may be a member from here on is not new for others.
                     self.machine.set_waiting(false);
-                    if let Some(cluster) = self.join.send_to_each(&self.members(&answers)).await? {
+                    if let Some(cluster) = self.join.send_to_each(&self.members(&responses)).await?
+                    {
                         return Ok(BootstrapMode::Joined(cluster));
                     }
                     self.machine.set_waiting(true);
                 }
                 Decision::Confirm => pause = shortest,
-                Decision::Wait => self.report(&answers, &failures)?,
+                Decision::Wait => self.report(&responses, &failures)?,
             }
             tokio::time::sleep(pause).await;
             pause = (2 * pause).min(longest);
@@ -159,20 +160,21 @@ impl<'a> Search<'a> {
 
     /// Asks all listed addresses at the same time. Returns a response for each, and the errors of
     /// those that gave none.
-    async fn ask_all(&self) -> (Vec<FoundingAnswer>, Vec<(&str, CallError)>) {
+    async fn ask_all(&self) -> (Vec<FoundingResponse>, Vec<(&str, CallError)>) {
         let asked = join_all(self.list.iter().map(|address| self.ask(address))).await;
         let mut failures = Vec::new();
-        let answers = self.list.iter().zip(asked).map(|(address, asked)| {
+        let responses = self.list.iter().zip(asked).map(|(address, asked)| {
             asked.unwrap_or_else(|error| {
                 failures.push((&**address, error));
-                FoundingAnswer::Silent
+                FoundingResponse::Silent
             })
         });
-        (answers.collect(), failures)
+        (responses.collect(), failures)
     }
 
-    async fn ask(&self, address: &str) -> Result<FoundingAnswer, CallError> {
-        let ask = |request| async move { self.peers.ask_at(address, &request, ANSWER_LIMIT).await };
+    async fn ask(&self, address: &str) -> Result<FoundingResponse, CallError> {
+        let ask =
+            |request| async move { self.peers.ask_at(address, &request, RESPONSE_TIMEOUT).await };
         let asked = match ask(Request::Founding).await {
             // An earlier version. As a member, it refuses any other request with its cluster id.
             Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => {
@@ -182,7 +184,7 @@ impl<'a> Search<'a> {
         };
         match asked {
             Ok((process, Response::New { list })) if is_valid(&list) => {
-                Ok(FoundingAnswer::New { process, list })
+                Ok(FoundingResponse::New { process, list })
             }
             Ok(_) => Err(CallError::Refused {
                 to: Arc::from(address),
@@ -191,16 +193,17 @@ impl<'a> Search<'a> {
             Err(CallError::Refused { refusal: PeerRefusal::OtherCluster(cluster), .. })
                 if cluster != ClusterId(0) =>
             {
-                Ok(FoundingAnswer::Member(cluster))
+                Ok(FoundingResponse::Member(cluster))
             }
             Err(error) => Err(error),
         }
     }
 
     /// Returns the addresses at which members have responded.
-    fn members(&self, answers: &[FoundingAnswer]) -> Vec<String> {
-        let answers = self.list.iter().zip(answers);
-        let members = answers.filter(|(_, answer)| matches!(answer, FoundingAnswer::Member(_)));
+    fn members(&self, responses: &[FoundingResponse]) -> Vec<String> {
+        let responses = self.list.iter().zip(responses);
+        let members =
+            responses.filter(|(_, response)| matches!(response, FoundingResponse::Member(_)));
         members.map(|(address, _)| address.clone()).collect()
     }
 
@@ -211,17 +214,17 @@ impl<'a> Search<'a> {
     /// If an address is that of a client port.
     fn report(
         &self,
-        answers: &[FoundingAnswer],
+        responses: &[FoundingResponse],
         failures: &[(&str, CallError)],
     ) -> Result<(), JoinRefused> {
         if let Some((address, _)) = failures.iter().find(|(_, error)| speaks_http(error)) {
             return Err(JoinRefused::Http(Arc::from(*address)));
         }
         let me = self.machine.process();
-        let own = |answer: &FoundingAnswer| matches!(answer, FoundingAnswer::New { process, .. } if *process == me);
-        let (is_listed, is_first) = (answers.iter().any(own), answers.first().is_some_and(own));
+        let own = |response: &FoundingResponse| matches!(response, FoundingResponse::New { process, .. } if *process == me);
+        let (is_listed, is_first) = (responses.iter().any(own), responses.first().is_some_and(own));
         if is_listed {
-            self.report_other_lists(answers);
+            self.report_other_lists(responses);
         }
         if !self.waiting.is_due() {
             return Ok(());
@@ -258,11 +261,12 @@ impl<'a> Search<'a> {
     }
 
     /// Warns of the first machine that was started with another list.
-    fn report_other_lists(&self, answers: &[FoundingAnswer]) {
-        let other = self.list.iter().zip(answers).find_map(|(address, answer)| match answer {
-            FoundingAnswer::New { list, .. } if list != self.list => Some((address, list)),
-            _ => None,
-        });
+    fn report_other_lists(&self, responses: &[FoundingResponse]) {
+        let other =
+            self.list.iter().zip(responses).find_map(|(address, response)| match response {
+                FoundingResponse::New { list, .. } if list != self.list => Some((address, list)),
+                _ => None,
+            });
         if let Some((address, theirs)) = other.filter(|_| self.differing.is_due()) {
             let (ours, theirs) = (self.list.join(","), theirs.join(","));
             tracing::warn!(

@@ -40,11 +40,11 @@ fn is_of_several(addresses: impl Iterator<Item = IpAddr>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     #[tokio::test]
     async fn loopback_addresses_are_shared_by_computers() {
-        limit::begin();
+        timeout::begin();
         for (list, shared) in [
             ("127.0.0.1:7001", None),
             ("127.0.0.1:7001,127.0.0.1:7002,[::1]:7003", None),

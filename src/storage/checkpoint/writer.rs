@@ -130,11 +130,11 @@ mod tests {
     use super::*;
     use crate::storage::checkpoint::CheckpointStore;
     use crate::storage::disk_space::Reserve;
-    use crate::util::limit;
+    use crate::util::timeout;
 
     #[tokio::test]
     async fn checkpoint_is_not_written_into_the_reserve() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let disk = DiskSpace::watch(dir.path().to_owned(), Reserve { free: u64::MAX, ballast: 0 });
         let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10).with_disk(disk);
@@ -146,7 +146,7 @@ mod tests {
 
     #[tokio::test]
     async fn space_is_estimated_from_an_existing_checkpoint() {
-        limit::begin();
+        timeout::begin();
         let dir = TempDir::new().unwrap();
         let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10);
         let stored =

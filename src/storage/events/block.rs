@@ -1,8 +1,8 @@
-//! A block: consecutive records, compressed, with a head that tells which positions and keys they
+//! A block: consecutive records, compressed, with a header that tells which positions and keys they
 //! cover.
 //!
-//! The head and the filter have one checksum, the body has another. So a reader that skips a block
-//! because of its filter has verified what it relied on without reading the body.
+//! The header and the filter have one checksum, the body has another. So a reader that skips a
+//! block because of its filter has verified what it relied on without reading the body.
 
 use std::io;
 
@@ -16,7 +16,7 @@ use super::filter::KeySet;
 use super::record::{Interest, Record};
 use super::{BLOCK_BYTES, BLOCK_RECORDS};
 
-/// The length of a block's head without the filter.
+/// The length of a block's header without the filter.
 pub(super) const HEAD: usize = 80;
 
 /// The length of an encoded position.
@@ -27,7 +27,7 @@ const LEVEL: i32 = 1;
 
 /// The maximum size of a decompressed body: an almost full block, and one more record with two
 /// values of the maximum batch size.
-const MOST_RAW_BYTES: u32 = 256 << 20;
+const MAX_RAW_BYTES: u32 = 256 << 20;
 
 /// The location of a block in its file, and the positions that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +44,13 @@ pub(super) struct BlockPlace {
 }
 
 impl BlockPlace {
-    /// Returns the length of the head including the filter.
-    pub(super) fn head_length(&self) -> usize {
+    /// Returns the length of the header including the filter.
+    pub(super) fn header_length(&self) -> usize {
         HEAD + self.filter as usize
     }
 }
 
-/// The head of a block.
+/// The header of a block.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlockHeader {
     pub(super) place: BlockPlace,
@@ -60,7 +60,7 @@ pub(super) struct BlockHeader {
 }
 
 impl BlockHeader {
-    /// Parses a head without verifying its checksum. The error is the reason.
+    /// Parses a header without verifying its checksum. The error is the reason.
     pub(super) fn read(bytes: &[u8; HEAD], offset: u64) -> Result<Self, String> {
         let number = |at: usize| u32_at(bytes, at);
         let (filter, body, raw, count) = (number(8), number(12), number(16), number(20));
@@ -68,32 +68,33 @@ impl BlockHeader {
         let length = HEAD as u64 + u64::from(filter) + u64::from(body);
         let length =
             u32::try_from(length).map_err(|_| format!("block of {length} bytes is too long"))?;
-        if before >= after || count == 0 || raw > MOST_RAW_BYTES {
+        if before >= after || count == 0 || raw > MAX_RAW_BYTES {
             return Err(format!("block of {count} records and {raw} bytes ends at {after:?}"));
         }
         let place = BlockPlace { offset, length, filter, before, after };
         Ok(Self { place, raw, count, body_sum: u64_at(bytes, 24) })
     }
 
-    /// Parses a head with its filter, and verifies both. The error is the reason.
+    /// Parses a header with its filter, and verifies both. The error is the reason.
     pub(super) fn check(bytes: &[u8], offset: u64) -> Result<Self, String> {
         let first = bytes.first_chunk().ok_or("block is truncated")?;
         let (expected, found) = (u64_at(bytes, 0), xxh3_64_with_seed(&bytes[8..], offset));
         if found != expected {
             return Err(format!("block head has hash {found:016x}, expected {expected:016x}"));
         }
-        let head = Self::read(first, offset)?;
-        if head.place.head_length() != bytes.len() {
-            let (found, expected) = (bytes.len(), head.place.head_length());
+        let header = Self::read(first, offset)?;
+        if header.place.header_length() != bytes.len() {
+            let (found, expected) = (bytes.len(), header.place.header_length());
             return Err(format!("block head and filter have {found} bytes, expected {expected}"));
         }
-        Ok(head)
+        Ok(header)
     }
 
     /// Verifies a body. The error is the reason.
     pub(super) fn check_body(&self, body: &[u8]) -> Result<(), String> {
         let (expected, found) = (self.body_sum, xxh3_64(body));
-        if found == expected && body.len() + self.place.head_length() == self.place.length as usize
+        if found == expected
+            && body.len() + self.place.header_length() == self.place.length as usize
         {
             return Ok(());
         }
@@ -190,8 +191,8 @@ impl BlockBuilder {
         out.resize(HEAD, 0);
         self.keys.write(out);
         let filter = length(out.len() - HEAD)?;
-        let head = [filter, length(body.len())?, length(self.raw.len())?, length(self.count)?];
-        for (at, number) in (8..).step_by(4).zip(head) {
+        let header = [filter, length(body.len())?, length(self.raw.len())?, length(self.count)?];
+        for (at, number) in (8..).step_by(4).zip(header) {
             out[at..at + 4].copy_from_slice(&number.to_le_bytes());
         }
         out[24..32].copy_from_slice(&xxh3_64(&body).to_le_bytes());

@@ -105,25 +105,25 @@ fn blocks_without_the_key_are_skipped() {
         recorder.run();
     }
     let interest = Interest::Below(KeyPath::clean("/2/4").unwrap());
-    let wanted = stored(&history).into_iter().filter(|stored| interest.wants(stored));
-    let wanted: Vec<_> = wanted.collect();
+    let expected = stored(&history).into_iter().filter(|stored| interest.wants(stored));
+    let expected: Vec<_> = expected.collect();
     let (file, blocks) = {
         let files = store.files();
         let (file, _) = files.following(Position::default()).unwrap();
         (file, files.blocks(Position::default()).to_vec())
     };
     let others = blocks.iter().filter(|block| {
-        wanted.iter().all(|it| it.position <= block.before || it.position > block.after)
+        expected.iter().all(|it| it.position <= block.before || it.position > block.after)
     });
     assert!(
-        !wanted.is_empty() && others.clone().next().is_some(),
+        !expected.is_empty() && others.clone().next().is_some(),
         "blocks with and without the key"
     );
     for block in others {
         file.write(b"?", block.offset + u64::from(block.length) - 1).unwrap();
     }
     let (found, gap) = read_all(store.after(Position::default(), interest), 300);
-    assert_eq!((found, gap), (wanted, None));
+    assert_eq!((found, gap), (expected, None));
     assert!(read_all(store.after(Position::default(), Interest::All), 300).1.is_some());
 }
 

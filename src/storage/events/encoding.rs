@@ -258,11 +258,11 @@ impl<'a> Records<'a> {
             TICK => RecordKind::Tick,
             _ => {
                 let parts = Parts { by, ..self.parts(tag, time)? };
-                let is_wanted = match interest {
+                let is_selected = match interest {
                     Interest::All => true,
                     Interest::Below(key) => key.covers(&parts.key),
                 };
-                let stored = is_wanted.then(|| parts.event(position, revisions)).transpose()?;
+                let stored = is_selected.then(|| parts.event(position, revisions)).transpose()?;
                 return Ok(stored.map(|kind| Record { position, kind, origin }));
             }
         };

@@ -155,18 +155,18 @@ impl EventFile {
         interest: &Interest,
     ) -> Result<Vec<(Position, Record)>, FileFault> {
         let wrong = |what| self.damaged(place.offset, what);
-        let bytes = self.read(place.offset, place.head_length())?;
-        let head = BlockHeader::check(&bytes, place.offset).map_err(wrong)?;
-        if head.place != *place {
-            return Err(wrong(format!("block ends at {:?}", head.place.after)));
+        let bytes = self.read(place.offset, place.header_length())?;
+        let header = BlockHeader::check(&bytes, place.offset).map_err(wrong)?;
+        if header.place != *place {
+            return Err(wrong(format!("block ends at {:?}", header.place.after)));
         }
         match interest {
             Interest::Below(key) if !may_hold(&bytes[HEAD..], key) => return Ok(Vec::new()),
             Interest::Below(_) | Interest::All => {}
         }
-        let length = place.length as usize - place.head_length();
-        let body = self.read(place.offset + place.head_length() as u64, length)?;
-        head.decode(&body, interest).map_err(wrong)
+        let length = place.length as usize - place.header_length();
+        let body = self.read(place.offset + place.header_length() as u64, length)?;
+        header.decode(&body, interest).map_err(wrong)
     }
 
     fn damaged(&self, offset: u64, what: String) -> FileFault {
@@ -195,10 +195,10 @@ impl EventFile {
         let table =
             self.read(start, usize::try_from(bytes).expect("the table is shorter than the file"))?;
         let blocks: Vec<_> = table.chunks_exact(LINE).map(read_line).collect();
-        let is_right = xxh3_64(&table) == u64_at(&trailer, 4)
+        let is_valid = xxh3_64(&table) == u64_at(&trailer, 4)
             && follow(&blocks, before)
             && end_of(&blocks) == start;
-        Ok(is_right.then_some(blocks))
+        Ok(is_valid.then_some(blocks))
     }
 
     /// Finds the blocks of a file without a table, and truncates the file after the last valid one.
@@ -222,19 +222,19 @@ impl EventFile {
         if !fits(HEAD) {
             return Ok(None);
         }
-        let head = self.read(offset, HEAD)?;
-        let head = BlockHeader::read(
-            head.first_chunk().expect("the buffer has the length of a head"),
+        let header = self.read(offset, HEAD)?;
+        let header = BlockHeader::read(
+            header.first_chunk().expect("the buffer has the length of a head"),
             offset,
         );
-        let Some(place) = head.ok().map(|head| head.place) else { return Ok(None) };
+        let Some(place) = header.ok().map(|header| header.place) else { return Ok(None) };
         if !fits(place.length as usize) {
             return Ok(None);
         }
         let bytes = self.read(offset, place.length as usize)?;
-        let (head, body) = bytes.split_at(place.head_length());
-        let head = BlockHeader::check(head, offset);
-        Ok(head.and_then(|head| head.check_body(body).map(|()| head.place)).ok())
+        let (header, body) = bytes.split_at(place.header_length());
+        let header = BlockHeader::check(header, offset);
+        Ok(header.and_then(|header| header.check_body(body).map(|()| header.place)).ok())
     }
 }
 
@@ -305,6 +305,6 @@ fn follow(blocks: &[BlockPlace], before: Position) -> bool {
     blocks.iter().all(|block| {
         let follows = (block.offset, block.before) == next && block.before < block.after;
         next = (block.offset.saturating_add(u64::from(block.length)), block.after);
-        follows && block.head_length() < block.length as usize
+        follows && block.header_length() < block.length as usize
     })
 }

@@ -30,7 +30,7 @@
 //! ```
 //!
 //! * Numbers are little-endian. A position consists of an index, an event number and a logged time.
-//!   Sums are xxh3-64; the sum of a block's head uses the block's offset as seed.
+//!   Sums are xxh3-64; the sum of a block's header uses the block's offset as seed.
 //! * A file contains one contiguous run of records: each block begins where the previous one ends.
 //!   No two files contain the same record.
 //! * The filter tells for which keys a block contains *no* events, at or below the key

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Weak};
 use crate::util::lock::lock;
 
 /// The maximum number of open files, not counting those being read or written.
-const MOST: usize = 32;
+const MAX_FILES: usize = 32;
 
 /// The open files, in the order in which they were opened. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +38,7 @@ impl OpenFiles {
         let first = {
             let mut recent = lock(&self.recent);
             recent.push_back(Arc::downgrade(opened));
-            if recent.len() > MOST { recent.pop_front() } else { None }
+            if recent.len() > MAX_FILES { recent.pop_front() } else { None }
         };
         let first = first.and_then(|first| first.upgrade());
         if let Some(first) = first {
@@ -81,14 +81,14 @@ mod tests {
     fn few_files_are_open_and_each_can_be_read() {
         let dir = tempfile::tempdir().unwrap();
         let open_files = OpenFiles::default();
-        let names = (0..3 * MOST).map(|number| dir.path().join(number.to_string()));
+        let names = (0..3 * MAX_FILES).map(|number| dir.path().join(number.to_string()));
         let files: Vec<_> = names.map(|path| open_files.named(&path)).collect();
         for file in &files {
             file.create().unwrap();
         }
         let open = || files.iter().filter(|file| lock(&file.file).is_some()).count();
-        assert_eq!(open(), MOST);
-        assert!(files.iter().all(|file| file.open().is_ok()) && open() == MOST);
-        assert_eq!(open_files.recent.lock().unwrap().len(), MOST);
+        assert_eq!(open(), MAX_FILES);
+        assert!(files.iter().all(|file| file.open().is_ok()) && open() == MAX_FILES);
+        assert_eq!(open_files.recent.lock().unwrap().len(), MAX_FILES);
     }
 }

@@ -15,7 +15,7 @@ use super::encoding::weight;
 use super::record::Record;
 
 /// The approximate limit, in bytes.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 
 /// The consecutive records of one log entry.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ pub(super) struct Pending {
     count: usize,
     weight: usize,
     bytes: usize,
-    most_bytes: usize,
+    max_bytes: usize,
     is_full: bool,
     /// A request to write all records to files, even if they do not fill a block, and to delete
     /// the history before this command.
@@ -84,7 +84,7 @@ impl Pending {
             count: 0,
             weight: 0,
             bytes: 0,
-            most_bytes: MOST_BYTES,
+            max_bytes: MAX_BYTES,
             is_full: false,
             flush_request: None,
         }
@@ -93,7 +93,7 @@ impl Pending {
     /// Changes the limit.
     #[cfg(test)]
     pub(super) fn set_limit(&mut self, bytes: usize) {
-        self.most_bytes = bytes;
+        self.max_bytes = bytes;
     }
 
     /// Adds records that follow `before`. Returns `false` if they were dropped because the buffer
@@ -103,8 +103,8 @@ impl Pending {
         let after = last.position;
         self.newest = after;
         let bytes = memory(&records);
-        let most = if self.is_full { self.most_bytes / 2 } else { self.most_bytes };
-        self.is_full = self.bytes + bytes > most && !self.batches.is_empty();
+        let max = if self.is_full { self.max_bytes / 2 } else { self.max_bytes };
+        self.is_full = self.bytes + bytes > max && !self.batches.is_empty();
         if self.is_full {
             // Files are used only up to the first pending record, so none may stay here before a
             // gap.
@@ -135,7 +135,7 @@ impl Pending {
 
     /// Returns whether there is room for an entry.
     pub(super) fn has_room(&self, entry: &[Record]) -> bool {
-        self.bytes + memory(entry) <= self.most_bytes
+        self.bytes + memory(entry) <= self.max_bytes
     }
 
     /// Removes the records up to a position, once they are in files.

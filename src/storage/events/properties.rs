@@ -15,9 +15,9 @@ fn interest() -> impl Strategy<Value = Interest> {
     prop_oneof![1 => Just(Interest::All), 4 => prefix().prop_map(Interest::Below)]
 }
 
-fn wanted(all: &[Record], interest: &Interest, fits: impl Fn(Position) -> bool) -> Vec<Record> {
-    let wanted = all.iter().filter(|stored| interest.wants(stored) && fits(stored.position));
-    wanted.cloned().collect()
+fn expected(all: &[Record], interest: &Interest, fits: impl Fn(Position) -> bool) -> Vec<Record> {
+    let expected = all.iter().filter(|stored| interest.wants(stored) && fits(stored.position));
+    expected.cloned().collect()
 }
 
 /// Writes a history to small files. `ends` tells after which entries a block ends, in a cycle.
@@ -60,11 +60,11 @@ proptest! {
         let at = at.map_or(Position::default(), |at| all[at].position);
         let (forward, gap) = read_all(store.after(at, interest.clone()), bytes);
         prop_assert_eq!(gap, None);
-        prop_assert_eq!(forward, wanted(&all, &interest, |position| position > at));
+        prop_assert_eq!(forward, expected(&all, &interest, |position| position > at));
         let (mut backward, gap) = read_all(store.before(at, interest.clone()), bytes);
         prop_assert_eq!(gap, None);
         backward.reverse();
-        prop_assert_eq!(backward, wanted(&all, &interest, |position| position <= at));
+        prop_assert_eq!(backward, expected(&all, &interest, |position| position <= at));
         prop_assert!(store.reaches_back_to(Index(1)));
     }
 
@@ -84,12 +84,12 @@ proptest! {
         let (mut found, mut reader) = (Vec::new(), store.after(Position::default(), interest.clone()));
         while let Some(chunk) = reader.next(bytes).unwrap() {
             found.extend(chunk.stored);
-            prop_assert_eq!(&found, &wanted(&all, &interest, |at| at <= chunk.reached));
+            prop_assert_eq!(&found, &expected(&all, &interest, |at| at <= chunk.reached));
         }
         let (mut found, mut reader) = (Vec::new(), store.before(newest, interest.clone()));
         while let Some(chunk) = reader.next(bytes).unwrap() {
             found.splice(0..0, chunk.stored.into_iter().rev());
-            prop_assert_eq!(&found, &wanted(&all, &interest, |at| at > chunk.reached));
+            prop_assert_eq!(&found, &expected(&all, &interest, |at| at > chunk.reached));
         }
     }
 
@@ -181,11 +181,11 @@ proptest! {
         let newest = store.pending().newest();
         let is_open = !left_out.is_empty() && newest > history[from].0;
         prop_assert_eq!(gap.map(|gap| gap.at), is_open.then_some(history[from].0));
-        let (mut behind, _) = read_all(store.before(newest, Interest::All), 1000);
-        behind.reverse();
+        let (mut older, _) = read_all(store.before(newest, Interest::All), 1000);
+        older.reverse();
         if is_open {
             found.extend(left_out);
-            found.extend(behind);
+            found.extend(older);
             prop_assert_eq!(found, stored(&history));
         }
         // A replay of that part of the log fills the gap.
@@ -195,7 +195,7 @@ proptest! {
         }
         filler.finish();
         let (found, gap) = read_all(store.after(Position::default(), Interest::All), 1000);
-        let applied = wanted(&stored(&history), &Interest::All, |position| position <= newest);
+        let applied = expected(&stored(&history), &Interest::All, |position| position <= newest);
         prop_assert_eq!((found, gap), (applied, None));
         // The next file still begins where it did, so nothing is written twice.
         let files = || fs::read_dir(dir.path()).unwrap().count();

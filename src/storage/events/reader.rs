@@ -15,7 +15,7 @@ use super::record::{Interest, Record};
 use super::store::{EventStore, Source};
 
 /// The number of blocks without results after which a reader reports its progress.
-const MOST_BLOCKS: usize = 64;
+const MAX_BLOCKS: usize = 64;
 
 /// A part of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,35 +59,35 @@ impl EventReader {
         Self { store, interest, is_forward, reached: from, rest, end: from }
     }
 
-    /// Returns the next records, of about `most_bytes` in total; at least one, unless many blocks
+    /// Returns the next records, of about `max_bytes` in total; at least one, unless many blocks
     /// contain none of interest. Returns `None` at the end; when reading forward, more may follow
     /// later.
     ///
     /// # Errors
     ///
     /// If the next records are not in the store, or cannot be read.
-    pub fn next(&mut self, most_bytes: usize) -> Result<Option<Chunk>, Gap> {
+    pub fn next(&mut self, max_bytes: usize) -> Result<Option<Chunk>, Gap> {
         let begun = self.reached;
-        for _ in 0..MOST_BLOCKS {
+        for _ in 0..MAX_BLOCKS {
             if !self.rest.is_empty() {
                 break;
             }
             self.reached = self.end;
-            let has_come = self.reached != begun;
+            let has_reached = self.reached != begun;
             match self.load() {
                 Ok(true) => {}
                 // Report the progress before the gap: the caller may need nothing beyond it.
-                Ok(false) | Err(_) if has_come => break,
+                Ok(false) | Err(_) if has_reached => break,
                 Ok(false) => return Ok(None),
                 Err(gap) => return Err(gap),
             }
         }
-        Ok(Some(self.take(most_bytes)))
+        Ok(Some(self.take(max_bytes)))
     }
 
-    fn take(&mut self, most_bytes: usize) -> Chunk {
+    fn take(&mut self, max_bytes: usize) -> Chunk {
         let (mut stored, mut bytes) = (Vec::new(), 0);
-        while bytes < most_bytes || stored.is_empty() {
+        while bytes < max_bytes || stored.is_empty() {
             let Some((reached, next)) = self.rest.pop_front() else { break };
             bytes += next.size();
             stored.push(next);
@@ -139,10 +139,10 @@ impl EventReader {
                 let with_before = batch.records().iter().map(|record| {
                     (std::mem::replace(&mut before, record.position), record.clone())
                 });
-                let wanted = |(_, stored): &(_, Record)| {
+                let is_match = |(_, stored): &(_, Record)| {
                     stored.position <= at && self.interest.wants(stored)
                 };
-                let found: Vec<_> = with_before.filter(wanted).collect();
+                let found: Vec<_> = with_before.filter(is_match).collect();
                 self.rest = found.into_iter().rev().collect();
                 self.end = batch.before;
             }

@@ -260,25 +260,25 @@ impl EventStore {
         self.around(|position| position.index >= index, |files| files.at_index(index))
     }
 
-    /// Returns the position of the first record for which `has_come` holds, and the position
-    /// before it. `has_come` must hold for all later positions too.
+    /// Returns the position of the first record for which `has_reached` holds, and the position
+    /// before it. `has_reached` must hold for all later positions too.
     fn around(
         &self,
-        has_come: impl Fn(&Position) -> bool,
+        has_reached: impl Fn(&Position) -> bool,
         find: impl Fn(&Files) -> Option<(EventFile, BlockPlace)>,
     ) -> Option<(Position, Position)> {
         let (batch, limit) = {
             let pending = self.pending();
-            (pending.first_that(|batch| has_come(&batch.after)), pending.first())
+            (pending.first_that(|batch| has_reached(&batch.after)), pending.first())
         };
-        if let Some(batch) = batch.filter(|batch| !has_come(&batch.before)) {
-            let at = batch.records().partition_point(|record| !has_come(&record.position));
+        if let Some(batch) = batch.filter(|batch| !has_reached(&batch.before)) {
+            let at = batch.records().partition_point(|record| !has_reached(&record.position));
             let before = at.checked_sub(1).map_or(batch.before, |at| batch.records()[at].position);
             return Some((before, batch.records()[at].position));
         }
         let (file, block) = find(&self.files())?;
         let mut records = self.read(&file, &block, &Interest::All)?.into_iter();
-        let (before, stored) = records.find(|(_, stored)| has_come(&stored.position))?;
+        let (before, stored) = records.find(|(_, stored)| has_reached(&stored.position))?;
         (stored.position <= limit).then_some((before, stored.position))
     }
 

@@ -13,7 +13,7 @@ pub(super) const LEASES: u8 = 5;
 
 /// The revisions of a record, which are relative to the number of its event.
 pub(super) struct StoredRevisions {
-    behind_event: u64,
+    after_event: u64,
     version: u64,
     since: [u64; 2],
 }
@@ -23,13 +23,13 @@ impl StoredRevisions {
     pub(super) fn decode(
         mut number: impl FnMut() -> Result<u64, Malformed>,
     ) -> Result<Self, Malformed> {
-        let (behind_event, version) = (number()?, number()?);
+        let (after_event, version) = (number()?, number()?);
         let since = if version > 0 { [number()?, number()?] } else { [0; 2] };
-        Ok(Self { behind_event, version, since })
+        Ok(Self { after_event, version, since })
     }
 
     pub(super) fn of_event(self, number: EventNumber) -> EventRevisions {
-        let revision = Revision(number.0.wrapping_sub(self.behind_event));
+        let revision = Revision(number.0.wrapping_sub(self.after_event));
         let mut replaced = KeyRevisions::default();
         if self.version > 0 {
             let modified = Revision(revision.0.wrapping_sub(self.since[0]));

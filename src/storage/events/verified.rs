@@ -71,8 +71,8 @@ impl VerifiedIndex {
 }
 
 fn written(cluster: ClusterId, index: u64) -> String {
-    let said = format!("{} {index}", cluster.0);
-    format!("{said} {}\n", xxh3_64(said.as_bytes()))
+    let text = format!("{} {index}", cluster.0);
+    format!("{text} {}\n", xxh3_64(text.as_bytes()))
 }
 
 /// Returns the index in a file; `None` if the file is damaged or belongs to another cluster.

@@ -106,7 +106,7 @@ impl EventWriter {
     fn wake(&self) {
         // If the channel is full, the task will run once more anyway; if it is closed, the runtime
         // is ending.
-        let _told = self.wake.try_send(());
+        let _sent = self.wake.try_send(());
     }
 }
 
@@ -115,11 +115,11 @@ mod tests {
     use super::*;
     use crate::storage::events::Interest;
     use crate::storage::events::fixtures::{CLUSTER, fixed_history, open, read_all, stored};
-    use crate::util::limit;
+    use crate::util::timeout;
 
     #[tokio::test]
     async fn pushed_events_are_readable_before_they_are_in_files() {
-        limit::begin();
+        timeout::begin();
         let dir = tempfile::tempdir().unwrap();
         let history = fixed_history(20);
         let store = open(dir.path(), &history);
@@ -140,7 +140,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn events_stay_in_memory_until_the_disk_has_space() {
-        limit::begin();
+        timeout::begin();
         let dir = tempfile::tempdir().unwrap();
         let history = fixed_history(20);
         let (store, disk) = (open(dir.path(), &history), DiskSpace::default());
@@ -162,7 +162,7 @@ mod tests {
 
     #[tokio::test]
     async fn gap_is_readable_after_it_is_filled() {
-        limit::begin();
+        timeout::begin();
         let dir = tempfile::tempdir().unwrap();
         let history = fixed_history(100);
         let store = open(dir.path(), &history);
@@ -187,7 +187,7 @@ mod tests {
     /// Records of a wrong state are in files and in memory.
     #[tokio::test]
     async fn unverified_events_are_discarded() {
-        limit::begin();
+        timeout::begin();
         let dir = tempfile::tempdir().unwrap();
         let history = fixed_history(20);
         let store = open(dir.path(), &history);

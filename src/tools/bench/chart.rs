@@ -116,11 +116,11 @@ pub(super) fn write_chart(
     if rest > 0 {
         rows.push((latencies.longest(), rest));
     }
-    let most = rows.iter().map(|(_, count)| *count).max().unwrap_or(1);
+    let max = rows.iter().map(|(_, count)| *count).max().unwrap_or(1);
     let style = look.bar();
     for (at, (bound, count)) in rows.into_iter().enumerate() {
         let first = if at == 0 { "up to" } else { "" };
-        let (bar, share) = (bar(count, most, look), count * 1000 / total);
+        let (bar, share) = (bar(count, max, look), count * 1000 / total);
         let (bound, width) = (millis(bound), usize::try_from(BAR).unwrap_or_default());
         let (percent, tenth) = (share / 10, share % 10);
         writeln!(
@@ -132,8 +132,8 @@ pub(super) fn write_chart(
 }
 
 /// Returns a bar whose length is proportional to `count`. One that is not zero is visible.
-fn bar(count: u64, most: u64, look: Look) -> String {
-    let eighths = (count * BAR * 8).div_ceil(most);
+fn bar(count: u64, max: u64, look: Look) -> String {
+    let eighths = (count * BAR * 8).div_ceil(max);
     if !look.blocks {
         return "#".repeat(usize::try_from(eighths.div_ceil(8)).unwrap_or_default());
     }

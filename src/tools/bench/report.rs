@@ -30,7 +30,7 @@ pub enum Format {
 pub(super) struct Report {
     pub(super) plan: Arc<Plan>,
     pub(super) counters: Counters,
-    /// The time in which requests were sent. The last answers may have arrived later.
+    /// The time in which requests were sent. The last responses may have arrived later.
     pub(super) took: Duration,
     /// Whether a client was connected at the end.
     pub(super) is_connected: bool,

@@ -13,8 +13,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The most different latencies of requests that were not sent. With more, a run with a rate that is
-/// far too high would take long to end.
+/// The maximum number of different latencies of requests that were not sent. With more, a run with
+/// a rate that is far too high would take long to end.
 const MAX_STEPS: u64 = 1000;
 
 /// When no further request may be sent, once this is known.
@@ -70,13 +70,13 @@ impl Schedule {
     }
 
     /// Waits until the next request is due, and returns since when it is; `None` at the end of the
-    /// run. `answered` is when the last request was answered.
-    pub(super) async fn next(&mut self, answered: Instant, stop: &mut Stop) -> Option<Instant> {
+    /// run. `responded` is when the last request was answered.
+    pub(super) async fn next(&mut self, responded: Instant, stop: &mut Stop) -> Option<Instant> {
         if stop.is_set() {
             return None;
         }
-        let Self::Open { due, interval, timer } = self else { return Some(answered) };
-        if *due > answered {
+        let Self::Open { due, interval, timer } = self else { return Some(responded) };
+        if *due > responded {
             stop.or(timer.wait_until(*due)).await?;
         }
         let since = *due;
@@ -111,7 +111,7 @@ fn waiting(late: Duration, interval: Duration) -> impl Iterator<Item = (Duration
 }
 
 /// A timer with the resolution of the kernel. Those of tokio are about a millisecond late, which is
-/// longer than many answers take.
+/// longer than many responses take.
 pub(super) struct Timer(AsyncFd<OwnedFd>);
 
 impl Timer {

@@ -138,7 +138,7 @@ pub(super) enum SkipReason {
     DirectoryMark,
     #[error("the key exists")]
     Exists,
-    /// The text of the cluster's answer.
+    /// The text of the cluster's response.
     #[error("refused: {0}")]
     Refused(String),
 }

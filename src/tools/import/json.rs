@@ -60,7 +60,7 @@ impl Export<'_> {
     }
 }
 
-/// The fields of the outermost object. An answer of etcd 3 without keys has a header only.
+/// The fields of the outermost object. A response of etcd 3 without keys has a header only.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Field {
@@ -259,7 +259,7 @@ fn is_zero(number: &Value) -> bool {
 struct ShortStrings<R> {
     input: R,
     /// The maximum length, with the closing quote.
-    most: usize,
+    max: usize,
     /// The length of the current string; `None` outside strings.
     length: Option<usize>,
     /// Whether the next character belongs to an escape sequence.
@@ -267,8 +267,8 @@ struct ShortStrings<R> {
 }
 
 impl<R> ShortStrings<R> {
-    fn new(input: R, most: usize) -> Self {
-        Self { input, most, length: None, is_escaped: false }
+    fn new(input: R, max: usize) -> Self {
+        Self { input, max, length: None, is_escaped: false }
     }
 
     fn check(&mut self, byte: u8) -> io::Result<()> {
@@ -277,8 +277,8 @@ impl<R> ShortStrings<R> {
             return Ok(());
         };
         *length += 1;
-        if *length > self.most {
-            let why = format!("a string has more than {} bytes", self.most);
+        if *length > self.max {
+            let why = format!("a string has more than {} bytes", self.max);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         match byte {
@@ -363,7 +363,7 @@ mod tests {
 
     /// The gateway writes 64-bit numbers as strings.
     #[test]
-    fn answer_of_the_gateway_is_read() {
+    fn response_of_the_gateway_is_read() {
         let text = r#"{"header":{"revision":"9"},"kvs":[
             {"key":"L2E=","version":"1","value":"MQ==","lease":"7"},
             {"key":"L2I=","version":"1","value":"Mg==","lease":"0"}],"count":"2"}"#;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The key ends at the first tab. A value can contain any byte but LF, and a CR before the LF is
-//! part of the line end. Empty lines are skipped.
+//! part of the newline. Empty lines are skipped.
 //!
 //! If a key is not UTF-8 or has control characters, the file is damaged or has another format, such
 //! as an archive. Then it is refused as a whole.
@@ -66,18 +66,18 @@ pub(super) fn why_not_text(key: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Reads the next line without its end, and skips what exceeds `most` bytes. Returns false at the
+/// Reads the next line without its end, and skips what exceeds `max` bytes. Returns false at the
 /// end of the input.
 pub(super) fn next_line(
     input: &mut impl BufRead,
     line: &mut Vec<u8>,
-    most: usize,
+    max: usize,
 ) -> io::Result<bool> {
     line.clear();
-    let read = input.by_ref().take(most as u64).read_until(b'\n', line)?;
+    let read = input.by_ref().take(max as u64).read_until(b'\n', line)?;
     if line.pop_if(|last| *last == b'\n').is_some() {
         line.pop_if(|last| *last == b'\r');
-    } else if read == most {
+    } else if read == max {
         input.skip_until(b'\n')?;
     }
     Ok(read > 0)
@@ -155,7 +155,7 @@ mod tests {
     }
 
     proptest! {
-        /// What is written as lines is read back, with either line end.
+        /// What is written as lines is read back, with either newline.
         #[test]
         fn written_lines_are_read_back(
             pairs in prop::collection::vec(("\\PC{1,9}", "[^\r\n]{0,9}"), 0..9),

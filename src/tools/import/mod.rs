@@ -80,7 +80,7 @@ pub enum ImportError {
         /// The error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// No machine can answer.
+    /// No machine can respond.
     #[error(transparent)]
     Unreachable(#[from] KeyError),
     /// The cluster accepts no more writes.

@@ -49,7 +49,7 @@ impl Report {
             Ok(()) => {
                 self.imported += 1;
                 if let Ok((_, true)) = step.checked {
-                    self.say(step, "replaces an earlier value of the same key");
+                    self.report_step(step, "replaces an earlier value of the same key");
                 }
             }
             Err(SkipReason::Exists) => self.kept += 1,
@@ -60,12 +60,12 @@ impl Report {
                     (&mut self.missing, "not imported")
                 };
                 *count += 1;
-                self.say(step, &format!("{what}: {reason}"));
+                self.report_step(step, &format!("{what}: {reason}"));
             }
         }
     }
 
-    fn say(&self, step: &ImportWrite, what: &str) {
+    fn report_step(&self, step: &ImportWrite, what: &str) {
         let key = String::from_utf8_lossy(&step.key);
         let end = key.char_indices().nth(KEY_CHARS).map_or(key.len(), |(at, _)| at);
         let (key, rest) = (Printable(&key[..end]), if end < key.len() { "…" } else { "" });

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of waiting changes, and the bytes of their values, from which on no further events are
 /// read until the command has ended.
-const MOST_WAITING: (usize, usize) = (10_000, 64 << 20);
+const MAX_WAITING: (usize, usize) = (10_000, 64 << 20);
 
 /// What happened to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Changes {
 
     /// Returns whether further events may be read.
     pub(super) fn have_room(&self) -> bool {
-        self.waiting.len() < MOST_WAITING.0 && self.bytes < MOST_WAITING.1
+        self.waiting.len() < MAX_WAITING.0 && self.bytes < MAX_WAITING.1
     }
 
     fn add(&mut self, change: KeyChange) {

@@ -183,7 +183,7 @@ async fn renew(client: &mut Client, held: &Held<'_>) -> String {
                 held.until.set(sent + ttl);
                 next = sent + ttl / 3;
             }
-            Ok(response) if is_taken_away(&response) => {
+            Ok(response) if is_withdrawn(&response) => {
                 return "another client has changed it".to_owned();
             }
             // A machine of an earlier version, or a cluster in the middle of an upgrade.
@@ -210,7 +210,7 @@ async fn keep_places(client: &mut Client, claim: &Claim<'_>, timeout: Duration) 
 }
 
 /// Returns whether the key has another value, or none. Its queue may still make it a directory.
-fn is_taken_away(response: &Response) -> bool {
+fn is_withdrawn(response: &Response) -> bool {
     matches!(response.code(), "test-failed" | "key-not-found" | "not-a-file")
 }
 
@@ -253,7 +253,7 @@ async fn delete_key(client: &mut Client, Claim { lock, value, .. }: &Claim<'_>) 
     let request = Request::for_key(Method::DELETE, "/v1/keys", &lock.key).query("prevValue", value);
     let failed = match tokio::time::timeout(RELEASE_TIMEOUT, client.send(request)).await {
         Ok(Ok(response)) if response.is_ok() => return,
-        Ok(Ok(response)) if is_taken_away(&response) => return,
+        Ok(Ok(response)) if is_withdrawn(&response) => return,
         Ok(Ok(response)) => response.message(),
         Ok(Err(error)) => ErrorChain(&error).to_string(),
         Err(late) => late.to_string(),

@@ -207,8 +207,10 @@ impl<'a> ConditionState<'a> {
     fn follow(&mut self, event: &Event) {
         let is_at = |key: &KeyPath| event.key == *key;
         match (self.condition, &event.change) {
-            (Condition::Holds { key, value: wanted }, Change::Set { value, .. }) if is_at(key) => {
-                self.count = usize::from(**value == **wanted);
+            (Condition::Holds { key, value: expected }, Change::Set { value, .. })
+                if is_at(key) =>
+            {
+                self.count = usize::from(**value == **expected);
             }
             // Setting a key creates its parent directories.
             (Condition::Exists(key), Change::Set { .. }) if key.covers(&event.key) => {

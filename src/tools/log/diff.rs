@@ -61,12 +61,12 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
 }
 
 fn check_order(walk: &Walk, query: &DiffQuery, to: Option<Bound>) -> Result<(), ToolError> {
-    let stands = walk.position();
+    let position = walk.position();
     let is_before = match to {
         Some(Bound::Index(index)) => {
-            index < stands.index || index == stands.index && walk.has_ticked()
+            index < position.index || index == position.index && walk.has_ticked()
         }
-        Some(Bound::Time(time)) => time < stands.time,
+        Some(Bound::Time(time)) => time < position.time,
         None => false,
     };
     match query.to.filter(|_| is_before) {

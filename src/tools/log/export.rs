@@ -84,7 +84,7 @@ fn part(
     let span = Span::of(source, from, to)?;
     let (before, reads) = source.unfolded()?;
     let mut reached = Position { index: before, ..Position::default() };
-    let (mut has_begun, mut goes_on) = (false, false);
+    let (mut has_begun, mut continues) = (false, false);
     for read in reads {
         let Read::Entry { payload: Payload::Batch(batch), .. } = read? else { continue };
         let next = Position { time: reached.time.max(batch.time), ..reached };
@@ -93,18 +93,18 @@ fn part(
             span.check_start(if before == Index(0) { reached } else { next })?;
             has_begun = true;
         }
-        goes_on = match span.to {
+        continues = match span.to {
             Some(Bound::Index(to)) => to <= next.index,
             Some(Bound::Time(to)) => to < next.time,
             None => false,
         };
-        if goes_on {
+        if continues {
             break;
         }
         let taken = lines.part_of(&span, next, &batch)?;
         reached = Position { index: Index(next.index.0 + taken), ..next };
     }
-    span.check_end(reached, goes_on)
+    span.check_end(reached, continues)
 }
 
 /// The writer of the output.

@@ -77,7 +77,7 @@ pub fn history(
     let walk = source.walk(1)?.shown(Progress::of("history", &source));
     let mut walk = span.walk(walk)?;
     let mut left = query.limit.unwrap_or(usize::MAX);
-    let mut newest = Newest { most: left, events: VecDeque::new() };
+    let mut newest = Newest { max: left, events: VecDeque::new() };
     let mut has_events = false;
     while let Some(step) = walk.next()? {
         let Payload::Batch(batch) = &step.payload else { continue };
@@ -107,14 +107,14 @@ pub fn history(
 
 /// The newest events so far, up to a maximum number.
 struct Newest {
-    most: usize,
+    max: usize,
     events: VecDeque<(Arc<Event>, Origin)>,
 }
 
 impl Newest {
     fn keep(&mut self, event: &Arc<Event>, origin: Origin) {
         self.events.push_back((Arc::clone(event), origin));
-        if self.events.len() > self.most {
+        if self.events.len() > self.max {
             self.events.pop_front();
         }
     }
@@ -129,9 +129,9 @@ mod tests {
 
     #[test]
     fn newest_events_are_limited() {
-        for (most, numbers) in [(0, &[][..]), (2, &[9, 10]), (20, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]
+        for (max, numbers) in [(0, &[][..]), (2, &[9, 10]), (20, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]
         {
-            let mut newest = Newest { most, events: VecDeque::new() };
+            let mut newest = Newest { max, events: VecDeque::new() };
             for number in 1..=10 {
                 let event = Event {
                     number: EventNumber(number),
@@ -142,7 +142,7 @@ mod tests {
                     by: None,
                 };
                 newest.keep(&Arc::new(event), Origin::default());
-                assert!(newest.events.len() <= most);
+                assert!(newest.events.len() <= max);
             }
             assert!(newest.events.iter().map(|(event, _)| &event.number.0).eq(numbers));
         }

@@ -20,8 +20,8 @@ use crate::storage::data_dir::DataDir;
 /// The approximate size of a write, which is followed by one fsync. The last batch may exceed it.
 const CHUNK_BYTES: usize = 4 << 20;
 
-/// The time limit of a write. The log itself gives up earlier.
-const WRITE_LIMIT: Duration = Duration::from_mins(2);
+/// The timeout of a write. The log itself gives up earlier.
+const WRITE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Writes a log, or removes it if that fails.
 pub(super) fn write_log(
@@ -54,12 +54,15 @@ fn write_all(
     node: NodeId,
     batches: impl Iterator<Item = Result<Arc<Batch>, ToolError>>,
 ) -> Result<(), ToolError> {
-    wal.write_and_wait(LogWrite::Vote(Vote { term: Term(1), node, committed: true }), WRITE_LIMIT)?;
+    wal.write_and_wait(
+        LogWrite::Vote(Vote { term: Term(1), node, committed: true }),
+        WRITE_TIMEOUT,
+    )?;
     let mut last = None;
     for chunk in chunks(entries(node, batches)) {
         let chunk = chunk?;
         last = chunk.last().map(|entry| entry.id);
-        wal.write_and_wait(LogWrite::Append(chunk), WRITE_LIMIT)?;
+        wal.write_and_wait(LogWrite::Append(chunk), WRITE_TIMEOUT)?;
     }
     if let Some(last) = last {
         wal.note_committed(last);
@@ -130,7 +133,7 @@ mod tests {
         let options = WalOptions::new(wal, archive, NodeId(1), Arc::new(|error| panic!("{error}")));
         let (wal, _) = Wal::open(&options).unwrap();
         for chunk in chunks {
-            wal.write_and_wait(LogWrite::Append(chunk), WRITE_LIMIT).unwrap();
+            wal.write_and_wait(LogWrite::Append(chunk), WRITE_TIMEOUT).unwrap();
         }
         assert_eq!(wal.reader().state().last, last);
     }

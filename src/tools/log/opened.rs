@@ -44,7 +44,7 @@ impl Opened {
             // missing.
             return Err(LogError::Missing(wal).into());
         }
-        opened.remark();
+        opened.report_notices();
         Ok(opened)
     }
 
@@ -105,7 +105,7 @@ impl Opened {
         self.recovered.node.is_some()
     }
 
-    fn remark(&self) {
+    fn report_notices(&self) {
         if let Some(path) = &self.recovered.unreadable_high_water {
             tracing::warn!(
                 "cannot read {}: the loss of the last write would go unnoticed",

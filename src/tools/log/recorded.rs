@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn memory_holds_only_batches_after_the_cut() {
         let file = recording(1000);
-        for (to, most) in [
+        for (to, max) in [
             (None, 1),
             (Some(PointInTime::Index(Index(7))), 1),
             (Some(PointInTime::Time(LogTime(4 * SECOND))), 1),
@@ -225,7 +225,7 @@ mod tests {
         ] {
             let mut recorded = open(&file, to);
             while recorded.next().unwrap().is_some() {
-                assert!(recorded.waiting.len() < most, "{to:?}: {}", recorded.waiting.len());
+                assert!(recorded.waiting.len() < max, "{to:?}: {}", recorded.waiting.len());
             }
         }
     }

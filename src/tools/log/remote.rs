@@ -32,7 +32,7 @@ pub enum Following {
     /// Show past events only.
     No,
     /// Show past events, then follow new ones.
-    BehindPast,
+    AfterPast,
     /// Follow new events only. If no machine responds, this waits for one.
     FromNow,
 }
@@ -53,7 +53,7 @@ pub async fn show(
     let follower = match following {
         Following::No => return show_past(client, selection, None, out).await.map(drop),
         Following::FromNow => follower.start(Start::Now),
-        Following::BehindPast => {
+        Following::AfterPast => {
             // Following starts after the newest event that either request returns, so events
             // that occur meanwhile are shown once.
             let newest = newest(client, &query.key).await?;
@@ -264,8 +264,8 @@ mod tests {
 
     use super::*;
     use crate::tools::client::LONG_TIMEOUT;
-    use crate::util::limit;
     use crate::util::point_in_time::PointInTime;
+    use crate::util::timeout;
 
     /// Starts a machine whose responses depend on the path.
     async fn machine(response: impl Fn(&str) -> String + Send + 'static) -> String {
@@ -273,10 +273,10 @@ mod tests {
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let mut head = [0; 1024];
-                let length = stream.read(&mut head).await.unwrap();
-                let head = String::from_utf8_lossy(&head[..length]);
-                let path = head.split(' ').nth(1).unwrap_or_default();
+                let mut headers = [0; 1024];
+                let length = stream.read(&mut headers).await.unwrap();
+                let headers = String::from_utf8_lossy(&headers[..length]);
+                let path = headers.split(' ').nth(1).unwrap_or_default();
                 stream.write_all(response(path).as_bytes()).await.unwrap();
             }
         });
@@ -299,7 +299,7 @@ mod tests {
     /// Its event numbers continue after the last one, but denote other events.
     #[tokio::test]
     async fn history_of_one_cluster_is_not_continued_by_another() {
-        limit::begin();
+        timeout::begin();
         let one = machine(|path| match path {
             _ if path.starts_with("/v1/history") || path.ends_with("timeout=0") => {
                 response("200 OK", "c1", &line(3))
@@ -312,7 +312,7 @@ mod tests {
         });
         let mut client = Client::new([one.await, other.await]);
         let mut out = Vec::new();
-        let shown = show(&mut client, &Selection::default(), Following::BehindPast, &mut out).await;
+        let shown = show(&mut client, &Selection::default(), Following::AfterPast, &mut out).await;
         assert!(shown.is_err(), "{shown:?}");
         let out = String::from_utf8(out).unwrap();
         assert_eq!(out.lines().count(), 1, "{out}");
@@ -321,7 +321,7 @@ mod tests {
     /// The first machine returns the newest event and then fails.
     #[tokio::test]
     async fn history_comes_from_the_cluster_of_the_newest_event() {
-        limit::begin();
+        timeout::begin();
         let one = machine(|path| match path {
             _ if path.ends_with("timeout=0") => response("200 OK", "c1", &line(3)),
             _ => response("503 Service Unavailable", "c1", "No Leader\n"),
@@ -329,7 +329,7 @@ mod tests {
         let other = machine(|_| response("200 OK", "c2", &line(1)));
         let mut client = Client::new([one.await, other.await]);
         let mut out = Vec::new();
-        let shown = show(&mut client, &Selection::default(), Following::BehindPast, &mut out).await;
+        let shown = show(&mut client, &Selection::default(), Following::AfterPast, &mut out).await;
         let other = matches!(shown, Err(ToolError::Follow(FollowError::OtherCluster { .. })));
         assert!(other && out.is_empty(), "{shown:?}");
     }

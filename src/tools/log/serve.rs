@@ -25,9 +25,9 @@ use crate::util::task;
 ///
 /// If the port is not available, or the output cannot be written.
 pub async fn serve(state: State, port: u16, out: &mut dyn Write) -> Result<(), ToolError> {
-    let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let failed = |source| ToolError::Listen { address: wanted, source };
-    let listener = TcpListener::bind(wanted).await.map_err(failed)?;
+    let requested = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let failed = |source| ToolError::Listen { address: requested, source };
+    let listener = TcpListener::bind(requested).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     let Position { index, time, .. } = state.position();
     writeln!(out, "serving the state after index {index}, at {time}")?;

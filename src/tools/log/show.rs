@@ -56,9 +56,9 @@ impl Selection {
         action: Option<Action>,
         by: Option<&UserName>,
     ) -> bool {
-        let is_below = |wanted: &KeyPath| key.is_some_and(|key| wanted.covers(key));
+        let is_below = |requested: &KeyPath| key.is_some_and(|key| requested.covers(key));
         let is_of = |action| self.actions.contains(&action);
-        self.by.as_ref().is_none_or(|wanted| Some(wanted) == by)
+        self.by.as_ref().is_none_or(|requested| Some(requested) == by)
             && self.key.as_ref().is_none_or(is_below)
             && (self.actions.is_empty() || action.is_some_and(is_of))
     }

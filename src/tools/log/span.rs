@@ -100,10 +100,10 @@ impl Span {
     }
 
     /// Returns an error if the span was not read completely. `reached` is the last position inside
-    /// the span, and `goes_on` tells whether the log continues after it.
-    pub(super) fn check_end(&self, reached: Position, goes_on: bool) -> Result<(), ToolError> {
+    /// the span, and `continues` tells whether the log continues after it.
+    pub(super) fn check_end(&self, reached: Position, continues: bool) -> Result<(), ToolError> {
         let now = Clock::default().now();
-        check_end((reached, goes_on), self.asked.1, self.to, now)?;
+        check_end((reached, continues), self.asked.1, self.to, now)?;
         match self.asked {
             (Some(from), to) if !self.has_begun(reached) => match to {
                 Some(_) if self.begins_after_end(now) => Ok(()),
@@ -153,7 +153,7 @@ impl SpanWalk {
         if matches!(self.span.asked, (Some(PointInTime::Index(_)), None)) {
             return Ok(());
         }
-        self.span.check_end(self.reached, self.walk.goes_on())
+        self.span.check_end(self.reached, self.walk.continues())
     }
 }
 

@@ -184,21 +184,21 @@ impl Rate {
 
     fn print(&self, style: OutputStyle, out: &mut dyn Write) -> Result<(), ToolError> {
         let (title, added) = (style.title(), style.added());
-        let most = self.commands.iter().copied().max().unwrap_or_default().max(1);
+        let max = self.commands.iter().copied().max().unwrap_or_default().max(1);
         writeln!(out, "{title}commands per {} s:{title:#}", self.seconds)?;
         for (at, count) in (0..).zip(&self.commands) {
             let begins = self.from.plus_seconds(at * self.seconds).to_utc();
             let begins = begins.to_rfc3339_opts(SecondsFormat::Secs, true);
-            writeln!(out, "  {begins}  {added}{}{added:#} {count}", bar(*count, most))?;
+            writeln!(out, "  {begins}  {added}{}{added:#} {count}", bar(*count, max))?;
         }
         Ok(())
     }
 }
 
-/// Returns a bar in proportion to `most`, with a resolution of an eighth of a character.
-fn bar(count: u64, most: u64) -> String {
+/// Returns a bar in proportion to `max`, with a resolution of an eighth of a character.
+fn bar(count: u64, max: u64) -> String {
     const EIGHTHS: [&str; 8] = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"];
-    let eighths = u128::from(count) * u128::from(BAR_WIDTH) * 8 / u128::from(most);
+    let eighths = u128::from(count) * u128::from(BAR_WIDTH) * 8 / u128::from(max);
     let eighths = usize::try_from(eighths).unwrap_or_default();
     "█".repeat(eighths / 8) + EIGHTHS[eighths % 8]
 }

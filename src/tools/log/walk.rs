@@ -173,7 +173,7 @@ impl Walk {
     }
 
     /// Returns whether the log is known to continue after the bound.
-    pub(super) fn goes_on(&self) -> bool {
+    pub(super) fn continues(&self) -> bool {
         self.pending.is_some()
     }
 
@@ -197,7 +197,7 @@ impl Walk {
         point: Option<PointInTime>,
         bound: Option<Bound>,
     ) -> Result<(), ToolError> {
-        check_end((self.position(), self.goes_on()), point, bound, self.now)
+        check_end((self.position(), self.continues()), point, bound, self.now)
     }
 }
 
@@ -219,10 +219,10 @@ pub(super) fn check_start(
 }
 
 /// Returns an error if a log ends before a point in time. `newest` is the last position that was
-/// read, and `goes_on` tells whether the log continues. A time up to `now` is accepted with a
+/// read, and `continues` tells whether the log continues. A time up to `now` is accepted with a
 /// warning, and stands for the end of the log.
 pub(super) fn check_end(
-    (newest, goes_on): (Position, bool),
+    (newest, continues): (Position, bool),
     point: Option<PointInTime>,
     bound: Option<Bound>,
     now: LogTime,
@@ -230,7 +230,7 @@ pub(super) fn check_end(
     let is_reached = match bound {
         Some(Bound::Index(index)) => index <= newest.index,
         // Reached if a later entry was seen, or if the newest entry is as late.
-        Some(Bound::Time(time)) => goes_on || time <= newest.time,
+        Some(Bound::Time(time)) => continues || time <= newest.time,
         None => true,
     };
     let Some(point) = point.filter(|_| !is_reached) else { return Ok(()) };

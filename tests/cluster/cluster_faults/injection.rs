@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use super::{BACK_LIMIT, LIMIT, LONG_LIMIT, SHORT_LIMIT, Shared};
+use super::{LONG_TIMEOUT, RECOVERY_TIMEOUT, SHORT_TIMEOUT, Shared, TIMEOUT};
 use crate::support::cluster::Cluster;
 use crate::support::eventually;
 use crate::support::proxy::Cut;
@@ -74,7 +74,7 @@ fn inject(cluster: &mut Cluster, shared: &Shared, (fault, target): (Fault, Targe
         Fault::Cut(cut) => isolate(cluster, shared, at, cut),
         Fault::BriefCut(cut) => {
             cluster.cut(at, cut);
-            shared.write(at, SHORT_LIMIT);
+            shared.write(at, SHORT_TIMEOUT);
             cluster.heal(at);
         }
     }
@@ -85,8 +85,11 @@ fn inject(cluster: &mut Cluster, shared: &Shared, (fault, target): (Fault, Targe
 /// lost.
 fn assert_recovers(shared: &Shared, at: usize, after: (Fault, Target)) {
     let begun = Instant::now();
-    while !shared.write(at, LIMIT) {
-        assert!(begun.elapsed() < BACK_LIMIT, "no write through machine {at} after {after:?}");
+    while !shared.write(at, TIMEOUT) {
+        assert!(
+            begun.elapsed() < RECOVERY_TIMEOUT,
+            "no write through machine {at} after {after:?}"
+        );
     }
 }
 
@@ -114,19 +117,22 @@ fn pause(cluster: &Cluster, at: usize) {
 }
 
 /// Cuts a machine off until another one leads and it reports that it has no majority. Meanwhile it
-/// must answer no read or write, and the other machines must.
+/// must serve no read or write, and the other machines must.
 fn isolate(cluster: &Cluster, shared: &Shared, at: usize, cut: Cut) {
-    let answers_nothing = || {
-        assert!(!shared.write(at, SHORT_LIMIT), "machine {at} is cut off and acknowledges a write");
-        assert!(!shared.read(at, SHORT_LIMIT), "machine {at} is cut off and answers a read");
+    let never_responds = || {
+        assert!(
+            !shared.write(at, SHORT_TIMEOUT),
+            "machine {at} is cut off and acknowledges a write"
+        );
+        assert!(!shared.read(at, SHORT_TIMEOUT), "machine {at} is cut off and answers a read");
     };
     cluster.cut(at, cut);
-    answers_nothing();
+    never_responds();
     let leader = cluster.leader_without(at);
     eventually("the machine reports that there is no leader", || {
         cluster.server(at).try_get("/leader").is_some_and(|reply| reply.status == 503)
     });
-    assert!(shared.write(leader, LONG_LIMIT), "the other machines accept writes");
-    answers_nothing();
+    assert!(shared.write(leader, LONG_TIMEOUT), "the other machines accept writes");
+    never_responds();
     cluster.heal(at);
 }

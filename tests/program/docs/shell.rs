@@ -12,7 +12,7 @@ use std::{fs, thread};
 
 use tempfile::TempDir;
 
-use crate::support::PATIENCE;
+use crate::support::WAIT_TIMEOUT;
 use crate::support::port::kept_port;
 
 /// Marks the end of a command's output. No command prints this character.
@@ -110,8 +110,8 @@ impl Shell {
         let (begun, mut has_ended) = (Instant::now(), false);
         let mut printed = std::mem::take(&mut self.early);
         loop {
-            let limit = if has_ended { BACKGROUND } else { PATIENCE };
-            let piece = self.output.recv_timeout(limit.saturating_sub(begun.elapsed()));
+            let timeout = if has_ended { BACKGROUND } else { WAIT_TIMEOUT };
+            let piece = self.output.recv_timeout(timeout.saturating_sub(begun.elapsed()));
             let Ok(piece) = piece else {
                 self.is_stuck = !has_ended;
                 return printed;
@@ -180,7 +180,7 @@ fn wait_for_start(log: &Path, is_waiting: impl Fn(&str) -> bool) -> String {
         if text.contains(" ready in ") || is_waiting(&text) {
             return String::new();
         }
-        if text.contains("\netcd: ") || begun.elapsed() > PATIENCE {
+        if text.contains("\netcd: ") || begun.elapsed() > WAIT_TIMEOUT {
             return text;
         }
         thread::sleep(Duration::from_millis(5));

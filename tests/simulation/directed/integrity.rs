@@ -101,7 +101,7 @@ fn damaged_leader_stops_and_not_the_other_machines() {
         simulation.run_until("the damaged machine leads", |this| {
             this.world.leader().as_ref() == Some(&damaged)
         });
-        // One write is enough: until it stops, it would answer reads from its state.
+        // One write is enough: until it stops, it would serve reads from its state.
         simulation.run_for(Duration::from_secs(1));
         assert!(simulation.world.is_gone(&damaged), "{}", simulation.world.describe_machines());
         simulation.heal();

@@ -77,9 +77,9 @@ fn writes_continue_while_the_leader_receives_nothing() {
 }
 
 #[test]
-fn writes_continue_while_answers_to_the_leader_are_lost() {
+fn writes_continue_while_responses_to_the_leader_are_lost() {
     with_lasting_fault("writes_continue_while_answers_to_the_leader_are_lost", |leader, _| {
-        Fault::Loses(Lost::Answers, leader)
+        Fault::Loses(Lost::ResponseSender, leader)
     });
 }
 
@@ -150,7 +150,7 @@ fn candidate_with_a_slow_disk_requests_votes_in_one_term_only() {
             for name in simulation.names.clone() {
                 simulation.crash(&name);
             }
-            // The other machine answers requests but sends none, so only the slow one becomes a
+            // The other machine responds to requests but sends none, so only the slow one becomes a
             // candidate.
             let until = simulation.sim.elapsed() + LONG;
             simulation.begin(Fault::Loses(Lost::Requests, other.clone()), until);

@@ -34,11 +34,11 @@ const EPOCH: u64 = 1_373_500_000;
 /// The interval at which the roles of all machines are compared with the last ones.
 const TICK: Duration = Duration::from_millis(1);
 
-/// How long a removed machine still answers earlier requests.
+/// How long a removed machine still responds to earlier requests.
 const LINGER: Duration = Duration::from_millis(100);
 
 /// The longest time a script waits for a condition.
-const PATIENCE: Duration = Duration::from_mins(1);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// All machines of a script.
 #[derive(Default)]
@@ -57,8 +57,8 @@ struct Host {
     me: NodeId,
     disk: Disk,
     checkpoints: TempDir,
-    /// Whether it founds the cluster, and whether it is a member.
-    founds: bool,
+    /// Whether it creates the cluster, and whether it is a member.
+    creates_cluster: bool,
     has_joined: Mutex<bool>,
     running: Mutex<Option<Running>>,
 }
@@ -71,11 +71,11 @@ struct Running {
 }
 
 impl Cluster {
-    /// Starts a new machine, which founds the cluster or joins it.
-    pub(super) fn add(&mut self, me: NodeId, founds: bool) {
+    /// Starts a new machine, which creates the cluster or joins it.
+    pub(super) fn add(&mut self, me: NodeId, creates_cluster: bool) {
         let (disk, checkpoints) = (Disk::default(), memory_dir());
-        let (has_joined, running) = (Mutex::new(founds), Mutex::default());
-        let host = Host { me, disk, checkpoints, founds, has_joined, running };
+        let (has_joined, running) = (Mutex::new(creates_cluster), Mutex::default());
+        let host = Host { me, disk, checkpoints, creates_cluster, has_joined, running };
         self.hosts.insert(me, Arc::new(host));
         self.start(me);
     }
@@ -126,7 +126,7 @@ impl Cluster {
     pub(super) async fn until(&mut self, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
         let begun = Instant::now();
         while !holds(self) {
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > WAIT_TIMEOUT {
                 return Err(format!("the condition was not reached:\n{}", self.wire.take_trace()));
             }
             self.tick().await;
@@ -258,7 +258,7 @@ fn parts(
             cluster: ClusterId(1),
             machine,
             reads: LogFormat::NEWEST,
-            founds: host.founds,
+            creates_cluster: host.creates_cluster,
         },
         environment: Environment {
             network,
@@ -275,7 +275,7 @@ fn parts(
         start: StartPoint {
             checkpoint: Checkpoint::empty(State::new(RING)),
             file: None,
-            behind: None,
+            starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
         checkpoint_bytes: usize::MAX,

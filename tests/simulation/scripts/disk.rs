@@ -75,9 +75,9 @@ impl ScriptLog {
     async fn sync(self) {
         loop {
             let (waiting, bell) = &*self.waiting;
-            let dones = std::mem::take(&mut *waiting.lock().unwrap());
+            let callbacks = std::mem::take(&mut *waiting.lock().unwrap());
             let written = self.disk.lock().written.len();
-            if dones.is_empty() {
+            if callbacks.is_empty() {
                 bell.notified().await;
                 continue;
             }
@@ -89,7 +89,7 @@ impl ScriptLog {
                 return;
             }
             self.disk.lock().synced = written;
-            for done in dones {
+            for done in callbacks {
                 done(Ok(()));
             }
         }

@@ -12,7 +12,7 @@
 //! run MS                       let time pass
 //! until NAME leads [in TERM] | follows OTHER | has no leader | has no majority | is down
 //! until NAME is joint | has a learner                the membership as this machine has it
-//! write NAME KEY=VALUE [limit=MS] [later=true]      later: do not wait for the answer
+//! write NAME KEY=VALUE [limit=MS] [later=true]      later: do not wait for the response
 //! read NAME KEY [limit=MS] [later=true] [stale=true] [times=N]
 //! leave NAME OTHER [later=true]                     ask the first to remove the second
 //! appends true                 record appends and heartbeats from here on
@@ -26,7 +26,7 @@
 //! the seed, so a script always gives the same output.
 //!
 //! A machine that gets no majority of pre-votes sends the request to its configured addresses too,
-//! and then to the leader that an answer names. These look like further pre-votes, but only serve
+//! and then to the leader that a response names. These look like further pre-votes, but only serve
 //! to find the leader.
 //!
 //! Each script is a test. Its first lines say what its output proves.
@@ -60,17 +60,17 @@ use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
-use super::limit;
+use super::timeout;
 
-/// The default time limit of a request, in milliseconds.
-const LIMIT: u64 = 5_000;
+/// The default timeout of a request, in milliseconds.
+const TIMEOUT_MILLIS: u64 = 5_000;
 
 test_each_path! { in "tests/scripts/election" as election => run }
 test_each_path! { in "tests/scripts/read_barrier" as read_barrier => run }
 test_each_path! { in "tests/scripts/members" as members => run }
 
 fn run(script: &Path) {
-    limit::begin();
+    timeout::begin();
     let recorded = goldenscript::run(&mut Runner::new(), script);
     recorded.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
 }
@@ -184,7 +184,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Founds the cluster. The messages of its formation are not recorded.
+    /// Creates the cluster. The messages of its formation are not recorded.
     async fn found(&mut self, names: &[String]) -> Result<(), Box<dyn Error>> {
         let votes = |cluster: &Cluster, me| {
             cluster.process(me).is_some_and(|(node, _)| {
@@ -238,7 +238,7 @@ impl Runner {
         let wire = self.cluster.wire.clone();
         let what = format!("{name} is asked to set {key}={value}");
         let (key, value) = (KeyPath::clean(key)?, Arc::from(value));
-        let limit = Duration::from_millis(limit.unwrap_or(LIMIT));
+        let limit = Duration::from_millis(limit.unwrap_or(TIMEOUT_MILLIS));
         Ok(tokio::spawn(async move {
             let set = Command::Set { key, value, ttl: None };
             wire.note(match server.client(Principal::Owner).propose(set, limit).await {
@@ -259,7 +259,7 @@ impl Runner {
         let wire = self.cluster.wire.clone();
         let what = format!("{name} is asked for {key}");
         let key = KeyPath::clean(key)?;
-        let limit = Duration::from_millis(limit.unwrap_or(LIMIT));
+        let limit = Duration::from_millis(limit.unwrap_or(TIMEOUT_MILLIS));
         let freshness = if stale { Freshness::Stale } else { Freshness::Linearizable };
         Ok(tokio::spawn(async move {
             let found = server.client(Principal::Owner).read(&key, freshness, limit).await;
@@ -279,8 +279,10 @@ impl Runner {
         let what = format!("{name} is asked to remove {other}");
         let other = Arc::<str>::from(other);
         Ok(tokio::spawn(async move {
-            let left =
-                server.client(Principal::Owner).leave(&other, Duration::from_millis(LIMIT)).await;
+            let left = server
+                .client(Principal::Owner)
+                .leave(&other, Duration::from_millis(TIMEOUT_MILLIS))
+                .await;
             let left = left.map_or_else(|error| error.to_string(), |()| "done".to_owned());
             wire.note(format!("{what}: {left}"));
         }))

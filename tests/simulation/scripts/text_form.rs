@@ -41,8 +41,8 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
     })
 }
 
-pub(super) fn answer(answer: &Result<Response, PeerRefusal>) -> String {
-    match answer {
+pub(super) fn response(response: &Result<Response, PeerRefusal>) -> String {
+    match response {
         Ok(Response::PreVote { granted, following }) => {
             let granted = if *granted { "granted" } else { "not granted" };
             let leader = |hint: &LeaderHint| format!(", n{} leads", hint.node.0);

@@ -34,14 +34,14 @@ pub(super) struct Wire(Arc<Mutex<Inner>>);
 struct Inner {
     /// The pairs of sender and receiver whose messages are lost.
     lost: BTreeSet<(NodeId, NodeId)>,
-    /// The processes that answer.
+    /// The processes that respond.
     up: BTreeMap<NodeId, Process>,
     /// Whether appends and heartbeats are recorded too.
     shows_appends: bool,
     trace: Vec<(Instant, String)>,
 }
 
-/// A process that answers until it is stopped.
+/// A process that responds until it is stopped.
 #[derive(Clone, Debug)]
 struct Process {
     node: Node,
@@ -173,7 +173,7 @@ impl Handler for Line {
         self.node.accepts_from(node)
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         request: Request,
         incoming: Incoming<'_>,
@@ -184,8 +184,8 @@ impl Handler for Line {
         let traced = text_form::request(&request, &incoming.payload).filter(|_| shows);
         let is_shown = traced.is_some();
         wire.carry(*from, *to, traced).await;
-        let answer = self.node.answer(request, incoming).await;
-        wire.carry(*to, *from, is_shown.then(|| text_form::answer(&answer))).await;
-        answer
+        let response = self.node.respond(request, incoming).await;
+        wire.carry(*to, *from, is_shown.then(|| text_form::response(&response))).await;
+        response
     }
 }

@@ -12,7 +12,7 @@ use etcd_log::{Batch, Command, LogFormat};
 use etcd_projections::{Position, State};
 
 use super::super::real_log::RealDisk;
-use super::{DETECTION_LIMIT, Inner, SETTLING, World};
+use super::{Inner, MAX_DETECTION_COMMANDS, SETTLING, World};
 
 /// Whether a batch has commands that the current format does not allow, except those that raise it.
 fn exceeds_format(batch: &Batch, in_force: LogFormat) -> bool {
@@ -57,7 +57,7 @@ impl World {
             if let Some((lost, since)) = &inner.damaged
                 && *lost == name
             {
-                let is_late = index.0 > since + DETECTION_LIMIT;
+                let is_late = index.0 > since + MAX_DETECTION_COMMANDS;
                 let known = inner.digests.get(&(index.0, event.0, time.0));
                 if is_late && known == Some(&digest) {
                     // The machine installed the checkpoint of another one, which replaced the

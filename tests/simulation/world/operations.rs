@@ -1,8 +1,8 @@
-//! The operations of the clients of a world, and their answers.
+//! The operations of the clients of a world, and their responses.
 
 use super::World;
-use crate::linearizability::order::{self, IndexedAnswer};
-use crate::linearizability::{self, Answer, Call, Operation};
+use crate::linearizability::order::{self, IndexedResponse};
+use crate::linearizability::{self, Call, Operation, Response};
 
 impl World {
     /// Advances the logical clock that orders the operations.
@@ -26,20 +26,20 @@ impl World {
 
     pub(crate) fn begin(&self, key: &str, call: &Call, called: u64) {
         let (key, call) = (key.to_owned(), call.clone());
-        let unknown = Answer::Unknown;
-        let operation = Operation { key, call, answer: unknown, called, answered: u64::MAX };
+        let unknown = Response::Unknown;
+        let operation = Operation { key, call, response: unknown, called, responded: u64::MAX };
         self.lock().pending.insert(called, operation);
     }
 
-    /// Records an answer. Without one, the operation certainly had no effect.
+    /// Records a response. Without one, the operation certainly had no effect.
     pub(crate) fn end(&self, called: u64, operation: Option<Operation>) {
         let mut inner = self.lock();
         inner.pending.remove(&called);
         let Some(operation) = operation else { return };
         if let (
             Call::Set(value) | Call::Create(value) | Call::TestAndSet { value, .. },
-            Answer::Done(_),
-        ) = (&operation.call, &operation.answer)
+            Response::Done(_),
+        ) = (&operation.call, &operation.response)
         {
             inner.last_values.insert(operation.key.clone(), value.clone());
         }
@@ -47,8 +47,8 @@ impl World {
     }
 
     /// Records what was shown at an index.
-    pub(crate) fn record_answer(&self, answer: IndexedAnswer) {
-        self.lock().answers.push(answer);
+    pub(crate) fn record_response(&self, response: IndexedResponse) {
+        self.lock().responses.push(response);
     }
 
     /// The newest index that any client has seen.
@@ -56,14 +56,14 @@ impl World {
         self.lock().newest_shown()
     }
 
-    /// Checks that the answers to clients are consistent.
+    /// Checks that the responses to clients are consistent.
     pub(crate) fn check_history(&self) -> Result<(), String> {
         let history = self.history();
         linearizability::check(&history)?;
-        order::check(&self.lock().answers, &history)
+        order::check(&self.lock().responses, &history)
     }
 
-    /// All operations, including those without an answer.
+    /// All operations, including those without a response.
     pub(crate) fn history(&self) -> Vec<Operation> {
         let inner = self.lock();
         inner.history.iter().chain(inner.pending.values()).cloned().collect()

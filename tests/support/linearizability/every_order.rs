@@ -8,21 +8,21 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::{Answer, Call, Operation, Value, apply, check};
+use super::{Call, Operation, Response, Value, apply, check};
 
 /// Few values, so that operations see each other's and values recur.
 const VALUES: [&str; 3] = ["a", "b", "c"];
 
-/// The most operations in a history: few enough to try all orders.
+/// The maximum number of operations in a history: few enough to try all orders.
 const OPERATIONS: usize = 6;
 
-/// The time between two operations: so short that their calls and answers overlap.
+/// The time between two operations: so short that their calls and responses overlap.
 const STEP: u64 = 3;
 
 /// Searches all orders.
 fn has_order(open: &[Operation], value: &Value) -> bool {
-    // Operations without an answer need not have happened.
-    open.iter().all(|op| op.answer == Answer::Unknown)
+    // Operations without a response need not have happened.
+    open.iter().all(|op| op.response == Response::Unknown)
         || (0..open.len()).any(|at| {
             let op = &open[at];
             let is_next = open.iter().all(|other| op.called <= ends(other));
@@ -32,7 +32,7 @@ fn has_order(open: &[Operation], value: &Value) -> bool {
 }
 
 fn ends(operation: &Operation) -> u64 {
-    if operation.answer == Answer::Unknown { u64::MAX } else { operation.answered }
+    if operation.response == Response::Unknown { u64::MAX } else { operation.responded }
 }
 
 /// An operation and its outcome.
@@ -46,10 +46,10 @@ struct Step {
 
 #[derive(Clone, Debug)]
 enum Fate {
-    Answered,
-    /// It takes effect, but the client gets no answer.
-    AnswerLost,
-    /// It never takes effect, and the client gets no answer.
+    Responded,
+    /// It takes effect, but the client gets no response.
+    ResponseLost,
+    /// It never takes effect, and the client gets no response.
     CallLost,
 }
 
@@ -69,20 +69,20 @@ fn any_call() -> impl Strategy<Value = Call> {
     ]
 }
 
-fn any_answer() -> impl Strategy<Value = Answer> {
+fn any_response() -> impl Strategy<Value = Response> {
     prop_oneof![
-        proptest::option::of(any_value()).prop_map(Answer::Done),
-        any_value().prop_map(Answer::Found),
-        Just(Answer::NotFound),
-        Just(Answer::Exists),
-        any_value().prop_map(Answer::Value),
+        proptest::option::of(any_value()).prop_map(Response::Done),
+        any_value().prop_map(Response::Found),
+        Just(Response::NotFound),
+        Just(Response::Exists),
+        any_value().prop_map(Response::Value),
     ]
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
     let fate = prop_oneof![
-        3 => Just(Fate::Answered),
-        1 => Just(Fate::AnswerLost),
+        3 => Just(Fate::Responded),
+        1 => Just(Fate::ResponseLost),
         1 => Just(Fate::CallLost),
     ];
     let around = (0..3 * STEP, 0..3 * STEP);
@@ -93,23 +93,23 @@ fn any_steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(any_step(), 1..=OPERATIONS)
 }
 
-/// Applies a call and returns the new value and the correct answer.
-fn happen(call: &Call, before: &Value) -> (Value, Answer) {
+/// Applies a call and returns the new value and the correct response.
+fn apply_call(call: &Call, before: &Value) -> (Value, Response) {
     match (call, before) {
-        (Call::Set(value), _) => (Some(value.clone()), Answer::Done(before.clone())),
-        (Call::Create(value), None) => (Some(value.clone()), Answer::Done(None)),
-        (Call::Create(_), Some(_)) => (before.clone(), Answer::Exists),
-        (_, None) => (None, Answer::NotFound),
-        (Call::Get, Some(found)) => (before.clone(), Answer::Value(found.clone())),
-        (Call::Delete, Some(_)) => (None, Answer::Done(before.clone())),
+        (Call::Set(value), _) => (Some(value.clone()), Response::Done(before.clone())),
+        (Call::Create(value), None) => (Some(value.clone()), Response::Done(None)),
+        (Call::Create(_), Some(_)) => (before.clone(), Response::Exists),
+        (_, None) => (None, Response::NotFound),
+        (Call::Get, Some(found)) => (before.clone(), Response::Value(found.clone())),
+        (Call::Delete, Some(_)) => (None, Response::Done(before.clone())),
         (Call::TestAndSet { prev, value }, Some(found)) if prev == found => {
-            (Some(value.clone()), Answer::Done(before.clone()))
+            (Some(value.clone()), Response::Done(before.clone()))
         }
         (Call::TestAndDelete { prev }, Some(found)) if prev == found => {
-            (None, Answer::Done(before.clone()))
+            (None, Response::Done(before.clone()))
         }
         (Call::TestAndSet { .. } | Call::TestAndDelete { .. }, Some(found)) => {
-            (before.clone(), Answer::Found(found.clone()))
+            (before.clone(), Response::Found(found.clone()))
         }
     }
 }
@@ -120,16 +120,16 @@ fn history(steps: Vec<Step>) -> Vec<Operation> {
     for (time, Step { call, fate, around }) in
         (3 * STEP..).step_by(usize::try_from(STEP).unwrap()).zip(steps)
     {
-        let (after, correct) = happen(&call, &value);
-        let answer = match fate {
-            Fate::Answered => correct,
-            Fate::AnswerLost | Fate::CallLost => Answer::Unknown,
+        let (after, correct) = apply_call(&call, &value);
+        let response = match fate {
+            Fate::Responded => correct,
+            Fate::ResponseLost | Fate::CallLost => Response::Unknown,
         };
         if !matches!(fate, Fate::CallLost) {
             value = after;
         }
-        let (called, answered) = (time - around.0, time + around.1);
-        history.push(Operation { key: "/k".to_owned(), call, answer, called, answered });
+        let (called, responded) = (time - around.0, time + around.1);
+        history.push(Operation { key: "/k".to_owned(), call, response, called, responded });
     }
     history
 }
@@ -137,24 +137,24 @@ fn history(steps: Vec<Step>) -> Vec<Operation> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4000))]
 
-    /// A history of correct answers is accepted, whatever was lost.
+    /// A history of correct responses is accepted, whatever was lost.
     #[test]
-    fn history_with_correct_answers_is_accepted(steps in any_steps()) {
+    fn history_with_correct_responses_is_accepted(steps in any_steps()) {
         let history = history(steps);
         prop_assert!(check(&history).is_ok());
         prop_assert!(has_order(&history, &None));
     }
 
-    /// With arbitrary answers, the checker agrees with the search of all orders.
+    /// With arbitrary responses, the checker agrees with the search of all orders.
     #[test]
     fn checker_agrees_with_trying_every_order(
         steps in any_steps(),
-        wrong_answers in proptest::collection::vec((0..OPERATIONS, any_answer()), 1..3),
+        wrong_responses in proptest::collection::vec((0..OPERATIONS, any_response()), 1..3),
     ) {
         let mut history = history(steps);
-        for (at, wrong) in wrong_answers {
+        for (at, wrong) in wrong_responses {
             let at = at % history.len();
-            history[at].answer = wrong;
+            history[at].response = wrong;
         }
         prop_assert_eq!(check(&history).is_ok(), has_order(&history, &None));
     }

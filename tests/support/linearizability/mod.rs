@@ -1,8 +1,8 @@
 //! A linearizability checker. It searches an order of all operations on a key, each at some time
-//! between its call and its answer, in which every answer is correct.
+//! between its call and its response, in which every response is correct.
 //!
 //! Linearizability is local (Herlihy and Wing, 1990), so each key is checked alone. The search is
-//! that of Wing and Gong (1993) with memoization (Lowe, 2017). An operation without an answer may
+//! that of Wing and Gong (1993) with memoization (Lowe, 2017). An operation without a response may
 //! have happened at any time after its call, or never.
 #![allow(dead_code, reason = "each test program uses only a part")]
 #![allow(unreachable_pub, reason = "several test programs share this")]
@@ -30,32 +30,32 @@ pub enum Call {
     Get,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The write succeeded. The previous value, if there was one.
     Done(Option<String>),
     /// The comparison failed. The value found.
     Found(String),
     /// The key did not exist.
     NotFound,
-    /// The key existed. The answer does not contain its value.
+    /// The key existed. The response does not contain its value.
     Exists,
     /// The value that was read.
     Value(String),
-    /// There was no answer.
+    /// There was no response.
     Unknown,
 }
 
-/// An operation on a key, from its call to its answer.
+/// An operation on a key, from its call to its response.
 #[derive(Clone, Debug)]
 pub struct Operation {
     pub key: String,
     pub call: Call,
-    pub answer: Answer,
-    /// The times of the call and of the answer, by any monotonic clock.
+    pub response: Response,
+    /// The times of the call and of the response, by any monotonic clock.
     pub called: u64,
-    pub answered: u64,
+    pub responded: u64,
 }
 
 /// Checks a history. The error names the first key that is not linearizable.
@@ -78,11 +78,11 @@ type Value = Option<String>;
 
 /// The operations to be ordered, sorted by the times of their calls.
 struct Search<'h> {
-    /// Operations with an answer. All of them happened.
+    /// Operations with a response. All of them happened.
     known: Vec<&'h Operation>,
     /// Operations that may have happened.
     unknown: Vec<&'h Operation>,
-    /// The values in answers, and those that operations without an answer compare with.
+    /// The values in responses, and those that operations without a response compare with.
     seen: HashSet<&'h str>,
 }
 
@@ -102,13 +102,13 @@ struct State {
 
 impl<'h> Search<'h> {
     fn of(operations: &[&'h Operation]) -> Self {
-        let is_unknown = |op: &&Operation| op.answer == Answer::Unknown;
+        let is_unknown = |op: &&Operation| op.response == Response::Unknown;
         let (mut unknown, known): (Vec<_>, Vec<_>) =
             operations.iter().copied().partition(is_unknown);
         // An unknown write whose value no other operation has seen does not matter, unless there is
-        // an `Exists`, the only answer that does not contain the value found.
+        // an `Exists`, the only response that does not contain the value found.
         let seen: HashSet<&str> = operations.iter().filter_map(|op| expected_value(op)).collect();
-        let is_any_seen = known.iter().any(|op| op.answer == Answer::Exists);
+        let is_any_seen = known.iter().any(|op| op.response == Response::Exists);
         unknown.retain(|op| match &op.call {
             Call::Get => false,
             Call::Set(value) | Call::Create(value) | Call::TestAndSet { value, .. } => {
@@ -122,7 +122,7 @@ impl<'h> Search<'h> {
     fn finds_an_order(&self) -> bool {
         let (mut seen, mut stack) = (HashSet::new(), vec![State::default()]);
         while let Some(state) = stack.pop() {
-            // Operations without an answer need not have happened.
+            // Operations without a response need not have happened.
             if state.first == self.known.len() {
                 return true;
             }
@@ -148,14 +148,14 @@ impl<'h> Search<'h> {
         known.chain(self.guesses(state, earliest)).collect()
     }
 
-    /// Returns the known operations that may come next, and the earliest answer among them.
+    /// Returns the known operations that may come next, and the earliest response among them.
     fn possible(&self, state: &State) -> (Vec<usize>, u64) {
         let (mut possible, mut earliest) = (Vec::new(), u64::MAX);
         for at in (state.first..self.known.len()).filter(|at| !state.done.contains(at)) {
             if self.known[at].called > earliest {
                 break;
             }
-            earliest = earliest.min(self.known[at].answered);
+            earliest = earliest.min(self.known[at].responded);
             possible.push(at);
         }
         (possible, earliest)
@@ -187,7 +187,7 @@ impl<'h> Search<'h> {
 
 impl Search<'_> {
     /// Classifies an unknown operation that is equivalent to others: a delete, or a write of a
-    /// value that no answer contains.
+    /// value that no response contains.
     fn kind(&self, operation: &Operation) -> Option<Kind> {
         match &operation.call {
             Call::Delete => Some(Kind::Deletes),
@@ -228,20 +228,20 @@ impl State {
 
 /// The value that an operation has seen, or would have to see.
 fn expected_value(operation: &Operation) -> Option<&str> {
-    match (&operation.answer, &operation.call) {
-        (Answer::Done(value), _) => value.as_deref(),
-        (Answer::Found(value) | Answer::Value(value), _) => Some(value),
-        (Answer::Unknown, Call::TestAndSet { prev, .. } | Call::TestAndDelete { prev }) => {
+    match (&operation.response, &operation.call) {
+        (Response::Done(value), _) => value.as_deref(),
+        (Response::Found(value) | Response::Value(value), _) => Some(value),
+        (Response::Unknown, Call::TestAndSet { prev, .. } | Call::TestAndDelete { prev }) => {
             Some(prev)
         }
-        (Answer::NotFound | Answer::Exists | Answer::Unknown, _) => None,
+        (Response::NotFound | Response::Exists | Response::Unknown, _) => None,
     }
 }
 
-/// Returns the value after an operation, or `None` if its answer is wrong.
+/// Returns the value after an operation, or `None` if its response is wrong.
 fn apply(operation: &Operation, before: &Value) -> Option<Value> {
-    let (call, answer) = (&operation.call, &operation.answer);
-    if *answer == Answer::Unknown {
+    let (call, response) = (&operation.call, &operation.response);
+    if *response == Response::Unknown {
         return Some(match (call, before) {
             (Call::Set(value), _) | (Call::Create(value), None) => Some(value.clone()),
             (Call::TestAndSet { prev, value }, Some(found)) if prev == found => Some(value.clone()),
@@ -250,32 +250,32 @@ fn apply(operation: &Operation, before: &Value) -> Option<Value> {
             _ => before.clone(),
         });
     }
-    match (call, answer, before) {
-        (Call::Set(value), Answer::Done(prev), _) if prev == before => Some(Some(value.clone())),
-        (Call::Create(value), Answer::Done(None), None) => Some(Some(value.clone())),
-        (Call::Create(_), Answer::Exists, Some(_)) => Some(before.clone()),
-        (Call::TestAndSet { prev, value }, Answer::Done(answered_value), Some(found))
-            if prev == found && answered_value == before =>
+    match (call, response, before) {
+        (Call::Set(value), Response::Done(prev), _) if prev == before => Some(Some(value.clone())),
+        (Call::Create(value), Response::Done(None), None) => Some(Some(value.clone())),
+        (Call::Create(_), Response::Exists, Some(_)) => Some(before.clone()),
+        (Call::TestAndSet { prev, value }, Response::Done(returned_value), Some(found))
+            if prev == found && returned_value == before =>
         {
             Some(Some(value.clone()))
         }
-        (Call::TestAndDelete { prev }, Answer::Done(answered_value), Some(found))
-            if prev == found && answered_value == before =>
+        (Call::TestAndDelete { prev }, Response::Done(returned_value), Some(found))
+            if prev == found && returned_value == before =>
         {
             Some(None)
         }
         (
             Call::TestAndSet { prev, .. } | Call::TestAndDelete { prev },
-            Answer::Found(found),
+            Response::Found(found),
             Some(there),
         ) if found == there && prev != there => Some(before.clone()),
-        (Call::Delete, Answer::Done(prev), Some(_)) if prev == before => Some(None),
+        (Call::Delete, Response::Done(prev), Some(_)) if prev == before => Some(None),
         (
             Call::TestAndSet { .. } | Call::TestAndDelete { .. } | Call::Delete | Call::Get,
-            Answer::NotFound,
+            Response::NotFound,
             None,
         ) => Some(None),
-        (Call::Get, Answer::Value(found), Some(there)) if found == there => Some(before.clone()),
+        (Call::Get, Response::Value(found), Some(there)) if found == there => Some(before.clone()),
         _ => None,
     }
 }
@@ -284,31 +284,31 @@ fn apply(operation: &Operation, before: &Value) -> Option<Value> {
 mod tests {
     use super::*;
 
-    fn op(call: Call, answer: Answer, called: u64, answered: u64) -> Operation {
-        Operation { key: "/k".to_owned(), call, answer, called, answered }
+    fn op(call: Call, response: Response, called: u64, responded: u64) -> Operation {
+        Operation { key: "/k".to_owned(), call, response, called, responded }
     }
 
-    fn set(value: &str, prev: Option<&str>, called: u64, answered: u64) -> Operation {
-        let answer = Answer::Done(prev.map(str::to_owned));
-        op(Call::Set(value.to_owned()), answer, called, answered)
+    fn set(value: &str, prev: Option<&str>, called: u64, responded: u64) -> Operation {
+        let response = Response::Done(prev.map(str::to_owned));
+        op(Call::Set(value.to_owned()), response, called, responded)
     }
 
     fn test_and_set(
         prev: &str,
         value: &str,
-        answered_value: Option<&str>,
+        returned_value: Option<&str>,
         called: u64,
     ) -> Operation {
         let call = Call::TestAndSet { prev: prev.to_owned(), value: value.to_owned() };
-        op(call, Answer::Done(answered_value.map(str::to_owned)), called, called + 1)
+        op(call, Response::Done(returned_value.map(str::to_owned)), called, called + 1)
     }
 
-    fn delete(answered_value: Option<&str>, called: u64) -> Operation {
-        op(Call::Delete, Answer::Done(answered_value.map(str::to_owned)), called, called + 1)
+    fn delete(returned_value: Option<&str>, called: u64) -> Operation {
+        op(Call::Delete, Response::Done(returned_value.map(str::to_owned)), called, called + 1)
     }
 
-    fn get(value: &str, called: u64, answered: u64) -> Operation {
-        op(Call::Get, Answer::Value(value.to_owned()), called, answered)
+    fn get(value: &str, called: u64, responded: u64) -> Operation {
+        op(Call::Get, Response::Value(value.to_owned()), called, responded)
     }
 
     #[test]
@@ -321,13 +321,13 @@ mod tests {
 
     #[test]
     fn lost_write_is_detected() {
-        let history = [set("a", None, 1, 2), op(Call::Get, Answer::NotFound, 3, 4)];
+        let history = [set("a", None, 1, 2), op(Call::Get, Response::NotFound, 3, 4)];
         assert!(check(&history).is_err());
     }
 
     #[test]
-    fn write_without_an_answer_takes_effect_at_most_once() {
-        let unknown = op(Call::Set("b".to_owned()), Answer::Unknown, 3, 4);
+    fn write_without_a_response_takes_effect_at_most_once() {
+        let unknown = op(Call::Set("b".to_owned()), Response::Unknown, 3, 4);
         let first = set("a", None, 1, 2);
         assert!(check(&[first.clone(), unknown.clone(), get("a", 5, 6)]).is_ok());
         assert!(check(&[first.clone(), unknown.clone(), get("b", 5, 6)]).is_ok());
@@ -345,26 +345,26 @@ mod tests {
 
     #[test]
     fn create_fails_exactly_if_the_key_exists() {
-        let create = |value: &str, answer, called| {
-            op(Call::Create(value.to_owned()), answer, called, called + 1)
+        let create = |value: &str, response, called| {
+            op(Call::Create(value.to_owned()), response, called, called + 1)
         };
-        let first = create("a", Answer::Done(None), 1);
-        assert!(check(&[first.clone(), create("b", Answer::Exists, 3), get("a", 5, 6)]).is_ok());
-        assert!(check(&[first.clone(), create("b", Answer::Done(None), 3)]).is_err());
-        assert!(check(&[create("b", Answer::Exists, 1)]).is_err());
-        // Another client may have created the key with a value that no answer contains.
-        let unseen = op(Call::Set("x".to_owned()), Answer::Unknown, 1, 2);
-        assert!(check(&[unseen, create("b", Answer::Exists, 3)]).is_ok());
+        let first = create("a", Response::Done(None), 1);
+        assert!(check(&[first.clone(), create("b", Response::Exists, 3), get("a", 5, 6)]).is_ok());
+        assert!(check(&[first.clone(), create("b", Response::Done(None), 3)]).is_err());
+        assert!(check(&[create("b", Response::Exists, 1)]).is_err());
+        // Another client may have created the key with a value that no response contains.
+        let unseen = op(Call::Set("x".to_owned()), Response::Unknown, 1, 2);
+        assert!(check(&[unseen, create("b", Response::Exists, 3)]).is_ok());
     }
 
     #[test]
     fn wrong_previous_value_is_detected() {
         let once = || set("a", None, 1, 2);
-        for (answered_value, is_right) in [(Some("a"), true), (Some("b"), false), (None, false)] {
+        for (returned_value, is_right) in [(Some("a"), true), (Some("b"), false), (None, false)] {
             for write in [
-                set("c", answered_value, 3, 4),
-                test_and_set("a", "c", answered_value, 3),
-                delete(answered_value, 3),
+                set("c", returned_value, 3, 4),
+                test_and_set("a", "c", returned_value, 3),
+                delete(returned_value, 3),
             ] {
                 let history = [once(), write];
                 assert_eq!(check(&history).is_ok(), is_right, "{history:?}");

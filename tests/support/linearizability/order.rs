@@ -1,5 +1,5 @@
-//! A checker of the order in the log: every answer names the index of the state it is based on, and
-//! all answers must be consistent.
+//! A checker of the order in the log: every response names the index of the state it is based on,
+//! and all responses must be consistent.
 //!
 //! ```text
 //! #5 set a=1     #6 set a=2     #7 delete a
@@ -12,26 +12,26 @@
 //!   or acknowledged, and a read that requires an index sees at least that one.
 //! * A read returns the last value written up to its index.
 //!
-//! The index of a write without an answer is unknown. It is at most that of the first read that
+//! The index of a write without a response is unknown. It is at most that of the first read that
 //! finds its value.
 
 use std::collections::BTreeMap;
 
-use super::{Answer, Call, Operation, Value};
+use super::{Call, Operation, Response, Value};
 
-/// An answer that names an index.
+/// A response that names an index.
 #[derive(Clone, Debug)]
-pub struct IndexedAnswer {
+pub struct IndexedResponse {
     /// The machine that gave it. A restarted machine keeps its name.
     pub machine: String,
-    /// The times of the call and of the answer, by any monotonic clock.
+    /// The times of the call and of the response, by any monotonic clock.
     pub called: u64,
-    pub answered: u64,
+    pub responded: u64,
     pub index: u64,
     pub what: What,
 }
 
-/// The contents of an answer.
+/// The contents of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
     /// A successful write, and the value it left.
@@ -50,11 +50,11 @@ pub enum Freshness {
     AtLeast(u64),
 }
 
-/// Checks the answers against each other, and against the writes without an answer in a history.
-pub fn check(shown: &[IndexedAnswer], history: &[Operation]) -> Result<(), String> {
+/// Checks the responses against each other, and against the writes without a response in a history.
+pub fn check(shown: &[IndexedResponse], history: &[Operation]) -> Result<(), String> {
     check_in_time(shown)?;
     let mut keys: BTreeMap<&str, Key<'_>> = BTreeMap::new();
-    for op in history.iter().filter(|op| op.answer == Answer::Unknown) {
+    for op in history.iter().filter(|op| op.response == Response::Unknown) {
         keys.entry(&op.key).or_default().unknown.push(op);
     }
     for one in shown {
@@ -67,20 +67,20 @@ pub fn check(shown: &[IndexedAnswer], history: &[Operation]) -> Result<(), Strin
     keys.into_values().try_for_each(Key::check)
 }
 
-/// Checks that indexes do not go back, by the times of the calls and answers.
-fn check_in_time(shown: &[IndexedAnswer]) -> Result<(), String> {
-    let mut events: Vec<(u64, bool, &IndexedAnswer)> = Vec::new();
+/// Checks that indexes do not go back, by the times of the calls and responses.
+fn check_in_time(shown: &[IndexedResponse]) -> Result<(), String> {
+    let mut events: Vec<(u64, bool, &IndexedResponse)> = Vec::new();
     for one in shown {
-        // At equal times, calls are sorted before answers, so that an answer counts only for later
-        // calls.
-        events.extend([(one.called, false, one), (one.answered, true, one)]);
+        // At equal times, calls are sorted before responses, so that a response counts only for
+        // later calls.
+        events.extend([(one.called, false, one), (one.responded, true, one)]);
     }
-    events.sort_by_key(|(at, is_answer, _)| (*at, *is_answer));
-    let mut newest: Option<&IndexedAnswer> = None;
-    let mut newest_on: BTreeMap<&str, &IndexedAnswer> = BTreeMap::new();
-    for (_, is_answer, one) in events {
-        if is_answer {
-            let later = |known: &&IndexedAnswer| known.index < one.index;
+    events.sort_by_key(|(at, is_response, _)| (*at, *is_response));
+    let mut newest: Option<&IndexedResponse> = None;
+    let mut newest_on: BTreeMap<&str, &IndexedResponse> = BTreeMap::new();
+    for (_, is_response, one) in events {
+        if is_response {
+            let later = |known: &&IndexedResponse| known.index < one.index;
             if newest.as_ref().is_none_or(later) {
                 newest = Some(one);
             }
@@ -90,7 +90,7 @@ fn check_in_time(shown: &[IndexedAnswer]) -> Result<(), String> {
             }
             continue;
         }
-        let least = match &one.what {
+        let min = match &one.what {
             What::Wrote { .. } | What::Refused => newest.map(|newest| (newest, newest.index + 1)),
             What::Read { freshness: Freshness::Linearizable, .. } => {
                 newest.map(|newest| (newest, newest.index))
@@ -99,11 +99,11 @@ fn check_in_time(shown: &[IndexedAnswer]) -> Result<(), String> {
                 newest_on.get(&*one.machine).map(|newest| (*newest, newest.index))
             }
         };
-        if let Some((before, _)) = least.filter(|(_, least)| one.index < *least) {
+        if let Some((before, _)) = min.filter(|(_, min)| one.index < *min) {
             return Err(format!("{one:?} has a lower index than {before:?}"));
         }
-        if let What::Read { freshness: Freshness::AtLeast(wanted), .. } = one.what
-            && one.index < wanted
+        if let What::Read { freshness: Freshness::AtLeast(expected), .. } = one.what
+            && one.index < expected
         {
             return Err(format!("{one:?} has a lower index than required"));
         }
@@ -114,13 +114,13 @@ fn check_in_time(shown: &[IndexedAnswer]) -> Result<(), String> {
 /// Everything known about a key.
 #[derive(Default)]
 struct Key<'h> {
-    writes: BTreeMap<u64, &'h IndexedAnswer>,
+    writes: BTreeMap<u64, &'h IndexedResponse>,
     unknown: Vec<&'h Operation>,
-    reads: Vec<&'h IndexedAnswer>,
+    reads: Vec<&'h IndexedResponse>,
 }
 
 impl<'h> Key<'h> {
-    fn add_write(&mut self, write: &'h IndexedAnswer) -> Result<(), String> {
+    fn add_write(&mut self, write: &'h IndexedResponse) -> Result<(), String> {
         match self.writes.insert(write.index, write) {
             Some(other) => Err(format!("{write:?} has the same index as {other:?}")),
             None => Ok(()),
@@ -131,7 +131,7 @@ impl<'h> Key<'h> {
         self.reads.sort_by_key(|read| read.index);
         // The index of the first read that found the value of an unknown write.
         let mut found: BTreeMap<&str, u64> = BTreeMap::new();
-        let mut before: Option<&IndexedAnswer> = None;
+        let mut before: Option<&IndexedResponse> = None;
         for read in &self.reads {
             let What::Read { value, .. } = &read.what else { continue };
             if let Some(before) = before.filter(|before| before.index == read.index)
@@ -157,9 +157,9 @@ impl<'h> Key<'h> {
         Ok(())
     }
 
-    /// Whether a write without an answer may have left this value before the read was answered.
-    fn may_have_happened(&self, value: &Value, read: &IndexedAnswer) -> bool {
-        let mut called = self.unknown.iter().filter(|op| op.called < read.answered);
+    /// Whether a write without a response may have left this value before the read was answered.
+    fn may_have_happened(&self, value: &Value, read: &IndexedResponse) -> bool {
+        let mut called = self.unknown.iter().filter(|op| op.called < read.responded);
         called.any(|op| match (&op.call, value) {
             (
                 Call::Set(set) | Call::Create(set) | Call::TestAndSet { value: set, .. },
@@ -172,7 +172,7 @@ impl<'h> Key<'h> {
 }
 
 /// The value after a write.
-fn left(write: &IndexedAnswer) -> Value {
+fn left(write: &IndexedResponse) -> Value {
     match &write.what {
         What::Wrote { value, .. } => value.clone(),
         What::Read { .. } | What::Refused => None,
@@ -185,11 +185,11 @@ mod tests {
 
     const KEY: &str = "/k";
 
-    fn shown(machine: &str, called: u64, index: u64, what: What) -> IndexedAnswer {
-        IndexedAnswer { machine: machine.to_owned(), called, answered: called + 1, index, what }
+    fn shown(machine: &str, called: u64, index: u64, what: What) -> IndexedResponse {
+        IndexedResponse { machine: machine.to_owned(), called, responded: called + 1, index, what }
     }
 
-    fn wrote(called: u64, index: u64, value: Option<&str>) -> IndexedAnswer {
+    fn wrote(called: u64, index: u64, value: Option<&str>) -> IndexedResponse {
         let value = value.map(str::to_owned);
         shown("m1", called, index, What::Wrote { key: KEY.to_owned(), value })
     }
@@ -200,22 +200,22 @@ mod tests {
         index: u64,
         value: Option<&str>,
         freshness: Freshness,
-    ) -> IndexedAnswer {
+    ) -> IndexedResponse {
         let value = value.map(str::to_owned);
         shown(machine, called, index, What::Read { key: KEY.to_owned(), value, freshness })
     }
 
-    fn stale(machine: &str, called: u64, index: u64, value: Option<&str>) -> IndexedAnswer {
+    fn stale(machine: &str, called: u64, index: u64, value: Option<&str>) -> IndexedResponse {
         read(machine, called, index, value, Freshness::Stale)
     }
 
     fn unknown(call: Call, called: u64) -> Operation {
-        let (key, answer) = (KEY.to_owned(), Answer::Unknown);
-        Operation { key, call, answer, called, answered: u64::MAX }
+        let (key, response) = (KEY.to_owned(), Response::Unknown);
+        Operation { key, call, response, called, responded: u64::MAX }
     }
 
-    /// Checks two successive writes together with further answers.
-    fn two(more: &[IndexedAnswer], unknown: &[Operation]) -> Result<(), String> {
+    /// Checks two successive writes together with further responses.
+    fn two(more: &[IndexedResponse], unknown: &[Operation]) -> Result<(), String> {
         let mut all = vec![wrote(1, 5, Some("a")), wrote(3, 7, Some("b"))];
         all.extend_from_slice(more);
         check(&all, unknown)
@@ -226,7 +226,8 @@ mod tests {
         assert_eq!(two(&[stale("m2", 10, 5, Some("a"))], &[]), Ok(()));
         assert_eq!(two(&[stale("m2", 10, 4, None)], &[]), Ok(()));
         assert!(two(&[stale("m1", 10, 5, Some("a"))], &[]).is_err());
-        let overlapping = IndexedAnswer { called: 2, answered: 12, ..stale("m1", 2, 5, Some("a")) };
+        let overlapping =
+            IndexedResponse { called: 2, responded: 12, ..stale("m1", 2, 5, Some("a")) };
         assert_eq!(two(&[overlapping], &[]), Ok(()), "it was called before the write was answered");
     }
 
@@ -247,7 +248,7 @@ mod tests {
 
     #[test]
     fn read_has_at_least_its_required_index() {
-        let at_least = |wanted| read("m2", 10, 6, Some("a"), Freshness::AtLeast(wanted));
+        let at_least = |expected| read("m2", 10, 6, Some("a"), Freshness::AtLeast(expected));
         assert_eq!(two(&[at_least(6)], &[]), Ok(()));
         assert!(two(&[at_least(7)], &[]).is_err());
     }
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn write_without_an_answer_may_be_read_until_it_is_overwritten() {
+    fn write_without_a_response_may_be_read_until_it_is_overwritten() {
         let lost = [unknown(Call::Set("x".to_owned()), 9)];
         let x = |machine, called, index| stale(machine, called, index, Some("x"));
         assert_eq!(two(&[x("m2", 10, 8)], &lost), Ok(()));

@@ -8,14 +8,14 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{END, FORMAT, HEADER, MAGIC, MOST_BLOCK_BYTES, TRAILER};
+use super::{END, FORMAT, HEADER, MAGIC, MAX_BLOCK_BYTES, TRAILER};
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
 use crate::segments::frame;
 use crate::types::{Check, Digest, Index, LogId, LogTime, Membership, RaftIndex};
 
 /// The maximum length of a footer, which bounds the memory of a reader.
-const MOST_FOOTER_BYTES: usize = 64 << 20;
+const MAX_FOOTER_BYTES: usize = 64 << 20;
 
 /// The metadata of a sealed file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ fn read_footer(file: &File, bytes: u64) -> Result<(Vec<u8>, u64), Fault> {
         return Err(Fault::Wrong(trailer_at, format!("file ends with {:02x?}", &trailer[20..])));
     }
     let length = u64::from(u32::from_le_bytes(trailer[..4].try_into().expect("four bytes")));
-    if length > (trailer_at - HEADER as u64).min(MOST_FOOTER_BYTES as u64) {
+    if length > (trailer_at - HEADER as u64).min(MAX_FOOTER_BYTES as u64) {
         let what = format!("the footer claims {length} bytes, the file has {bytes}");
         return Err(Fault::Wrong(trailer_at, what));
     }
@@ -160,7 +160,7 @@ fn check_layout(footer: &Footer, end: u64) -> Result<(), String> {
             .map_or((block.first, block.before) == (footer.first, footer.before), |before| {
                 block.first > before.first && block.before >= before.before
             });
-        if block.offset != offset || !follows || block.size as usize > MOST_BLOCK_BYTES {
+        if block.offset != offset || !follows || block.size as usize > MAX_BLOCK_BYTES {
             return Err(format!("the block of entry {} does not follow", block.first));
         }
         offset = offset.saturating_add(u64::from(block.length));

@@ -47,11 +47,11 @@ const TRAILER: usize = 4 + 16 + 8;
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;
 
 /// The maximum uncompressed size of a block: almost complete, plus one entry.
-const MOST_BLOCK_BYTES: usize = BLOCK_BYTES + MAX_PAYLOAD;
+const MAX_BLOCK_BYTES: usize = BLOCK_BYTES + MAX_PAYLOAD;
 
 // The lengths of a block are stored in 32 bits, compressed and uncompressed. Incompressible data
 // grows by less than 1 %.
-const _: () = assert!(MOST_BLOCK_BYTES + MOST_BLOCK_BYTES / 100 <= u32::MAX as usize);
+const _: () = assert!(MAX_BLOCK_BYTES + MAX_BLOCK_BYTES / 100 <= u32::MAX as usize);
 
 /// The end of the previous file, which a new file continues from.
 #[derive(Clone, Debug, Default)]

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::footer::{Block, Footer};
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
-use crate::segments::frame::{self, EntryHead};
+use crate::segments::frame::{self, EntryHeader};
 use crate::types::{Digest, Entry, Index, RaftIndex};
 
 /// A sealed file opened for reading.
@@ -49,8 +49,8 @@ impl SealedReader {
         let mut entries = Vec::new();
         for payload in Payloads::new(&raw) {
             let payload = payload.map_err(|what| self.damage(at, what))?;
-            let head = EntryHead::read(payload).map_err(|what| self.damage(at, what))?;
-            if head.id.index >= index {
+            let header = EntryHeader::read(payload).map_err(|what| self.damage(at, what))?;
+            if header.id.index >= index {
                 let entry = frame::decode_entry(payload).map_err(|wrong| {
                     let block = &self.blocks[at];
                     wrong.at(&self.path, block.offset, (block.first, block.before.next()))
@@ -79,10 +79,11 @@ impl SealedReader {
         let raw = self.decompressed(at)?;
         let mut before = self.blocks[at].before;
         for payload in Payloads::new(&raw) {
-            let head = payload.and_then(EntryHead::read).map_err(|what| self.damage(at, what))?;
-            let last = Index(before.0 + u64::from(head.commands));
+            let header =
+                payload.and_then(EntryHeader::read).map_err(|what| self.damage(at, what))?;
+            let last = Index(before.0 + u64::from(header.commands));
             if last >= index {
-                return Ok((head.id.index, before));
+                return Ok((header.id.index, before));
             }
             before = last;
         }
@@ -140,14 +141,14 @@ impl<'a> Iterator for Payloads<'a> {
             return None;
         }
         let rest = std::mem::take(&mut self.rest);
-        let Some((length, behind)) = rest.split_first_chunk::<4>() else {
+        let Some((length, remaining)) = rest.split_first_chunk::<4>() else {
             return Some(Err(format!("{} bytes follow the last entry", rest.len())));
         };
         let length = u32::from_le_bytes(*length) as usize;
-        let Some((payload, behind)) = behind.split_at_checked(length) else {
-            return Some(Err(format!("entry has {length} bytes, {} are left", behind.len())));
+        let Some((payload, remaining)) = remaining.split_at_checked(length) else {
+            return Some(Err(format!("entry has {length} bytes, {} are left", remaining.len())));
         };
-        self.rest = behind;
+        self.rest = remaining;
         Some(Ok(payload))
     }
 }

@@ -11,7 +11,7 @@ use super::{BLOCK_BYTES, END, FORMAT, HEADER, MAGIC, Predecessor, Sealed, draft,
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
-use crate::segments::frame::{self, EntryHead};
+use crate::segments::frame::{self, EntryHeader};
 use crate::types::{Check, Digest, Index, LogId, LogTime, Membership, RaftIndex};
 
 /// The zstd compression level. Higher levels cost much more time and save little space.
@@ -36,14 +36,14 @@ pub(crate) struct SealedWriter<'d> {
 /// The parts of an entry's payload that the footer needs.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum Glimpse {
+enum PayloadSummary {
     Blank,
     Membership(Membership),
-    Batch(BatchGlimpse),
+    Batch(BatchSummary),
 }
 
 #[derive(Deserialize)]
-struct BatchGlimpse {
+struct BatchSummary {
     time: LogTime,
     #[serde(rename = "commands")]
     _commands: IgnoredAny,
@@ -95,24 +95,24 @@ impl<'d> SealedWriter<'d> {
     ///
     /// If the payload is not an entry, or the disk reports an error.
     pub(crate) fn push(&mut self, payload: &[u8]) -> Result<(), LogError> {
-        let (head, glimpse) = self.glimpse(payload)?;
+        let (header, summary) = self.summarize(payload)?;
         if self.block.is_none() {
-            self.begin_block(&head);
+            self.begin_block(&header);
         }
-        match glimpse {
-            Glimpse::Blank => {}
-            Glimpse::Membership(membership) => self.footer.membership = Some(membership),
-            Glimpse::Batch(batch) => {
+        match summary {
+            PayloadSummary::Blank => {}
+            PayloadSummary::Membership(membership) => self.footer.membership = Some(membership),
+            PayloadSummary::Batch(batch) => {
                 self.footer.time = self.footer.time.max(batch.time);
                 let block = self.block.as_mut().expect("begun above");
                 block.check = block.check.or(batch.check);
             }
         }
         let is_first = self.footer.blocks.is_empty() && self.raw.is_empty();
-        let follows = is_first || head.id.index == self.footer.last.index.next();
-        assert!(follows, "entry {} sealed after {}", head.id, self.footer.last);
-        self.footer.index = Index(self.footer.index.0 + u64::from(head.commands));
-        self.footer.last = head.id;
+        let follows = is_first || header.id.index == self.footer.last.index.next();
+        assert!(follows, "entry {} sealed after {}", header.id, self.footer.last);
+        self.footer.index = Index(self.footer.index.0 + u64::from(header.commands));
+        self.footer.last = header.id;
         let length = u32::try_from(payload.len()).expect("payloads are bounded");
         self.raw.extend_from_slice(&length.to_le_bytes());
         self.raw.extend_from_slice(payload);
@@ -122,27 +122,27 @@ impl<'d> SealedWriter<'d> {
         Ok(())
     }
 
-    fn glimpse(&self, payload: &[u8]) -> Result<(EntryHead, Glimpse), LogError> {
+    fn summarize(&self, payload: &[u8]) -> Result<(EntryHeader, PayloadSummary), LogError> {
         let wrong = |what: String| {
             let next = (self.footer.last.index.next(), self.footer.index.next());
             Damage::at(&self.draft, self.offset, next, what)
         };
-        let head = EntryHead::read(payload).map_err(wrong)?;
-        let glimpse = serde_json::from_slice(frame::json_of_entry(payload));
-        glimpse
-            .map(|glimpse| (head, glimpse))
-            .map_err(|error| wrong(format!("cannot read entry {}: {error}", head.id)))
+        let header = EntryHeader::read(payload).map_err(wrong)?;
+        let summary = serde_json::from_slice(frame::json_of_entry(payload));
+        summary
+            .map(|summary| (header, summary))
+            .map_err(|error| wrong(format!("cannot read entry {}: {error}", header.id)))
     }
 
-    fn begin_block(&mut self, head: &EntryHead) {
+    fn begin_block(&mut self, header: &EntryHeader) {
         if self.footer.blocks.is_empty() {
-            self.footer.first = head.id.index;
+            self.footer.first = header.id.index;
         }
         self.block = Some(Block {
             offset: self.offset,
             length: 0,
             size: 0,
-            first: head.id.index,
+            first: header.id.index,
             before: self.footer.index,
             time: self.footer.time,
             check: None,

@@ -54,26 +54,26 @@ impl Mirror {
             let upto = LogId { index: RaftIndex(next.0 - 1), ..LogId::default() };
             self.write_to_others(Write::Forget { upto });
         }
-        let wanted: Vec<_> =
+        let expected: Vec<_> =
             self.model.entries.range(next..=upto).map(|(_, entry)| Arc::clone(entry)).collect();
         let comes = match rest {
-            Rest::Comes => wanted.len(),
-            Rest::ComesInPart(count) => usize::try_from(*count).unwrap().min(wanted.len()),
-            Rest::IsKeptNowhere => 0,
+            Rest::Arrives => expected.len(),
+            Rest::ArrivesInPart(count) => usize::try_from(*count).unwrap().min(expected.len()),
+            Rest::Unavailable => 0,
         };
-        for entry in &wanted[..comes] {
+        for entry in &expected[..comes] {
             let mut bytes = Vec::new();
             entry.encode(&mut bytes);
             assert_eq!(backfill.push(bytes).unwrap(), entry.id.index == upto);
         }
-        let upto = wanted.last().unwrap().id;
-        if matches!(rest, Rest::IsKeptNowhere) {
+        let upto = expected.last().unwrap().id;
+        if matches!(rest, Rest::Unavailable) {
             backfill.give_up().unwrap();
-        } else if comes < wanted.len() {
+        } else if comes < expected.len() {
             return;
         }
         // Entries without any command cannot be sealed and are discarded.
-        if comes == 0 || wanted.iter().all(|entry| entry.commands() == 0) {
+        if comes == 0 || expected.iter().all(|entry| entry.commands() == 0) {
             self.write_to_others(Write::Forget { upto });
         } else {
             self.see("backfilled");

@@ -44,8 +44,8 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
         let ignored = fields.ignored(|_| false, true).expect("it names the body");
         assert!(ignored.to_str().is_ok_and(|text| text.len() < 2000), "{ignored:?}");
         let _moments = ["at", "from", "to"].map(|field| fields.point_in_time(field, "At"));
-        if let Ok(Some(limit)) = fields.timeout() {
-            assert!(limit <= Duration::from_secs_f64(MAX_TIMEOUT));
+        if let Ok(Some(timeout)) = fields.timeout() {
+            assert!(timeout <= Duration::from_secs_f64(MAX_TIMEOUT));
         }
         if let Ok(key) = key(&String::from_utf8_lossy(bytes)) {
             assert_eq!(KeyPath::clean(key.as_str()).as_ref(), Ok(&key));

@@ -10,15 +10,15 @@ fn list(addresses: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn only_the_first_machine_founds_and_only_with_all_others() {
+fn only_the_first_machine_creates_and_only_with_all_others() {
     let ours = list(&["a:1", "b:1", "c:1"]);
-    let new = |process| FoundingAnswer::New { process: NodeId(process), list: ours.clone() };
+    let new = |process| FoundingResponse::New { process: NodeId(process), list: ours.clone() };
     let other =
-        |process| FoundingAnswer::New { process: NodeId(process), list: list(&["a:1", "b:1"]) };
-    let (member, silent) = (FoundingAnswer::Member(ClusterId(9)), FoundingAnswer::Silent);
+        |process| FoundingResponse::New { process: NodeId(process), list: list(&["a:1", "b:1"]) };
+    let (member, silent) = (FoundingResponse::Member(ClusterId(9)), FoundingResponse::Silent);
     let found = |machines| Decision::Found { machines };
     // This machine has the id 1.
-    for (answers, expected) in [
+    for (responses, expected) in [
         ([new(1), new(2), new(3)], found(3)),
         ([new(2), new(1), new(3)], Decision::Wait),
         ([new(2), new(3), new(4)], Decision::Wait),
@@ -32,27 +32,27 @@ fn only_the_first_machine_founds_and_only_with_all_others() {
         // Two names of one machine.
         ([new(1), new(1), new(2)], found(2)),
     ] {
-        assert_eq!(decide(NodeId(1), &ours, &answers), expected, "{answers:?}");
+        assert_eq!(decide(NodeId(1), &ours, &responses), expected, "{responses:?}");
     }
     let alone = list(&["a:1"]);
-    let own = FoundingAnswer::New { process: NodeId(1), list: alone.clone() };
+    let own = FoundingResponse::New { process: NodeId(1), list: alone.clone() };
     assert_eq!(decide(NodeId(1), &alone, &[own]), found(1));
     assert_eq!(decide(NodeId(1), &alone, &[silent]), Decision::Wait);
     assert_eq!(decide(NodeId(1), &[], &[]), Decision::Wait);
 }
 
 #[test]
-fn answers_must_be_the_same_in_two_rounds() {
+fn responses_must_be_the_same_in_two_rounds() {
     let ours = list(&["a:1", "b:1"]);
     let round = |other| {
-        let new = |process| FoundingAnswer::New { process: NodeId(process), list: ours.clone() };
+        let new = |process| FoundingResponse::New { process: NodeId(process), list: ours.clone() };
         [new(1), new(other)]
     };
     let mut rounds = FoundingRounds::new(NodeId(1), &ours);
     assert_eq!(rounds.decide(&round(2)), Decision::Confirm);
     // The other machine was restarted.
     assert_eq!(rounds.decide(&round(3)), Decision::Confirm);
-    assert_eq!(rounds.decide(&[round(3)[0].clone(), FoundingAnswer::Silent]), Decision::Wait);
+    assert_eq!(rounds.decide(&[round(3)[0].clone(), FoundingResponse::Silent]), Decision::Wait);
     assert_eq!(rounds.decide(&round(3)), Decision::Confirm);
     assert_eq!(rounds.decide(&round(3)), Decision::Found { machines: 2 });
 }
@@ -79,23 +79,25 @@ struct Machine {
     process: NodeId,
     rounds: FoundingRounds,
     /// The responses of the current round.
-    answers: Vec<FoundingAnswer>,
+    responses: Vec<FoundingResponse>,
     /// A decision that the machine has yet to carry out.
     decided: Option<Decision>,
 }
 
 impl Machine {
     fn start(list: Vec<String>, cluster: Option<ClusterId>, process: u64) -> Self {
-        let (process, answers) = (NodeId(process), Vec::new());
+        let (process, responses) = (NodeId(process), Vec::new());
         let rounds = FoundingRounds::new(process, &list);
-        Self { list, cluster, process, rounds, answers, decided: None }
+        Self { list, cluster, process, rounds, responses, decided: None }
     }
 
-    fn answer(&self) -> FoundingAnswer {
+    fn response(&self) -> FoundingResponse {
         match (self.cluster, self.decided) {
-            (Some(cluster), _) => FoundingAnswer::Member(cluster),
-            (None, Some(_)) => FoundingAnswer::Silent,
-            (None, None) => FoundingAnswer::New { process: self.process, list: self.list.clone() },
+            (Some(cluster), _) => FoundingResponse::Member(cluster),
+            (None, Some(_)) => FoundingResponse::Silent,
+            (None, None) => {
+                FoundingResponse::New { process: self.process, list: self.list.clone() }
+            }
         }
     }
 }
@@ -104,7 +106,7 @@ impl Machine {
 struct Model {
     machines: Vec<Machine>,
     started: u64,
-    founded: u64,
+    created: u64,
 }
 
 impl Model {
@@ -116,7 +118,7 @@ impl Model {
             lists[MACHINES - 1] = other;
         }
         let machines = (1..).zip(lists).map(|(process, list)| Machine::start(list, None, process));
-        Self { machines: machines.collect(), started: MACHINES as u64, founded: 0 }
+        Self { machines: machines.collect(), started: MACHINES as u64, created: 0 }
     }
 
     fn run(&mut self, step: Step) {
@@ -148,15 +150,16 @@ impl Model {
 
     fn ask(&mut self, at: usize, is_lost: bool) {
         let machine = &self.machines[at];
-        let asked: usize = machine.list[machine.answers.len()].parse().unwrap();
-        let answer = if is_lost { FoundingAnswer::Silent } else { self.machines[asked].answer() };
+        let asked: usize = machine.list[machine.responses.len()].parse().unwrap();
+        let response =
+            if is_lost { FoundingResponse::Silent } else { self.machines[asked].response() };
         let machine = &mut self.machines[at];
-        machine.answers.push(answer);
-        if machine.answers.len() == machine.list.len() {
-            let decision = machine.rounds.decide(&machine.answers);
+        machine.responses.push(response);
+        if machine.responses.len() == machine.list.len() {
+            let decision = machine.rounds.decide(&machine.responses);
             match decision {
                 Decision::Found { .. } | Decision::Join => machine.decided = Some(decision),
-                Decision::Confirm | Decision::Wait => machine.answers.clear(),
+                Decision::Confirm | Decision::Wait => machine.responses.clear(),
             }
         }
     }
@@ -164,21 +167,22 @@ impl Model {
     /// Joins through the first member that has responded, if it still is one.
     fn join(&mut self, at: usize, is_lost: bool) {
         let machine = &self.machines[at];
-        let is_member = |answer: &FoundingAnswer| matches!(answer, FoundingAnswer::Member(_));
-        let through = machine.answers.iter().position(is_member).unwrap();
+        let is_member =
+            |response: &FoundingResponse| matches!(response, FoundingResponse::Member(_));
+        let through = machine.responses.iter().position(is_member).unwrap();
         let through: usize = machine.list[through].parse().unwrap();
         let cluster = self.machines[through].cluster.filter(|_| !is_lost);
         let machine = &mut self.machines[at];
         (machine.cluster, machine.decided) = (cluster, None);
-        machine.answers.clear();
+        machine.responses.clear();
     }
 
     /// Creates a cluster. No other machine may have data of one.
     fn found(&mut self, at: usize) {
         let known: Vec<_> = self.machines.iter().map(|machine| machine.cluster).collect();
         assert_eq!((at, known), (0, vec![None; MACHINES]), "a second cluster");
-        self.founded += 1;
-        self.machines[at].cluster = Some(ClusterId(self.founded));
+        self.created += 1;
+        self.machines[at].cluster = Some(ClusterId(self.created));
     }
 }
 
@@ -195,7 +199,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     /// Whatever machines are killed, or lose their disks, and whenever responses arrive.
     #[test]
-    fn machine_founds_only_if_no_other_one_has_a_cluster(steps in steps()) {
+    fn machine_creates_only_if_no_other_one_has_a_cluster(steps in steps()) {
         let mut model = Model::new(None);
         for step in steps {
             model.run(step);
@@ -203,7 +207,7 @@ proptest! {
     }
 
     #[test]
-    fn no_machine_founds_while_one_has_another_list(
+    fn no_machine_creates_while_one_has_another_list(
         steps in steps(),
         other in prop_oneof![Just(list(&["2", "1", "0"])), Just(list(&["0", "2"])), Just(list(&["0", "1", "2", "0"]))],
     ) {
@@ -211,7 +215,7 @@ proptest! {
         for step in steps {
             model.run(step);
         }
-        prop_assert_eq!(model.founded, 0);
+        prop_assert_eq!(model.created, 0);
     }
 }
 

@@ -11,7 +11,7 @@ use proptest::test_runner::{Config, TestRunner};
 use tempfile::TempDir;
 
 use crate::support::users::{Client, ROOT, enable_auth};
-use crate::support::{Credentials, Server, limit};
+use crate::support::{Credentials, Server, timeout};
 
 const KEYS: [&str; 7] = ["/a", "/b/a", "/b/b/c", "/b/b/d", "/b/b-d", "/b-b/a", "/c/a"];
 
@@ -76,15 +76,15 @@ fn covers(granted: &str, key: &str) -> bool {
 /// Random permissions: to read, to write, or both.
 fn grants() -> impl Strategy<Value = BTreeMap<&'static str, &'static str>> {
     let places: Vec<_> = KEYS.into_iter().chain(DIRECTORIES).collect();
-    let rights =
+    let permissions =
         proptest::collection::vec(select(&["read", "write", "readwrite"][..]), places.len());
-    (subsequence(places, 0..4), rights)
-        .prop_map(|(places, rights)| places.into_iter().zip(rights).collect())
+    (subsequence(places, 0..4), permissions)
+        .prop_map(|(places, permissions)| places.into_iter().zip(permissions).collect())
 }
 
 #[test]
 fn users_read_and_write_only_permitted_keys() {
-    limit::begin();
+    timeout::begin();
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     enable_auth(&server);

@@ -1,4 +1,4 @@
-//! Users, rights and quotas: the etcd v3 API has the same as the v1 API, over gRPC and JSON.
+//! Users, permissions and quotas: the etcd v3 API has the same as the v1 API, over gRPC and JSON.
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use crate::caller::{Caller, bytes, list, revision, text};
 use crate::choices::{Choices, KEYS};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
-use crate::support::{Credentials, PATIENCE, Server};
+use crate::support::{Credentials, Server, WAIT_TIMEOUT};
 
 fn range(start: &str, end: &str) -> Value {
     json!({"key": bytes(start), "range_end": bytes(end)})
@@ -23,15 +23,15 @@ fn guess(key: &str, then: &Value) -> Value {
 }
 
 #[test]
-fn every_method_obeys_the_rights_of_the_user() {
+fn every_method_obeys_the_permissions_of_the_user() {
     let dir = TempDir::new().unwrap();
     let mut server = Server::start(dir.path());
     server.post("/v1/keys/other", &[("value", "secret")]);
     enable_auth(&server);
     let alice = Credentials::password("alice", ALICE);
     let ask = |method: &str, request: &Value| {
-        let (anonymous, answer) = Caller::of(&server.url).call(method, request);
-        assert_eq!(anonymous, 401, "{method} {request}: {answer}");
+        let (anonymous, response) = Caller::of(&server.url).call(method, request);
+        assert_eq!(anonymous, 401, "{method} {request}: {response}");
         Caller::of(&server.url).with(&alice).call(method, request)
     };
     let lease = json!({"ID": 7, "TTL": 100});
@@ -42,8 +42,8 @@ fn every_method_obeys_the_rights_of_the_user() {
         ("lease/grant", lease),
         ("lease/leases", json!({})),
     ] {
-        let (status, answer) = ask(method, &request);
-        assert_eq!(status, 200, "{method} {request}: {answer}");
+        let (status, response) = ask(method, &request);
+        assert_eq!(status, 200, "{method} {request}: {response}");
     }
     // This lease ends with a key that alice may not write.
     let root = Credentials::password("root", ROOT);
@@ -62,19 +62,19 @@ fn every_method_obeys_the_rights_of_the_user() {
         ("lease/revoke", json!({"ID": 7})),
         ("lease/timetolive", json!({"ID": 7, "keys": true})),
     ] {
-        let (status, answer) = ask(method, &request);
-        assert_eq!((status, &answer["code"]), (403, &json!(7)), "{method} {request}: {answer}");
+        let (status, response) = ask(method, &request);
+        assert_eq!((status, &response["code"]), (403, &json!(7)), "{method} {request}: {response}");
     }
     server.credentials = Some(root);
     change(&server, "PUT", "/v1/quotas/app", &[("bytes", "1KiB")]);
     let large = json!({"key": bytes("/app/a"), "value": bytes(&"x".repeat(2000))});
-    let (status, answer) = Caller::of(&server.url).with(&alice).call("kv/put", &large);
-    assert_eq!((status, &answer["code"]), (429, &json!(8)), "{answer}");
+    let (status, response) = Caller::of(&server.url).with(&alice).call("kv/put", &large);
+    assert_eq!((status, &response["code"]), (429, &json!(8)), "{response}");
     assert!(server.get("/v1/keys/other").body.contains("secret"));
 }
 
 #[test]
-fn token_of_the_v1_api_has_the_rights_of_its_user() {
+fn token_of_the_v1_api_has_the_permissions_of_its_user() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     enable_auth(&server);
@@ -87,9 +87,9 @@ fn token_of_the_v1_api_has_the_rights_of_its_user() {
 fn page_of_another_site_cannot_write_through_the_gateway() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
-    let request = server.agent(PATIENCE).post(format!("{}/v3/kv/put", server.url));
-    let answer = request.header("origin", "https://other.example").send(put("/a").to_string());
-    assert_eq!(answer.unwrap().status(), 403);
+    let request = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/put", server.url));
+    let response = request.header("origin", "https://other.example").send(put("/a").to_string());
+    assert_eq!(response.unwrap().status(), 403);
     assert_eq!(server.get("/v1/keys/a").status, 404);
 }
 
@@ -110,9 +110,9 @@ fn all_named<'v>(value: &'v Value, name: &str) -> Vec<&'v Value> {
 }
 
 /// Returns the keys of which a successful call reveals something: by naming, counting or comparing them.
-fn revealed(method: &str, request: &Value, answer: &Value) -> Vec<String> {
-    let listed = all_named(answer, "keys").into_iter().flat_map(list);
-    let named = all_named(answer, "key").into_iter().chain(listed).map(text);
+fn revealed(method: &str, request: &Value, response: &Value) -> Vec<String> {
+    let listed = all_named(response, "keys").into_iter().flat_map(list);
+    let named = all_named(response, "key").into_iter().chain(listed).map(text);
     let compared = all_named(request, "compare").into_iter().flat_map(list);
     let counted = all_named(request, "request_range")
         .into_iter()
@@ -122,7 +122,7 @@ fn revealed(method: &str, request: &Value, answer: &Value) -> Vec<String> {
 
 /// etcd had holes in nested transactions, previous values, open ranges, and the keys of leases.
 #[test]
-fn random_requests_read_and_change_nothing_outside_of_random_rights() {
+fn random_requests_read_and_change_nothing_outside_of_random_permissions() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let [root, alice] = Caller::of(&server.url).enable_auth();
@@ -159,12 +159,12 @@ fn random_requests_read_and_change_nothing_outside_of_random_rights() {
                 4 => ("election/resign", json!({"leader": {"key": name, "rev": current}})),
                 _ => choices.request(current),
             };
-            let (status, answer) = alice.call(method, &request);
-            let case = format!("{method} {request}: {answer}, with {grants:?}");
+            let (status, response) = alice.call(method, &request);
+            let case = format!("{method} {request}: {response}, with {grants:?}");
             assert_eq!(protected().0, before, "{case}");
             if status == 200 {
                 assert!(
-                    revealed(method, &request, &answer).iter().all(|key| may("READ", key)),
+                    revealed(method, &request, &response).iter().all(|key| may("READ", key)),
                     "{case}"
                 );
                 permitted += 1;
@@ -183,7 +183,7 @@ fn random_requests_read_and_change_nothing_outside_of_random_rights() {
 }
 
 #[test]
-fn user_without_rights_can_neither_administer_nor_wait_for_locks() {
+fn user_without_permissions_can_neither_administer_nor_wait_for_locks() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let anonymous = Caller::of(&server.url);
@@ -217,9 +217,9 @@ fn user_without_rights_can_neither_administer_nor_wait_for_locks() {
         refused(method, &election);
     }
     for method in ["maintenance/snapshot", "election/observe"] {
-        let is_answered =
+        let has_response =
             [&anonymous, &alice, &root].map(|it| it.stream(method, &election).next().is_some());
-        assert_eq!(is_answered, [false, false, true], "{method}");
+        assert_eq!(has_response, [false, false, true], "{method}");
     }
     let own = json!({"name": "alice", "password": "stolen"});
     assert_eq!(alice.call("auth/user/changepw", &own).0, 403, "a token gives no password");

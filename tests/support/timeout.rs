@@ -1,4 +1,4 @@
-//! A time limit for each test, which names a test that hangs.
+//! A timeout for each test, which names a test that hangs.
 //!
 //! A test can only be ended by aborting its process, which also ends the other tests in it and the
 //! processes they started. So the limit is much longer than any test takes.
@@ -18,34 +18,34 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 /// The default limit.
-const LIMIT: Duration = Duration::from_mins(10);
+const TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The environment variable with another limit, in seconds.
-pub const OTHER_LIMIT: &str = "TEST_LIMIT";
+pub const TIMEOUT_VARIABLE: &str = "TEST_LIMIT";
 
 thread_local! {
     /// Disconnects when the thread ends.
     static RUNNING: RefCell<Option<Sender<()>>> = const { RefCell::new(None) };
 }
 
-/// Starts the time limit of the test in this thread. Where one thread runs several tests, each call
+/// Starts the timeout of the test in this thread. Where one thread runs several tests, each call
 /// restarts it.
 pub fn begin() {
     let test = thread::current().name().unwrap_or("a thread of a test").to_owned();
-    let seconds = env::var(OTHER_LIMIT).map(|seconds| seconds.parse().unwrap());
-    let limit = seconds.map_or(LIMIT, Duration::from_secs);
+    let seconds = env::var(TIMEOUT_VARIABLE).map(|seconds| seconds.parse().unwrap());
+    let timeout = seconds.map_or(TIMEOUT, Duration::from_secs);
     let (running, ended) = mpsc::channel();
     RUNNING.set(Some(running));
     thread::spawn(move || {
-        if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
-            end(&test, limit);
+        if ended.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout) {
+            end(&test, timeout);
         }
     });
 }
 
-fn end(test: &str, limit: Duration) {
+fn end(test: &str, timeout: Duration) {
     // `eprintln!` would be captured, and only shown for tests that fail.
-    let _written = writeln!(io::stderr(), "\n{test} hangs: it has run for more than {limit:?}");
+    let _written = writeln!(io::stderr(), "\n{test} hangs: it has run for more than {timeout:?}");
     for process in started() {
         let group = format!("-{process}");
         let _ended = Command::new("kill").args(["-KILL", "--", &process, &group]).output();

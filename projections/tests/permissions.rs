@@ -1,8 +1,8 @@
 //! Properties of permission checks, compared with a simple model that checks each key separately.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../../tests/support/limit.rs"]
-mod limit;
+#[path = "../../tests/support/timeout.rs"]
+mod timeout;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ fn right() -> impl Strategy<Value = Right> {
 /// deletes them all at once.
 #[test]
 fn number_of_tokens_per_user_is_limited() {
-    limit::begin();
+    timeout::begin();
     let (mut state, alice) = (State::new(10), USERS[0].parse::<UserName>().unwrap());
     let mut apply =
         |command| state.commit(&Batch::new(LogTime(1), vec![command])).remove(0).result.map(drop);
@@ -151,13 +151,13 @@ impl Model {
         user == "root" || self.users.get(user).is_some_and(|roles| roles.contains("root"))
     }
 
-    /// Whether a user has a right on a single path.
-    fn may(&self, user: &str, wanted: Right, text: &[u8]) -> bool {
+    /// Whether a user has a permission on a single path.
+    fn may(&self, user: &str, required: Right, text: &[u8]) -> bool {
         let roles = self.users.get(user).into_iter().flatten();
         let mut grants = roles.filter_map(|role| self.roles.get(role)).flatten();
         self.is_root(user)
             || grants.any(|(range, right)| {
-                (*right == wanted || *right == Right::ReadWrite)
+                (*right == required || *right == Right::ReadWrite)
                     && range.start() <= text
                     && range.end().is_none_or(|end| text < end)
             })
@@ -209,7 +209,7 @@ proptest! {
     fn permissions_match_the_model(
         steps in proptest::collection::vec((change(), write(), key()), 1..40),
     ) {
-        limit::begin();
+        timeout::begin();
         let (mut state, mut model, root) = (state(), Model::new(), UserName::root());
         for (change, (user, written), read) in steps {
             let batch = Batch::new(LogTime(1), vec![signed(&root, change.clone())]);

@@ -1,10 +1,10 @@
-//! The time limit of tests.
+//! The timeout of tests.
 
 use std::fs;
 use std::process::{Command, Stdio};
 
 use crate::support::eventually;
-use crate::support::limit::{OTHER_LIMIT, begin};
+use crate::support::timeout::{TIMEOUT_VARIABLE, begin};
 
 /// The environment variable that makes this test hang, and names the file for the id of its child
 /// process.
@@ -22,12 +22,12 @@ fn hanging_test_is_named_and_its_child_processes_are_killed() {
             std::thread::park();
         }
     }
-    let name = "limit::hanging_test_is_named_and_its_child_processes_are_killed";
+    let name = "timeout::hanging_test_is_named_and_its_child_processes_are_killed";
     let dir = tempfile::TempDir::new().unwrap();
     let note = dir.path().join("started");
     let mut hanging = Command::new(std::env::current_exe().unwrap());
     hanging.args([name, "--exact", "--test-threads=2"]).stdin(Stdio::null());
-    let output = hanging.env(HANGS, &note).env(OTHER_LIMIT, "0").output().unwrap();
+    let output = hanging.env(HANGS, &note).env(TIMEOUT_VARIABLE, "0").output().unwrap();
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(printed.contains(&format!("{name} hangs: it has run for more than 0ns")), "{printed}");
     assert!(!output.status.success());
