@@ -10,6 +10,7 @@
 //! dropped once the stream has caught up.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_log::RaftIndex;
 use etcd_projections::{Bookmark, Commit, Denied, State};
@@ -22,6 +23,10 @@ use crate::state::recent_commits::Ticket;
 use crate::state::replay::{Replay, ReplayError};
 use crate::storage::checkpoint::Checkpoint;
 use crate::util::blocking::{blocking, spawn_busy};
+
+/// How long a replay waits for its client. Then it makes room for another one, and starts again when
+/// the client continues.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a stream of commits ended.
 #[derive(Debug, thiserror::Error)]
@@ -99,7 +104,8 @@ impl Past {
                 }
             }
             if sender.is_closed()
-                || (!commits.is_empty() && sender.send(Ok(commits)).await.is_err())
+                || (!commits.is_empty()
+                    && sender.send_timeout(Ok(commits), STALL_TIMEOUT).await.is_err())
             {
                 break;
             }

@@ -10,7 +10,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use etcd_log::{EventNumber, KeyPath, KeyRange, Revision};
+use etcd_log::{EventNumber, Index, KeyPath, KeyRange, Revision};
 use etcd_projections::{EventRevisions, KeyChange, Skipped};
 
 use super::cursor::{Cursor, WatchError};
@@ -45,8 +45,8 @@ pub struct RangeWatch {
     old_events: Option<Box<OldEvents>>,
     /// The changes that were read, and not returned yet.
     read: Vec<KeyChange>,
-    /// Whether the commit of the last of them may have further ones.
-    is_incomplete: bool,
+    /// Whether the commit of the last of them has further ones; `None` if that is not known yet.
+    has_more: Option<bool>,
     /// Their size, and that of the returned ones until the next are wanted.
     size: WaitingBytes,
     /// The revision up to which there are no further changes.
@@ -80,7 +80,7 @@ impl Past {
             cursor: (first > revision).then(|| last.next()),
             old_events: None,
             read: Vec::new(),
-            is_incomplete: false,
+            has_more: Some(false),
             size: self.limits.count(0),
             reached: Revision(0),
             continues: false,
@@ -160,12 +160,13 @@ impl RangeWatch {
         for (at, change) in self.read.iter().enumerate() {
             bytes += change.event().size();
             let next = self.read.get(at + 1);
-            if next.map_or(!self.is_incomplete, |next| !is_same_commit(change, next)) {
+            let has_more = next.map_or(self.has_more, |next| Some(is_same_commit(change, next)));
+            if has_more == Some(false) {
                 complete = at + 1;
                 if complete >= MANY_CHANGES || bytes >= limits.max_bytes() {
                     break;
                 }
-            } else if next.is_some() && bytes >= limits.revision_bytes() {
+            } else if has_more == Some(true) && bytes >= limits.revision_bytes() {
                 if complete == 0 {
                     (complete, self.continues) = (at + 1, true);
                 }
@@ -178,17 +179,36 @@ impl RangeWatch {
         })
     }
 
-    /// Reads the ring to its end, and returns the revision there; `None` if it does not reach back far
-    /// enough. The changes share their memory with it.
+    /// Reads the ring to its end, or until the changes are many. Returns the revision at its end; `None`
+    /// if it does not reach back far enough.
     fn read_ring(&mut self) -> Option<Revision> {
         // First: it is at most one more than the last event of the state.
         let next = self.listener.next_from(self.cursor?);
         let now = self.past.published.now();
-        for change in now.state.ring().changes_since(next)? {
-            self.add(change);
-        }
-        self.cursor = Some(now.state.position().event.next());
-        (self.old_events, self.is_incomplete) = (None, false);
+        let mut changes = now.state.ring().changes_since(next)?;
+        let (max_bytes, revision_bytes) =
+            (self.past.limits.max_bytes(), self.past.limits.revision_bytes());
+        let (mut count, mut bytes) = (0, 0);
+        let unread = changes.find(|change| {
+            if !self.wants(change) {
+                return false;
+            }
+            let is_enough = match self.read.last() {
+                Some(last) if is_same_commit(last, change) => bytes >= revision_bytes,
+                _ => count >= MANY_CHANGES || bytes >= max_bytes,
+            };
+            if !is_enough {
+                (count, bytes) = (count + 1, bytes + change.event().size());
+                self.add(change);
+            }
+            is_enough
+        });
+        let end = now.state.position().event.next();
+        self.cursor = Some(unread.map_or(end, |change| change.event().number));
+        self.has_more = Some(
+            self.read.last().zip(unread).is_some_and(|(last, next)| is_same_commit(last, next)),
+        );
+        self.old_events = None;
         Some(now.state.tree().revision())
     }
 
@@ -201,25 +221,30 @@ impl RangeWatch {
         // The ring begins after skipped numbers, so each watch from before them gets here.
         cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
         let old_events = self.old_events.get_or_insert_with(|| {
-            let source =
-                EventSource::new(self.past.clone(), self.directory.clone(), etcd_log::Index(0));
+            let source = EventSource::new(self.past.clone(), self.directory.clone(), Index(0));
             Box::new(OldEvents::new(source.of_changes()))
         });
         let part = old_events.next(cursor).await?;
-        part.changes.iter().for_each(|change| self.add(change));
+        for change in &part.changes {
+            if self.wants(change) {
+                self.add(change);
+            }
+        }
         self.cursor = Some(part.reached.event.next());
         let last = self.read.last().map(|last| (last.event().index, last.event().time));
-        self.is_incomplete = last == Some((part.reached.index, part.reached.time));
+        self.has_more = (last != Some((part.reached.index, part.reached.time))).then_some(false);
         Ok(())
     }
 
+    fn wants(&self, change: &KeyChange) -> bool {
+        self.range.holds(&change.event().key)
+            && !change.is_internal()
+            && change.revision() >= self.first
+    }
+
     fn add(&mut self, change: &KeyChange) {
-        let event = change.event();
-        if self.range.holds(&event.key) && !change.is_internal() && change.revision() >= self.first
-        {
-            self.size.add(event.size());
-            self.read.push(change.clone());
-        }
+        self.size.add(change.event().size());
+        self.read.push(change.clone());
     }
 }
 

@@ -16,6 +16,9 @@ use crate::util::lock::lock;
 /// for several round trips to the leader.
 const MAX_BYTES: usize = 256 << 20;
 
+/// Up to this many entries, one without commands evicts none: their commands may not have read them yet.
+const FEW_ENTRIES: usize = 64;
+
 /// What the keys before a transaction count: the parts of the tree that later changes have to copy.
 const KEYS_BYTES: usize = 64 << 10;
 
@@ -86,12 +89,14 @@ impl RecentCommits {
         if buffer.waiting.is_empty() || receipts.is_empty() {
             return;
         }
+        let has_commands = receipts.last().is_some_and(|last| last.commit.is_of_command());
         let (receipts, bytes) = (receipts.to_vec(), receipts.iter().map(Receipt::size).sum());
         buffer.noted += 1;
         buffer.bytes += bytes;
         buffer.entries.push_back(AppliedEntry { entry, before, receipts, bytes });
         // The last entry stays: its waiters have not read it yet.
-        evict(buffer, |buffer| buffer.bytes > MAX_BYTES && buffer.entries.len() > 1);
+        let kept = if has_commands { 1 } else { FEW_ENTRIES };
+        evict(buffer, |buffer| buffer.bytes > MAX_BYTES && buffer.entries.len() > kept);
     }
 }
 
@@ -231,11 +236,13 @@ mod tests {
         let ticket = noting.0.take_ticket();
         noting.apply(200, &value);
         assert!(noting.kept().1 > MAX_BYTES && indexes(&ticket, 1, 0, 200).is_some());
+        noting.apply(0, &value);
+        assert!(indexes(&ticket, 1, 0, 200).is_some(), "an expiry evicts nothing");
         for _ in 0..200 {
             noting.apply(1, &value);
             assert!(noting.kept().1 <= MAX_BYTES);
         }
-        assert!(indexes(&ticket, 2, 0, 1).is_none() && indexes(&ticket, 201, 0, 1).is_some());
+        assert!(indexes(&ticket, 3, 0, 1).is_none() && indexes(&ticket, 202, 0, 1).is_some());
     }
 
     #[test]

@@ -82,6 +82,8 @@ fn cluster_and_log_feed_the_same_commits() {
     cluster.leader_without(0);
     write(cluster.server(1), "/end");
     assert!(matches!(following.join().unwrap(), LiveFeedError::Model(_)));
+    // The directory of a killed machine has only the entries that it knew to be committed.
+    (0..3).for_each(|_| drop(cluster.server(1).delete("/v1/keys/missing")));
     cluster.kill(1);
 
     // A model that has a part of them resumes on the log.
