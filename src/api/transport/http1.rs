@@ -10,8 +10,8 @@
 //! hyper keeps two buffers of 8 KiB for a connection, which is most of the memory of a watch. A
 //! *parked* connection has only its socket and the response that it waits for (`parked`).
 //!
-//! hyper does not tell when it has written a response. So nothing else writes to the socket once hyper has
-//! been given one, and a watch that follows other requests stays with hyper.
+//! hyper does not tell when it has written a response. So a watch that follows other requests stays with
+//! hyper, and nothing else writes to the socket, but for the timeout of a connection that has long been quiet.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -224,24 +224,25 @@ impl Http1 {
         let mut is_closing = false;
         loop {
             tokio::select! {
-                biased;
-                ended = served.as_mut() => {
-                    if let Err(error) = ended {
-                        tracing::debug!("connection closed: {error}");
-                    }
-                    return Err(End::Served);
-                }
-                Ok((response, request)) = &mut parked => {
-                    return Ok(ParkedResponse::new(response, request, is_closing));
-                }
-                reason = &mut *close_reason => {
-                    if reason == CloseReason::ClientGone || self.state.requests() == earlier_requests {
-                        return Err(End::Unused(reason));
-                    }
-                    is_closing = true;
-                    served.as_mut().graceful_shutdown();
-                }
-            }
+                           biased;
+                           ended = served.as_mut() => {
+                               if let Err(error) = ended {
+                                   tracing::debug!("connection closed: {error}");
+                               }
+                               return Err(End::Served);
+                           }
+                           Ok((response, request)) = &mut parked => {
+                               return Ok(ParkedResponse::new(response, request, is_closing));
+                           }
+                           reason = &mut *close_reason => {
+                               let is_over = matches!(reason, CloseReason::ClientGone | CloseReason::HeaderTimeout);
+            if is_over || self.state.requests() == earlier_requests {
+                                   return Err(End::Unused(reason));
+                               }
+                               is_closing = true;
+                               served.as_mut().graceful_shutdown();
+                           }
+                       }
         }
     }
 

@@ -47,8 +47,9 @@ pub(super) struct Monitor {
     connection: Arc<ConnectionState>,
     /// Set while other clients wait for the slot.
     full_flags: Vec<FullFlag>,
-    /// The number of completed requests, and whether a part of the next one has arrived.
-    progress: (u64, bool),
+    /// The number of completed requests, whether a part of the next one has arrived, and whether a
+    /// response is still being written.
+    progress: (u64, bool, bool),
     progress_at: Instant,
     is_half_closed: bool,
     timer: Pin<Box<Sleep>>,
@@ -60,7 +61,7 @@ impl Monitor {
         connection: Arc<ConnectionState>,
         full_flags: Vec<FullFlag>,
     ) -> Self {
-        let (progress, progress_at) = ((0, false), Instant::now());
+        let (progress, progress_at) = ((0, false, false), Instant::now());
         let timer = Box::pin(sleep(CHECK_INTERVAL));
         Self { socket, connection, full_flags, progress, progress_at, is_half_closed: false, timer }
     }
@@ -78,9 +79,14 @@ impl Monitor {
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         let has_part = |it: &SocketState| !it.unread.is_empty() || !it.guard.copy.is_empty();
         let has_part = has_part(&self.socket.state());
-        let progress = (self.connection.requests(), has_part);
+        let is_writing = self.socket.state().is_writing;
+        let progress = (self.connection.requests(), has_part, is_writing);
         if progress != self.progress {
             (self.progress, self.progress_at) = (progress, Instant::now());
+        }
+        if is_writing {
+            // The socket wakes the connection, and has a timeout of its own.
+            return Poll::Pending;
         }
         loop {
             ready!(self.poll_check(cx));

@@ -38,6 +38,8 @@ pub(super) struct SocketState {
     /// What was read ahead.
     pub(super) unread: Vec<u8>,
     pub(super) guard: RequestGuard,
+    /// Whether the last write had to wait for the client.
+    pub(super) is_writing: bool,
     /// Takes the place of the guard in HTTP/2.
     pub(super) http2: Option<FirstRequest>,
 }
@@ -50,8 +52,13 @@ pub(in crate::api) enum Wire {
 
 impl Socket {
     pub(in crate::api) fn new(wire: Wire) -> Self {
-        let state =
-            SocketState { wire, unread: vec![], guard: RequestGuard::default(), http2: None };
+        let state = SocketState {
+            wire,
+            unread: vec![],
+            guard: RequestGuard::default(),
+            is_writing: false,
+            http2: None,
+        };
         // If the connection is already closed, the first read fails as well.
         let _prepared = prepare(state.tcp());
         Self(Arc::new(Mutex::new(state)))
@@ -95,6 +102,12 @@ impl SocketState {
     /// Makes everything after the last checked request unread again.
     pub(super) fn rewind(&mut self) {
         self.unread.splice(..0, std::mem::take(&mut self.guard.copy));
+    }
+
+    fn write<T>(&mut self, write: impl FnOnce(Pin<&mut dyn Stream>) -> Poll<T>) -> Poll<T> {
+        let written = write(self.stream());
+        self.is_writing = written.is_pending();
+        written
     }
 
     fn stream(&mut self) -> Pin<&mut dyn Stream> {
@@ -149,7 +162,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.state().stream().poll_write(cx, bytes)
+        self.state().write(|stream| stream.poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -157,7 +170,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.state().stream().poll_write_vectored(cx, slices)
+        self.state().write(|stream| stream.poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -165,7 +178,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.state().stream().poll_flush(cx)
+        self.state().write(|stream| stream.poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
