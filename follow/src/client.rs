@@ -136,8 +136,13 @@ impl Client {
             let result = self.try_each_machine(&request, &mut may_have_happened).await;
             let is_unavailable = result.as_ref().is_ok_and(Response::is_temporary);
             let is_of_machine = result.as_ref().is_ok_and(|response| response.cluster().is_some());
-            let is_unknown = may_have_happened && (is_unavailable || !is_of_machine);
-            let may_succeed = if is_unknown { request.is_idempotent } else { is_unavailable };
+            let status = result.as_ref().map_or(0, |response| response.status.as_u16());
+            // These come before the idempotency key is looked up, so they say nothing of earlier attempts.
+            let is_undecided =
+                is_unavailable || !is_of_machine || matches!(status, 401 | 408 | 429);
+            let is_unknown = may_have_happened && is_undecided;
+            let may_succeed =
+                if is_unknown { request.is_idempotent && status != 401 } else { is_unavailable };
             if may_succeed && begun.elapsed() < request.retry_for {
                 let pause = result.ok().and_then(|response| response.retry_after());
                 let max_pause = request.timeout.min(request.retry_for);

@@ -216,7 +216,12 @@ impl Source {
             && response.status == StatusCode::OK
         {
             // Each response is checked for its cluster, so a connection needs no check.
+            let url = self.client.url().to_owned();
             self.client.set_machines(&response.body, None);
+            if self.client.url() != url {
+                // The machine has left, and health checks would go to another one.
+                self.lines = None;
+            }
         }
     }
 }

@@ -170,3 +170,16 @@ async fn elements_of_an_array_are_read_one_by_one() {
     }
     assert!(!lines_of(in_pieces("{}\n")).await.is_array().await.unwrap());
 }
+
+#[tokio::test]
+async fn refusal_of_a_retry_does_not_hide_that_the_write_may_have_happened() {
+    timeout::begin();
+    let (key, lost) =
+        (KeyPath::clean("/a").unwrap(), || response("504 Gateway Timeout", "Unknown\n"));
+    let written = response("200 OK", r#"{"index":7}"#);
+    let url = machine([lost(), response("429 Too Many Requests", "Wait\n"), written]).url;
+    assert_eq!(Client::new([url]).set(&key, "").await.unwrap(), Index(7));
+    let url = machine([lost(), response("401 Unauthorized", "Wrong Password\n")]).url;
+    let error = Client::new([url]).set(&key, "").await.unwrap_err();
+    assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error}");
+}
