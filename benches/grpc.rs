@@ -26,6 +26,7 @@ use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::encoding::{string, uint64};
 use serde_json::{Value, json};
+use support::h2load::{framed, rate};
 use support::others::Packages;
 use support::{Machine, command, cpu_time, runs_and_seconds, thousands};
 use tempfile::TempDir;
@@ -107,39 +108,6 @@ fn leader(urls: &[String]) -> &str {
         status["leader"] == status["header"]["member_id"]
     };
     urls.iter().find(leads).expect("the cluster has a leader")
-}
-
-/// Returns a message with the frame of gRPC.
-fn framed(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-    let mut message = Vec::new();
-    encode(&mut message);
-    [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat()
-}
-
-/// Returns the calls per second in one run, for one key with a value of 256 bytes.
-fn rate(dir: &Path, url: &str, method: &str) -> f64 {
-    let request = framed(|message| {
-        string::encode(1, &"/bench/key".to_owned(), message);
-        if method == "Put" {
-            string::encode(2, &"v".repeat(256), message);
-        }
-    });
-    std::fs::write(dir.join("request"), request).unwrap();
-    let mut h2load = command("h2load");
-    h2load
-        .args(["-c", "64", "-D", &runs_and_seconds().1.to_string(), "-d"])
-        .arg(dir.join("request"));
-    h2load.args(["-H", "content-type: application/grpc", "-H", "te: trailers"]);
-    let output = h2load.arg(format!("{url}/etcdserverpb.KV/{method}")).output().unwrap();
-    let output = String::from_utf8(output.stdout).unwrap();
-    let before = |label: &str| -> f64 {
-        let (text, _) = output.split_once(label).unwrap();
-        text.rsplit([' ', '(']).next().unwrap().parse().unwrap()
-    };
-    // A call that fails has the HTTP status 200 too, but no message.
-    let min = if method == "Put" { 25.0 } else { 300.0 };
-    assert!(before(") data") >= min * before(" succeeded"), "{output}");
-    before(" req/s")
 }
 
 /// Returns the percentage of a core that the server needs to keep the leases alive.

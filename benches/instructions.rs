@@ -1,4 +1,4 @@
-//! The instructions that a request takes in user space, beside their goals. No noise moves them, so
+//! The instructions that a request takes in user space. No noise moves them, so
 //! they show what a change costs.
 //!
 //! ```text
@@ -32,7 +32,6 @@ struct Row {
     in_flight: usize,
     /// The number of requests in a short run.
     requests: usize,
-    goal: u64,
 }
 
 const ROWS: [Row; 3] = [
@@ -42,7 +41,6 @@ const ROWS: [Row; 3] = [
         request: Request::Get,
         in_flight: 64,
         requests: 640,
-        goal: 12_000,
     },
     Row {
         id: "put-64",
@@ -50,7 +48,6 @@ const ROWS: [Row; 3] = [
         request: Request::Put,
         in_flight: 64,
         requests: 640,
-        goal: 32_000,
     },
     Row {
         id: "put-1",
@@ -58,7 +55,6 @@ const ROWS: [Row; 3] = [
         request: Request::Put,
         in_flight: 1,
         requests: 100,
-        goal: 60_000,
     },
 ];
 
@@ -85,17 +81,17 @@ fn main() {
 
     let recorded = Recorded::read();
     let mut counted = BTreeMap::new();
-    println!("| request, {BUILD} build | instructions | recorded | goal of the release build |");
-    println!("|---|---|---|---|");
+    println!("| request, {BUILD} build | instructions | recorded |");
+    println!("|---|---|---|");
     for row in &ROWS {
         let keys: Vec<_> =
             (0..row.requests * factor).map(|number| number as u64 * 7919 % KEYS).collect();
         let runs = (0..RUNS).map(|_| machine.count(row.request, &keys, row.in_flight));
         let instructions = runs.min().unwrap();
-        let figures = [Some(instructions), recorded.get(row.id), Some(row.goal)];
-        let [instructions_shown, recorded, goal] =
+        let figures = [Some(instructions), recorded.get(row.id)];
+        let [instructions_shown, recorded] =
             figures.map(|figure| figure.map(thousands).unwrap_or_default());
-        println!("| {} | {instructions_shown} | {recorded} | {goal} |", row.name);
+        println!("| {} | {instructions_shown} | {recorded} |", row.name);
         counted.insert(row.id, instructions);
     }
     if has("--write") {
@@ -149,7 +145,7 @@ impl Recorded {
                 *instructions <= recorded + recorded / 10,
                 "{id} takes {instructions} instructions, 10 % more than the recorded {recorded}. \
                  If the request has to cost that, or if the compiler has changed, record the \
-                 figures anew with -- --write"
+                 figures again with -- --write"
             );
         }
     }

@@ -8,6 +8,7 @@
 #![allow(unreachable_pub, reason = "several benchmarks share this")]
 
 pub mod callgrind;
+pub mod h2load;
 pub mod others;
 pub mod sockets;
 
