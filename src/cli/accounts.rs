@@ -46,7 +46,7 @@ pub(super) enum UserCommand {
     },
     /// Add a user, with a password from the terminal or standard input
     #[command(after_help = "\
-The user root has all rights. Requests without authentication have the rights of
+The user root has all permissions. Requests without authentication have the permissions of
 the user guest. A user without a password authenticates with a token, or with a
 certificate in the name of the user.")]
     Add {
@@ -75,7 +75,7 @@ certificate in the name of the user.")]
         cluster: ClusterArg,
     },
     /// Grant a role to a user
-    #[command(after_help = "The role root gives a user all rights.")]
+    #[command(after_help = "The role root gives a user all permissions.")]
     Grant {
         /// Name of the user
         #[arg(value_name = "USER")]
@@ -120,12 +120,12 @@ pub(super) struct PasswordArgs {
 #[derive(Debug, Subcommand)]
 #[command(after_help = DEFAULT_TARGET)]
 pub(super) enum RoleCommand {
-    /// List all roles and their rights
+    /// List all roles and their permissions
     List {
         #[command(flatten)]
         cluster: ClusterArg,
     },
-    /// Add a role, at first without rights
+    /// Add a role, at first without permissions
     Add {
         /// Name of the new role
         #[arg(value_name = "ROLE")]
@@ -224,7 +224,7 @@ Use a token with curl:
 #[derive(Debug, Subcommand)]
 #[command(after_help = DEFAULT_TARGET)]
 pub(super) enum AuthCommand {
-    /// Enable authentication, and check the rights of each request
+    /// Enable authentication, and check the permissions of each request
     #[command(after_help = "Requires a user root with a password: etcd user add root")]
     Enable {
         #[command(flatten)]

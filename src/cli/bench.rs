@@ -168,7 +168,7 @@ pub(super) struct KeyArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ReadArgs {
-    /// Let each machine answer from its own state,
+    /// Let each machine respond from its own state,
     /// which may be older
     #[arg(long, verbatim_doc_comment)]
     stale: bool,

@@ -109,10 +109,10 @@ pub(super) struct GetArgs {
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Print only the bytes of the value, without a
-    /// line end
+    /// newline
     #[arg(long, conflicts_with = "json", verbatim_doc_comment)]
     raw: bool,
-    /// Print the answer of the machine, as JSON
+    /// Print the response of the machine, as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -142,7 +142,7 @@ pub(super) struct SetArgs {
     /// Set the key only if it does not exist
     #[arg(long)]
     if_absent: bool,
-    /// Print the answer of the machine, as JSON
+    /// Print the response of the machine, as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -162,7 +162,7 @@ pub(super) struct DeleteArgs {
     /// Delete the key only if it has this value
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true, conflicts_with = "recursive")]
     if_value: Option<String>,
-    /// Print the answer of the machine, as JSON
+    /// Print the response of the machine, as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -225,7 +225,7 @@ pub(super) struct ServeArgs {
     #[arg(long = "config", value_name = "FILE")]
     _config: Option<PathBuf>,
 
-    /// Start anew: first move the data in the
+    /// Start again: first move the data in the
     /// directory to a subdirectory
     #[arg(short = 'i', long, verbatim_doc_comment)]
     pub(super) ignore: bool,

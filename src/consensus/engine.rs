@@ -98,7 +98,7 @@ pub struct Applied {
 }
 
 impl Consensus {
-    /// Proposes a batch. Returns its outcomes once it is committed, and applied on this machine.
+    /// Proposes a batch. Returns its commits once it is committed, and applied on this machine.
     /// Only one proposal may be in flight.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use crate::util::blocking::{blocking, busy};
 
 type StorageResult<T> = Result<T, StorageError<u64>>;
 
-/// An entry with more outcomes than this takes long to apply: about a millisecond.
+/// An entry with more changes than this takes long to apply: about a millisecond.
 const LONG: usize = 512;
 
 /// Why an entry cannot be applied.

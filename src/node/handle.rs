@@ -128,7 +128,7 @@ impl Node {
         node
     }
 
-    /// Proposes a command. Returns its outcome once it is committed, and applied on this machine.
+    /// Proposes a command. Returns its commit once it is committed, and applied on this machine.
     ///
     /// # Errors
     ///

@@ -75,7 +75,7 @@ pub enum TxnError {
     /// It was refused, and changed nothing.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It was not answered with an outcome.
+    /// It was not answered with a commit.
     #[error(transparent)]
     Write(WriteError),
 }

@@ -14,8 +14,8 @@
 //! the point in time are not read. A refresh does not conflict with a restore: the key keeps the
 //! deadline that was renewed meanwhile.
 //!
-//! With a request id, a restore is idempotent. An earlier outcome is looked up before the
-//! computation, and again if that fails: the current state says nothing about the earlier outcome.
+//! With a request id, a restore is idempotent. An earlier result is looked up before the
+//! computation, and again if that fails: the current state says nothing about the earlier result.
 //!
 //! Values, deadlines and the absence of directories are restored. *Limit*: an empty directory does
 //! not come back.
@@ -84,7 +84,7 @@ pub struct Restored {
     pub changed: usize,
     /// The index of the command; `None` if nothing had to change, and there was no request id.
     pub index: Option<Index>,
-    /// Whether this is the outcome of an earlier request with the same id.
+    /// Whether this is the result of an earlier request with the same id.
     pub is_repeated: bool,
 }
 
@@ -147,7 +147,7 @@ pub trait RestoreTarget {
     /// Waits until this machine has applied every write that was answered.
     fn catch_up(&self, timeout: Duration) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
-    /// Proposes a command, and waits for its outcome.
+    /// Proposes a command, and waits for its result.
     fn propose(
         &self,
         command: Command,

@@ -43,7 +43,7 @@ pub enum ReadError {
     Unavailable(#[from] Unavailable),
 }
 
-/// Why a write was not answered with an outcome.
+/// Why a write was not answered with a commit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {

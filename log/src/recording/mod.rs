@@ -85,7 +85,7 @@
 //!   another name. The recordings in `tests/recorded` never change.
 //! * **A recording is complete.** It contains the time, which determines expiries. The resulting
 //!   state depends on nothing else.
-//! * **A digest is a hash over all outcomes so far**, including rejections, so equal digests mean
+//! * **A digest is a hash over all commits so far**, including refusals, so equal digests mean
 //!   equal histories. `etcd-projections` computes it and compares it with each `check` and with
 //!   the end marker.
 //! * **The end marker names the last command** and its digest. The digest is absent if the
@@ -150,7 +150,7 @@ pub struct End {
     pub index: Index,
     /// The logged time.
     pub time: LogTime,
-    /// The hash over all outcomes; absent if the beginning of the log no longer existed, which
+    /// The hash over all commits; absent if the beginning of the log no longer existed, which
     /// makes it unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,

@@ -49,7 +49,7 @@ pub struct Check {
     pub event: EventNumber,
     /// The logged time.
     pub time: LogTime,
-    /// The hash over all outcomes up to this position.
+    /// The hash over all commits up to this position.
     pub digest: Digest,
 }
 

@@ -1,12 +1,12 @@
-//! Request ids: the recorded outcomes of idempotent commands.
+//! Request ids: the recorded results of idempotent commands.
 //!
 //! ```text
-//! id ─▶ index ─▶ outcome: an event, or the reason of a refusal
-//!       oldest ··· newest       ids are evicted by age and number, outcomes also by size
+//! id ─▶ index ─▶ result: an event, or the reason of a refusal
+//!       oldest ··· newest       ids are evicted by age and number, results also by size
 //! ```
 //!
-//! A retry with the same id gets the recorded outcome and changes nothing (Raft, section 8). Ids
-//! are kept for ten minutes of logged time, up to a maximum number. If an outcome has been evicted
+//! A retry with the same id gets the recorded result and changes nothing (Raft, section 8). Ids
+//! are kept for ten minutes of logged time, up to a maximum number. If a result has been evicted
 //! before its id, the log still contains it. These limits, and the way in which sizes are counted,
 //! are part of the log format: all machines must evict the same ids.
 //!

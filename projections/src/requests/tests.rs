@@ -42,13 +42,13 @@ fn oldest_outcomes_are_evicted_when_they_are_large() {
         let (key, value) = (key.clone(), Arc::clone(&value));
         ask(&mut state, id, Command::Set { key, value, ttl: None });
     }
-    // Each outcome has its key, its value and the previous value. Fifteen fit.
+    // Each result has its key, its value and the previous value. Fifteen fit.
     let evicted = |first: &&RequestRecord| first.result == RecordedResult::Evicted;
     assert_eq!(state.requests().records().take_while(evicted).count(), 25);
     assert_eq!(state.requests().records().filter(evicted).count(), 25);
     assert_eq!(state.requests.bytes, 15 * (2 * (1 << 20) + 2));
     assert!((0..40).all(|id| knows(&state, id)));
-    // A small outcome that fits evicts nothing. The next one exceeds the limit.
+    // A small result that fits evicts nothing. The next one exceeds the limit.
     let space = Requests::MAX_BYTES - state.requests.bytes;
     let value = Arc::from("y".repeat(space - (1 << 20) - 2));
     ask(&mut state, 40, Command::Set { key: key.clone(), value, ttl: None });

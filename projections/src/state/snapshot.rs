@@ -39,7 +39,7 @@ use crate::state::digest::Digester;
 pub struct SnapshotHeader {
     /// The position of the state.
     pub position: Position,
-    /// The hash over all outcomes up to this position.
+    /// The hash over all commits up to this position.
     pub digest: Digest,
     /// The number of nodes in the tree, without the root.
     pub nodes: usize,
@@ -97,7 +97,7 @@ pub enum SnapshotItem {
     },
     /// An event in the ring.
     Event(Arc<Event>),
-    /// The recorded outcome of a command with a request id.
+    /// The recorded result of a command with a request id.
     Request(Arc<StoredRequest>),
     /// The hash of a password or token.
     Secret {
@@ -133,7 +133,7 @@ pub enum StateItem {
     },
     /// An event in the ring.
     Event(Arc<Event>),
-    /// The recorded outcome of a command with a request id.
+    /// The recorded result of a command with a request id.
     Request(Arc<StoredRequest>),
     /// The hash of a password or token.
     Secret {

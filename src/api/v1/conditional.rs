@@ -74,7 +74,7 @@ pub(super) async fn execute(
 /// again if another write came first.
 ///
 /// The log records a failed swap under its request id. So each attempt has an id of its own, and a
-/// repeated request finds the same outcomes one after the other.
+/// repeated request finds the same results one after the other.
 async fn replace(
     client: &Client,
     key: &KeyPath,

@@ -229,9 +229,9 @@ fn start_of(cursor: Cursor) -> (&'static str, u64) {
 
 /// Describes which permission is missing.
 pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
-    let Denied { by, wanted } = denied;
+    let Denied { by, wanted: permission } = denied;
     let Some(user) = by else { return "User Or Token Required".to_owned() };
-    match wanted {
+    match permission {
         Permission::Read(key) | Permission::ReadBelow(key) if key.is_top() => {
             format!("Not Permitted: {user} May Not Read All Keys")
         }
@@ -251,7 +251,7 @@ pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
         Permission::InPerson => {
             format!("Not Permitted: {user} Must Authenticate With A Password Or Certificate")
         }
-        _ => unknown_variant(wanted),
+        _ => unknown_variant(permission),
     }
 }
 
@@ -316,8 +316,8 @@ impl From<Refusal> for Problem {
             | Refusal::LeaseFull(_)
             | Refusal::TooManyLeases => unreachable!("{refusal}"),
             Refusal::TreeTooLarge(key) => {
-                let (most, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
-                let text = format!("Delete: {key} Exceeds The Limit, {most} Keys Or {bytes} MiB");
+                let (max, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
+                let text = format!("Delete: {key} Exceeds The Limit, {max} Keys Or {bytes} MiB");
                 (ErrorCode::TooMuch, format!("{text}; Delete The Directories In It First"))
             }
             _ => unknown_variant(&refusal),

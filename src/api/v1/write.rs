@@ -1,5 +1,5 @@
-//! The write of a key: proposes its command, and responds with the outcome. A request with a known
-//! idempotency key gets the outcome of the first one.
+//! The write of a key: proposes its command, and responds with the result. A request with a known
+//! idempotency key gets the result of the first one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,16 +20,16 @@ pub(super) struct Write {
     pub(super) timeout: Duration,
 }
 
-/// The outcome of a write.
+/// The result of a write.
 pub(super) struct Written {
     /// The first event or the refresh, or why there is none.
     pub(super) result: Result<Arc<Event>, Refusal>,
-    /// The record of the earlier request that had this outcome, if this one is repeated.
+    /// The record of the earlier request that had this result, if this one is repeated.
     first: Option<Arc<RequestRecord>>,
 }
 
 impl Write {
-    /// Proposes the command, and responds with its outcome.
+    /// Proposes the command, and responds with its result.
     pub(super) async fn execute(self, client: &Client) -> Result<Response, Problem> {
         if let Command::DeleteTree { key } = &self.command {
             let key = key.clone();
@@ -92,7 +92,7 @@ pub(super) fn first_event(commit: &Commit) -> Result<Arc<Event>, Refusal> {
     commit.events().next().cloned().ok_or(Refusal::NothingToDo)
 }
 
-/// Returns the outcome of the first request with the same idempotency key.
+/// Returns the result of the first request with the same idempotency key.
 async fn repeated(
     client: &Client,
     first: Arc<RequestRecord>,

@@ -126,8 +126,8 @@ mod tests {
         while state.position().time < now {
             // Writes continue in between.
             let batch = Batch::new(batch_time(state.expiry(), now), vec![set(batches, 600)]);
-            let outcomes = state.commit(&batch).len();
-            assert!(outcomes <= 2 * EXPIRIES, "{outcomes} at once");
+            let commits = state.commit(&batch).len();
+            assert!(commits <= 2 * EXPIRIES, "{commits} at once");
             batches += 1;
         }
         assert!(batches <= keys / EXPIRIES + 2, "{batches} batches");

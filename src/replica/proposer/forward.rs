@@ -71,7 +71,7 @@ impl Task {
     }
 }
 
-/// Waits until the commands are applied here, and sends their outcomes.
+/// Waits until the commands are applied here, and sends their commits.
 async fn respond_when_applied(
     published: StateReader,
     ticket: Ticket,
@@ -84,7 +84,7 @@ async fn respond_when_applied(
     let applied = tokio::time::timeout(BATCH_TIMEOUT, applied).await;
     match applied.ok().flatten().and_then(|_| ticket.receipts(entry, skip, count)) {
         Some(receipts) => respond_to_all(waiting, Applied { entry, receipts }),
-        // The commands are in the log, but their outcomes were skipped by a received checkpoint.
+        // The commands are in the log, but their commits were skipped by a received checkpoint.
         None => refuse_all(waiting, ProposalError::Unknown),
     }
 }

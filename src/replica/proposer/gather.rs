@@ -33,7 +33,7 @@ const MAX_WAIT: Duration = Duration::from_millis(25);
 /// A batch that was applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AppliedBatch {
-    /// The time from proposing it to its outcomes.
+    /// The time from proposing it to its commits.
     pub(super) took: Duration,
     /// The number of its requests from clients of this machine.
     pub(super) requests: usize,

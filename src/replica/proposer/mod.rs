@@ -1,10 +1,10 @@
 //! The proposer: packs waiting commands into batches, and proposes one batch at a time.
 //!
 //! ```text
-//!                      leader: batch with its time ─▶ consensus ─▶ outcomes
+//!                      leader: batch with its time ─▶ consensus ─▶ commits
 //! commands ─▶ queue ─▶ ┤           ▲ commands of followers, deadlines: ticks
 //!                      follower: one message to the leader ─▶ position in the log
-//!                                            applied here ─▶ outcomes
+//!                                            applied here ─▶ commits
 //! ```
 //!
 //! While one batch is in flight, the next one fills up: under load, batches are larger and each
@@ -81,7 +81,7 @@ pub(crate) const RETRY: Duration = Duration::from_millis(20);
 /// before hundreds of connections are served: 10 % more writes.
 const MAX_YIELDS: usize = 3;
 
-/// Up to this many recipients of a batch get their outcomes at once: that is faster than yielding.
+/// Up to this many recipients of a batch get their commits at once: that is faster than yielding.
 const FEW_RESPONSES: usize = 4;
 
 /// How long a batch may take before its outcome counts as unknown.
@@ -145,7 +145,7 @@ impl Proposer {
         Self { queue, load, consensus }
     }
 
-    /// Proposes a command, and waits for its outcome up to `timeout` after `begun`. Retries while
+    /// Proposes a command, and waits for its commit up to `timeout` after `begun`. Retries while
     /// there is no leader, as nothing has been proposed then. A command with a request id is
     /// idempotent, and is also retried if it may have been proposed. Notes when the command entered
     /// a batch.

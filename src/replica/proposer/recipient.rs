@@ -1,4 +1,4 @@
-//! Those who wait for a batch, and how they get its outcomes.
+//! Those who wait for a batch, and how they get its commits.
 
 use tokio::sync::oneshot;
 
@@ -6,13 +6,13 @@ use super::ticket::QueuedCommand;
 use crate::consensus::Applied;
 use crate::peers::{LogPosition, ProposalError};
 
-/// The receiver of the outcomes of a part of a batch.
+/// The receiver of the commits of a part of a batch.
 pub(super) enum Recipient {
     Command(QueuedCommand),
     Group { count: usize, response: oneshot::Sender<Result<LogPosition, ProposalError>> },
 }
 
-/// Sends each receiver the outcomes of its part of a batch.
+/// Sends each receiver the commits of its part of a batch.
 pub(super) fn respond_to_all(waiting: Vec<Recipient>, applied: Applied) {
     let Applied { entry, receipts } = applied;
     let mut receipts = receipts.into_iter();
@@ -33,7 +33,7 @@ pub(super) fn respond_to_all(waiting: Vec<Recipient>, applied: Applied) {
     }
 }
 
-/// Tells each receiver why there are no outcomes.
+/// Tells each receiver why there are no commits.
 pub(super) fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
     for one in waiting {
         match one {

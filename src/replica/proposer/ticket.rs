@@ -1,4 +1,4 @@
-//! What a request and the proposer share: the queued command, and later its outcome.
+//! What a request and the proposer share: the queued command, and later its commit.
 //!
 //! ```text
 //! pending ─┬─▶ taken by the proposer ─▶ answered

@@ -1,6 +1,6 @@
 //! `etcd log bisect DIR1 DIR2`: finds the first command after which two histories differ.
 //!
-//! A digest covers all outcomes so far, so logs that have diverged never have equal digests again,
+//! A digest covers all commits so far, so logs that have diverged never have equal digests again,
 //! which allows a binary search. Logs are compared by commands, not by entries: a fork or an import
 //! has the same commands in other entries.
 //!
@@ -47,7 +47,7 @@ struct Divergence {
     checkpoints: u64,
 }
 
-/// Finds the point at which two histories diverge, and prints the outcomes of that command in both.
+/// Finds the point at which two histories diverge, and prints the commits of that command in both.
 ///
 /// # Errors
 ///

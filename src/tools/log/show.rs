@@ -1,4 +1,4 @@
-//! `etcd log show`: prints the commands of a log with their outcomes.
+//! `etcd log show`: prints the commands of a log with their results.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ impl Selection {
     }
 }
 
-/// Prints the commands of a log with their outcomes.
+/// Prints the commands of a log with their results.
 ///
 /// # Errors
 ///
@@ -198,7 +198,7 @@ impl CommitLine<'_> {
         self.write_text(selection.style, out)
     }
 
-    /// Writes the outcome as text; nothing, if only time passed.
+    /// Writes the result as text; nothing, if only time passed.
     pub(super) fn write_text(
         &self,
         style: OutputStyle,

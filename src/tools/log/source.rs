@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! directory ─▶ committed entries       ─┐
-//! archive/  ─▶ entries in sealed files ─┼─▶ walk: states and outcomes, batch by batch
+//! archive/  ─▶ entries in sealed files ─┼─▶ walk: states and commits, batch by batch
 //! log.jsonl ─▶ verified lines          ─┘
 //! ```
 //!

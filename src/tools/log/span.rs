@@ -31,7 +31,7 @@ pub(super) struct Span {
     asked: (Option<PointInTime>, Option<PointInTime>),
 }
 
-/// A replay of a span. It hides all outcomes after the span.
+/// A replay of a span. It hides all commits after the span.
 pub(super) struct SpanWalk {
     span: Span,
     walk: Walk,
@@ -54,7 +54,7 @@ impl Span {
         Ok(Self { from: bound, to: up_to(source, to)?, asked: (from, to) })
     }
 
-    /// Returns whether the outcome that ends at a position is not before the span. The end of the
+    /// Returns whether the commit that ends at a position is not before the span. The end of the
     /// span is not checked.
     pub(super) fn has_begun(&self, position: Position) -> bool {
         match self.from {
@@ -90,7 +90,7 @@ impl Span {
     }
 
     /// Returns an error if a log that begins after the position `start` lacks a part of the span.
-    /// The outcome that ends at `start` is missing too.
+    /// The commit that ends at `start` is missing too.
     pub(super) fn check_start(&self, start: Position) -> Result<(), ToolError> {
         let is_late = start.index > Index(0) && self.has_begun(start);
         match self.asked.0.filter(|_| is_late) {
@@ -130,7 +130,7 @@ impl Span {
 }
 
 impl SpanWalk {
-    /// Returns the next entry with its outcomes inside the span; `None` at the end.
+    /// Returns the next entry with its commits inside the span; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<AppliedEntry>, ToolError> {
         let Some(mut step) = self.walk.next(self.span.bound())? else { return Ok(None) };
         // Each index of a skip stands for the whole command, so its first one counts.

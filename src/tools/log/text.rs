@@ -1,4 +1,4 @@
-//! Commands and outcomes as text, and JSON that is safe to print on a terminal.
+//! Commands and results as text, and JSON that is safe to print on a terminal.
 
 use std::fmt;
 use std::io::Write;
