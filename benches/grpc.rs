@@ -17,14 +17,13 @@
 mod support;
 
 use std::convert::Infallible;
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use prost::encoding::{string, uint64};
+use prost::encoding::uint64;
 use serde_json::{Value, json};
 use support::h2load::{framed, rate};
 use support::others::Packages;

@@ -288,7 +288,7 @@ impl EventSource {
                 RecordKind::Change(change) if self.has_revisions => changes.push(change),
                 RecordKind::Change(change) => events.push(Arc::clone(change.event())),
                 RecordKind::Refresh(it) if self.has_refreshes => {
-                    events.push(Arc::clone(it.event()))
+                    events.push(Arc::clone(it.event()));
                 }
                 RecordKind::Refresh(_) | RecordKind::Command | RecordKind::Tick => {}
             }

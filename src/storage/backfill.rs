@@ -10,7 +10,6 @@ use etcd_log::{Backfill, BackfillError, Index, RaftIndex};
 pub struct BackfillSource(pub Arc<dyn Fn() -> Option<Box<dyn FillHistory>> + Send + Sync>);
 
 /// A writer of missing history. [`Backfill`] implements it for a log on disk.
-#[expect(clippy::missing_errors_doc, reason = "the errors are those of `Backfill`")]
 pub trait FillHistory: Send {
     /// Returns the first and the last entry that are still missing.
     fn missing_range(&self) -> (RaftIndex, RaftIndex);

@@ -174,7 +174,6 @@ async fn ask(
 /// Proposes a command once.
 async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u64>)> {
     match node.propose(command, TIMEOUT).await {
-        Err(WriteError::Denied(_)) => None,
         Ok(Receipt { commit, .. }) => {
             // Authentication was enabled in between: the write had no effect.
             if let Err(Refusal::Denied(_)) = commit.result {
@@ -188,6 +187,7 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
             WriteError::Unavailable(_)
             | WriteError::DiskFull
             | WriteError::UpgradeNotFinished(_)
+            | WriteError::Denied(_)
             | WriteError::OwnerOnly,
         ) => None,
         Err(error) => unreachable!("{error}"),

@@ -82,7 +82,7 @@ const FAULT_TIME: Duration = Duration::from_secs(12);
 const LASTING_FROM: (u64, u64) = (2_000, 11_000);
 
 /// The number of seeds unless `SIM_SEEDS` is set. With [`ONE`] and [`TWICE`], there is a run of every kind.
-const SEEDS: u64 = 5;
+const SEEDS: u64 = 8;
 
 /// The number of seeds for the real log.
 const REAL_LOG_SEEDS: u64 = 2;

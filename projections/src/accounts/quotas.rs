@@ -128,7 +128,7 @@ impl Quotas {
 
     /// Refuses the changes of a command if they would exceed a quota.
     pub(crate) fn permit(&self, changes: &[(KeyPath, Change)]) -> Result<(), Refusal> {
-        self.permit_all(changes.iter().map(|(key, change)| (key, Difference::of(key, change))))
+        self.permit_all(&changes.iter().map(|(key, change)| (key, Difference::of(key, change))))
     }
 
     /// Refuses the steps of a restore if they would exceed a quota.
@@ -137,12 +137,12 @@ impl Quotas {
         tree: &KeyTree,
         steps: &[RestoreChange],
     ) -> Result<(), Refusal> {
-        self.permit_all(steps.iter().map(|step| (step.key(), Difference::of_step(tree, step))))
+        self.permit_all(&steps.iter().map(|step| (step.key(), Difference::of_step(tree, step))))
     }
 
     fn permit_all<'k>(
         &self,
-        differences: impl Iterator<Item = (&'k KeyPath, Difference)> + Clone,
+        differences: &(impl Iterator<Item = (&'k KeyPath, Difference)> + Clone),
     ) -> Result<(), Refusal> {
         for quota in self.all.iter() {
             let limited =

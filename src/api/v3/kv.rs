@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, encode_value};
-use etcd_projections::Permission;
+use etcd_projections::{KeyChange, Permission};
 
 use super::Reply;
 use super::lease::lease_id;
@@ -91,8 +91,7 @@ pub(super) async fn put(
     let (step, key) = put_step(&request)?;
     let reads = request.prev_kv.then(|| KeyRange::of(&key));
     let receipt = client.execute(Txn::of(vec![step]), reads.as_slice(), timeout).await?;
-    let before =
-        receipt.changes().next().filter(|_| request.prev_kv).and_then(|change| change.before());
+    let before = receipt.changes().next().filter(|_| request.prev_kv).and_then(KeyChange::before);
     let prev_kv = before.map(|before| key_value(&before, false));
     Ok(PutResponse { header: header(client, receipt.revision), prev_kv }.into())
 }

@@ -150,7 +150,9 @@ impl<'r> Responder<'r> {
         let (keys, known) = self.keys.get_or_insert_with(|| (before.clone(), 0));
         let missing = &self.changes[std::mem::replace(known, self.written)..self.written];
         busy(missing.len() > ResponseLimits::SMALL.keys, || {
-            missing.iter().for_each(|it| keys.redo(it))
+            for change in missing {
+                keys.redo(change);
+            }
         });
         keys.clone()
     }

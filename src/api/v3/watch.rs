@@ -363,7 +363,7 @@ impl WatchStream<'_> {
                 return Ok(true);
             }
             changes = watch.next(pending()).await?.unwrap_or_default();
-            watched.sent = changes.last().map_or(watched.sent, |last| last.revision());
+            watched.sent = changes.last().map_or(watched.sent, KeyChange::revision);
         }
     }
 

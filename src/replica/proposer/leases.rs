@@ -183,7 +183,7 @@ impl LeaseGuard {
     /// Otherwise a later write would start the lifetime of an abandoned lease again.
     pub(super) fn is_extension_due(&self, consensus: &Consensus, tree: &KeyTree) -> bool {
         let is_owed = |term| self.is_due_in(term) && consensus.leads();
-        tree.leases().len() > 0 && consensus.leads_in().is_some_and(is_owed)
+        !tree.leases().is_empty() && consensus.leads_in().is_some_and(is_owed)
     }
 
     /// Returns whether clients were unable to extend their leases since the last extension.
@@ -201,7 +201,7 @@ impl LeaseGuard {
             return Extension::Wait;
         }
         self.catch_up_extension = None;
-        if now.state.tree().leases().len() == 0 {
+        if now.state.tree().leases().is_empty() {
             self.extended(term, Duration::ZERO);
             return Extension::None;
         }

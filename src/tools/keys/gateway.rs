@@ -25,6 +25,7 @@ pub(super) async fn call(client: &mut Client, request: Request) -> Result<Called
     Ok(read(client.send(request).await?))
 }
 
+#[expect(clippy::result_large_err, reason = "a refusal is a response, and calls are few")]
 fn read(mut response: Response) -> Called {
     let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     if response.is_ok() {

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use etcd_log::{KeyPath, Payload, UserName};
-use etcd_projections::Event;
+use etcd_projections::{Event, KeyChange};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -84,7 +84,7 @@ pub fn history(
         let node = step.id.map(|id| id.node).unwrap_or_default();
         let records = Record::of_batch(&step.commits, batch, node, walk.state());
         for record in records.iter().filter(|record| span.has_begun(record.position)) {
-            let event = record.change().map(|change| change.event());
+            let event = record.change().map(KeyChange::event);
             let Some(event) = event.filter(|event| query.matches(event)) else { continue };
             has_events = true;
             let origin = record.origin.clone();

@@ -78,7 +78,7 @@ fn writes_continue_while_the_leader_receives_nothing() {
 
 #[test]
 fn writes_continue_while_responses_to_the_leader_are_lost() {
-    with_lasting_fault("writes_continue_while_answers_to_the_leader_are_lost", |leader, _| {
+    with_lasting_fault("writes_continue_while_responses_to_the_leader_are_lost", |leader, _| {
         Fault::Loses(Lost::ResponseSender, leader)
     });
 }
