@@ -216,12 +216,12 @@ impl Source {
             && response.status == StatusCode::OK
         {
             // Each response is checked for its cluster, so a connection needs no check.
-            let url = self.client.url().to_owned();
-            self.client.set_machines(&response.body, None);
-            if self.client.url() != url {
-                // The machine has left, and health checks would go to another one.
-                self.lines = None;
+            // The machine in use stays known, as its health is checked while its stream lasts.
+            let (url, mut list) = (self.client.url(), String::from_utf8_lossy(&response.body));
+            if !list.split(',').any(|listed| listed.trim() == url) {
+                list = format!("{list},{url}").into();
             }
+            self.client.set_machines(list.as_bytes(), None);
         }
     }
 }
