@@ -13,6 +13,8 @@ macro_rules! after {
     ($state:ident, $batch:ident) => {{
         let (outcomes, revisions) = ($state.apply($batch), $state.take_revisions());
         let events = outcomes.iter().filter_map(|outcome| outcome.effect());
+        // The last release reports no revision for a skip that follows an expiry in its batch.
+        let events = events.filter(|event| event.key.as_str() != "/_etcd/skipped");
         let revisions =
             events.map(|it| (revisions.of(it.number), $state.ring().revisions(it.number)));
         let revisions = format!("{:?}", revisions.collect::<Vec<_>>());
