@@ -27,8 +27,8 @@ pub(super) struct ClusterArg {
     )]
     url: Vec<String>,
     /// Data directory of a machine that runs on
-    /// this computer; its owner has the permissions of
-    /// root
+    /// this computer; its owner has the
+    /// permissions of root
     #[arg(short = 'd', long = "data-dir", value_name = "DIR", verbatim_doc_comment,
           conflicts_with_all = ["url", "login", "token_file", "certificate"])]
     dir: Option<PathBuf>,

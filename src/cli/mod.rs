@@ -115,7 +115,7 @@ enum Command {
     /// List, add, change or remove users
     #[command(subcommand)]
     User(UserCommand),
-    /// List, add, change or remove roles, which give users their permissions
+    /// List, add, change or remove roles, which hold permissions
     #[command(subcommand)]
     Role(RoleCommand),
     /// List, create or remove tokens, which authenticate programs
