@@ -46,9 +46,9 @@ pub(super) enum UserCommand {
     },
     /// Add a user, with a password from the terminal or standard input
     #[command(after_help = "\
-The user root has all permissions. Requests without authentication have the permissions of
-the user guest. A user without a password authenticates with a token, or with a
-certificate in the name of the user.")]
+The user root has all permissions. Requests without authentication have the
+permissions of the user guest. A user without a password authenticates with a
+token, or with a certificate in the name of the user.")]
     Add {
         /// Name of the new user
         #[arg(value_name = "USER")]
