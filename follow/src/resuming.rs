@@ -29,6 +29,9 @@ use crate::response::Response;
 /// event of a stream.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The maximum size of a response that is not streamed.
+const MAX_SHORT_BYTES: usize = 64 << 10;
+
 /// The maximum of the first pause, and of any pause.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
@@ -125,7 +128,7 @@ impl Source {
 
     /// Sends a request to the current machine. An error status is a fault, as is another cluster.
     pub(crate) async fn send(&mut self, request: Request) -> Result<Response, Fault> {
-        let request = request.timeout(RESPONSE_TIMEOUT).max_bytes(Lines::MAX_BYTES);
+        let request = request.timeout(RESPONSE_TIMEOUT).max_bytes(MAX_SHORT_BYTES);
         let response = self.client.send_once(&request).await?;
         // Another machine may have the address before the next request.
         self.client.disconnect();

@@ -459,3 +459,17 @@ async fn rejection_contains_the_reason() {
         assert_eq!(said, expected);
     }
 }
+
+/// Only the lines of a stream may be long.
+#[tokio::test]
+async fn long_rejection_is_not_read() {
+    timeout::begin();
+    for (length, is_read) in [(64 << 10, true), ((64 << 10) + 1, false)] {
+        let url = with_streams(move |request| match request.before {
+            0 => response("400 Bad Request", &"x".repeat(length)),
+            _ => response("400 Bad Request", "No"),
+        });
+        let error = follow(&[&url]).await.unwrap_err().to_string();
+        assert_eq!(error.contains("xxx"), is_read, "{length}");
+    }
+}
