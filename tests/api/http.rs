@@ -171,8 +171,12 @@ fn incomplete_request_times_out() {
     let without_body = send(&server, body.as_bytes());
     let mut used = send(&server, b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert!(read_response(&mut used).0.starts_with("HTTP/1.1 200"));
+    let mut reused = send(&server, b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    assert!(read_response(&mut reused).0.starts_with("HTTP/1.1 200"));
+    reused.write_all(b"GET /version HTTP/1.1\r\nHost:").unwrap();
     assert_refused(&rest(without_body), "408", "Body Timed Out");
     assert_refused(&rest(begun), "408", "Headers Timed Out");
+    assert_refused(&rest(reused), "408", "Headers Timed Out");
     for stream in [&mut silent, &mut used] {
         stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
         assert!(read_response(stream).0.starts_with("HTTP/1.1 200"));

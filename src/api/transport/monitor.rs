@@ -216,6 +216,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn idle_time_begins_when_the_response_is_written() {
+        timeout::begin();
+        let (_client, mut monitor) = plain().await;
+        monitor.socket.state().is_writing = true;
+        assert!(timeout(2 * IDLE_TIMEOUT, end(&mut monitor)).await.is_err());
+        monitor.socket.state().is_writing = false;
+        let written = Instant::now();
+        assert_eq!(end(&mut monitor).await, CloseReason::Idle);
+        assert_eq!(written.elapsed().as_secs(), IDLE_TIMEOUT.as_secs());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn incomplete_headers_have_less_time_than_idle_connection() {
         timeout::begin();
         let (_client, mut monitor) = plain().await;
