@@ -22,11 +22,12 @@ use futures_util::future::Either;
 use hyper::Request;
 use hyper::header::HeaderValue;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::access_log::AccessLog;
-use super::calls::serve_calls;
 use super::dispatch::{is_monitoring, respond};
+use super::multiplexed::serve_multiplexed;
 use super::reserve_slots::ReserveSlots;
 use super::same_origin::SameOrigin;
 use super::transport::connection_budget::ConnectionBudget;
@@ -50,6 +51,9 @@ use crate::util::accept::accept_any;
 use crate::util::network::network;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
+
+/// The port at which clients look for etcd.
+pub const ETCD_PORT: u16 = 2379;
 
 /// Which requests a connection may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +117,7 @@ pub(super) async fn serve_port(
     clients: Clients,
 ) {
     let Port { node, full_flag, address_limits, service, .. } = &*clients.port;
+    clients.port.request_slots.add_permits(slots.regular);
     let mut shutdown = node.shutdown();
     let mut regular = JoinSet::new();
     let mut reserve = ReserveSlots::new(slots.reserve);
@@ -167,6 +172,10 @@ pub(super) struct Port {
     /// Set while all regular slots are taken.
     pub(super) full_flag: FullFlag,
     address_limits: AddressLimits,
+    /// The slots of HTTP/2 requests other than gRPC calls, and their limits for each address. There are as
+    /// many as for connections.
+    request_slots: Arc<Semaphore>,
+    request_limits: AddressLimits,
     rates: Option<RequestRates>,
     pub(super) access_log: AccessLog,
 }
@@ -226,6 +235,8 @@ impl Clients {
             access_log: AccessLog::new(node.metrics().clone(), config.slow),
             full_flag: FullFlag::default(),
             address_limits: AddressLimits::new(config.limits.connections),
+            request_slots: Arc::new(Semaphore::new(0)),
+            request_limits: AddressLimits::new(config.limits.connections),
             rates: config.limits.requests.map(RequestRates::new),
             node,
             service,
@@ -254,6 +265,14 @@ impl Clients {
         ConnectionState::new(self.port.config.memory.clone())
     }
 
+    /// Takes the slot of an HTTP/2 request that is no gRPC call; `None` if none is free.
+    pub(super) fn request_slot(
+        &self,
+    ) -> Option<(OwnedSemaphorePermit, Option<Arc<CountedConnection>>)> {
+        let slot = Arc::clone(&self.port.request_slots).try_acquire_owned().ok()?;
+        Some((slot, self.port.request_limits.admit_address(self.visitor.address).ok()?))
+    }
+
     /// Serves a connection until it ends, or until `evicted` completes before a request has
     /// arrived.
     pub(super) fn serve<G: Future<Output = ()> + Send>(
@@ -271,9 +290,7 @@ impl Clients {
             let address = address.ip().to_canonical();
             self.visitor = Arc::new(Visitor { address, principal });
         }
-        if let Some(port) = self.port.for_etcd {
-            self.is_etcd_port = stream.local_addr().is_ok_and(|address| address.port() == port);
-        }
+        self.is_etcd_port = is_etcd_port(&stream, self.port.for_etcd);
         match self.port.config.tls.clone() {
             None => Either::Left(self.serve_http(
                 service,
@@ -300,7 +317,7 @@ impl Clients {
     ) {
         let mut evicted = Box::pin(evicted);
         let accepted = tokio::select! {
-            accepted = accept_tls(&tls, stream) => accepted,
+            accepted = accept_tls(&tls, stream, service == Service::Full) => accepted,
             () = evicted.as_mut() => return,
             () = shutdown.begun() => return,
         };
@@ -313,7 +330,7 @@ impl Clients {
                 let expired = until_expired(session);
                 if socket.has_http2() {
                     if service == Service::Full {
-                        Box::pin(serve_calls(self, socket, shutdown, expired)).await;
+                        Box::pin(serve_multiplexed(self, socket, shutdown, expired)).await;
                     }
                     return;
                 }
@@ -338,7 +355,7 @@ impl Clients {
         let http1 = Http1 { socket, state: Arc::clone(&state), full_flags, accepts_http2 };
         let handler = |request| respond(&self, service, &state, request);
         if let Some(socket) = http1.serve(handler, shutdown.clone(), evicted, expired).await {
-            Box::pin(serve_calls(self, socket, shutdown, pending())).await;
+            Box::pin(serve_multiplexed(self, socket, shutdown, pending())).await;
         }
     }
 
@@ -404,15 +421,25 @@ impl From<NotAdmitted> for Problem {
     }
 }
 
+/// Returns whether a client has connected to the usual port of etcd, or to the one that is set instead.
+pub(super) fn is_etcd_port(stream: &TcpStream, set: Option<u16>) -> bool {
+    stream.local_addr().is_ok_and(|local| local.port() == ETCD_PORT || Some(local.port()) == set)
+}
+
 /// Performs the TLS handshake. A client that speaks plain HTTP gets a response that names
 /// `https://`, and the result is `None`.
 pub(super) async fn accept_tls(
     tls: &ReloadableTls,
     stream: TcpStream,
+    serves_http2: bool,
 ) -> io::Result<Option<(Socket, Option<Session>)>> {
     match first_byte(&stream).await {
         Some(HANDSHAKE) => {
-            let (stream, session) = tls.accept(stream).await?;
+            let (stream, session) = if serves_http2 {
+                tls.accept(stream).await?
+            } else {
+                tls.accept_http1(stream).await?
+            };
             Ok(Some((Socket::new(Wire::Tls(stream)), session)))
         }
         Some(_) => {

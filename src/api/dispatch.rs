@@ -10,6 +10,7 @@ use hyper::header::{self, HeaderValue};
 
 use super::access_log::AccessLogEntry;
 use super::clients::{Clients, Port, Service};
+use super::error_form::ErrorForm;
 use super::page;
 use super::same_origin::is_preflight;
 use super::transport::body::skip_rest;
@@ -19,7 +20,7 @@ use super::transport::response::{Body, Response};
 use super::v1::api_request::ApiRequest;
 use super::v1::problem::Problem;
 use super::v1::{self, Reply};
-use super::v3;
+use super::v3::{self, Metadata};
 
 /// The path of the metrics.
 const METRICS: &str = "/metrics";
@@ -34,7 +35,8 @@ pub(super) async fn respond(
     let (port, connection) = (&clients.port, Arc::clone(connection));
     let mut request = ApiRequest { http, connection, request_id_use: port.config.request_id_use };
     let (is_last, entry) = (service == Service::HealthOnly, AccessLogEntry::of(&request));
-    let mut framing = Framing { is_last, allowed_origin: None, entry };
+    let error_form = ErrorForm::of(request.uri().path());
+    let mut framing = Framing { is_last, allowed_origin: None, error_form, entry };
     let reply =
         match service.permit(&request).and_then(|()| port.config.same_origin.check(&request)) {
             Ok(allowed_origin) => {
@@ -45,7 +47,7 @@ pub(super) async fn respond(
         };
     if !framing.is_last && !request.body().is_end_stream() {
         // Boxed, since few requests are answered before their body is read.
-        framing.is_last = !Box::pin(skip_rest(&mut request.http)).await;
+        framing.is_last = !Box::pin(skip_rest(&mut request.http, &request.connection)).await;
     }
     let deferred: v1::Deferred = match reply {
         Ok(Reply::Response(response)) if response.lasts() => Box::pin(ready(Ok(response))),
@@ -101,14 +103,14 @@ async fn call_gateway(
     request: &mut ApiRequest,
     entry: &mut AccessLogEntry,
 ) -> Result<Response, Problem> {
-    let shown = v3::credentials(method, request.headers());
-    let client = match clients.admit(shown.as_deref(), false, true).await {
+    let metadata = Metadata::of_gateway(request.headers());
+    let client = match clients.admit(metadata.credentials(method).as_deref(), false, true).await {
         Ok(client) => client,
         Err(error) => return Ok(v3::failed(error.into())),
     };
     entry.may_wait = v3::may_wait(method);
-    let response =
-        v3::gateway(&client, method, request, clients.port.config.watch_progress_interval).await;
+    let notify_interval = clients.port.config.watch_progress_interval;
+    let response = v3::gateway(&client, method, request, &metadata, notify_interval).await;
     entry.note_proposal(&client);
     response
 }
@@ -119,6 +121,7 @@ struct Framing {
     is_last: bool,
     /// The origin of the web page that may read the response, if it is another one.
     allowed_origin: Option<HeaderValue>,
+    error_form: ErrorForm,
     entry: AccessLogEntry,
 }
 
@@ -127,7 +130,7 @@ impl Framing {
     fn finish(self, port: &Port, response: Result<Response, Problem>) -> hyper::Response<Body> {
         let Port { node, cluster, access_log, .. } = port;
         let mut response =
-            response.unwrap_or_else(|problem| problem.explained(node).into_response());
+            response.unwrap_or_else(|problem| self.error_form.respond(problem.explained(node)));
         if self.is_last {
             response = response.closing();
         }
@@ -149,5 +152,5 @@ pub(super) fn is_monitoring<B>(request: &Request<B>) -> bool {
 
 /// Returns whether a request is answered without authentication.
 fn is_health_check(path: &str) -> bool {
-    matches!(path, "/health" | "/livez" | "/readyz" | "/version")
+    matches!(path, "/health" | "/version") || v1::probe(path).is_some()
 }

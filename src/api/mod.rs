@@ -16,7 +16,9 @@ mod admin_socket;
 mod calls;
 mod clients;
 mod dispatch;
+mod error_form;
 mod monitoring;
+mod multiplexed;
 mod new_machine;
 mod page;
 mod peer_port;
@@ -28,7 +30,7 @@ pub mod v1;
 mod v3;
 
 pub use admin_socket::serve_admin_socket;
-pub use clients::{ClientPort, serve_client_ports, serve_clients};
+pub use clients::{ClientPort, ETCD_PORT, serve_client_ports, serve_clients};
 pub use monitoring::{serve_monitoring, serve_page};
 pub(crate) use new_machine::NewMachine;
 pub use peer_port::{PeerPort, serve_peers};

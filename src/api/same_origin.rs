@@ -18,6 +18,9 @@
 //! only addresses, `localhost` and configured names. Behind a proxy that replaces `Host`, only the
 //! proxy can check it.
 //!
+//! A gRPC call may name any host, since its clients and their proxies send all kinds of names. It is a POST,
+//! to which a browser always adds `Origin`; with that header, the host is checked.
+//!
 //! Programs other than browsers send none of these headers except `Host`, and are not affected.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -88,11 +91,21 @@ impl SameOrigin {
         &self,
         request: &Request<B>,
     ) -> Result<Option<HeaderValue>, Problem> {
-        let headers = request.headers();
-        let host = headers.get(header::HOST).map_or(&b""[..], HeaderValue::as_bytes);
+        let host = host_of(request);
         if !self.allows_host(host) {
             return Err(wrong_host(&String::from_utf8_lossy(host)));
         }
+        self.check_origin(request)
+    }
+
+    /// As [`Self::check`], for a gRPC call.
+    pub(in crate::api) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        let is_of_page = request.headers().contains_key(header::ORIGIN);
+        if is_of_page { self.check(request) } else { self.check_origin(request) }.map(drop)
+    }
+
+    fn check_origin<B>(&self, request: &Request<B>) -> Result<Option<HeaderValue>, Problem> {
+        let (headers, host) = (request.headers(), host_of(request));
         let (origin, site) = (headers.get(header::ORIGIN), headers.get(&SEC_FETCH_SITE));
         let is_own = match site.map(HeaderValue::as_bytes) {
             Some(b"same-origin") => true,
@@ -130,6 +143,10 @@ impl SameOrigin {
             Origin::One(allowed) => origin.eq_ignore_ascii_case(allowed.as_bytes()),
         })
     }
+}
+
+fn host_of<B>(request: &Request<B>) -> &[u8] {
+    request.headers().get(header::HOST).map_or(b"", HeaderValue::as_bytes)
 }
 
 fn cross_site() -> Problem {

@@ -21,8 +21,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use super::clients::{ClientPort, Clients, Service, accept_tls, certificate_user, until_expired};
+use super::clients::{
+    ClientPort, Clients, Service, accept_tls, certificate_user, is_etcd_port, until_expired,
+};
 use super::dispatch::respond;
+use super::error_form::ErrorForm;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
 use super::transport::http1::{HandlerResult, Http1};
@@ -30,8 +33,10 @@ use super::transport::memory_budget::MemoryBudget;
 use super::transport::response::{Body, Response};
 use super::transport::socket::{Socket, Wire};
 use super::v1;
+use super::v1::Probe;
 use super::v1::problem::Problem;
 use super::v1::request::REQUEST_TIMEOUT;
+use super::v3;
 use crate::metrics::{Metrics, Readings};
 use crate::node::{Node, Shutdown, Visitor};
 use crate::security::Principal;
@@ -168,10 +173,11 @@ impl EarlyPort {
     /// Serves one connection.
     async fn serve_connection(self: Arc<Self>, stream: TcpStream) {
         let address = stream.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
+        let is_etcd_port = is_etcd_port(&stream, None);
         let tls = self.port.as_ref().and_then(|port| port.tls.clone());
         let accepted = match tls {
             None => Ok(Some((Socket::new(Wire::Plain(stream)), None))),
-            Some(tls) => accept_tls(&tls, stream).await,
+            Some(tls) => accept_tls(&tls, stream, false).await,
         };
         let (socket, session) = match accepted {
             Ok(Some(accepted)) => accepted,
@@ -183,7 +189,7 @@ impl EarlyPort {
         let memory = self.port.as_ref().map_or_else(|| MemoryBudget::of(0), |it| it.memory.clone());
         let state = ConnectionState::new(memory);
         let handler = |request| {
-            self.respond(&state, &visitor, request).map(|mut response| {
+            self.respond(&state, &visitor, is_etcd_port, request).map(|mut response| {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
                 HandlerResult::Ready(response)
@@ -199,41 +205,44 @@ impl EarlyPort {
         &self,
         state: &Arc<ConnectionState>,
         visitor: &Arc<Visitor>,
+        is_etcd_port: bool,
         request: Request<Incoming>,
     ) -> hyper::Response<Body> {
-        let response = if let Some(response) = self.health(request.uri().path()) {
+        let error_form = ErrorForm::of(request.uri().path());
+        let response = if let Some(response) = self.health(request.uri().path(), is_etcd_port) {
             response
         } else if let Some(port) = &self.port {
             if let Some(node) = self.node().await {
                 let clients = Clients::new(node, port.clone()).with_visitor(Arc::clone(visitor));
                 return respond(&clients, Service::Full, state, request).await.response().await;
             }
-            self.unready()
+            error_form.respond(self.unready())
         } else {
-            Problem::unknown_path().into_response()
+            error_form.respond(Problem::unknown_path())
         };
         response.into_http_of(None)
     }
 
     /// Responds to health checks and requests for metrics or the version.
-    fn health(&self, path: &str) -> Option<Response> {
-        let response = match path {
-            "/livez" => v1::live(),
-            "/version" => v1::version(),
-            "/health" => self.unready(),
-            "/readyz" => {
+    fn health(&self, path: &str, is_etcd_port: bool) -> Option<Response> {
+        let response = match (path, v1::probe(path)) {
+            (_, Some(Probe::Live)) => v1::live(),
+            ("/version", _) if is_etcd_port => v3::version(),
+            ("/version", _) => v1::version(),
+            ("/health", _) => ErrorForm::Health.respond(self.unready()),
+            (_, Some(Probe::Ready(_))) => {
                 let why = self.startup.stage().reason();
                 let lines = format!("[-]started failed: {why}\nnot ready\n");
                 Response::error_lines(ErrorCode::NotReady, lines)
             }
-            "/metrics" => Response::metrics(self.metrics.text(Readings::new(false))),
+            ("/metrics", _) => Response::metrics(self.metrics.text(Readings::new(false))),
             _ => return None,
         };
         Some(response)
     }
 
-    fn unready(&self) -> Response {
-        Problem::unavailable(ErrorCode::NotReady, self.startup.stage().reason()).into_response()
+    fn unready(&self) -> Problem {
+        Problem::unavailable(ErrorCode::NotReady, self.startup.stage().reason())
     }
 
     /// Waits for the machine to serve, up to the timeout.

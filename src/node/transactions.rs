@@ -115,6 +115,11 @@ impl Client {
         }
     }
 
+    /// Returns whether the password or token of the client is no longer valid.
+    pub(crate) fn has_outdated_credentials(&self) -> bool {
+        self.principal.is_outdated(self.node.current().state.access())
+    }
+
     /// Returns a state that is fresh enough, if the client may read a range.
     ///
     /// # Errors
@@ -259,9 +264,10 @@ impl Client {
         &self,
         txn: &Txn,
         reads: &[KeyRange],
+        freshness: Freshness,
         timeout: Duration,
     ) -> Result<TxnReceipt, TxnError> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
+        let now = self.node.inner.reads.state(freshness, timeout).await?;
         let tree = now.state.tree();
         // This includes the ranges of the conditions.
         let by = self.author(&now.state);

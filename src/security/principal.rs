@@ -71,6 +71,12 @@ impl Principal {
         }
     }
 
+    /// Returns whether a password or a token was accepted, and is no longer valid.
+    pub fn is_outdated(&self, access: &Access) -> bool {
+        let has_secret = matches!(self, Self::User(shown) if shown.1 != Proof::Certificate);
+        has_secret && self.name(access).is_none()
+    }
+
     /// Checks that the principal has a permission.
     ///
     /// # Errors

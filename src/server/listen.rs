@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use super::error::{ServeError, system};
 use super::options::Options;
 use super::security::Security;
-use crate::api::{ClientPort, MemoryBudget, PeerPort, SameOrigin};
+use crate::api::{ClientPort, ETCD_PORT, MemoryBudget, PeerPort, SameOrigin};
 use crate::storage::data_dir::Identity;
 use crate::tls::ReloadableTls;
 use crate::util::error_chain::ErrorChain;
@@ -20,9 +20,6 @@ const MAX_WAITING: u32 = 4096;
 
 /// The default client port.
 const CLIENT_PORT: u16 = 4001;
-
-/// The port at which clients of etcd look for it.
-const ETCD_PORT: u16 = 2379;
 
 /// The bound ports of a starting machine.
 pub(super) struct Ports {

@@ -80,10 +80,10 @@ impl Purpose {
     }
 
     /// Returns the names of the protocols for ALPN (RFC 7301). The first that a client offers is
-    /// used: browsers offer both, and gRPC clients only HTTP/2.
+    /// used: a proxy may offer both, and need HTTP/2 for gRPC.
     fn protocols(self) -> Vec<Vec<u8>> {
         match self {
-            Self::Clients(_) => vec![b"http/1.1".to_vec(), b"h2".to_vec()],
+            Self::Clients(_) => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
             Self::Peers { .. } => vec![b"etcd-peer/1".to_vec()],
         }
     }
@@ -145,9 +145,31 @@ impl ReloadableTls {
         &self,
         stream: TcpStream,
     ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
+        self.accept_with(stream, TlsAcceptor::clone).await
+    }
+
+    /// As [`Self::accept`], but chooses HTTP/1.1 if the client offers it.
+    pub async fn accept_http1(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
+        self.accept_with(stream, |acceptor| {
+            let mut config = ServerConfig::clone(acceptor.config());
+            config.alpn_protocols.reverse();
+            Arc::new(config).into()
+        })
+        .await
+    }
+
+    async fn accept_with(
+        &self,
+        stream: TcpStream,
+        choose: fn(&TlsAcceptor) -> TlsAcceptor,
+    ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
         let changes = self.0.current.subscribe();
         let current = Arc::clone(&changes.borrow());
-        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, current.acceptor.accept(stream));
+        let handshake =
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, choose(&current.acceptor).accept(stream));
         let stream = Box::new(handshake.await??);
         let chain = stream.get_ref().1.peer_certificates();
         let session =

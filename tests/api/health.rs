@@ -30,7 +30,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::support::{WAIT_TIMEOUT, agent};
+use crate::support::{WAIT_TIMEOUT, agent, unhealthy};
 
 const ME: NodeId = NodeId(1);
 
@@ -106,7 +106,7 @@ fn machine_without_a_vote_is_not_healthy() {
     };
     // Linearizable reads work, so it leads.
     assert_eq!(ask("/v1/keys/a?timeout=60").0, 404);
-    let without = (503, "This Machine Has No Vote Yet\n".to_owned());
+    let without = (503, unhealthy("This Machine Has No Vote Yet"));
     assert_eq!(ask("/health?timeout=60"), without);
     runtime.block_on(async {
         node.introduce().await;

@@ -125,11 +125,10 @@ fn readiness_response_lists_each_check() {
     let all = "[+]linearizable_read ok\n[+]non_learner ok\n[+]disk_room excluded\n\
                [+]disk_writes ok\n[+]archive_intact ok\n[+]events_stored ok\nok\n";
     assert_eq!(get("/readyz?verbose&exclude=disk_room"), (200, all.to_owned()));
-    // Probes written for other programs may repeat the field. The first one counts.
-    let repeated = "/readyz?verbose&exclude=disk_room&exclude=other";
+    // Probes written for etcd repeat the field, and may name checks that do not exist here.
+    let repeated = "/readyz?verbose&exclude=other&exclude=disk_room";
     assert_eq!(get(repeated), (200, all.to_owned()));
-    let unknown = "Exclude: Unknown Check: disk\n".to_owned();
-    assert_eq!(get("/readyz?exclude=disk"), (400, unknown));
+    assert_eq!(get("/readyz/disk_room?verbose"), (200, "[+]disk_room ok\nok\n".to_owned()));
 }
 
 /// Monitoring needs no certificate and no password on this port, which gives no access to keys.

@@ -2,68 +2,25 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::convert::Infallible;
+use std::io::Read as _;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, StreamBody};
-use hyper::body::{Body, Frame};
-use hyper::client::conn::http2::{Builder, SendRequest, handshake};
-use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use flate2::Compression;
+use flate2::bufread::GzEncoder;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use hyper::client::conn::http2::Builder;
+use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 
 use crate::caller::{Caller, bytes, list, number};
+use crate::http2::{
+    KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, connect, connect_with, framed, request, status,
+};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, WAIT_TIMEOUT, eventually, time_waiting_for_cpu, timeout};
-
-async fn connect<B>(server: &Server) -> SendRequest<B>
-where
-    B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
-{
-    let address = server.url.trim_start_matches("http://");
-    let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
-    let (client, connection) = handshake(TokioExecutor::new(), stream).await.unwrap();
-    tokio::spawn(connection);
-    client
-}
-
-fn request(
-    server: &Server,
-    path: &str,
-    headers: &[(&str, &str)],
-    body: Vec<u8>,
-) -> Request<Full<Bytes>> {
-    let uri = format!("{}{path}", server.url);
-    let request = Request::post(uri).header("content-type", "application/grpc");
-    let request =
-        headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-    request.body(Full::from(body)).unwrap()
-}
-
-/// Puts the frame of gRPC around a message.
-fn framed(message: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(message.len()).unwrap().to_be_bytes();
-    [&[0], &length[..], message].concat()
-}
-
-async fn status(response: Response<hyper::body::Incoming>) -> String {
-    let (parts, body) = response.into_parts();
-    let trailers = body.collect().await.unwrap().trailers().cloned().unwrap_or_default();
-    let status = parts.headers.get("grpc-status").or_else(|| trailers.get("grpc-status"));
-    status.unwrap().to_str().unwrap().to_owned()
-}
-
-const RANGE: &str = "/etcdserverpb.KV/Range";
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
-const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-
-/// A message that creates a watch of all keys from revision 2 on.
-const WATCH_ALL: &[u8] = b"\x0a\x08\x0a\x01\0\x12\x01\0\x18\x02";
-
-/// A message with the key `a`.
-const KEY: &[u8] = b"\x0a\x01a";
 
 #[tokio::test]
 async fn malformed_calls_have_their_status() {
@@ -73,6 +30,12 @@ async fn malformed_calls_have_their_status() {
     let mut client = connect(&server).await;
     // A value of 2 MiB less 16 KiB, whose length has three bytes.
     let large_put = [KEY, b"\x12\x80\x80\x7f", &vec![b'x'; 127 << 14]].concat();
+    let gzip = |message: &[u8]| {
+        let mut compressed = Vec::new();
+        GzEncoder::new(message, Compression::fast()).read_to_end(&mut compressed).unwrap();
+        [&[1], &framed(&compressed)[1..]].concat()
+    };
+    let with_gzip = [("grpc-encoding", "gzip")];
     for (name, path, headers, body, expected) in [
         ("a valid one", RANGE, &[][..], framed(KEY), "0"),
         ("unknown method", "/etcdserverpb.KV/None", &[], framed(KEY), "12"),
@@ -80,6 +43,9 @@ async fn malformed_calls_have_their_status() {
         ("truncated", RANGE, &[], framed(KEY)[..6].to_vec(), "13"),
         ("not protobuf", RANGE, &[], framed(b"\xff\xff\xff"), "13"),
         ("compressed", RANGE, &[], [&[1], &framed(KEY)[1..]].concat(), "12"),
+        ("gzip", RANGE, &with_gzip, gzip(KEY), "0"),
+        ("too long without gzip", RANGE, &with_gzip, gzip(&vec![0; 3 << 20]), "8"),
+        ("watch, too long without gzip", WATCH, &with_gzip, gzip(&vec![0; 65 << 10]), "8"),
         ("too long", RANGE, &[], framed(&vec![0; 3 << 20]), "8"),
         ("larger than etcd allows", "/etcdserverpb.KV/Put", &[], framed(&large_put), "3"),
         ("long time limit", RANGE, &[("grpc-timeout", "99999999H")], framed(KEY), "0"),
@@ -234,13 +200,10 @@ async fn burst_of_small_messages_keeps_the_connection() {
     let server = Server::start(dir.path());
     let lease = json!({"ID": 1 << 14, "TTL": 600});
     assert_eq!(Caller::of(&server.url).call("lease/grant", &lease).0, 200);
-    let stream = TcpStream::connect(server.url.trim_start_matches("http://")).await.unwrap();
     // This client has the same limit for small frames, which depends on its window.
     let mut builder = Builder::new(TokioExecutor::new());
-    let connecting =
-        builder.initial_connection_window_size(64 << 20).handshake(TokioIo::new(stream));
-    let (mut client, connection) = connecting.await.unwrap();
-    tokio::spawn(connection);
+    let mut client =
+        connect_with(&server.url, builder.initial_connection_window_size(64 << 20)).await;
     let extension = Bytes::from(framed(b"\x08\x80\x80\x01"));
     let frames = (0..20_000).map(move |_| Ok::<_, Infallible>(Frame::data(extension.clone())));
     let request = request(&server, KEEP_ALIVE, &[], Vec::new());

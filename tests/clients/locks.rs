@@ -33,6 +33,16 @@ fn until_queued(caller: &Caller, count: u64) {
     });
 }
 
+/// Asks for the lock, until the connection is dropped.
+fn ask(server: &Server, lease: u64) -> TcpStream {
+    let (address, body) = (server.url.trim_start_matches("http://"), request(lease).to_string());
+    let headers =
+        format!("POST /v3/lock/lock HTTP/1.1\r\nhost: {address}\r\ncontent-length: {}", body.len());
+    let mut connection = TcpStream::connect(address).unwrap();
+    connection.write_all(format!("{headers}\r\n\r\n{body}").as_bytes()).unwrap();
+    connection
+}
+
 #[test]
 fn lock_passes_to_the_next_client_whose_lease_is_alive() {
     let (_dir, _server, caller) = with_leases();
@@ -55,27 +65,35 @@ fn lock_passes_to_the_next_client_whose_lease_is_alive() {
 fn client_that_stops_waiting_leaves_the_queue() {
     let (_dir, server, caller) = with_leases();
     caller.succeed("lock/lock", &request(1));
-    let address = server.url.trim_start_matches("http://");
-    let ask = |lease| {
-        let (mut connection, body) =
-            (TcpStream::connect(address).unwrap(), request(lease).to_string());
-        let headers = format!(
-            "POST /v3/lock/lock HTTP/1.1\r\nhost: {address}\r\ncontent-length: {}",
-            body.len()
-        );
-        connection.write_all(format!("{headers}\r\n\r\n{body}").as_bytes()).unwrap();
-        connection
-    };
-    let waiting = ask(2);
+    let waiting = ask(&server, 2);
     until_queued(&caller, 2);
     drop(waiting);
     // These end at any time before they wait.
     for lease in 10..40 {
         caller.succeed("lease/grant", &json!({"ID": lease, "TTL": 600}));
-        let _asking = ask(lease);
+        let _asking = ask(&server, lease);
         thread::sleep(std::time::Duration::from_micros((lease - 10) * 200));
     }
     until_queued(&caller, 1);
+}
+
+/// A retry may arrive before the place of the call that it replaces is removed.
+#[test]
+fn retry_waits_again_if_the_earlier_call_leaves() {
+    let (_dir, server, caller) = with_leases();
+    let held = caller.succeed("lock/lock", &request(1));
+    let earlier = ask(&server, 2);
+    until_queued(&caller, 2);
+    let index = || server.get("/health").number("x-etcd-index");
+    let before = index();
+    thread::scope(|scope| {
+        let retry = scope.spawn(|| caller.succeed("lock/lock", &request(2)));
+        eventually("the retry", || index() > before);
+        drop(earlier);
+        eventually("the removal, and the new place", || index() >= before + 3);
+        caller.succeed("lock/unlock", &json!({"key": held["key"]}));
+        assert_eq!(text(&retry.join().unwrap()["key"]), "q/2");
+    });
 }
 
 #[test]

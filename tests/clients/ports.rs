@@ -48,3 +48,11 @@ fn machine_starts_with_a_warning_if_the_default_port_is_taken() {
     assert!(server.startup_log.iter().any(is_warning), "{:?}", server.startup_log);
     assert_eq!(server.get("/health").status, 200);
 }
+
+#[test]
+fn client_port_2379_has_the_version_of_etcd() {
+    let Some(address) = own_address(3) else { return };
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &["-a", &address, "-c", "2379", "-s", "0"]);
+    assert!(server.get("/version").body.contains(r#""etcdcluster":"3.6.0""#));
+}

@@ -23,15 +23,29 @@ pub(crate) fn folder() -> Option<&'static Path> {
     folder
 }
 
-/// Returns the program of etcd 3.7; `None` without Go. In CI, that is an error.
-fn reference() -> Option<&'static Path> {
-    static PROGRAM: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let program = PROGRAM.get_or_init(|| provide("reference/build.sh")).as_deref();
+/// Returns the program of nginx; `None` if it cannot be fetched.
+pub(crate) fn nginx() -> Option<PathBuf> {
+    let program = provide("nginx.sh");
     if program.is_none() {
+        eprintln!("skipped: nginx cannot be fetched from Debian's packages");
+    }
+    program
+}
+
+/// Returns a command of `reference/client`, which has the Go client of etcd 3.7; `None` without Go.
+pub(crate) fn go_client() -> Option<Command> {
+    Some(Command::new(reference()?.join("client")))
+}
+
+/// Returns the folder with etcd 3.7; `None` without Go. In CI, that is an error.
+fn reference() -> Option<&'static Path> {
+    static FOLDER: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let folder = FOLDER.get_or_init(|| provide("reference/build.sh")).as_deref();
+    if folder.is_none() {
         assert!(std::env::var_os("CI").is_none(), "etcd 3.7 cannot be built: it needs Go 1.26");
         eprintln!("skipped: etcd 3.7 cannot be built: it needs Go 1.26");
     }
-    program
+    folder
 }
 
 /// Runs a script of this folder, and returns the path that it prints.
@@ -60,7 +74,7 @@ impl Etcd {
 
     /// Starts etcd 3.7 on a data directory; `None` if it cannot be built.
     pub(crate) fn start_reference(dir: &Path) -> Option<Self> {
-        let mut command = Command::new(reference()?);
+        let mut command = Command::new(reference()?.join("etcd"));
         command.args(["--bcrypt-cost", "4", "--unsafe-no-fsync"]);
         Some(Self::start_command(command, dir))
     }

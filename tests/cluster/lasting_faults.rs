@@ -277,7 +277,7 @@ fn follower_with_a_hanging_disk_does_not_delay_writes() {
     assert_eq!(term(cluster.server(leader)), before, "there was no election");
     let health = |at| cluster.server(at).get("/health").body;
     eventually("the follower reports the stalled disk", || {
-        health(follower) == "Disk Stalled: A Write Has Not Finished\n"
+        health(follower) == crate::support::unhealthy("Disk Stalled: A Write Has Not Finished")
     });
     eventually("the leader is healthy", || health(leader) == "{\"health\":\"true\"}\n");
 }

@@ -243,7 +243,11 @@ fn machine_with_a_nearly_full_disk_refuses_only_writes() {
     assert!(server.get("/v1/keys/a").body.contains(r#""value":"x""#));
     assert!(server.get("/v1/watch/a?index=3").body.contains(r#""value":"x""#));
     let health = server.get("/health");
-    assert_eq!((health.status, &*health.body), (503, "Disk Nearly Full: Writes Are Refused\n"));
+    assert_eq!(
+        (health.status, &*health.body),
+        (503, &*crate::support::unhealthy("Disk Nearly Full: Writes Are Refused"))
+    );
+    assert_eq!(server.get("/health?exclude=NOSPACE&serializable=true").status, 200);
     server.stop("-TERM");
     let server = Server::start(dir.path());
     assert_eq!(server.post("/v1/keys/a", &[("value", "y")]).status, 200);

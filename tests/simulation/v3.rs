@@ -11,7 +11,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::{Client, WatchError};
+use etcd::node::{Client, Freshness, WatchError};
 use etcd_log::{
     Comparison, Condition, KeyPath, KeyRange, LeaseId, PutLease, Revision, Target, Ttl, Txn,
     TxnStep,
@@ -89,7 +89,10 @@ async fn count(world: World, client: Client) {
     while !world.is_quiet() {
         tokio::time::sleep(world.dice().millis(20, 500)).await;
         let known = world.v3(|seen| seen.revision);
-        let Ok(read) = client.evaluate(&Txn::of(vec![TxnStep::Read]), &[], TIMEOUT).await else {
+        let Ok(read) = client
+            .evaluate(&Txn::of(vec![TxnStep::Read]), &[], Freshness::Linearizable, TIMEOUT)
+            .await
+        else {
             continue;
         };
         note(known, read.revision);

@@ -446,3 +446,8 @@ pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
         std::thread::sleep(Duration::from_millis(2));
     }
 }
+
+/// Returns the body with which `/health` fails for a reason.
+pub fn unhealthy(reason: &str) -> String {
+    format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n")
+}

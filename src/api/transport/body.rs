@@ -3,6 +3,7 @@
 //! When the memory for bodies is used up, a request waits, and its data stays in the buffers of its
 //! connection.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,8 +16,7 @@ use super::body_timeout::{BodyTimeout, TimedOut};
 use super::connection_state::ConnectionState;
 use super::memory_budget::Reserved;
 
-/// How long a client may keep the server waiting for a body, and how long a body may wait for
-/// memory. The first grows with the bytes received, up to twice its base.
+/// How long a connection may be silent while a body is incomplete, or waits for memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How much of a body that is too large is read and discarded, so that the client reads the response
@@ -51,35 +51,51 @@ pub enum BodyError {
     NoMemory,
 }
 
-/// Reads a body of at most `max` bytes. Memory is reserved for its announced length, or else for `max`
-/// once it is no longer small.
+/// Reads a body of at most `max` bytes. Once it is no longer small, memory is reserved for its length. That
+/// is announced by a header, or by its first bytes (`length_of`), or else `max`.
 pub(in crate::api) async fn read(
     body: &mut Incoming,
     max: usize,
+    length_of: fn(&[u8]) -> Option<usize>,
     connection: &ConnectionState,
 ) -> Result<ReadBody, BodyError> {
-    let announced = body.size_hint().exact().map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-    if announced.is_some_and(|announced| announced > max) {
-        return Err(BodyError::TooLarge);
-    }
-    let (mut bytes, mut reserved, mut time) = (Vec::new(), None, BodyTimeout::new(TIMEOUT));
-    while !body.is_end_stream() {
-        if reserved.is_none() && announced.unwrap_or(bytes.len()) > SMALL_BYTES {
-            let memory = connection.memory.requests.reserve(announced.unwrap_or(max));
-            // Boxed, since most bodies are small.
-            let memory = Box::pin(timeout(TIMEOUT, memory)).await;
-            reserved = Some(memory.map_err(|_| BodyError::NoMemory)?);
+    let mut announced =
+        body.size_hint().exact().map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+    let (mut bytes, mut reserved) = (Vec::new(), None);
+    let mut time = BodyTimeout::new(TIMEOUT, connection);
+    loop {
+        announced = announced.or_else(|| length_of(&bytes));
+        let (length, limit) = (announced.unwrap_or(0).max(bytes.len()), announced.unwrap_or(max));
+        if length > max || bytes.len() > limit.max(SMALL_BYTES) {
+            return Err(BodyError::TooLarge);
+        }
+        if reserved.is_none() && length > SMALL_BYTES {
+            reserved = reserve(limit, connection).await?;
+        }
+        if body.is_end_stream() {
+            break;
         }
         let data = time.wait(next_data(body)).await.map_err(|TimedOut| BodyError::TimedOut)?;
         let Some(data) = data? else { break };
-        if bytes.len() + data.len() > max {
-            return Err(BodyError::TooLarge);
-        }
-        bytes.reserve_exact(announced.unwrap_or(0).saturating_sub(bytes.len()));
+        connection.received.fetch_add(data.len() as u64, Ordering::Relaxed);
+        bytes.reserve_exact(length - bytes.len());
         bytes.extend_from_slice(&data);
-        time.extend(data.len(), max);
     }
     Ok((bytes, reserved))
+}
+
+/// Reserves the memory for a body, unless it is small.
+pub(super) async fn reserve(
+    bytes: usize,
+    connection: &ConnectionState,
+) -> Result<Option<Reserved>, BodyError> {
+    if bytes <= SMALL_BYTES {
+        return Ok(None);
+    }
+    let mut time = BodyTimeout::new(TIMEOUT, connection);
+    // Boxed, since most bodies are small.
+    let reserved = Box::pin(time.wait(connection.memory.requests.reserve(bytes))).await;
+    reserved.map(Some).map_err(|TimedOut| BodyError::NoMemory)
 }
 
 /// As [`read`], for HTTP/1, whose clients read no response before they have sent the whole body.
@@ -88,12 +104,12 @@ pub(in crate::api) async fn read_or_discard(
     max: usize,
     connection: &ConnectionState,
 ) -> Result<ReadBody, BodyError> {
-    let read = read(request.body_mut(), max, connection).await;
+    let read = read(request.body_mut(), max, |_| None, connection).await;
     if matches!(read, Err(BodyError::TooLarge)) {
         // A client that expects `100 Continue` has not sent a body whose length is too large.
         let has_length = request.body().size_hint().exact().is_some();
         if !(has_length && request.headers().contains_key(header::EXPECT)) {
-            Box::pin(discard(request.body_mut())).await;
+            Box::pin(discard(request.body_mut(), connection)).await;
         }
     }
     read
@@ -102,17 +118,20 @@ pub(in crate::api) async fn read_or_discard(
 /// Skips the unread rest of a body if it is small, and returns whether the body has ended. If not, hyper
 /// closes the connection, and the response has to say so: a client would send its next write on that
 /// connection, and not learn the outcome.
-pub(in crate::api) async fn skip_rest(request: &mut Request<Incoming>) -> bool {
+pub(in crate::api) async fn skip_rest(
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> bool {
     let is_small = request.body().size_hint().upper().is_some_and(|rest| rest <= SKIP_BYTES);
     if is_small && !request.headers().contains_key(header::EXPECT) {
-        let _in_time = timeout(SKIP_TIMEOUT, discard(request.body_mut())).await;
+        let _in_time = timeout(SKIP_TIMEOUT, discard(request.body_mut(), connection)).await;
     }
     request.body().is_end_stream()
 }
 
 /// Discards the rest of a body. A timeout does not change the response.
-async fn discard(body: &mut Incoming) {
-    let (mut length, mut time) = (0, BodyTimeout::new(DISCARD_TIMEOUT));
+async fn discard(body: &mut Incoming, connection: &ConnectionState) {
+    let (mut length, mut time) = (0, BodyTimeout::new(DISCARD_TIMEOUT, connection));
     while length <= DISCARD_BYTES
         && let Ok(Ok(Some(data))) = time.wait(next_data(body)).await
     {

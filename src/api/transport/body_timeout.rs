@@ -1,19 +1,34 @@
 //! The timeout of a request body: it counts how long the client keeps the server waiting, and
 //! leaves out the time in which the server itself is too busy to read.
 //!
+//! Data that arrives restores the time, so a slow link does not run out of it. The bodies on one HTTP/2
+//! connection share its speed, so the data of each restores the time of all.
+//!
 //! The server waits in short slices. A slice that ends late, because the server was busy, counts
 //! no longer than any other; and data that has arrived by then is read before the slice is counted
 //! as silence.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use super::connection_state::ConnectionState;
+
 /// The longest time that is counted at once.
 const SLICE: Duration = Duration::from_millis(100);
+
+/// The slowest rate that keeps a body alive, in bytes per second.
+const MIN_RATE: u32 = 4 << 10;
+
+/// The same while the memory for bodies is used up: slow clients must not keep it from others.
+const MIN_CONTENDED_RATE: u32 = 200 << 10;
+
+/// How long one body may keep the server waiting in all. The largest arrives earlier at the slowest rate.
+const MAX_TOTAL: Duration = Duration::from_mins(10);
 
 /// The client did not send in time.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,14 +36,19 @@ pub(super) struct TimedOut;
 
 /// The time that a client may still keep the server waiting for a body.
 #[derive(Debug)]
-pub(super) struct BodyTimeout {
+pub(super) struct BodyTimeout<'c> {
     timeout: Duration,
     left: Duration,
+    total: Duration,
+    connection: &'c ConnectionState,
+    /// How many of the bytes that it has received have restored time.
+    counted: u64,
 }
 
-impl BodyTimeout {
-    pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, left: timeout }
+impl<'c> BodyTimeout<'c> {
+    pub(super) fn new(timeout: Duration, connection: &'c ConnectionState) -> Self {
+        let counted = connection.received.load(Ordering::Relaxed);
+        Self { timeout, left: timeout, total: Duration::ZERO, connection, counted }
     }
 
     /// Waits for the next part of the body.
@@ -43,25 +63,29 @@ impl BodyTimeout {
             return Ok(received);
         }
         loop {
+            self.restore();
+            if self.left.is_zero() || self.total >= MAX_TOTAL {
+                return Err(TimedOut);
+            }
             let (slice, begin) = (self.left.min(SLICE), Instant::now());
             // The part is polled first: a late timer does not hide data that is there.
             let received = timeout(slice, &mut part).await;
-            self.left -= begin.elapsed().min(slice);
+            let waited = begin.elapsed().min(slice);
+            self.left -= waited;
+            self.total += waited;
             if let Ok(received) = received {
                 return Ok(received);
-            }
-            if self.left.is_zero() {
-                return Err(TimedOut);
             }
         }
     }
 
-    /// Restores time in proportion to the received part of the longest body. So a client that sends
-    /// fast enough never runs out of it.
-    pub(super) fn extend(&mut self, received: usize, longest: usize) {
-        let count = |bytes| u32::try_from(bytes).unwrap_or(u32::MAX);
-        let earned = self.timeout * count(received) / count(longest);
-        self.left = self.timeout.min(self.left + earned);
+    /// Restores time for the bytes that have arrived.
+    fn restore(&mut self) {
+        let new = self.connection.received.load(Ordering::Relaxed) - self.counted;
+        self.counted += new;
+        let is_contended = self.connection.memory.requests.is_exhausted();
+        let rate = if is_contended { MIN_CONTENDED_RATE } else { MIN_RATE };
+        self.left = self.timeout.min(self.left + Duration::from_secs(new) / rate);
     }
 }
 
@@ -70,6 +94,7 @@ mod tests {
     use tokio::sync::mpsc;
     use tokio::time::{advance, sleep};
 
+    use super::super::memory_budget::MemoryBudget;
     use super::*;
     use crate::util::timeout;
 
@@ -82,12 +107,25 @@ mod tests {
     /// Receives a body that a client sends in parts of a size, each after a pause. Returns whether
     /// all came in time, and how long it took.
     async fn receive(parts: usize, size: usize, pause: Duration) -> (bool, Duration) {
-        let (begin, mut timeout) = (Instant::now(), BodyTimeout::new(TIMEOUT));
+        receive_on(&connection(), parts, size, pause).await
+    }
+
+    fn connection() -> std::sync::Arc<ConnectionState> {
+        ConnectionState::new(MemoryBudget::of(0))
+    }
+
+    async fn receive_on(
+        connection: &ConnectionState,
+        parts: usize,
+        size: usize,
+        pause: Duration,
+    ) -> (bool, Duration) {
+        let (begin, mut timeout) = (Instant::now(), BodyTimeout::new(TIMEOUT, connection));
         for _ in 0..parts {
             if timeout.wait(sleep(pause)).await.is_err() {
                 return (false, begin.elapsed());
             }
-            timeout.extend(size, LONGEST);
+            connection.received.fetch_add(size as u64, Ordering::Relaxed);
         }
         (true, begin.elapsed())
     }
@@ -103,11 +141,38 @@ mod tests {
             let (in_time, took) = receive(LONGEST, 1, pause).await;
             assert!(!in_time && within(took), "a byte each {pause:?}: {took:?}");
         }
-        // 250 KiB/s, and a client that is silent for a while between large parts.
-        for (size, pause) in [(10 << 10, ms(40)), (LONGEST / 2, ms(2400))] {
+        // 5 KiB/s, and a client that is silent for a while between large parts.
+        for (size, pause) in [(1 << 10, ms(200)), (LONGEST / 2, ms(2400))] {
             let (in_time, took) = receive(LONGEST / size, size, pause).await;
             assert!(in_time, "{size} bytes each {pause:?}: {took:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_client_gives_way_when_memory_is_used_up() {
+        timeout::begin();
+        let (connection, mut reserved) = (connection(), Vec::new());
+        while !connection.memory.requests.is_exhausted() {
+            reserved.push(connection.memory.requests.reserve(LONGEST).await);
+        }
+        for (milliseconds, is_in_time) in [(200, false), (40, true)] {
+            let pause = Duration::from_millis(milliseconds);
+            assert_eq!(receive_on(&connection, 100, 10 << 10, pause).await.0, is_in_time);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn body_waits_for_the_others_of_its_connection_but_not_for_ever() {
+        timeout::begin();
+        let (begin, connection) = (Instant::now(), connection());
+        let others = async {
+            loop {
+                connection.received.fetch_add(PART as u64, Ordering::Relaxed);
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        assert_eq!(BodyTimeout::new(TIMEOUT, &connection).wait::<()>(others).await, Err(TimedOut));
+        assert_eq!(begin.elapsed(), MAX_TOTAL);
     }
 
     /// The time moves on while nothing is polled, as on a computer that is too busy.
@@ -115,7 +180,8 @@ mod tests {
     async fn delays_of_the_server_do_not_count() {
         timeout::begin();
         let (client, mut server) = mpsc::unbounded_channel();
-        let mut timeout = BodyTimeout::new(TIMEOUT);
+        let connection = connection();
+        let mut timeout = BodyTimeout::new(TIMEOUT, &connection);
         for _ in 0..LONGEST / PART {
             let late = async {
                 client.send(()).unwrap();
@@ -123,7 +189,7 @@ mod tests {
             };
             let (received, ()) = tokio::join!(timeout.wait(server.recv()), late);
             assert_eq!(received, Ok(Some(())));
-            timeout.extend(PART, LONGEST);
+            connection.received.fetch_add(PART as u64, Ordering::Relaxed);
         }
         let begin = Instant::now();
         assert_eq!(timeout.wait(server.recv()).await, Err(TimedOut), "silence still counts");

@@ -16,8 +16,10 @@ pub(in crate::api) struct ConnectionState {
     ended: AtomicU64,
     aborted: Notify,
     is_aborted: AtomicBool,
-    /// When the client has last read a piece of a gRPC response (`slow_readers`).
+    /// When the client has last read a piece of a response (`slow_readers`).
     pub(super) read_at: Mutex<Instant>,
+    /// The number of bytes of request bodies that have arrived (`body_timeout`).
+    pub(super) received: AtomicU64,
     /// Whether a client that closes its sending side counts as gone.
     pub(in crate::api) ends_at_half_close: AtomicBool,
 }
@@ -35,6 +37,7 @@ impl ConnectionState {
             aborted: Notify::new(),
             is_aborted: AtomicBool::new(false),
             read_at: Mutex::new(Instant::now()),
+            received: AtomicU64::new(0),
             ends_at_half_close: AtomicBool::new(false),
         })
     }
@@ -54,7 +57,7 @@ impl ConnectionState {
         self.ended.load(Ordering::Relaxed) == self.requests()
     }
 
-    /// Ends the connection, because a response cannot be completed.
+    /// Ends an HTTP/1 connection, because a response cannot be completed. In HTTP/2, only its stream ends.
     pub(super) fn abort(&self) {
         self.is_aborted.store(true, Ordering::Relaxed);
         self.aborted.notify_one();

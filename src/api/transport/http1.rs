@@ -224,25 +224,26 @@ impl Http1 {
         let mut is_closing = false;
         loop {
             tokio::select! {
-                           biased;
-                           ended = served.as_mut() => {
-                               if let Err(error) = ended {
-                                   tracing::debug!("connection closed: {error}");
-                               }
-                               return Err(End::Served);
-                           }
-                           Ok((response, request)) = &mut parked => {
-                               return Ok(ParkedResponse::new(response, request, is_closing));
-                           }
-                           reason = &mut *close_reason => {
-                               let is_over = matches!(reason, CloseReason::ClientGone | CloseReason::HeaderTimeout);
-            if is_over || self.state.requests() == earlier_requests {
-                                   return Err(End::Unused(reason));
-                               }
-                               is_closing = true;
-                               served.as_mut().graceful_shutdown();
-                           }
-                       }
+                biased;
+                ended = served.as_mut() => {
+                    if let Err(error) = ended {
+                        tracing::debug!("connection closed: {error}");
+                    }
+                    return Err(End::Served);
+                }
+                Ok((response, request)) = &mut parked => {
+                    return Ok(ParkedResponse::new(response, request, is_closing));
+                }
+                reason = &mut *close_reason => {
+                    let is_over =
+                        matches!(reason, CloseReason::ClientGone | CloseReason::HeaderTimeout);
+                    if is_over || self.state.requests() == earlier_requests {
+                        return Err(End::Unused(reason));
+                    }
+                    is_closing = true;
+                    served.as_mut().graceful_shutdown();
+                }
+            }
         }
     }
 

@@ -1,38 +1,39 @@
-//! One HTTP/2 connection, which carries gRPC calls.
+//! One HTTP/2 connection.
 //!
 //! Its limits are those of a client that multiplexes everything: a single connection can have
-//! thousands of watches, and cancels calls all the time.
+//! thousands of watches, and cancels calls all the time. What goes wrong with one stream must not end the
+//! others, since they keep the leases of the client alive.
 
 use std::pin::pin;
 use std::time::Duration;
 
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::HttpService;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 
+use super::authority::AuthorityFilter;
 use super::connection_state::ConnectionState;
 use super::full_flag::FullFlag;
-use super::grpc::GrpcBody;
 use super::monitor::CHECK_INTERVAL;
 use super::request_guard::MAX_HEADER_BYTES;
-use super::scheme_in_host::FirstRequest;
 use super::socket::Socket;
 use crate::node::Shutdown;
 
 /// The maximum number of concurrent calls on one connection.
 const MAX_CALLS: u32 = 10_000;
 
-/// The maximum number of calls that a client has cancelled and this machine has not seen yet. The
-/// default of 20 ends the connections of ordinary clients.
-const MAX_CANCELLED: usize = 1000;
+/// The maximum number of calls that a client has cancelled and this machine has not seen yet. While
+/// a machine is paused, all calls of a client may time out, and their retries too.
+const MAX_CANCELLED: usize = 2 * MAX_CALLS as usize;
 
 /// The maximum number of streams that this machine resets on one connection. The default of 1024 would
 /// end each connection that lasts.
 const MAX_RESET: usize = 1_000_000;
 
-/// How many bytes of one call may wait to be read.
-const CALL_WINDOW: u32 = 64 << 10;
+/// How many bytes of one call may wait to be read. A large value then takes one round trip. hyper's adaptive
+/// window would begin at 64 KiB for the whole connection, which is too little for the next limit.
+const CALL_WINDOW: u32 = 1 << 20;
 
 /// The same for a connection. h2 closes it if more than one small frame for each 512 of these bytes
 /// waits, so it must allow for a call whose window is full of extensions of leases, of 8 bytes each.
@@ -41,13 +42,16 @@ const CONNECTION_WINDOW: u32 = CALL_WINDOW / 8 * 512;
 /// The interval of pings, which detect a client that has disappeared.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
+/// How long a client may be paused. TCP detects a missing computer earlier (`socket`).
+const PING_TIMEOUT: Duration = Duration::from_mins(5);
+
 /// How many checks in a row a connection may have no calls before it has had one, or while other clients
 /// wait for its slot.
 const IDLE_CHECKS: u32 = 3;
 
-/// Serves a connection until it ends, is idle or aborted, the machine closes, or the credentials of the
+/// Serves a connection until it ends, is idle, the machine closes, or the credentials of the
 /// client have `expired`.
-pub(in crate::api) async fn serve_http2<S>(
+pub(in crate::api) async fn serve_http2<S, B>(
     socket: Socket,
     state: &ConnectionState,
     full_flag: &FullFlag,
@@ -55,11 +59,13 @@ pub(in crate::api) async fn serve_http2<S>(
     mut shutdown: Shutdown,
     expired: impl Future<Output = ()>,
 ) where
-    S: HttpService<Incoming, ResBody = GrpcBody> + 'static,
+    S: HttpService<Incoming, ResBody = B> + 'static,
     S::Future: Send + 'static,
     S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
 {
-    socket.state().http2 = Some(FirstRequest::default());
+    socket.state().guard.disable();
+    let socket = tokio::io::join(AuthorityFilter::new(socket.clone()), socket);
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -70,7 +76,8 @@ pub(in crate::api) async fn serve_http2<S>(
         .max_pending_accept_reset_streams(MAX_CANCELLED)
         .max_local_error_reset_streams(MAX_RESET)
         .max_header_list_size(u32::try_from(MAX_HEADER_BYTES).unwrap_or(u32::MAX))
-        .keep_alive_interval(PING_INTERVAL);
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT);
     let mut served = pin!(builder.serve_connection(TokioIo::new(socket), service));
     let ended = tokio::select! {
         ended = served.as_mut() => ended,
@@ -80,10 +87,13 @@ pub(in crate::api) async fn serve_http2<S>(
         }
         () = until_idle(state, full_flag) => {
             served.as_mut().graceful_shutdown();
-            served.await
+            tokio::select! {
+                ended = served => ended,
+                // The client does not confirm the end.
+                () = until_idle(state, full_flag) => Ok(()),
+            }
         }
         () = expired => return tracing::debug!("closing connection: the client's certificate is no longer accepted"),
-        () = state.aborted() => return tracing::debug!("closing connection: the client does not read its answers"),
     };
     if let Err(error) = ended {
         tracing::debug!("connection closed: {error}");

@@ -75,8 +75,16 @@ impl AddressLimits {
         stream: &TcpStream,
     ) -> Result<Option<Arc<CountedConnection>>, TooMany> {
         // A client that has already disconnected has no address.
-        let (Some(max), Ok(address)) = (self.max, stream.peer_addr()) else { return Ok(None) };
-        self.count(max, network(address.ip().to_canonical())).map(Some)
+        let (Some(_), Ok(address)) = (self.max, stream.peer_addr()) else { return Ok(None) };
+        self.admit_address(address.ip().to_canonical())
+    }
+
+    /// As [`Self::admit`], for a client whose address is known.
+    pub(in crate::api) fn admit_address(
+        &self,
+        address: IpAddr,
+    ) -> Result<Option<Arc<CountedConnection>>, TooMany> {
+        self.max.map(|max| self.count(max, network(address))).transpose()
     }
 
     fn count(&self, max: NonZeroUsize, address: IpAddr) -> Result<Arc<CountedConnection>, TooMany> {

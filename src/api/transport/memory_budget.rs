@@ -43,6 +43,11 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryPool {
+    /// Returns whether a further reservation has to wait.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.free.available_permits() == 0
+    }
+
     /// Waits for memory. One reservation counts as a quarter of the pool at most, so that it never
     /// needs the memory of all others.
     pub(super) async fn reserve(&self, bytes: usize) -> Reserved {

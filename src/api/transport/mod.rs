@@ -1,5 +1,6 @@
 //! Connections and their limits: TLS, HTTP/1, HTTP/2 and the frames of gRPC, for every version of the API.
 
+mod authority;
 pub(super) mod body;
 mod body_timeout;
 pub(super) mod connection_budget;
@@ -7,16 +8,17 @@ pub(super) mod connection_state;
 pub mod error_code;
 pub(super) mod full_flag;
 pub(super) mod grpc;
+pub(super) mod grpc_request;
 pub(super) mod http1;
 pub(super) mod http2;
 pub(super) mod limits;
 pub(super) mod memory_budget;
+pub(super) mod message_stream;
 mod monitor;
 mod parked;
 pub(super) mod protocol_detection;
 mod request_guard;
 pub mod response;
-mod scheme_in_host;
 pub(super) mod slow_readers;
 pub(super) mod socket;
 mod state_headers;

@@ -36,6 +36,11 @@ impl RequestGuard {
         }
     }
 
+    /// Notes nothing further, for a connection that speaks HTTP/2.
+    pub(super) fn disable(&mut self) {
+        self.is_last = true;
+    }
+
     /// Checks the next request.
     ///
     /// # Errors

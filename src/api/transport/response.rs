@@ -23,9 +23,9 @@ use crate::util::printable::Printable;
 /// A stream of the pieces of a body.
 pub type Pieces = Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, TruncatedBody>> + Send>>;
 
-/// A body ends before its regular end. The connection is closed with it.
+/// A body ends before its regular end. Its HTTP/1 connection or its HTTP/2 stream is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the client did not read the answer in time")]
+#[error("the client did not read the response in time")]
 pub struct TruncatedBody;
 
 /// The body of a response: complete, or streamed.
@@ -157,6 +157,12 @@ impl Response {
         let response = Self::new(StatusCode::OK, Some(content_type), body);
         Self { lasts: true, ..response }
             .with(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
+    }
+
+    /// Replaces the body by one line of JSON, and appends the newline.
+    pub(in crate::api) fn with_json(self, line: Vec<u8>) -> Self {
+        let Self { content_type, body, .. } = Self::json(line);
+        Self { content_type, body, ..self }
     }
 
     /// Returns whether the status is 200.

@@ -1,13 +1,11 @@
 //! Responses that hold memory or a view until the client has read them.
 //!
 //! If the client reads nothing for [`PIECE_TIMEOUT`], or a response is not complete after [`RESPONSE_TIMEOUT`], the
-//! connection is aborted ([`until_read`]). That frees what the response holds, and the client cannot take a
-//! part of it for the whole.
+//! response is given up ([`until_read`]). That frees what it holds. Its HTTP/1 connection or its HTTP/2 stream
+//! is reset, so the client cannot take a part of it for the whole.
 //!
-//! * A large response over HTTP/1 shows the keys at one index, however long it takes to read. Its writer
-//!   holds a lasting view (`node/view.rs`) and at most two pieces ([`spawn_writer`]).
-//! * An HTTP/2 connection carries thousands of calls at once, whose messages are complete in memory. So
-//!   larger ones share a budget ([`Unsent`]).
+//! A large response of the v1 API shows the keys at one index, however long it takes to read. Its writer holds
+//! a lasting view (`replica/view.rs`) and at most two pieces ([`spawn_writer`]).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,12 +13,11 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use hyper::body::Frame;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::connection_state::ConnectionState;
 use super::response::{Pieces, TruncatedBody};
-use crate::node::ReadPermit;
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -33,12 +30,9 @@ pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a response that holds memory or a view may take in all.
 pub(in crate::api) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Smaller messages are not counted, since a call takes more memory than that anyway.
-const SMALL_BYTES: usize = 4 << 10;
-
-/// Waits until something is `read`. Aborts the connection at the deadline, or if the client reads nothing
+/// Waits until something is `read`. Gives up at the deadline, or if the client reads nothing
 /// for `timeout`: responses on one connection share its speed, so the others may come first.
-async fn until_read<T>(
+pub(super) async fn until_read<T>(
     connection: &ConnectionState,
     read: impl Future<Output = T>,
     timeout: Duration,
@@ -48,6 +42,7 @@ async fn until_read<T>(
     loop {
         let until = deadline.map_or(since + timeout, |deadline| deadline.min(since + timeout));
         if let Ok(read) = timeout_at(until, &mut read).await {
+            *lock(&connection.read_at) = Instant::now();
             return Ok(read);
         }
         let read_at = *lock(&connection.read_at);
@@ -110,41 +105,5 @@ impl PieceSender {
         let sent =
             until_read(&self.connection, self.sender.send(piece), PIECE_TIMEOUT, self.deadline);
         sent.await?.map_err(|_| TruncatedBody)
-    }
-}
-
-/// A message that was not sent yet. Its memory is free when this is dropped.
-#[derive(Debug)]
-pub(in crate::api) struct Unsent {
-    connection: Arc<ConnectionState>,
-    _sent: oneshot::Sender<()>,
-}
-
-impl Unsent {
-    /// Waits for the memory of a message, unless it is small. It also holds the permit of a large one. The
-    /// client may read nothing for `timeout`.
-    pub(super) async fn reserve(
-        bytes: usize,
-        permit: Option<ReadPermit>,
-        connection: &Arc<ConnectionState>,
-        timeout: Duration,
-    ) -> Option<Self> {
-        if bytes <= SMALL_BYTES && permit.is_none() {
-            return None;
-        }
-        let memory = connection.memory.responses.reserve(bytes).await;
-        let ((sent, is_sent), watched) = (oneshot::channel(), Arc::clone(connection));
-        task::spawn(async move {
-            let _held = (memory, permit);
-            until_read(&watched, is_sent, timeout, Some(Instant::now() + RESPONSE_TIMEOUT))
-                .await
-                .is_ok()
-        });
-        Some(Self { connection: Arc::clone(connection), _sent: sent })
-    }
-
-    /// Notes that a piece was read.
-    pub(super) fn progress(&self) {
-        *lock(&self.connection.read_at) = Instant::now();
     }
 }

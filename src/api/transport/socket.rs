@@ -16,7 +16,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::request_guard::RequestGuard;
-use super::scheme_in_host::FirstRequest;
 use crate::peers::Stream;
 use crate::util::lock::lock;
 
@@ -40,8 +39,6 @@ pub(super) struct SocketState {
     pub(super) guard: RequestGuard,
     /// Whether the last write had to wait for the client.
     pub(super) is_writing: bool,
-    /// Takes the place of the guard in HTTP/2.
-    pub(super) http2: Option<FirstRequest>,
 }
 
 #[derive(Debug)]
@@ -52,13 +49,8 @@ pub(in crate::api) enum Wire {
 
 impl Socket {
     pub(in crate::api) fn new(wire: Wire) -> Self {
-        let state = SocketState {
-            wire,
-            unread: vec![],
-            guard: RequestGuard::default(),
-            is_writing: false,
-            http2: None,
-        };
+        let state =
+            SocketState { wire, unread: vec![], guard: RequestGuard::default(), is_writing: false };
         // If the connection is already closed, the first read fails as well.
         let _prepared = prepare(state.tcp());
         Self(Arc::new(Mutex::new(state)))
@@ -148,10 +140,7 @@ impl AsyncRead for Socket {
             let rest = socket.unread.split_off(socket.unread.len().min(buffer.remaining()));
             buffer.put_slice(&std::mem::replace(&mut socket.unread, rest));
         }
-        match &mut socket.http2 {
-            Some(first_request) => first_request.correct(&mut buffer.filled_mut()[before..]),
-            None => socket.guard.record(&buffer.filled()[before..]),
-        }
+        socket.guard.record(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }

@@ -7,6 +7,7 @@ use percent_encoding::percent_decode_str;
 
 use super::api_request::ApiRequest;
 use super::escapes::to_vec;
+use super::health::Probe;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use super::{health, json, past, pulse};
@@ -16,7 +17,7 @@ use crate::node::{BackUpError, Client, LeaveError, Unavailable};
 use crate::util::error_chain::ErrorChain;
 
 /// The paths that are only read.
-const PATHS: [&str; 11] = [
+const PATHS: [&str; 9] = [
     "/leader",
     "/v1/leader",
     "/v1/machines",
@@ -26,8 +27,6 @@ const PATHS: [&str; 11] = [
     "/metrics",
     "/debug",
     "/health",
-    "/livez",
-    "/readyz",
 ];
 
 /// Routes requests that are not about keys.
@@ -48,7 +47,8 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
             _ => Err(Problem::method("POST")),
         };
     }
-    if !PATHS.contains(&path) {
+    let probe = health::probe(path);
+    if probe.is_none() && !PATHS.contains(&path) {
         return Err(Problem::unknown_path());
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -62,9 +62,11 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
         "/version" => Ok(version()),
         "/metrics" => Ok(Response::metrics(client.metrics()?)),
         "/debug" => client.debug().map(Response::lines).ok_or(Problem::owner_only()),
-        "/livez" => Ok(health::live()),
-        "/readyz" => health::ready(client, request).await,
-        _ => health::health(client, request).await,
+        _ => match probe {
+            Some(Probe::Live) => Ok(health::live()),
+            Some(Probe::Ready(only)) => health::ready(client, request, only).await,
+            None => health::health(client, request).await,
+        },
     }
 }
 

@@ -5,6 +5,8 @@
 //! | `/health` | linearizable reads and writes work | operators, load balancers |
 //! | `/readyz` | every named check passes | load balancers, rolling restarts |
 //! | `/livez` | the process responds | supervisors, which restart it otherwise |
+//!
+//! They take the parameters and the names of checks that etcd takes, so that its probes work unchanged.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -12,6 +14,7 @@ use std::time::Duration;
 
 use hyper::Request;
 
+use super::form::decode;
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::error_code::ErrorCode;
@@ -28,6 +31,9 @@ const CHECKS: [&str; 6] = [
     "events_stored",
 ];
 
+/// The check of etcd that passes whenever a machine serves.
+const SERIALIZABLE_READ: &str = "serializable_read";
+
 /// The reason why a new cluster does not serve clients.
 pub(in crate::api) const NEW_CLUSTER: &str =
     "This Cluster Is New: A Majority Of Its Machines Has Not Joined Yet";
@@ -35,21 +41,55 @@ pub(in crate::api) const NEW_CLUSTER: &str =
 /// The default timeout. Probes are frequent, and most give up after a second.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Reports whether clients can rely on the machine.
+/// A request to `/livez` or `/readyz`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::api) enum Probe {
+    Live,
+    /// All checks, or only one.
+    Ready(Option<&'static str>),
+}
+
+/// Returns the probe of a path.
+pub(in crate::api) fn probe(path: &str) -> Option<Probe> {
+    match path {
+        "/livez" | "/livez/serializable_read" => Some(Probe::Live),
+        "/readyz" => Some(Probe::Ready(None)),
+        _ => Some(Probe::Ready(Some(check_named(path.strip_prefix("/readyz/")?)?))),
+    }
+}
+
+/// Returns the check that has a name here or in etcd.
+fn check_named(name: &str) -> Option<&'static str> {
+    let name = if name == "data_corruption" { "archive_intact" } else { name };
+    CHECKS.into_iter().chain([SERIALIZABLE_READ]).find(|check| *check == name)
+}
+
+/// Returns the names in `exclude=`, which may be repeated, and a list.
+fn exclusions<B>(request: &Request<B>) -> Vec<String> {
+    let fields = request.uri().query().unwrap_or_default().split('&');
+    let lists = fields.filter_map(|field| field.strip_prefix("exclude="));
+    let lists = lists.map(|list| String::from_utf8_lossy(&decode(list.as_bytes())).into_owned());
+    lists.flat_map(|list| list.split(',').map(str::to_owned).collect::<Vec<_>>()).collect()
+}
+
+/// Reports whether clients can rely on the machine. With `serializable=true`, other machines do not count.
 pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
-    let max_wait = timeout(&Fields::of_query(request))?;
+    let fields = Fields::of_query(request);
+    let max_wait = timeout(&fields)?;
     if !client.has_working_disk() {
         return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
     }
-    if !client.has_room() {
+    if !client.has_room() && !exclusions(request).iter().any(|alarm| alarm == "NOSPACE") {
         return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
     }
-    client.until_readable(max_wait).await?;
-    if !client.has_vote() {
-        return Err(not_ready("This Machine Has No Vote Yet"));
-    }
-    if client.is_founding() {
-        return Err(not_ready(NEW_CLUSTER));
+    if fields.text("serializable")?.as_deref() != Some("true") {
+        client.until_readable(max_wait).await?;
+        if !client.has_vote() {
+            return Err(not_ready("This Machine Has No Vote Yet"));
+        }
+        if client.is_founding() {
+            return Err(not_ready(NEW_CLUSTER));
+        }
     }
     Ok(Response::json(br#"{"health":"true"}"#.to_vec()))
 }
@@ -64,18 +104,19 @@ pub(in crate::api) fn live() -> Response {
     Response::text("ok")
 }
 
-/// Reports which checks pass. Excluded ones do not count.
-pub(super) async fn ready<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
+/// Reports whether one check passes, or all. Excluded ones do not count. As in etcd, a probe may exclude
+/// checks that do not exist.
+pub(super) async fn ready<B>(
+    client: &Client,
+    request: &Request<B>,
+    only: Option<&'static str>,
+) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
     fields.allow_names(&["exclude", "verbose", "timeout"])?;
-    let (excluded, max_wait) = (fields.text("exclude")?.unwrap_or_default(), timeout(&fields)?);
-    if let Some(other) = excluded.split(',').find(|name| !name.is_empty() && !CHECKS.contains(name))
-    {
-        return Err(Problem::unknown("Exclude: Unknown Check", other));
-    }
+    let (excluded, max_wait) = (exclusions(request), timeout(&fields)?);
     let (mut lines, mut is_ready) = (String::new(), true);
-    for name in CHECKS {
-        if excluded.split(',').any(|excluded| excluded == name) {
+    for &name in if only.is_some() { only.as_slice() } else { &CHECKS } {
+        if only.is_none() && excluded.iter().any(|excluded| check_named(excluded) == Some(name)) {
             writeln!(lines, "[+]{name} excluded").expect("writing to a string cannot fail");
             continue;
         }
@@ -105,6 +146,7 @@ async fn check(client: &Client, name: &str, timeout: Duration) -> Option<Cow<'st
             (false, "new cluster: a majority of its machines has not joined yet")
         }
         "non_learner" => (client.has_vote(), "learner: this machine has no vote yet"),
+        SERIALIZABLE_READ => return None,
         "disk_room" => (client.has_room(), "disk nearly full: writes are refused"),
         "disk_writes" => (client.has_working_disk(), "disk stalled: a write has not finished"),
         "events_stored" => (client.stores_events(), "the event store cannot be opened or written"),

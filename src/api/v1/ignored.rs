@@ -83,8 +83,8 @@ fn fields_of(route: &str) -> &'static [&'static str] {
         "/v1/pulse" => &["prefix", "exact", "timeout"],
         "/v1/quotas" => &["stale", "min_index", "timeout"],
         "/v1/machines" => &["detail", "timeout"],
-        "/readyz" => &["exclude", "verbose", "timeout"],
-        "/health" => &["timeout"],
+        _ if route.starts_with("/readyz") => &["exclude", "verbose", "timeout"],
+        "/health" => &["timeout", "exclude", "serializable"],
         _ => &[],
     }
 }

@@ -40,7 +40,7 @@ use precondition::{conditional_response, refuse_precondition};
 use problem::Problem;
 
 pub(super) use admin::version;
-pub(super) use health::{NEW_CLUSTER, live};
+pub(super) use health::{NEW_CLUSTER, Probe, live, probe};
 
 /// The result of a route.
 pub(super) enum Reply {

@@ -47,6 +47,21 @@ impl Problem {
         Self { code, text, header, closes_connection: false, lacks_machines: false }
     }
 
+    /// Returns its line of text.
+    pub(in crate::api) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Replaces its line of text.
+    pub(in crate::api) fn with_text(self, text: &'static str) -> Self {
+        Self { text: text.into(), ..self }
+    }
+
+    /// Returns the status of its response.
+    pub(in crate::api) fn status(&self) -> hyper::StatusCode {
+        self.code.status()
+    }
+
     /// A part of the request is invalid.
     pub fn invalid(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(ErrorCode::InvalidRequest, text)

@@ -38,7 +38,7 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 42] = [
+const NAMES: [&str; 43] = [
     "value",
     "raw",
     "prevValue",
@@ -72,6 +72,7 @@ const NAMES: [&str; 42] = [
     "user",
     "newcomer",
     "exclude",
+    "serializable",
     "verbose",
     "bytes",
     "prefix",

@@ -1,13 +1,11 @@
 //! The service `Auth`, first part: enabling authentication, and sessions. `users` and `roles` have the
 //! rest. The accounts are those of the v1 API.
 
-use std::borrow::Cow;
 use std::str::FromStr;
 use std::time::Duration;
 
 use etcd_log::{Command, UserName};
 use etcd_projections::Refusal;
-use hyper::header::{self, HeaderMap, HeaderName};
 
 use super::Reply;
 use super::kv::{header, header_only};
@@ -17,13 +15,6 @@ use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client, Freshness};
 use crate::security::{LoginError, PASSWORD_BYTES};
-
-/// The methods that ignore credentials: a client sends its expired token when it asks for a new one.
-const WITHOUT_CREDENTIALS: [&str; 2] =
-    ["/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/AuthStatus"];
-
-/// The header in which clients of gRPC send their token.
-const TOKEN: HeaderName = HeaderName::from_static("token");
 
 pub(super) const ROOT_IS_NEEDED: Failure =
     Failure(InvalidArgument, "etcdserver: invalid auth management");
@@ -57,20 +48,6 @@ messages! {
         "2" enabled: bool,
         "3" auth_revision as "authRevision": uint64,
     }
-}
-
-/// Returns the credentials of a call of a method, in the form of an `Authorization` header.
-pub(in crate::api) fn credentials<'h>(
-    method: &str,
-    headers: &'h HeaderMap,
-) -> Option<Cow<'h, [u8]>> {
-    let given = |name| headers.get(name).filter(|value| !value.is_empty());
-    let shown = given(TOKEN).or_else(|| given(header::AUTHORIZATION))?.as_bytes();
-    if WITHOUT_CREDENTIALS.contains(&method) {
-        return None;
-    }
-    let has_scheme = shown.contains(&b' ');
-    Some(if has_scheme { shown.into() } else { [b"Bearer ", shown].concat().into() })
 }
 
 /// Parses the name of an account to change. As in etcd, only `root` learns that it is `invalid`.

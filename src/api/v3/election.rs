@@ -16,7 +16,9 @@ use super::range::{key_value, signed};
 use super::watch::count_watch;
 use super::wire::{HeaderResponse, KeyValue, ResponseHeader};
 use super::{DEFAULT_TIMEOUT, Reply};
-use crate::api::transport::grpc::{Code, Failure, Requests, ResponseSender};
+use crate::api::transport::grpc::{Code, Failure};
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 use crate::node::Client;
 
 const NO_LEADER: Failure = Failure(Code::Unknown, "election: no leader");
@@ -67,7 +69,7 @@ pub(super) async fn campaign(
 ) -> Result<Reply<CampaignResponse>, Failure> {
     let CampaignRequest { name, lease, value } = request;
     let QueueHead { key, lease, created, revision } =
-        WaitQueue::of(client, &name, timeout)?.enter(lease, &value).await?;
+        WaitQueue::of(client, &name, timeout)?.enter(lease, Some(&value)).await?;
     let leader = LeaderKey { name, key: key.as_str().into(), rev: signed(created.0), lease };
     Ok(CampaignResponse { header: header(client, revision), leader: Some(leader) }.into())
 }
@@ -123,18 +125,21 @@ pub(super) async fn observe(
         (WaitQueue::of(&client, &request.name, DEFAULT_TIMEOUT)?, count_watch()?);
     loop {
         tokio::select! {
-            observed = observe_one(&client, &queue, &responses) => observed?,
+            is_read = observe_one(&client, &queue, &responses) => if !is_read? {
+                return Ok(());
+            },
             () = responses.closed() => return Ok(()),
         }
     }
 }
 
 /// Sends the values of the current leader until it is gone. Without a leader, waits for a candidate.
+/// Returns whether the client still reads.
 async fn observe_one(
     client: &Client,
     queue: &WaitQueue<'_>,
     responses: &ResponseSender<LeaderResponse>,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let send = |revision, kv| {
         let response = LeaderResponse { header: header(client, revision), kv };
         responses.send_large(response.encoded_len(), || response)
@@ -142,16 +147,20 @@ async fn observe_one(
     let (revision, leader) = current_leader(queue).await?;
     let Some(leader) = leader else {
         queue.watch(queue.keys.clone(), revision).await?.next(pending()).await?;
-        return Ok(());
+        return Ok(true);
     };
     let mut watch = queue.watch(KeyRange::of(&key_of(&leader.key)?), revision).await?;
-    send(revision, Some(leader)).await;
+    if !send(revision, Some(leader)).await {
+        return Ok(false);
+    }
     loop {
         for change in watch.next(pending()).await?.unwrap_or_default() {
             if !matches!(change.event().change, Change::Set { .. }) {
-                return Ok(());
+                return Ok(true);
             }
-            send(change.revision(), event(&change, false).kv).await;
+            if !send(change.revision(), event(&change, false).kv).await {
+                return Ok(false);
+            }
         }
     }
 }

@@ -42,7 +42,7 @@ pub(super) const DUPLICATE_WATCH: &str = "mvcc: duplicate watch ID provided on t
 pub(super) const EMPTY_WATCH: &str = "mvcc: watcher range is empty";
 
 pub(super) const RESPONSE_TOO_LARGE: Failure =
-    Failure(ResourceExhausted, "etcdserver: the answer is larger than 256 MiB: use a limit");
+    Failure(ResourceExhausted, "etcdserver: the response is larger than 256 MiB: use a limit");
 
 /// This program stores keys as text.
 pub(super) const INVALID_KEY: Failure = Failure(
@@ -63,7 +63,20 @@ pub(super) const NO_LEADER: Failure = Failure(IsUnavailable, "etcdserver: no lea
 const NOT_CAPABLE: Failure = Failure(FailedPrecondition, "etcdserver: not capable");
 const NOT_STORED: Failure =
     Failure(IsUnavailable, "etcdserver: history is still being read from the log");
-const LATE: Failure = Failure(DeadlineExceeded, "context deadline exceeded");
+pub(super) const LATE: Failure = Failure(DeadlineExceeded, "context deadline exceeded");
+
+/// The Go client opens a watch again only after `Unavailable`, and with a text that it does not know.
+const WATCH_LATER: Failure = Failure(IsUnavailable, "etcdserver: too many requests, try again");
+pub(super) const AUTHENTICATE_AGAIN: Failure =
+    Failure(IsUnavailable, "etcdserver: the credentials are no longer valid, authenticate again");
+
+/// Returns the failure of a gRPC call that was not admitted, such that a rate limit ends no watch for good.
+/// The Go client authenticates before each stream.
+pub(in crate::api) fn resumable(method: &str, failure: Failure) -> Failure {
+    let begins_watch =
+        matches!(method, "/etcdserverpb.Watch/Watch" | "/etcdserverpb.Auth/Authenticate");
+    if begins_watch && failure == TOO_MANY_REQUESTS { WATCH_LATER } else { failure }
+}
 
 impl From<Unavailable> for Failure {
     fn from(unavailable: Unavailable) -> Self {

@@ -1,4 +1,4 @@
-//! The two forms of a call: protobuf over gRPC, and JSON over HTTP/1.1.
+//! The two forms of a call: protobuf over gRPC, and JSON for the gateway.
 
 use std::fmt::Display;
 use std::io;
@@ -12,9 +12,11 @@ use serde_json::{Map, Value, json};
 
 use super::Reply;
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::grpc::{self, Code, Failure, GrpcBody, TOO_MANY_FIELDS};
+use crate::api::transport::grpc::{self, Code, Failure, GrpcBody};
+use crate::api::transport::grpc_request::{self, TOO_MANY_FIELDS};
 use crate::api::transport::response::Response;
 use crate::api::transport::slow_readers::{PIECE_BYTES, RESPONSE_TIMEOUT, spawn_writer};
+use crate::api::v1::problem::Problem;
 use crate::util::text_file::without_mark;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred
@@ -49,7 +51,7 @@ impl Encoding for Protobuf {
     type Response = hyper::Response<GrpcBody>;
 
     fn decode<M: Message + Default>(&self, body: Vec<u8>) -> Result<M, Self::Response> {
-        grpc::decode(body).map_err(grpc::failed)
+        grpc_request::decode(body).map_err(grpc::failed)
     }
 
     async fn respond<M: Message>(self, response: Result<Reply<M>, Failure>) -> Self::Response {
@@ -62,7 +64,7 @@ impl Encoding for Protobuf {
     }
 }
 
-/// JSON over HTTP/1.1.
+/// JSON, for the gateway.
 pub(super) struct Json {
     pub(super) connection: Arc<ConnectionState>,
 }
@@ -121,6 +123,11 @@ pub(super) fn invalid(error: &impl Display) -> Response {
 /// Returns the response to a call that failed.
 pub(in crate::api) fn failed(Failure(code, text): Failure) -> Response {
     Response::json_with(code.http_status(), described(code, text))
+}
+
+/// Describes a problem that the gateway shares with the v1 API.
+pub(in crate::api) fn describe_problem(problem: &Problem) -> Vec<u8> {
+    described(Code::of_http(problem.status()), problem.text())
 }
 
 /// Describes a failure in the last line of a stream.

@@ -8,18 +8,14 @@ use serde::de::DeserializeOwned;
 use super::form::{Encoding as _, Json, check, line};
 use super::range::{directory_of, range_of};
 use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
-use super::{auth, election, gateway_method, roles, txn, users};
+use super::{Metadata, auth, election, gateway_method, roles, txn, users};
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::grpc;
+use crate::api::transport::grpc_request::decode;
 use crate::api::transport::memory_budget::MemoryBudget;
 use crate::util::fuzz::fuzz;
 
 const WORDS: [&str; 12] =
     ["{", "}", "[", "]", "\"", ",", "null", "-1", "1e99", "AA==", "/", "\"request_txn\":"];
-
-fn framed(message: &[u8]) -> Vec<u8> {
-    [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
-}
 
 /// Mutates a request in both forms. Each one that can be decoded survives both, and is passed on.
 fn fuzz_request<M>(valid: &str, next: impl Fn(&M))
@@ -29,9 +25,8 @@ where
     let json = Json { connection: ConnectionState::new(MemoryBudget::of(0)) };
     let from_json = |bytes: &[u8]| json.decode::<M>(check(bytes.to_vec()).ok()?).ok();
     let protobuf = from_json(valid.as_bytes()).unwrap().encode_to_vec();
-    fuzz(&[valid.as_bytes(), &protobuf, &framed(&protobuf)], &WORDS, |bytes| {
-        let decoded = [bytes.to_vec(), framed(bytes)].map(|frame| grpc::decode(frame).ok());
-        for request in decoded.into_iter().chain([from_json(bytes)]).flatten() {
+    fuzz(&[valid.as_bytes(), &protobuf], &WORDS, |bytes| {
+        for request in [decode(bytes.to_vec()).ok(), from_json(bytes)].into_iter().flatten() {
             next(&request);
             assert!(from_json(&line(&request)).is_none_or(|again| again == request));
             assert!(M::decode(&*request.encode_to_vec()).ok().is_none_or(|again| again == request));
@@ -83,7 +78,13 @@ fn paths_and_headers() {
         let Ok(value) = HeaderValue::from_bytes(bytes) else { return };
         let names = [header::AUTHORIZATION, "grpc-timeout".parse().unwrap()];
         let headers = HeaderMap::from_iter(names.map(|name| (name, value.clone())));
-        assert!(auth::credentials(method, &headers).is_none_or(|shown| shown.ends_with(bytes)));
-        assert!(grpc::timeout(&headers).is_none_or(|timeout| timeout.as_secs() <= 86_400));
+        let metadata = Metadata::of(&headers);
+        assert!(metadata.credentials(method).is_none_or(|shown| shown.ends_with(bytes)));
+        assert!(
+            metadata
+                .timeout()
+                .unwrap_or_default()
+                .is_none_or(|timeout| timeout.as_secs() <= 86_400)
+        );
     });
 }

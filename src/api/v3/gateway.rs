@@ -1,4 +1,4 @@
-//! The gateway: the same calls as JSON over HTTP/1.1, for curl and for clients without gRPC.
+//! The gateway: the same calls as JSON, for curl and for clients without gRPC.
 //!
 //! ```text
 //! curl localhost:2379/v3/kv/put -d '{"key":"Zm9v","value":"YmFy"}'
@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hyper::Method;
+use hyper::{Method, header};
 use serde_json::json;
 
-use super::form::{Json, check, invalid, line};
-use super::streams::{StreamSettings, route_stream};
-use super::{Call, ETCD_VERSION, may_wait, route};
+use super::form::{Json, check, failed, invalid, line};
+use super::streams::{StreamSettings, route_stream, until_late};
+use super::{Call, ETCD_VERSION, Metadata, error, may_wait, route};
+use crate::api::transport::body::BodyError;
 use crate::api::transport::response::Response;
 use crate::api::v1::api_request::ApiRequest;
 use crate::api::v1::problem::Problem;
@@ -77,10 +78,22 @@ const METHODS: &[(&str, &str)] = &[
 /// The maximum size of a body: a value of 1.5 MiB takes a third more in Base64.
 const BODY_BYTES: usize = 2 << 20;
 
+const NO_WEBSOCKET: &str =
+    "WebSocket is not supported: send a POST, and read a line for each response";
+
+/// Returns whether a path belongs to the gateway, even if it has no such method.
+pub(in crate::api) fn is_gateway(path: &str) -> bool {
+    below_version(path).is_some()
+}
+
+fn below_version(path: &str) -> Option<&str> {
+    let path = path.strip_prefix("/v3")?;
+    Some(path.strip_prefix("beta").unwrap_or(path)).filter(|path| path.starts_with('/'))
+}
+
 /// Returns the method that a path of the gateway stands for.
 pub(in crate::api) fn gateway_method(path: &str) -> Option<&'static str> {
-    let path = path.strip_prefix("/v3")?;
-    let path = path.strip_prefix("beta").unwrap_or(path);
+    let path = below_version(path)?;
     METHODS.iter().find(|(known, _)| *known == path).map(|(_, method)| *method)
 }
 
@@ -94,31 +107,43 @@ pub(in crate::api) async fn gateway(
     client: &Client,
     method: &str,
     request: &mut ApiRequest,
+    metadata: &Metadata<'_>,
     notify_interval: Duration,
 ) -> Result<Response, Problem> {
     if request.method() != Method::POST {
-        return Err(Problem::method("POST"));
+        let upgrade = request.headers().get(header::UPGRADE);
+        let is_websocket =
+            upgrade.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
+        let problem = Problem::method("POST");
+        return Err(if is_websocket { problem.with_text(NO_WEBSOCKET) } else { problem });
     }
     let connection = Arc::clone(&request.connection);
-    let Ok((body, _memory)) = request.read_body(BODY_BYTES).await else {
-        return Err(Problem::invalid("Body Incomplete, Or Larger Than 2 MiB").closing());
-    };
+    let (body, _memory) = request.read_body(BODY_BYTES).await.map_err(|error| match error {
+        BodyError::TooLarge => Problem::invalid(error::REQUEST_TOO_LARGE.1).closing(),
+        error => error.into(),
+    })?;
     let body = match check(body) {
         Ok(body) => body,
         Err(error) => return Ok(invalid(&error)),
     };
-    let settings = StreamSettings { notify_interval, requires_leader: false };
-    Ok(match route_stream(client, method, body, &connection, settings) {
-        Ok(response) => response,
-        Err(body) => {
-            // A client that has stopped waiting must not get the lock.
-            let ends_at_half_close = &request.connection.ends_at_half_close;
-            ends_at_half_close.store(may_wait(method), Ordering::Relaxed);
-            let response =
-                route(method, Call { client, body, timeout: None, form: Json { connection } })
-                    .await;
-            ends_at_half_close.store(false, Ordering::Relaxed);
-            response
-        }
-    })
+    let timeout = match metadata.check_leader(client).and_then(|()| metadata.timeout()) {
+        Ok(timeout) => timeout,
+        Err(failure) => return Ok(failed(failure)),
+    };
+    let requires_leader = metadata.requires_leader();
+    let settings = StreamSettings { notify_interval, requires_leader, timeout };
+    let body = match route_stream(client, method, body, &connection, settings) {
+        Ok(response) => return Ok(response),
+        Err(body) => body,
+    };
+    // A client that has stopped waiting must not get the lock.
+    let ends_at_half_close = &request.connection.ends_at_half_close;
+    ends_at_half_close.store(may_wait(method), Ordering::Relaxed);
+    let response = tokio::select! {
+        biased;
+        () = until_late(timeout) => failed(error::LATE),
+        response = route(method, Call { client, body, timeout, form: Json { connection } }) => response,
+    };
+    ends_at_half_close.store(false, Ordering::Relaxed);
+    Ok(response)
 }

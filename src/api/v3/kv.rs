@@ -161,7 +161,9 @@ pub(super) async fn txn(
     let receipt = if has_writes {
         client.execute(converted, &reads, timeout).await?
     } else {
-        client.evaluate(&converted, &reads, timeout).await?
+        let is_stale = txn::is_serializable(&request);
+        let freshness = if is_stale { Freshness::Stale } else { Freshness::Linearizable };
+        client.evaluate(&converted, &reads, freshness, timeout).await?
     };
     let mut responder = Responder::new(client, &receipt, timeout);
     // If the transaction has written, an error must not suggest that it failed.

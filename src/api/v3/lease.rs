@@ -14,7 +14,9 @@ use super::wire::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
-use crate::api::transport::grpc::{Failure, Requests, ResponseSender};
+use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 use crate::node::Client;
 
 /// The shortest lifetime, in seconds: a client must be able to extend it in time.

@@ -35,7 +35,7 @@ pub(super) async fn lock(
     timeout: Duration,
 ) -> Result<Reply<LockResponse>, Failure> {
     let queue = WaitQueue::of(client, &request.name, timeout)?;
-    let QueueHead { key, revision, .. } = queue.enter(request.lease, b"").await?;
+    let QueueHead { key, revision, .. } = queue.enter(request.lease, None).await?;
     Ok(LockResponse { header: header(client, revision), key: key.as_str().into() }.into())
 }
 

@@ -10,6 +10,7 @@
 //!
 //! The names in JSON are those of etcd's definition, which `as` gives where they are not in snake case.
 
+use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::de::{DeserializeOwned, Error as _};
@@ -21,6 +22,13 @@ const BASE64: GeneralPurpose = {
     let config = GeneralPurposeConfig::new();
     GeneralPurpose::new(&STANDARD, config.with_decode_padding_mode(DecodePaddingMode::Indifferent))
 };
+
+/// Decodes Base64 in the standard alphabet, or in that for URLs.
+fn from_base64<E: serde::de::Error>(text: &str) -> Result<Vec<u8>, E> {
+    let decoded =
+        BASE64.decode(text).or_else(|_| BASE64.decode(text.replace('-', "+").replace('_', "/")));
+    decoded.map_err(|error| E::custom(format_args!("not Base64: {error}")))
+}
 
 /// Declares messages.
 macro_rules! messages {
@@ -228,17 +236,24 @@ pub(super) mod number {
     ) -> Result<T, D::Error> {
         let value = Value::deserialize(deserializer)?;
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        text.parse().map_err(|_| D::Error::custom(format_args!("not a number: {value}")))
+        let number = text.parse().ok().or_else(|| integral(&text)?.parse().ok());
+        number.ok_or_else(|| D::Error::custom(format_args!("not an integer: {value}")))
+    }
+
+    /// Returns the digits of a number such as `100.0` or `1e2`, if it is an integer that a float holds exactly.
+    fn integral(text: &str) -> Option<String> {
+        const MAX_EXACT: f64 = 9_007_199_254_740_991.0;
+        let number: f64 = text.parse().ok()?;
+        (number.fract() == 0.0 && number.abs() <= MAX_EXACT).then(|| format!("{number:.0}"))
     }
 }
 
 /// Bytes: Base64.
 pub(super) mod bytes {
     use base64::Engine as _;
-    use serde::de::Error as _;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    use super::BASE64;
+    use super::{BASE64, from_base64};
 
     pub(in super::super) fn serialize<S: Serializer>(
         value: &[u8],
@@ -250,18 +265,16 @@ pub(super) mod bytes {
     pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<u8>, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        BASE64.decode(&text).map_err(|error| D::Error::custom(format_args!("not Base64: {error}")))
+        from_base64(&String::deserialize(deserializer)?)
     }
 }
 
 /// Lists of bytes.
 pub(super) mod byte_list {
     use base64::Engine as _;
-    use serde::de::Error as _;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    use super::BASE64;
+    use super::{BASE64, from_base64};
 
     pub(in super::super) fn serialize<S: Serializer>(
         values: &[Vec<u8>],
@@ -274,7 +287,6 @@ pub(super) mod byte_list {
         deserializer: D,
     ) -> Result<Vec<Vec<u8>>, D::Error> {
         let texts = Vec::<String>::deserialize(deserializer)?;
-        let decoded = texts.iter().map(|text| BASE64.decode(text)).collect::<Result<_, _>>();
-        decoded.map_err(|error| D::Error::custom(format_args!("not Base64: {error}")))
+        texts.iter().map(|text| from_base64(text)).collect()
     }
 }

@@ -21,6 +21,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod message;
+mod metadata;
 mod queue;
 mod range;
 mod roles;
@@ -45,10 +46,10 @@ use self::wire::Empty;
 use super::transport::grpc::Failure;
 use crate::node::{Client, ReadPermit};
 
-pub(super) use auth::credentials;
-pub(super) use error::TOO_MANY_REQUESTS;
-pub(super) use form::{Protobuf, failed};
-pub(super) use gateway::{gateway, gateway_method, version};
+pub(super) use error::{TOO_MANY_REQUESTS, resumable};
+pub(super) use form::{Protobuf, describe_problem, failed};
+pub(super) use gateway::{gateway, gateway_method, is_gateway, version};
+pub(super) use metadata::Metadata;
 pub(super) use streams::{StreamSettings, route_stream};
 
 /// The maximum size of a request, as in etcd.

@@ -65,20 +65,34 @@ impl<'c> WaitQueue<'c> {
     }
 
     /// Takes a place, or keeps the one that the lease has, and waits until it is the first. If the call
-    /// ends while it waits, the place is removed.
-    pub(super) async fn enter(&self, mut lease: i64, value: &[u8]) -> Result<QueueHead, Failure> {
+    /// ends while it waits, the place is removed. A key that exists is only written to give it another `value`.
+    pub(super) async fn enter(
+        &self,
+        mut lease: i64,
+        value: Option<&[u8]>,
+    ) -> Result<QueueHead, Failure> {
         let Self { client, timeout, .. } = *self;
-        let _counted = count_watch()?;
-        if lease == 0 {
+        let (_counted, is_shared) = (count_watch()?, lease != 0);
+        if !is_shared {
             let request = LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 };
             lease = lease::grant(client, request, timeout).await?.message.id;
         }
         let key = key_of(&[self.name, format!("/{lease:x}").as_bytes()].concat())?;
-        let mut waiter = self.take_place(&key, put(&key, value, lease)).await?;
+        let entry = entry(&key, value, lease);
+        let mut waiter = self.take_place(&key, entry.clone(), is_shared).await?;
         loop {
             let (revision, place) = self.read(|tree| self.place_of(&key, tree)).await?;
-            let (created, before) = place.ok_or(EXPIRED)?;
-            waiter.is_waiting = before.is_some();
+            let Some((created, before)) = place else {
+                if waiter.has_created {
+                    return Err(EXPIRED);
+                }
+                // The call that had taken the place has ended, and removed it.
+                waiter.created = None;
+                let again = self.take_place(&key, entry.clone(), is_shared).await;
+                waiter = again.map_err(|it| if it.0 == Code::NotFound { EXPIRED } else { it })?;
+                continue;
+            };
+            waiter.created = before.is_some().then_some(created);
             let Some(before) = before else {
                 return Ok(QueueHead { key, lease, created, revision });
             };
@@ -91,19 +105,22 @@ impl<'c> WaitQueue<'c> {
         }
     }
 
-    /// Sets the key of a place. A task does that, so that the key is removed if the call ends meanwhile.
-    async fn take_place(&self, key: &KeyPath, put: TxnStep) -> Result<Waiter, Failure> {
-        let (client, key, reads, timeout) =
-            (self.client.clone(), key.clone(), [self.keys.clone()], self.timeout);
-        let txn = Txn::of(vec![put]);
+    /// Executes the `entry` of a key. A task does that, so that the key is removed if the call ends meanwhile.
+    async fn take_place(
+        &self,
+        key: &KeyPath,
+        entry: Txn,
+        is_shared: bool,
+    ) -> Result<Waiter, Failure> {
+        let (client, key, queue, timeout) =
+            (self.client.clone(), key.clone(), self.keys.clone(), self.timeout);
         let (sender, taken) = oneshot::channel();
         task::spawn(async move {
-            let result = client.execute(txn, &reads, timeout).await;
+            let result = client.execute(entry, std::slice::from_ref(&queue), timeout).await;
             let waiter = |receipt: TxnReceipt| {
-                // A key that existed before may hold the lock.
-                let is_waiting =
-                    receipt.changes().next().is_some_and(|change| change.before().is_none());
-                Waiter { client, key, modified: receipt.revision, is_waiting }
+                let has_created = receipt.result.succeeded;
+                let created = has_created.then_some(receipt.revision);
+                Waiter { client, key, queue, is_shared, has_created, created }
             };
             let _gone = sender.send(result.map(waiter));
         });
@@ -155,29 +172,52 @@ pub(super) fn put(key: &KeyPath, value: &[u8], lease: i64) -> TxnStep {
     TxnStep::Put { key: key.clone(), value: Some(encode_value(value).into()), lease }
 }
 
+/// Returns the transaction that creates a key of a queue, or else corrects its value.
+fn entry(key: &KeyPath, value: Option<&[u8]>, lease: i64) -> Txn {
+    let put = put(key, value.unwrap_or_default(), lease);
+    let correct = value.map(|value| {
+        let is_correct = Target::Value(encode_value(value).into());
+        TxnStep::Txn(unless(KeyRange::of(key), is_correct, Comparison::Equal, put.clone()))
+    });
+    Txn { otherwise: correct.into_iter().collect(), ..only_if(key, Target::Created(0), put) }
+}
+
 /// Returns a transaction that takes a step only if a key has a revision.
 pub(super) fn only_if(key: &KeyPath, target: Target, step: TxnStep) -> Txn {
     let condition = Condition { range: KeyRange::of(key), target, result: Comparison::Equal };
     Txn { conditions: vec![condition], ..Txn::of(vec![step]) }
 }
 
+/// Returns a transaction that takes a step unless all keys of a range meet a condition.
+fn unless(range: KeyRange, target: Target, result: Comparison, step: TxnStep) -> Txn {
+    let conditions = vec![Condition { range, target, result }];
+    Txn { conditions, then: Vec::new(), otherwise: vec![step] }
+}
+
 /// Removes a place that still waits when it is dropped.
 struct Waiter {
     client: Client,
     key: KeyPath,
-    /// The revision at which this call has set the key.
-    modified: Revision,
-    is_waiting: bool,
+    queue: KeyRange,
+    /// Whether the client has named the lease, so that its other calls have the same key.
+    is_shared: bool,
+    /// Whether this call has created the key.
+    has_created: bool,
+    /// The revision that created the key; `None` if it may hold the lock.
+    created: Option<Revision>,
 }
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        if !self.is_waiting {
-            return;
+        let Some(created) = self.created.map(|created| signed(created.0)) else { return };
+        let mut remove = TxnStep::Delete(KeyRange::of(&self.key));
+        if self.is_shared {
+            // Once the key is the first, a retry of the client may hold the lock with it.
+            let is_first = Target::Created(created - 1);
+            remove =
+                TxnStep::Txn(unless(self.queue.clone(), is_first, Comparison::Greater, remove));
         }
-        // A retry of the client sets the key again, and may hold the lock before this is applied.
-        let unchanged = Target::Modified(signed(self.modified.0));
-        let remove = only_if(&self.key, unchanged, TxnStep::Delete(KeyRange::of(&self.key)));
+        let remove = only_if(&self.key, Target::Created(created), remove);
         let (client, mut shutdown) = (self.client.clone(), self.client.shutdown());
         task::spawn(async move {
             // The lease may stay alive, and its key would then hold the lock without the client knowing.

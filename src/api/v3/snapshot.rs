@@ -9,7 +9,9 @@ use tokio::runtime::Handle;
 use super::message::{self, messages};
 use super::wire::Empty;
 use super::{DEFAULT_TIMEOUT, ETCD_VERSION};
-use crate::api::transport::grpc::{Code, Failure, Requests, ResponseSender};
+use crate::api::transport::grpc::{Code, Failure};
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 use crate::node::{Client, Freshness};
 use crate::storage::etcd_snapshot::SnapshotWriter;
 use crate::util::blocking::blocking;
@@ -66,7 +68,7 @@ impl Write for Pieces {
             blob: piece.to_vec(),
             version: ETCD_VERSION.to_owned(),
         };
-        // Each piece counts as large, so that a client that stops reading is disconnected.
+        // Each piece counts as large, so that the snapshot ends if the client stops reading.
         let is_sent = Handle::current().block_on(self.responses.send_large(PIECE_BYTES, response));
         if is_sent { Ok(piece.len()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
     }

@@ -5,13 +5,14 @@
 //! gateway   all requests in the body, then a line of JSON for each response
 //! ```
 
-use std::future::Future;
+use std::future::{Future, pending};
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
-use hyper::body::{Frame, Incoming};
+use futures_util::stream;
+use hyper::body::Frame;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,7 +22,9 @@ use super::form::{in_snake_case, invalid, last_line, line};
 use super::watch::watch;
 use super::{election, error, lease, snapshot};
 use crate::api::transport::connection_state::ConnectionState;
-use crate::api::transport::grpc::{self, Failure, GrpcBody, Requests, ResponseSender};
+use crate::api::transport::grpc::{self, Failure, GrpcBody};
+use crate::api::transport::grpc_request::{GrpcRequest, Requests};
+use crate::api::transport::message_stream::{MessageStream, Part, ResponseSender};
 use crate::api::transport::response::Response;
 use crate::node::Client;
 
@@ -36,6 +39,8 @@ pub(in crate::api) struct StreamSettings {
     /// Whether the stream ends when this machine knows no leader. Its client can then extend its leases
     /// through another machine before they end.
     pub(in crate::api) requires_leader: bool,
+    /// The time after which the stream ends.
+    pub(in crate::api) timeout: Option<Duration>,
 }
 
 /// Responds to a call of such a method. Returns the body if it is another one.
@@ -69,7 +74,7 @@ struct Stream<'c> {
     settings: StreamSettings,
 }
 
-/// Serves a stream with a method until it ends, the machine shuts down, or a required leader is missing.
+/// Serves a stream with a method until it ends, its time is over, the machine shuts down, or a required leader is missing.
 fn serve<B, Q, A, F>(
     Stream { client, connection, settings }: Stream<'_>,
     body: B,
@@ -86,17 +91,26 @@ where
         Err(response) => return response,
     };
     let mut shutdown = client.shutdown();
-    B::respond(grpc::responses(Arc::clone(connection), |responses| {
-        let serving = method(client.clone(), requests, responses);
+    B::respond(MessageStream::spawn(Arc::clone(connection), |output| {
+        let serving = method(client.clone(), requests, output.encoding(B::encode));
         let client = client.clone();
         async move {
             tokio::select! {
                 served = serving => served,
                 () = shutdown.begun() => Err(error::STOPPED),
+                () = until_late(settings.timeout) => Err(error::LATE),
                 () = until_leaderless(&client), if settings.requires_leader => Err(error::NO_LEADER),
             }
         }
     }))
+}
+
+/// Waits for the end of a timeout, if there is one.
+pub(super) async fn until_late(timeout: Option<Duration>) {
+    match timeout {
+        Some(timeout) => tokio::time::sleep(timeout).await,
+        None => pending().await,
+    }
 }
 
 /// Waits until the cluster has had no leader for a while.
@@ -121,20 +135,24 @@ pub(in crate::api) trait StreamBody {
         self,
     ) -> Result<Requests<Q>, Self::Response>;
 
-    fn respond<A: Message + Serialize + 'static>(
-        responses: grpc::ResponseStream<A>,
-    ) -> Self::Response;
+    fn encode<A: Message + Serialize>(response: &A) -> Bytes;
+
+    fn respond(responses: MessageStream) -> Self::Response;
 }
 
 /// Protobuf, as it arrives.
-impl StreamBody for Incoming {
+impl StreamBody for GrpcRequest {
     type Response = hyper::Response<GrpcBody>;
 
     fn requests<Q: Message + Default + 'static>(self) -> Result<Requests<Q>, Self::Response> {
-        Ok(grpc::requests(self))
+        Ok(self.messages())
     }
 
-    fn respond<A: Message + 'static>(responses: grpc::ResponseStream<A>) -> Self::Response {
+    fn encode<A: Message>(response: &A) -> Bytes {
+        grpc::framed(response)
+    }
+
+    fn respond(responses: MessageStream) -> Self::Response {
         grpc::stream_response(responses)
     }
 }
@@ -150,15 +168,28 @@ impl StreamBody for Vec<u8> {
         Ok(Box::pin(stream::iter(requests.into_iter().map(Ok))))
     }
 
-    fn respond<A: Message + Serialize + 'static>(responses: grpc::ResponseStream<A>) -> Response {
-        let lines = responses.map(|response| {
-            let mut line = match response {
-                Ok((response, _unsent)) => line(&json!({"result": response})),
-                Err(failure) => last_line(failure),
+    fn encode<A: Serialize>(response: &A) -> Bytes {
+        with_newline(line(&json!({"result": response})))
+    }
+
+    fn respond(responses: MessageStream) -> Response {
+        let mut responses = Some(responses);
+        let lines = stream::poll_fn(move |cx| {
+            let Some(open) = &mut responses else { return Poll::Ready(None) };
+            let bytes = match ready!(open.poll_part(cx))? {
+                Part::Piece { bytes, .. } => Some(bytes),
+                Part::End(status) => {
+                    responses = None;
+                    status.err().map(|failure| with_newline(last_line(failure)))
+                }
             };
-            line.push(b'\n');
-            Ok(Frame::data(Bytes::from(line)))
+            Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes))))
         });
         Response::stream(Box::pin(lines), false)
     }
+}
+
+fn with_newline(mut line: Vec<u8>) -> Bytes {
+    line.push(b'\n');
+    line.into()
 }

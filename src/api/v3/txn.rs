@@ -71,25 +71,21 @@ fn condition(compare: &Compare) -> Result<Condition, Failure> {
     // An empty range has no keys, like that of a key that cannot exist.
     let range = range_of(&compare.key, &compare.range_end);
     let range = range.or_else(|| KeyRange::new(b"", Some(b"\0")).ok()).ok_or(error::INVALID_KEY)?;
-    let number = match &compare.target_union {
-        Some(
-            TargetUnion::Version(number)
-            | TargetUnion::CreateRevision(number)
-            | TargetUnion::ModRevision(number)
-            | TargetUnion::Lease(number),
-        ) => *number,
-        Some(TargetUnion::Value(_)) | None => 0,
-    };
-    let target = match CompareTarget::try_from(compare.target) {
-        Ok(CompareTarget::Version) => Target::Version(number),
-        Ok(CompareTarget::Create) => Target::Created(number),
-        Ok(CompareTarget::Mod) => Target::Modified(number),
-        Ok(CompareTarget::Lease) => Target::Lease(number),
-        Ok(CompareTarget::Value) => Target::Value(match &compare.target_union {
-            Some(TargetUnion::Value(value)) => encode_value(value).into(),
-            _ => "".into(),
-        }),
-        Err(_) => return Err(error::SORT_OPTION),
+    let target = CompareTarget::try_from(compare.target).map_err(|_| error::SORT_OPTION)?;
+    let target = match (target, &compare.target_union) {
+        (CompareTarget::Version, Some(TargetUnion::Version(it))) => Target::Version(*it),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(it))) => Target::Created(*it),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(it))) => Target::Modified(*it),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(it))) => Target::Lease(*it),
+        (CompareTarget::Value, Some(TargetUnion::Value(it))) => {
+            Target::Value(encode_value(it).into())
+        }
+        // As in etcd, the field of another target is ignored.
+        (CompareTarget::Version, _) => Target::Version(0),
+        (CompareTarget::Create, _) => Target::Created(0),
+        (CompareTarget::Mod, _) => Target::Modified(0),
+        (CompareTarget::Lease, _) => Target::Lease(0),
+        (CompareTarget::Value, _) => Target::Value("".into()),
     };
     let result = match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => Comparison::Equal,
@@ -215,6 +211,14 @@ impl<'r> Writes<'r> {
 
 fn holds(range: &KeyRange, key: &[u8]) -> bool {
     range.start() <= key && range.end().is_none_or(|end| key < end)
+}
+
+/// Returns whether a transaction consists of serializable ranges. One without any operation has not asked
+/// for a stale result, although etcd gives it one.
+pub(super) fn is_serializable(request: &TxnRequest) -> bool {
+    let mut operations = request.success.iter().chain(&request.failure).peekable();
+    operations.peek().is_some()
+        && operations.all(|it| matches!(&it.request, Some(Request::Range(it)) if it.serializable))
 }
 
 /// Returns whether a transaction can change keys.

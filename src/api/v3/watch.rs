@@ -28,7 +28,9 @@ use super::events::{Fragment, Options};
 use super::kv::header;
 use super::range::{directory_of, range_of, signed};
 use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
-use crate::api::transport::grpc::{Failure, Requests, ResponseSender};
+use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc_request::Requests;
+use crate::api::transport::message_stream::ResponseSender;
 use crate::node::{Client, RangeWatch, WatchError};
 use crate::util::{memory, task};
 
@@ -190,6 +192,10 @@ impl WatchStream<'_> {
         let first = (first > 0).then_some(Revision(first));
         let (watch, revision) = match self.begin(range, first).await {
             Ok(begun) => begun,
+            // A new stream has new credentials.
+            Err(_) if self.client.has_outdated_credentials() => {
+                return Err(error::AUTHENTICATE_AGAIN);
+            }
             Err(failure) => return Ok(self.send(refused(failure.to_string())).await),
         };
         let id = if request.watch_id == 0 { self.new_id() } else { request.watch_id };
@@ -386,6 +392,8 @@ impl WatchStream<'_> {
 fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchResponse, Failure> {
     match error {
         WatchError::Shutdown => Err(error::STOPPED),
+        // A password has changed, or authentication was enabled.
+        WatchError::Denied(denied) if denied.by.is_none() => Err(error::AUTHENTICATE_AGAIN),
         WatchError::Denied(_) => {
             let cancel_reason = error::PERMISSION_DENIED.to_string();
             Ok(WatchResponse { watch_id: id, canceled: true, cancel_reason, ..Default::default() })

@@ -49,6 +49,8 @@ impl Fields {
         let name = decode(&text[field.start..name_end]);
         match NAMES.iter().position(|known| known.as_bytes() == &*name) {
             Some(at) if self.repeated.contains(&NAMES[at]) => {}
+            // Health checks read each occurrence.
+            Some(at) if seen[at] && NAMES[at] == "exclude" => {}
             Some(at) if seen[at] => self.repeated.push(NAMES[at]),
             Some(at) => {
                 seen[at] = true;

@@ -1,0 +1,207 @@
+//! The messages of a response, on their way from the task that makes them to the connection.
+//!
+//! ```text
+//! task ─▶ ResponseSender ─▶ one piece ─▶ MessageStream ─▶ hyper
+//! ```
+//!
+//! The task keeps a large message, and hands it over piece by piece. If the client stops reading, the task
+//! drops the message and ends. So the memory is free at once, and the other streams of the connection go on.
+//! When the client reads again, it gets a status after which it resumes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::connection_state::ConnectionState;
+use super::grpc::{Code, Failure};
+use super::response::TruncatedBody;
+use super::slow_readers::{RESPONSE_TIMEOUT, until_read};
+use crate::util::task;
+
+/// The size of a piece. A stream that is not read holds three at most.
+pub(super) const PIECE_BYTES: usize = 32 << 10;
+
+/// Smaller messages are not counted, since a call takes more memory than that anyway.
+const SMALL_BYTES: usize = 4 << 10;
+
+/// How long a message of a stream may wait to be read. A client may be busy with the last one.
+const MESSAGE_TIMEOUT: Duration = Duration::from_mins(1);
+
+const UNREAD: Failure = Failure(Code::Unavailable, "the client did not read the responses in time");
+
+/// How a response ends.
+pub(in crate::api) type Status = Result<(), Failure>;
+
+/// Encodes a message.
+pub(in crate::api) type Encode<M> = fn(&M) -> Bytes;
+
+/// A part of a response.
+#[derive(Debug)]
+pub(in crate::api) enum Part {
+    Piece { bytes: Bytes, ends_message: bool },
+    End(Status),
+}
+
+/// The receiving end.
+#[derive(Debug)]
+pub(in crate::api) struct MessageStream {
+    parts: mpsc::Receiver<Part>,
+    is_within_message: bool,
+}
+
+impl MessageStream {
+    /// Returns the messages that a task sends, until it ends.
+    pub(in crate::api) fn spawn<F>(
+        connection: Arc<ConnectionState>,
+        serve: impl FnOnce(MessageSender) -> F,
+    ) -> Self
+    where
+        F: Future<Output = Status> + Send + 'static,
+    {
+        let (sender, parts) = mpsc::channel(1);
+        let output = MessageSender { sender, connection, is_unread: Arc::default() };
+        // Boxed, so that its memory is free while the status waits to be read.
+        let serving = Box::pin(serve(output.clone()));
+        task::spawn(async move {
+            let status = serving.await;
+            let status =
+                if output.is_unread.load(Ordering::Relaxed) { Err(UNREAD) } else { status };
+            // The client may be gone.
+            let _sent = output.sender.send(Part::End(status)).await;
+        });
+        Self { parts, is_within_message: false }
+    }
+
+    /// Waits for the next part. No status can follow half a message, so the stream must then be reset.
+    pub(in crate::api) fn poll_part(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Part, TruncatedBody>> {
+        let part = ready!(self.parts.poll_recv(cx)).ok_or(TruncatedBody)?;
+        match part {
+            Part::Piece { ends_message, .. } => self.is_within_message = !ends_message,
+            Part::End(_) if self.is_within_message => return Poll::Ready(Err(TruncatedBody)),
+            Part::End(_) => {}
+        }
+        Poll::Ready(Ok(part))
+    }
+}
+
+/// Takes encoded messages. Clones share the channel.
+#[derive(Clone, Debug)]
+pub(in crate::api) struct MessageSender {
+    sender: mpsc::Sender<Part>,
+    connection: Arc<ConnectionState>,
+    /// Whether a message was given up.
+    is_unread: Arc<AtomicBool>,
+}
+
+impl MessageSender {
+    /// Returns a sender that encodes its messages.
+    pub(in crate::api) fn encoding<M>(self, encode: Encode<M>) -> ResponseSender<M> {
+        ResponseSender { output: self, encode }
+    }
+
+    /// Sends a message, and waits until the connection has taken all of it. Returns `false` if the client
+    /// is gone, or reads nothing for `timeout`; the task must then end.
+    pub(super) async fn send(&self, message: Bytes, timeout: Duration) -> bool {
+        let deadline = Some(Instant::now() + RESPONSE_TIMEOUT);
+        let mut pieces = message.chunks(PIECE_BYTES);
+        loop {
+            let Ok(free) =
+                until_read(&self.connection, self.sender.reserve(), timeout, deadline).await
+            else {
+                self.is_unread.store(true, Ordering::Relaxed);
+                return false;
+            };
+            let Ok(free) = free else { return false };
+            let Some(piece) = pieces.next() else { return true };
+            // A piece that shared the memory of a longer message would keep all of it.
+            let is_whole = piece.len() == message.len();
+            let bytes = if is_whole { message.clone() } else { Bytes::copy_from_slice(piece) };
+            free.send(Part::Piece { bytes, ends_message: pieces.len() == 0 });
+        }
+    }
+}
+
+/// Takes the responses of a stream, one at a time, so that a slow client delays those that follow. Its
+/// methods return whether the client still reads; if not, the task must end.
+pub(in crate::api) struct ResponseSender<M> {
+    output: MessageSender,
+    encode: Encode<M>,
+}
+
+impl<M> ResponseSender<M> {
+    /// Sends a small response.
+    pub(in crate::api) async fn send(&self, message: M) -> bool {
+        let piece = Part::Piece { bytes: (self.encode)(&message), ends_message: true };
+        self.output.sender.send(piece).await.is_ok()
+    }
+
+    /// Makes a response of about this size when there is memory for it, and sends it.
+    pub(in crate::api) async fn send_large(&self, bytes: usize, make: impl FnOnce() -> M) -> bool {
+        if bytes <= SMALL_BYTES {
+            return self.send(make()).await;
+        }
+        // Boxed, since most responses are small.
+        Box::pin(async {
+            let _memory = tokio::select! {
+                memory = self.output.connection.memory.responses.reserve(bytes) => memory,
+                () = self.closed() => return false,
+            };
+            let message = (self.encode)(&make());
+            self.output.send(message, MESSAGE_TIMEOUT).await
+        })
+        .await
+    }
+
+    /// Waits until the client has gone.
+    pub(in crate::api) async fn closed(&self) {
+        self.output.sender.closed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::super::memory_budget::MemoryBudget;
+    use super::*;
+    use crate::util::timeout;
+
+    /// A quarter of the smallest budget, which is the most that one message reserves.
+    const RESERVED: usize = 16 << 20;
+
+    /// Returns a stream whose task sends messages of a length for as long as they are read.
+    fn stream_of(connection: &Arc<ConnectionState>, length: usize) -> MessageStream {
+        MessageStream::spawn(Arc::clone(connection), |output| async move {
+            let responses = output.encoding(|length: &usize| vec![0; *length].into());
+            while responses.send_large(RESERVED, || length).await {}
+            Ok(())
+        })
+    }
+
+    async fn next(stream: &mut MessageStream) -> Result<Part, TruncatedBody> {
+        poll_fn(|cx| stream.poll_part(cx)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_streams_free_their_memory_and_end_when_they_are_read() {
+        timeout::begin();
+        let connection = ConnectionState::new(MemoryBudget::of(0));
+        let mut unread = [1, 1, 1, PIECE_BYTES + 1].map(|length| stream_of(&connection, length));
+        let (begun, mut read) = (Instant::now(), stream_of(&connection, 1));
+        assert!(matches!(next(&mut read).await, Ok(Part::Piece { .. })));
+        assert_eq!(begun.elapsed(), MESSAGE_TIMEOUT, "the others have had all memory until now");
+        for stream in &mut unread {
+            assert!(matches!(next(stream).await, Ok(Part::Piece { .. })));
+        }
+        assert!(matches!(next(&mut unread[0]).await, Ok(Part::End(Err(UNREAD)))));
+        assert!(matches!(next(&mut unread[3]).await, Err(TruncatedBody)), "within a message");
+    }
+}

@@ -1,0 +1,96 @@
+//! The official Go client of etcd 3.7, with the settings that its users and other clients have.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::caller::{Caller, bytes, number};
+use crate::link::slow_link;
+use crate::support::{KillOnDrop, Server};
+use crate::tools::go_client;
+
+/// Runs the client, which must succeed.
+fn run(mut client: Command, args: &[&str]) {
+    let done = client.args(args).output().unwrap();
+    assert!(done.status.success(), "{args:?}: {}", String::from_utf8_lossy(&done.stderr));
+}
+
+/// Returns the values that the client prints until it ends.
+fn watch(mut client: Command, args: &[&str]) -> impl Iterator<Item = String> + use<> {
+    let mut process = KillOnDrop(client.args(args).stdout(Stdio::piped()).spawn().unwrap());
+    BufReader::new(process.0.stdout.take().unwrap()).lines().map(move |line| {
+        let _running = &process;
+        line.unwrap()
+    })
+}
+
+fn count(server: &Server) -> u64 {
+    let all = json!({"key": bytes("/"), "range_end": bytes("0"), "count_only": true});
+    number(&Caller::of(&server.url).succeed("kv/range", &all)["count"])
+}
+
+/// Each call has another timeout, so that HPACK's table evicts the authority several times.
+#[test]
+#[ignore = "builds the Go client first"]
+fn any_authority_is_served() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let url = &server.url;
+    for authority in [&format!("#initially=[{url}]"), "a:2379,b:2379", url, "upstream", ":2379"] {
+        let Some(client) = go_client() else { return };
+        run(client, &["-authority", authority, url, "put", "400", "1"]);
+    }
+    assert_eq!(count(&server), 400);
+}
+
+#[test]
+#[ignore = "builds the Go client first"]
+fn requests_may_be_compressed() {
+    let (Some(putter), Some(watcher)) = (go_client(), go_client()) else { return };
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    run(putter, &["-gzip", &server.url, "put", "1", "1000000"]);
+    let mut values = watch(watcher, &["-gzip", &server.url, "watch", "/0"]);
+    assert_eq!(values.next(), Some("x".repeat(1_000_000)));
+}
+
+#[test]
+#[ignore = "builds the Go client first"]
+fn large_puts_share_a_slow_link() {
+    let Some(client) = go_client() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    run(client, &[&slow_link(&server.url), "put", "40", "300000"]);
+    assert_eq!(count(&server), 40);
+}
+
+#[test]
+#[ignore = "builds the Go client first"]
+fn watch_continues_after_its_password_is_set_again() {
+    let Some(client) = go_client() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let [root, _] = Caller::of(&server.url).enable_auth();
+    root.put("/a", "1");
+    let mut values = watch(client, &["-user", "root:secret", &server.url, "watch", "/a"]);
+    assert_eq!(values.next().as_deref(), Some("1"));
+    root.succeed("auth/user/changepw", &json!({"name": "root", "password": "secret"}));
+    root.log_in("root", "secret").put("/a", "2");
+    assert_eq!(values.next().as_deref(), Some("2"));
+}
+
+#[test]
+#[ignore = "builds the Go client first"]
+fn watches_wait_for_the_rate_limit() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--rate-limit", "2"]);
+    Caller::of(&server.url).put("/a", "1");
+    let clients = (0..8).filter_map(|_| go_client());
+    let watches: Vec<_> = clients.map(|it| watch(it, &[&server.url, "watch", "/a"])).collect();
+    for mut values in watches {
+        assert_eq!(values.next().as_deref(), Some("1"));
+    }
+}

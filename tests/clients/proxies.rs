@@ -1,0 +1,134 @@
+//! Proxies, and other clients that use HTTP/2 for all requests.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::process::Command;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::{Method, Request};
+use tempfile::TempDir;
+
+use crate::etcdctl::Etcdctl;
+use crate::http2::{KEY, RANGE, connect, framed, request, status};
+use crate::support::port::kept_port;
+use crate::support::{KillOnDrop, Server, timeout};
+use crate::tools;
+
+fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
+    Request::builder().method(method).uri(url).body(Full::from(body.to_owned())).unwrap()
+}
+
+/// nginx names its `upstream` as the host.
+#[test]
+fn etcdctl_works_through_nginx_and_without_a_host() {
+    let (Some(nginx), Some(_)) = (tools::nginx(), tools::folder()) else { return };
+    let (dir, port) = (TempDir::new().unwrap(), kept_port());
+    let server = Server::start(&dir.path().join("data"));
+    let address = server.url.trim_start_matches("http://");
+    let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let folders = folders.map(|name| format!("{name}_temp_path {name};")).concat();
+    let config = format!(
+        "daemon off; master_process off; pid pid; events {{}}
+         http {{
+           access_log off; {folders}
+           upstream store {{ server {address}; }}
+           server {{ listen 127.0.0.1:{port} http2; location / {{ grpc_pass grpc://store; }} }}
+         }}"
+    );
+    fs::write(dir.path().join("nginx.conf"), config).unwrap();
+    let mut nginx = Command::new(nginx);
+    nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir.path());
+    let _nginx = KillOnDrop(nginx.spawn().unwrap());
+    let output = Etcdctl(format!("127.0.0.1:{port}")).run("put /a 1");
+    assert!(output.starts_with("OK\n"), "{output}");
+    assert_eq!(Etcdctl(format!(":{}", server.ports().0)).run("get /a"), "/a\n1\n");
+}
+
+/// Traefik offers both versions, as curl does, and can forward gRPC only over HTTP/2.
+#[test]
+fn client_that_offers_both_versions_gets_http2() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
+    for (flag, version) in [("--http2", "2"), ("--http1.1", "1.1")] {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--noproxy", "*", "--write-out", "%{http_version}", flag]);
+        curl.arg("--cacert").arg(dir.path().join("tls/ca.crt"));
+        let output = curl.arg(format!("{}/livez", server.url)).output().unwrap();
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("ok\n{version}"));
+    }
+}
+
+#[tokio::test]
+async fn http2_serves_all_routes() {
+    timeout::begin();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let mut client = connect(&server).await;
+    let mut send = |method, path: &str, body| {
+        client.send_request(http(method, &format!("{}{path}", server.url), body))
+    };
+    let watch = send(Method::GET, "/v1/watch/a?index=1", "");
+    for (method, path, body, status, expected) in [
+        (Method::PUT, "/v1/keys/a", "value=1", 200, r#""value":"1""#),
+        (Method::GET, "/v1/keys/b", "", 404, "404 page not found"),
+        (Method::POST, "/v3/kv/range", r#"{"key":"L2E="}"#, 200, r#""value":"MQ==""#),
+        (Method::GET, "/health", "", 200, r#"{"health":"true"}"#),
+        (Method::GET, "/", "", 200, "set a key"),
+    ] {
+        let (parts, body) = send(method, path, body).await.unwrap().into_parts();
+        let body = String::from_utf8(body.collect().await.unwrap().to_bytes().into()).unwrap();
+        assert!(parts.status == status && body.contains(expected), "{path}: {parts:?} {body}");
+        assert_eq!(parts.headers["content-length"], body.len().to_string(), "{path}");
+        assert!(parts.headers.contains_key("date"), "{path}");
+    }
+    let event = watch.await.unwrap().collect().await.unwrap().to_bytes();
+    assert!(String::from_utf8_lossy(&event).contains(r#""key":"/a""#), "{event:?}");
+    let head = send(Method::HEAD, "/livez", "").await.unwrap();
+    assert_eq!(head.headers()["content-length"], "3");
+    assert_eq!(head.collect().await.unwrap().to_bytes(), "");
+}
+
+/// A page whose own name resolves to this machine must reach nothing, however it asks.
+#[tokio::test]
+async fn only_calls_without_an_origin_may_name_any_host() {
+    timeout::begin();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let mut client = connect(&server).await;
+    let call = |headers| {
+        let mut call = request(&server, RANGE, headers, framed(KEY));
+        *call.uri_mut() = format!("http://page.example{RANGE}").parse().unwrap();
+        call
+    };
+    assert_eq!(status(client.send_request(call(&[])).await.unwrap()).await, "0");
+    let of_page = call(&[("origin", "http://page.example")]);
+    assert_eq!(status(client.send_request(of_page).await.unwrap()).await, "7");
+    // A browser sends no origin with a GET.
+    let mut get = call(&[]);
+    *get.method_mut() = Method::GET;
+    for request in [get, http(Method::GET, "http://page.example/v1/keys/", "")] {
+        assert_eq!(client.send_request(request).await.unwrap().status(), 403);
+    }
+}
+
+/// Each may hold as much memory as a connection.
+#[tokio::test]
+async fn requests_other_than_calls_are_limited_like_connections() {
+    timeout::begin();
+    let dir = TempDir::new().unwrap();
+    let limit = ["-c", "0", "-s", "0", "--connections-per-ip", "2"];
+    let server = Server::start_with(dir.path(), &limit);
+    let (mut client, mut streams) = (connect(&server).await, Vec::new());
+    let get = |path: &str| http(Method::GET, &format!("{}{path}", server.url), "");
+    for expected in [200, 200, 503] {
+        let stream = client.send_request(get("/v1/watch/a?stream=true")).await.unwrap();
+        assert_eq!(stream.status(), expected);
+        streams.push(stream);
+    }
+    assert_eq!(client.send_request(get("/health")).await.unwrap().status(), 200);
+    let call = client.send_request(request(&server, RANGE, &[], framed(KEY)));
+    assert_eq!(status(call.await.unwrap()).await, "0");
+    drop(streams);
+    while client.send_request(get("/v1/keys/a")).await.unwrap().status() != 404 {}
+}
