@@ -19,7 +19,6 @@ use super::error::PastError;
 use super::handle::{Past, Present};
 use super::old_events::{EventSource, OldEvents, WaitingBytes};
 use crate::replica::Permit;
-use crate::state::filter::Filter;
 use crate::state::watch_hub::Listener;
 
 /// The number of changes after which no further commit is added to those that are returned together.
@@ -64,7 +63,7 @@ impl Past {
         first: Option<Revision>,
         permit: Permit,
     ) -> (RangeWatch, Revision) {
-        let listener = self.published.listen(&Filter::below(directory.clone()));
+        let listener = self.published.listen_to_range(&range);
         let (revision, last) = {
             let now = self.published.now();
             (now.state.tree().revision(), now.state.position().event)

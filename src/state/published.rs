@@ -242,6 +242,11 @@ impl StateReader {
     pub fn listen(&self, filter: &Filter) -> Listener {
         self.hub.listen(filter, || self.current.borrow().state.position().event)
     }
+
+    /// Returns a listener for the events of a range.
+    pub fn listen_to_range(&self, range: &etcd_log::KeyRange) -> Listener {
+        self.hub.listen_to_range(range, || self.current.borrow().state.position().event)
+    }
 }
 
 #[cfg(test)]

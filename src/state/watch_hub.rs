@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! event at /a/b ─▶ watches at /a/b and above it: /a/b, /a, /
-//!              └─▶ watches of the children of /a
+//!              ├─▶ watches of the children of /a
+//!              └─▶ watches of ranges whose keys all begin with /a/b, /a/, /a, / or nothing
 //! refresh of /a ─▶ only watches that ask for refreshes, at /a and above it
 //! ```
 //!
@@ -10,11 +11,12 @@
 //! hub also records where the next event for a prefix is. A watch that has waited while a million
 //! events happened elsewhere need not scan them; they may have left the ring meanwhile.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use etcd_log::EventNumber;
+use etcd_log::{EventNumber, KeyRange};
 use etcd_projections::{Change, Commit, Event, is_reserved};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, watch};
@@ -49,6 +51,10 @@ struct Prefixes {
     children: HashMap<Arc<str>, PrefixListeners>,
     /// Watches that also ask for refreshes.
     refreshes: HashMap<Arc<str>, PrefixListeners>,
+    /// Watches of ranges, by the text with which all their keys begin.
+    ranges: HashMap<Arc<str>, PrefixListeners>,
+    /// The number of these watches for each length of that text. An event looks up only these lengths.
+    range_lengths: BTreeMap<usize, usize>,
 }
 
 /// What the watches of a prefix are woken for.
@@ -57,6 +63,7 @@ enum Kind {
     Below,
     Children,
     Refreshes,
+    Range,
 }
 
 impl Kind {
@@ -106,13 +113,27 @@ impl WatchHub {
     /// Returns a listener for the events that a filter matches. `newest` must return the last
     /// published event; it is called after the listener is registered.
     pub(crate) fn listen(&self, filter: &Filter, newest: impl FnOnce() -> EventNumber) -> Listener {
+        self.register(Kind::of(filter), filter.prefix.as_str(), newest)
+    }
+
+    /// As [`Self::listen`], for the events of a range. Those of a few keys beside it may wake it too.
+    pub(crate) fn listen_to_range(
+        &self,
+        range: &KeyRange,
+        newest: impl FnOnce() -> EventNumber,
+    ) -> Listener {
+        self.register(Kind::Range, shared_text(range), newest)
+    }
+
+    fn register(&self, kind: Kind, prefix: &str, newest: impl FnOnce() -> EventNumber) -> Listener {
         let mut prefixes = lock(&self.inner.prefixes);
-        let kind = Kind::of(filter);
+        if matches!(kind, Kind::Range) {
+            *prefixes.range_lengths.entry(prefix.len()).or_default() += 1;
+        }
         let same_kind = prefixes.of(kind);
         // All listeners of a prefix share one string.
-        let known = same_kind.get_key_value(filter.prefix.as_str());
-        let prefix =
-            known.map_or_else(|| filter.prefix.as_str().into(), |(name, _)| Arc::clone(name));
+        let known = same_kind.get_key_value(prefix);
+        let prefix = known.map_or_else(|| prefix.into(), |(name, _)| Arc::clone(name));
         let entry = same_kind.entry(Arc::clone(&prefix)).or_default();
         entry.listeners += 1;
         let (is_first, signal) = (entry.listeners == 1, Arc::clone(&entry.signal));
@@ -173,15 +194,22 @@ impl Prefixes {
             Kind::Below => &mut self.below,
             Kind::Children => &mut self.children,
             Kind::Refreshes => &mut self.refreshes,
+            Kind::Range => &mut self.ranges,
         }
     }
 
     fn all(&self) -> impl Iterator<Item = (&Arc<str>, &PrefixListeners)> {
-        self.below.iter().chain(&self.children).chain(&self.refreshes)
+        self.below.iter().chain(&self.children).chain(&self.refreshes).chain(&self.ranges)
     }
 
     fn notify(&self, event: &Event) {
         notify_above(&self.below, event);
+        let key = event.key.as_str();
+        let beginnings =
+            self.range_lengths.range(..=key.len()).filter_map(|(length, _)| key.get(..*length));
+        for entry in beginnings.filter_map(|beginning| self.ranges.get(beginning)) {
+            entry.signal.notify(event.number);
+        }
         if !self.children.is_empty()
             // A key without a slash is a child of the top, whose path is empty.
             && let directory = event.key.ancestors().nth(1).unwrap_or_default()
@@ -190,6 +218,16 @@ impl Prefixes {
             entry.signal.notify(event.number);
         }
     }
+}
+
+/// Returns the longest text with which all keys of a range begin.
+fn shared_text(range: &KeyRange) -> &str {
+    let (start, end) = (range.start(), range.end().unwrap_or_default());
+    let shared = start.iter().zip(end).take_while(|(start, end)| start == end).count();
+    // The keys that begin with `/a-` end before `/a.`.
+    let next = start.get(shared).and_then(|byte| byte.checked_add(1));
+    let is_prefix = next.is_some_and(|next| end[shared..] == [next]);
+    start[..shared + usize::from(is_prefix)].utf8_chunks().next().map_or("", |text| text.valid())
 }
 
 /// Notifies the watches at a key and above it.
@@ -270,6 +308,14 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         let mut prefixes = lock(&self.hub.inner.prefixes);
+        if matches!(self.kind, Kind::Range)
+            && let Entry::Occupied(mut count) = prefixes.range_lengths.entry(self.prefix.len())
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
         let prefixes = prefixes.of(self.kind);
         if let Some(entry) = prefixes.get_mut(&self.prefix) {
             entry.listeners -= 1;
@@ -326,6 +372,42 @@ mod tests {
         assert_wakes(&hub, 2, "/a/x/y", &[(root, true), (a, true), (b, false), (children, false)]);
         assert_wakes(&hub, 3, "/a", &[(root, true), (a, true), (b, false), (children, false)]);
         assert_wakes(&hub, 4, "/", &[(root, true), (a, false), (b, false), (children, false)]);
+    }
+
+    /// A put must not wake the thousands of watches whose prefixes share its directory.
+    #[test]
+    fn event_wakes_only_listeners_of_ranges_that_begin_like_it() {
+        let hub = WatchHub::new(EventNumber(0));
+        let listen = |start: &str, end: Option<&str>| {
+            let range = KeyRange::new(start.as_bytes(), end.map(str::as_bytes)).unwrap();
+            hub.listen_to_range(&range, || EventNumber(0))
+        };
+        {
+            let (one, seventeen) =
+                (&listen("/w/1-", Some("/w/1.")), &listen("/w/17-", Some("/w/17.")));
+            let (key, open) = (&listen("/w/17-a", Some("/w/17-a\0")), &listen("/w/2", None));
+            assert_wakes(
+                &hub,
+                1,
+                "/w/17-a",
+                &[(one, false), (seventeen, true), (key, true), (open, true)],
+            );
+            assert_wakes(&hub, 2, "/w/17-", &[(one, false), (seventeen, true), (key, false)]);
+            assert_wakes(&hub, 3, "/w/170-a", &[(one, false), (seventeen, false), (key, false)]);
+        }
+        let prefixes = lock(&hub.inner.prefixes);
+        assert!(prefixes.ranges.is_empty() && prefixes.range_lengths.is_empty());
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn every_key_of_a_range_begins_with_its_shared_text(
+            start in "[/0aäå]{0,3}", end in "[/0aäå]{0,3}", key in "[/0aäå]{0,4}",
+        ) {
+            if let Ok(range) = KeyRange::new(start.as_bytes(), Some(end.as_bytes())) {
+                assert!(!range.holds_text(&key) || key.starts_with(shared_text(&range)));
+            }
+        }
     }
 
     /// The heartbeats of a thousand services must not wake every watch.
