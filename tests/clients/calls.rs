@@ -1,14 +1,13 @@
 //! gRPC calls over HTTP/2 as no client library sends them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::convert::Infallible;
 use std::io::Read as _;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use flate2::Compression;
 use flate2::bufread::GzEncoder;
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::TokioExecutor;
@@ -210,4 +209,29 @@ async fn burst_of_small_messages_keeps_the_connection() {
     let response =
         client.send_request(request.map(|_| StreamBody::new(tokio_stream::iter(frames))));
     assert_eq!(status(response.await.unwrap()).await, "0");
+}
+
+#[tokio::test]
+async fn streamed_range_has_messages_of_a_megabyte() {
+    timeout::begin();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for key in 0..7 {
+        Caller::of(&server.url).put(&format!("a{key}"), &"x".repeat(400_000));
+    }
+    let mut client = connect(&server).await;
+    let mut stream = |options: &[u8]| {
+        let message = framed(&[KEY, b"\x12\x01b", options].concat());
+        client.send_request(request(&server, "/etcdserverpb.KV/RangeStream", &[], message))
+    };
+    let (mut body, mut keys) =
+        (stream(b"").await.unwrap().collect().await.unwrap().to_bytes(), vec![]);
+    while body.has_remaining() {
+        let (_, length) = (body.get_u8(), body.get_u32() as usize);
+        keys.push(body.split_to(length).len() / 400_000);
+    }
+    assert_eq!(keys, [3, 3, 1]);
+    for (name, option) in [("descending", b"\x28\x02"), ("a first revision", b"\x50\x02")] {
+        assert_eq!(status(stream(option).await.unwrap()).await, "12", "{name}");
+    }
 }

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::caller::{Caller, bytes, number};
 use crate::link::slow_link;
 use crate::support::{KillOnDrop, Server};
-use crate::tools::go_client;
+use crate::tools::{Etcd, go_client};
 
 /// Runs the client, which must succeed.
 fn run(mut client: Command, args: &[&str]) {
@@ -93,4 +93,28 @@ fn watches_wait_for_the_rate_limit() {
     for mut values in watches {
         assert_eq!(values.next().as_deref(), Some("1"));
     }
+}
+
+#[test]
+#[ignore = "builds etcd 3.7 first"]
+fn streamed_range_is_that_of_etcd() {
+    let dir = TempDir::new().unwrap();
+    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let server = Server::start(&dir.path().join("ours"));
+    let [theirs, ours] = [&etcd.url, &server.url].map(|url| {
+        for key in 0..12 {
+            Caller::of(url).put(&format!("/{}", key % 10), &"x".repeat(400_000 + key));
+        }
+        // Limits and revisions. Three keys fill a message.
+        [(0, 0), (3, 0), (4, 0), (10, 0), (0, 6), (2, 11), (0, 1), (0, 99)].map(
+            |(limit, revision)| {
+                let mut client = go_client().unwrap();
+                let done = client.args([url, "list", &limit.to_string(), &revision.to_string()]);
+                let done = done.output().unwrap();
+                (done.status.success(), String::from_utf8(done.stdout).unwrap())
+            },
+        )
+    });
+    assert!(ours[0].1.starts_with("revision 13 count 10 more false\n/0 400010 12\n"), "{ours:?}");
+    assert_eq!(ours, theirs);
 }

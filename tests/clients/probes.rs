@@ -1,5 +1,4 @@
 //! Health checks as etcd's users configure them, and what a machine serves without a majority.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
 use tempfile::TempDir;

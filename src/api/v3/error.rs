@@ -18,6 +18,10 @@ pub(super) const LEASE_PROVIDED: Failure =
 const LEASE_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: requested lease not found");
 pub(super) const UNKNOWN_METHOD: Failure = Failure(Unimplemented, "unknown service or method");
 pub(super) const SORT_OPTION: Failure = Failure(InvalidArgument, "etcdserver: invalid sort option");
+pub(super) const STREAM_SORTS: Failure =
+    Failure(Unimplemented, "RangeStream does not support custom sort orders");
+pub(super) const STREAM_FILTERS: Failure =
+    Failure(Unimplemented, "RangeStream does not support revision filters");
 pub(super) const TOO_MANY_OPERATIONS: Failure =
     Failure(InvalidArgument, "etcdserver: too many operations in txn request");
 pub(super) const DUPLICATE_KEY: Failure =

@@ -19,6 +19,8 @@ use super::wire::{
 use super::{cap_timeout, error};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Client, Freshness, ReadPermit};
+use crate::replica::view::View;
+use crate::state::published::StateGuard;
 use crate::util::blocking::busy;
 
 /// Returns the header of a response.
@@ -50,36 +52,56 @@ pub(super) async fn range(
     }
     let query = Query::of(&request)?;
     let range = range_of(&request.key, &request.range_end);
-    let read = guarded_range(&request.key, &request.range_end);
-    let freshness = if request.serializable { Freshness::Stale } else { Freshness::Linearizable };
-    let requested = u64::try_from(request.revision).ok().filter(|revision| *revision > 0);
     let (revision, response) = {
-        let now = client.read_range(&read, freshness, cap_timeout(timeout)).await?;
-        let tree = now.state.tree();
-        let current = tree.revision();
-        match requested.map(Revision).filter(|requested| *requested != current) {
-            Some(requested) => {
-                tree.check_readable(requested)?;
-                (current, None)
-            }
-            None => (current, query.respond(tree, range.as_ref(), ResponseLimits::SMALL)),
-        }
+        let now = read_now(client, &request, timeout).await?;
+        let (tree, current) = (now.state.tree(), now.state.tree().revision());
+        let is_current = txn::past_revision(&request).is_none_or(|requested| requested == current);
+        let respond = || query.respond(tree, range.as_ref(), ResponseLimits::SMALL);
+        (current, is_current.then(respond).flatten())
     };
     if let Some(response) = response {
         return Ok(RangeResponse { header: header(client, revision), ..response }.into());
     }
-    let (tree, revision, permit) = if let Some(requested) = requested {
-        let view =
-            client.view_at_revision(Revision(requested), &directory_of(&read), timeout).await?;
-        client.permit_range(&read)?;
-        (view.tree.clone(), revision, view.into_permit())
-    } else {
-        let view = client.lasting_range(&read, timeout).await?;
-        (view.tree.clone(), view.tree.revision(), view.into_permit())
-    };
-    let response = busy(true, || query.respond(&tree, range.as_ref(), ResponseLimits::LARGE));
+    let (view, revision) = lasting_view(client, &request, revision, timeout).await?;
+    let response = busy(true, || query.respond(&view.tree, range.as_ref(), ResponseLimits::LARGE));
     let response = response.ok_or(error::RESPONSE_TOO_LARGE)?;
-    Ok(Reply::large(RangeResponse { header: header(client, revision), ..response }, permit))
+    let header = header(client, revision);
+    Ok(Reply::large(RangeResponse { header, ..response }, view.into_permit()))
+}
+
+/// Returns a state that is fresh enough for a request, if it may read its keys and its revision.
+pub(super) async fn read_now(
+    client: &Client,
+    request: &RangeRequest,
+    timeout: Duration,
+) -> Result<StateGuard, Failure> {
+    let read = guarded_range(&request.key, &request.range_end);
+    let freshness = if request.serializable { Freshness::Stale } else { Freshness::Linearizable };
+    let now = client.read_range(&read, freshness, cap_timeout(timeout)).await?;
+    let tree = now.state.tree();
+    if let Some(requested) = txn::past_revision(request).filter(|it| *it != tree.revision()) {
+        tree.check_readable(requested)?;
+    }
+    Ok(now)
+}
+
+/// Returns the keys for a request that takes long, and the revision for its header. It follows
+/// [`read_now`], whose state had the revision `current`.
+pub(super) async fn lasting_view(
+    client: &Client,
+    request: &RangeRequest,
+    current: Revision,
+    timeout: Duration,
+) -> Result<(View, Revision), Failure> {
+    let read = guarded_range(&request.key, &request.range_end);
+    let Some(requested) = txn::past_revision(request) else {
+        let view = client.lasting_range(&read, timeout).await?;
+        let revision = view.tree.revision();
+        return Ok((view, revision));
+    };
+    let view = client.view_at_revision(requested, &directory_of(&read), timeout).await?;
+    client.permit_range(&read)?;
+    Ok((view, current))
 }
 
 /// Sets a key.

@@ -24,6 +24,7 @@ mod message;
 mod metadata;
 mod queue;
 mod range;
+mod range_stream;
 mod roles;
 mod snapshot;
 mod streams;

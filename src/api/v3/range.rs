@@ -127,6 +127,17 @@ impl Query {
         })
     }
 
+    /// Returns how many keys a stream has at most. As in etcd, it neither sorts nor filters them.
+    pub(super) fn streamed_keys(&self) -> Result<usize, Failure> {
+        if (self.target, self.order) != (SortTarget::Key, SortOrder::Ascend) {
+            return Err(error::STREAM_SORTS);
+        }
+        if [self.modified, self.created].iter().any(|bounds| (bounds.0, bounds.1) != (0, 0)) {
+            return Err(error::STREAM_FILTERS);
+        }
+        Ok(if self.count_only { 0 } else { self.limit })
+    }
+
     /// Responds from a tree, without a header. Returns `None` if that exceeds the limits.
     pub(super) fn respond(
         &self,

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::form::{in_snake_case, invalid, last_line, line};
 use super::watch::watch;
-use super::{election, error, lease, snapshot};
+use super::{election, error, lease, range_stream, snapshot};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Failure, GrpcBody};
 use crate::api::transport::grpc_request::{GrpcRequest, Requests};
@@ -59,6 +59,7 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
                 watch(client, requests, responses, interval)
             })
         }
+        "/etcdserverpb.KV/RangeStream" => serve(stream, body, range_stream::range_stream),
         "/etcdserverpb.Lease/LeaseKeepAlive" => serve(stream, body, lease::keep_alive),
         "/etcdserverpb.Maintenance/Snapshot" => serve(stream, body, snapshot::snapshot),
         "/v3electionpb.Election/Observe" => serve(stream, body, election::observe),

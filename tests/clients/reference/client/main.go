@@ -2,6 +2,7 @@
 //
 //	client [FLAGS] URL put COUNT BYTES   puts /0, /1 and so on, 40 at a time
 //	client [FLAGS] URL watch KEY         prints each value of a key, from its first on
+//	client [FLAGS] URL list LIMIT REV    streams the keys that begin with /, and prints the response
 //
 // It exits with status 1 after the first error.
 package main
@@ -37,9 +38,12 @@ func main() {
 	flag.Parse()
 	client, err := clientv3.New(config(flag.Arg(0)))
 	check(err)
-	if flag.Arg(1) == "put" {
+	switch flag.Arg(1) {
+	case "put":
 		put(client, number(flag.Arg(2)), number(flag.Arg(3)))
-	} else {
+	case "list":
+		list(client, int64(number(flag.Arg(2))), int64(number(flag.Arg(3))))
+	default:
 		watch(client, flag.Arg(2))
 	}
 }
@@ -75,6 +79,18 @@ func put(client *clientv3.Client, count, bytes int) {
 		})
 	}
 	workers.Wait()
+}
+
+func list(client *clientv3.Client, limit, revision int64) {
+	stream, err := client.GetStream(
+		context.Background(), "/", clientv3.WithPrefix(), clientv3.WithLimit(limit), clientv3.WithRev(revision))
+	check(err)
+	response, err := clientv3.GetStreamToGetResponse(stream)
+	check(err)
+	fmt.Println("revision", response.Header.Revision, "count", response.Count, "more", response.More)
+	for _, found := range response.Kvs {
+		fmt.Println(string(found.Key), len(found.Value), found.ModRevision)
+	}
 }
 
 func watch(client *clientv3.Client, key string) {
