@@ -15,6 +15,7 @@
 use std::future::pending;
 use std::io;
 use std::net::Ipv4Addr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -265,6 +266,12 @@ impl Clients {
         ConnectionState::new(self.port.config.memory.clone())
     }
 
+    /// Returns the flags that are set while other clients wait for the slot of this connection.
+    pub(super) fn full_flags(&self) -> Vec<FullFlag> {
+        let of_address = self.counted.as_ref().map(|counted| counted.full_flag.clone());
+        of_address.into_iter().chain([self.port.full_flag.clone()]).collect()
+    }
+
     /// Takes the slot of an HTTP/2 request that is no gRPC call; `None` if none is free.
     pub(super) fn request_slot(
         &self,
@@ -328,12 +335,6 @@ impl Clients {
                     self.visitor = Arc::new(Visitor { address, principal });
                 }
                 let expired = until_expired(session);
-                if socket.has_http2() {
-                    if service == Service::Full {
-                        Box::pin(serve_multiplexed(self, socket, shutdown, expired)).await;
-                    }
-                    return;
-                }
                 self.serve_http(service, socket, shutdown, evicted, expired).await;
             }
             Ok(None) => {}
@@ -349,13 +350,14 @@ impl Clients {
         evicted: impl Future<Output = ()>,
         expired: impl Future<Output = ()>,
     ) {
-        let of_address = self.counted.as_ref().map(|counted| counted.full_flag.clone());
-        let full_flags = of_address.into_iter().chain([self.port.full_flag.clone()]).collect();
+        let (full_flags, mut expired) = (self.full_flags(), pin!(expired));
         let (state, accepts_http2) = (self.new_connection(), service == Service::Full);
         let http1 = Http1 { socket, state: Arc::clone(&state), full_flags, accepts_http2 };
         let handler = |request| respond(&self, service, &state, request);
-        if let Some(socket) = http1.serve(handler, shutdown.clone(), evicted, expired).await {
-            Box::pin(serve_multiplexed(self, socket, shutdown, pending())).await;
+        if let Some(socket) =
+            http1.serve(handler, shutdown.clone(), evicted, expired.as_mut()).await
+        {
+            Box::pin(serve_multiplexed(self, socket, shutdown, expired)).await;
         }
     }
 

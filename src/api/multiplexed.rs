@@ -2,9 +2,10 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use http_body_util::{BodyExt as _, Either, Full};
+use http_body_util::{BodyExt as _, Either, Full, StreamBody};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::service::service_fn;
@@ -15,6 +16,7 @@ use super::transport::connection_state::ConnectionState;
 use super::transport::grpc;
 use super::transport::http2::serve_http2;
 use super::transport::response::Body;
+use super::transport::slow_readers::{PIECE_BYTES, pieces_of};
 use super::transport::socket::Socket;
 use super::{calls, dispatch};
 use crate::metrics::ShedReason;
@@ -27,7 +29,7 @@ pub(super) async fn serve_multiplexed(
     shutdown: Shutdown,
     expired: impl Future<Output = ()>,
 ) {
-    let (state, full_flag) = (clients.new_connection(), clients.port.full_flag.clone());
+    let (state, full_flags) = (clients.new_connection(), clients.full_flags());
     let connection = Arc::clone(&state);
     let handler = move |request: Request<Incoming>| {
         let (clients, connection) = (clients.clone(), Arc::clone(&connection));
@@ -36,6 +38,7 @@ pub(super) async fn serve_multiplexed(
         Box::pin(async move {
             let request = with_host(request);
             let response = if grpc::is_call(&request) {
+                connection.has_calls.store(true, Ordering::Relaxed);
                 calls::respond(&clients, connection, request).await.map(Either::Left)
             } else {
                 Box::pin(respond(&clients, &connection, request)).await.map(Either::Right)
@@ -43,7 +46,7 @@ pub(super) async fn serve_multiplexed(
             Ok::<_, Infallible>(response.map(|body| holding(body, in_progress)))
         })
     };
-    serve_http2(socket, &state, &full_flag, service_fn(handler), shutdown, expired).await;
+    serve_http2(socket, &state, &full_flags, service_fn(handler), shutdown, expired).await;
 }
 
 /// Responds to a request that is no gRPC call. It may take as much memory as an HTTP/1 connection, so it
@@ -59,7 +62,7 @@ async fn respond(
     }
     let service = if slot.is_some() { Service::Full } else { Service::HealthOnly };
     let response = dispatch::respond(clients, service, connection, request).await.response().await;
-    completed(response, is_head).map(|body| holding(body, slot))
+    completed(response, is_head).map(|body| holding(in_pieces(body, connection), slot))
 }
 
 /// Moves the host of the URI to where HTTP/1 has it.
@@ -81,6 +84,17 @@ fn completed(mut response: Response<Body>, is_head: bool) -> Response<Body> {
     let date = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now()));
     response.headers_mut().insert(header::DATE, date.expect("a date has visible characters only"));
     response.map(|body| if is_head { Either::Left(Full::default()) } else { body })
+}
+
+/// Divides a large body. h2 would take it whole, and keep it for as long as the client does not read.
+fn in_pieces(body: Body, connection: &Arc<ConnectionState>) -> Body {
+    match body {
+        Either::Left(whole) if whole.size_hint().lower() > PIECE_BYTES as u64 => {
+            let bytes = whole.into_inner().unwrap_or_default();
+            Either::Right(StreamBody::new(pieces_of(bytes, Arc::clone(connection), ())))
+        }
+        body => body,
+    }
 }
 
 /// The error of each body here.

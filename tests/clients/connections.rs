@@ -100,7 +100,7 @@ fn thousands_of_cancelled_calls_leave_the_connection_open() {
     until_version(&server, 2);
 }
 
-/// One client responds to no ping for more than a minute. Another reads neither a watch nor two large
+/// One client responds to no ping for more than a minute. Another reads neither a watch nor large
 /// responses for as long.
 #[tokio::test]
 async fn paused_client_and_unread_streams_keep_their_connections() {
@@ -130,9 +130,9 @@ async fn paused_client_and_unread_streams_keep_their_connections() {
     let mut extended = extended.await.unwrap();
     assert!(extended.frame().await.unwrap().unwrap().is_data());
     let _watch = open(call_of(WATCH), WATCH_ALL).await.1.await.unwrap();
-    let listing = format!("{}/v1/keys/b?recursive=true", server.url);
+    let get = |path| hyper::Request::get(format!("{}{path}", server.url)).body("".into()).unwrap();
     let mut unread = Vec::new();
-    for request in [call_of(RANGE), hyper::Request::get(listing).body("".into()).unwrap()] {
+    for request in [call_of(RANGE), get("/v1/keys/b?recursive=true"), get("/v1/keys/b/1")] {
         let (_, response) = open(request, KEY).await;
         unread.push(response.await.unwrap());
     }

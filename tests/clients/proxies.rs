@@ -3,11 +3,19 @@
 
 use std::fs;
 use std::process::Command;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request};
+use rustls::crypto::ring;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
 use crate::etcdctl::Etcdctl;
 use crate::http2::{KEY, RANGE, connect, framed, request, status};
@@ -57,6 +65,27 @@ fn client_that_offers_both_versions_gets_http2() {
         let output = curl.arg(format!("{}/livez", server.url)).output().unwrap();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("ok\n{version}"));
     }
+}
+
+/// A program may give etcd-follow the TLS configuration of another client.
+#[tokio::test]
+async fn client_that_offers_http2_may_speak_http1() {
+    timeout::begin();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(dir.path().join("tls/ca.crt")).unwrap()).unwrap();
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config =
+        config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+    let mut config = config.with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+    let tcp = TcpStream::connect(server.url.trim_start_matches("https://")).await.unwrap();
+    let tls = TlsConnector::from(Arc::new(config)).connect("127.0.0.1".try_into().unwrap(), tcp);
+    let (mut tls, mut response) = (tls.await.unwrap(), [0; 12]);
+    tls.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+    tls.read_exact(&mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 200");
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::body_timeout::{BodyTimeout, TimedOut};
 use super::connection_state::ConnectionState;
+use super::http2::CALL_WINDOW;
 use super::memory_budget::Reserved;
 
 /// How long a connection may be silent while a body is incomplete, or waits for memory.
@@ -77,7 +78,7 @@ pub(in crate::api) async fn read(
         }
         let data = time.wait(next_data(body)).await.map_err(|TimedOut| BodyError::TimedOut)?;
         let Some(data) = data? else { break };
-        connection.received.fetch_add(data.len() as u64, Ordering::Relaxed);
+        time.count(data.len());
         bytes.reserve_exact(length - bytes.len());
         bytes.extend_from_slice(&data);
     }
@@ -92,6 +93,12 @@ pub(super) async fn reserve(
     if bytes <= SMALL_BYTES {
         return Ok(None);
     }
+    let _buffered = if connection.is_http2.load(Ordering::Relaxed) {
+        let buffered = connection.memory.waiting.try_reserve(bytes.min(CALL_WINDOW as usize));
+        Some(buffered.ok_or(BodyError::NoMemory)?)
+    } else {
+        None
+    };
     let mut time = BodyTimeout::new(TIMEOUT, connection);
     // Boxed, since most bodies are small.
     let reserved = Box::pin(time.wait(connection.memory.requests.reserve(bytes))).await;
@@ -146,4 +153,29 @@ async fn next_data(body: &mut Incoming) -> Result<Option<Bytes>, BodyError> {
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::time::Instant;
+
+    use super::super::memory_budget::MemoryBudget;
+    use super::*;
+    use crate::util::timeout;
+
+    /// h2 buffers the window of each request that waits. The smallest budget has 8 MiB for either.
+    #[tokio::test(start_paused = true)]
+    async fn few_requests_of_http2_wait_for_memory() {
+        timeout::begin();
+        let (connection, begun) = (ConnectionState::new(MemoryBudget::of(0)), Instant::now());
+        connection.is_http2.store(true, Ordering::Relaxed);
+        let request = async |_| (reserve(1 << 20, &connection).await, begun.elapsed());
+        let results = join_all((0..17).map(request)).await;
+        let results: Vec<_> =
+            results.iter().map(|(result, took)| (result.is_ok(), *took)).collect();
+        assert_eq!(results[..8], [(true, Duration::ZERO); 8]);
+        assert_eq!(results[8..16], [(false, TIMEOUT); 8]);
+        assert_eq!(results[16], (false, Duration::ZERO));
+    }
 }

@@ -24,7 +24,7 @@ const SLICE: Duration = Duration::from_millis(100);
 /// The slowest rate that keeps a body alive, in bytes per second.
 const MIN_RATE: u32 = 4 << 10;
 
-/// The same while the memory for bodies is used up: slow clients must not keep it from others.
+/// The rate that each body needs by itself while the memory for bodies is used up: slow clients must not keep it from others.
 const MIN_CONTENDED_RATE: u32 = 200 << 10;
 
 /// How long one body may keep the server waiting in all. The largest arrives earlier at the slowest rate.
@@ -63,7 +63,7 @@ impl<'c> BodyTimeout<'c> {
             return Ok(received);
         }
         loop {
-            self.restore();
+            self.count_connection();
             if self.left.is_zero() || self.total >= MAX_TOTAL {
                 return Err(TimedOut);
             }
@@ -79,13 +79,23 @@ impl<'c> BodyTimeout<'c> {
         }
     }
 
-    /// Restores time for the bytes that have arrived.
-    fn restore(&mut self) {
+    /// Notes that bytes of this body have arrived.
+    pub(super) fn count(&mut self, bytes: usize) {
+        self.connection.received.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.restore(Duration::from_secs(bytes as u64) / MIN_CONTENDED_RATE);
+    }
+
+    /// Restores time for the bytes that the connection has received, unless memory is used up.
+    fn count_connection(&mut self) {
         let new = self.connection.received.load(Ordering::Relaxed) - self.counted;
         self.counted += new;
-        let is_contended = self.connection.memory.requests.is_exhausted();
-        let rate = if is_contended { MIN_CONTENDED_RATE } else { MIN_RATE };
-        self.left = self.timeout.min(self.left + Duration::from_secs(new) / rate);
+        if !self.connection.memory.requests.is_exhausted() {
+            self.restore(Duration::from_secs(new) / MIN_RATE);
+        }
+    }
+
+    fn restore(&mut self, time: Duration) {
+        self.left = self.timeout.min(self.left + time);
     }
 }
 
@@ -125,7 +135,7 @@ mod tests {
             if timeout.wait(sleep(pause)).await.is_err() {
                 return (false, begin.elapsed());
             }
-            connection.received.fetch_add(size as u64, Ordering::Relaxed);
+            timeout.count(size);
         }
         (true, begin.elapsed())
     }
@@ -189,7 +199,7 @@ mod tests {
             };
             let (received, ()) = tokio::join!(timeout.wait(server.recv()), late);
             assert_eq!(received, Ok(Some(())));
-            connection.received.fetch_add(PART as u64, Ordering::Relaxed);
+            timeout.count(PART);
         }
         let begin = Instant::now();
         assert_eq!(timeout.wait(server.recv()).await, Err(TimedOut), "silence still counts");

@@ -20,6 +20,9 @@ pub(in crate::api) struct ConnectionState {
     pub(super) read_at: Mutex<Instant>,
     /// The number of bytes of request bodies that have arrived (`body_timeout`).
     pub(super) received: AtomicU64,
+    /// Whether it speaks HTTP/2, and whether it has carried a gRPC call.
+    pub(super) is_http2: AtomicBool,
+    pub(in crate::api) has_calls: AtomicBool,
     /// Whether a client that closes its sending side counts as gone.
     pub(in crate::api) ends_at_half_close: AtomicBool,
 }
@@ -38,6 +41,8 @@ impl ConnectionState {
             is_aborted: AtomicBool::new(false),
             read_at: Mutex::new(Instant::now()),
             received: AtomicU64::new(0),
+            is_http2: AtomicBool::new(false),
+            has_calls: AtomicBool::new(false),
             ends_at_half_close: AtomicBool::new(false),
         })
     }

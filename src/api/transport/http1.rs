@@ -45,7 +45,8 @@ use super::response::{Body, Response};
 use super::socket::Socket;
 use crate::node::Shutdown;
 
-/// The beginning of an HTTP/2 connection without TLS (RFC 9113, section 3.4).
+/// The beginning of an HTTP/2 connection (RFC 9113, section 3.4). It decides with TLS too: some clients offer
+/// HTTP/2 in the handshake, and speak only HTTP/1.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0";
 
 /// The result of a request handler.
@@ -194,8 +195,8 @@ impl Http1 {
                 return Poll::Ready(Some(End::Served));
             }
         }
-        let is_new = socket.is_plain() && self.state.requests() == 0;
-        Poll::Ready(if is_new && socket.unread[0] == HANDSHAKE {
+        let is_new = self.state.requests() == 0;
+        Poll::Ready(if is_new && socket.is_plain() && socket.unread[0] == HANDSHAKE {
             tracing::debug!("TLS handshake on a port without TLS");
             Some(End::Tls)
         } else {

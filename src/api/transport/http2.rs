@@ -5,6 +5,7 @@
 //! others, since they keep the leases of the client alive.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::body::{Body, Incoming};
@@ -15,7 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use super::authority::AuthorityFilter;
 use super::connection_state::ConnectionState;
 use super::full_flag::FullFlag;
-use super::monitor::CHECK_INTERVAL;
+use super::monitor::{CHECK_INTERVAL, HEADER_TIMEOUT, IDLE_TIMEOUT};
 use super::request_guard::MAX_HEADER_BYTES;
 use super::socket::Socket;
 use crate::node::Shutdown;
@@ -31,9 +32,9 @@ const MAX_CANCELLED: usize = 2 * MAX_CALLS as usize;
 /// end each connection that lasts.
 const MAX_RESET: usize = 1_000_000;
 
-/// How many bytes of one call may wait to be read. A large value then takes one round trip. hyper's adaptive
+/// How many bytes of one request may wait to be read. A large value then takes one round trip. hyper's adaptive
 /// window would begin at 64 KiB for the whole connection, which is too little for the next limit.
-const CALL_WINDOW: u32 = 1 << 20;
+pub(super) const CALL_WINDOW: u32 = 1 << 20;
 
 /// The same for a connection. h2 closes it if more than one small frame for each 512 of these bytes
 /// waits, so it must allow for a call whose window is full of extensions of leases, of 8 bytes each.
@@ -45,16 +46,12 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a client may be paused. TCP detects a missing computer earlier (`socket`).
 const PING_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// How many checks in a row a connection may have no calls before it has had one, or while other clients
-/// wait for its slot.
-const IDLE_CHECKS: u32 = 3;
-
 /// Serves a connection until it ends, is idle, the machine closes, or the credentials of the
 /// client have `expired`.
 pub(in crate::api) async fn serve_http2<S, B>(
     socket: Socket,
     state: &ConnectionState,
-    full_flag: &FullFlag,
+    full_flags: &[FullFlag],
     service: S,
     mut shutdown: Shutdown,
     expired: impl Future<Output = ()>,
@@ -64,6 +61,7 @@ pub(in crate::api) async fn serve_http2<S, B>(
     S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
 {
+    state.is_http2.store(true, Ordering::Relaxed);
     socket.state().guard.disable();
     let socket = tokio::io::join(AuthorityFilter::new(socket.clone()), socket);
     let mut builder = http2::Builder::new(TokioExecutor::new());
@@ -85,12 +83,12 @@ pub(in crate::api) async fn serve_http2<S, B>(
             served.as_mut().graceful_shutdown();
             served.await
         }
-        () = until_idle(state, full_flag) => {
+        () = until_idle(state, full_flags) => {
             served.as_mut().graceful_shutdown();
             tokio::select! {
                 ended = served => ended,
                 // The client does not confirm the end.
-                () = until_idle(state, full_flag) => Ok(()),
+                () = until_idle(state, full_flags) => Ok(()),
             }
         }
         () = expired => return tracing::debug!("closing connection: the client's certificate is no longer accepted"),
@@ -100,12 +98,52 @@ pub(in crate::api) async fn serve_http2<S, B>(
     }
 }
 
-/// Waits until the connection has had no calls for a while, and its slot is needed.
-async fn until_idle(state: &ConnectionState, full_flag: &FullFlag) {
-    let (mut calls, mut checks) = (0, 0);
-    while checks < IDLE_CHECKS || (calls > 0 && !full_flag.is_full()) {
+/// Waits until the connection has been idle for as long as one of HTTP/1 may be. Clients of gRPC keep theirs
+/// for good, unless others wait for its slot.
+async fn until_idle(state: &ConnectionState, full_flags: &[FullFlag]) {
+    let (mut requests, mut idle) = (0, Duration::ZERO);
+    loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        checks = if state.is_idle() && state.requests() == calls { checks + 1 } else { 0 };
-        calls = state.requests();
+        let is_idle = state.is_idle() && state.requests() == requests;
+        (requests, idle) =
+            (state.requests(), if is_idle { idle + CHECK_INTERVAL } else { Duration::ZERO });
+        let timeout = if requests == 0 || full_flags.iter().any(FullFlag::is_full) {
+            HEADER_TIMEOUT
+        } else if state.has_calls.load(Ordering::Relaxed) {
+            Duration::MAX
+        } else {
+            IDLE_TIMEOUT
+        };
+        if idle >= timeout {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, timeout};
+
+    use super::super::memory_budget::MemoryBudget;
+    use super::*;
+    use crate::util::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_clients_of_grpc_keep_an_idle_connection() {
+        timeout::begin();
+        for (has_calls, is_full, seconds) in [
+            (false, false, Some(130)),
+            (false, true, Some(40)),
+            (true, true, Some(40)),
+            (true, false, None),
+        ] {
+            let (state, flags) = (ConnectionState::new(MemoryBudget::of(0)), [FullFlag::default()]);
+            drop(state.begin_request());
+            state.has_calls.store(has_calls, Ordering::Relaxed);
+            flags[0].set(is_full);
+            let begun = Instant::now();
+            let closed = timeout(Duration::from_hours(1), until_idle(&state, &flags)).await;
+            assert_eq!(closed.ok().map(|()| begun.elapsed().as_secs()), seconds);
+        }
     }
 }

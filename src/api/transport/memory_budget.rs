@@ -10,6 +10,8 @@ use crate::util::memory;
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     pub(super) requests: MemoryPool,
+    /// For the data of HTTP/2 requests that wait for `requests`. That of HTTP/1 stays with the system.
+    pub(super) waiting: MemoryPool,
     pub(super) responses: MemoryPool,
 }
 
@@ -25,12 +27,13 @@ pub(in crate::api) type Reserved = OwnedSemaphorePermit;
 
 impl MemoryBudget {
     /// Divides the memory of a process: a quarter is for requests, but at least enough for a few of the
-    /// largest; a sixteenth is for responses, and no more than clients that read need.
+    /// largest; an eighth is for those that wait; a sixteenth is for responses, and no more than clients that read need.
     pub(in crate::api) fn of(bytes: u64) -> Self {
         let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);
         let pool = |kib| MemoryPool { free: Arc::new(Semaphore::new(kib as usize)), kib };
         Self {
             requests: pool((kib / 4).clamp(8 << 10, 1 << 28)),
+            waiting: pool((kib / 8).clamp(8 << 10, 1 << 27)),
             responses: pool((kib / 16).clamp(64 << 10, 1 << 20)),
         }
     }
@@ -51,8 +54,16 @@ impl MemoryPool {
     /// Waits for memory. One reservation counts as a quarter of the pool at most, so that it never
     /// needs the memory of all others.
     pub(super) async fn reserve(&self, bytes: usize) -> Reserved {
-        let kib = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.kib / 4);
-        let reserved = Arc::clone(&self.free).acquire_many_owned(kib).await;
+        let reserved = Arc::clone(&self.free).acquire_many_owned(self.counted_kib(bytes)).await;
         reserved.expect("the semaphore is never closed")
+    }
+
+    /// As [`Self::reserve`], if that needs no waiting.
+    pub(super) fn try_reserve(&self, bytes: usize) -> Option<Reserved> {
+        Arc::clone(&self.free).try_acquire_many_owned(self.counted_kib(bytes)).ok()
+    }
+
+    fn counted_kib(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.kib / 4)
     }
 }

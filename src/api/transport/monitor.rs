@@ -21,11 +21,11 @@ use super::socket::{Socket, SocketState};
 
 /// How long headers may take to arrive, and how long a connection may be idle while all slots are
 /// taken.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a connection may be idle otherwise. Load balancers and clients reuse connections for 60
 /// to 90 s; if the server closed one earlier, their next request could fail.
-const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The interval of periodic checks.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -11,6 +11,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use hyper::body::Frame;
 use tokio::sync::mpsc;
@@ -89,6 +90,21 @@ where
         })
     });
     Box::pin(pieces.fuse())
+}
+
+/// Returns a complete body in pieces. Something is `held` until they are read or given up.
+pub(in crate::api) fn pieces_of(
+    body: Bytes,
+    connection: Arc<ConnectionState>,
+    held: impl Send + 'static,
+) -> Pieces {
+    spawn_writer(connection, Some(RESPONSE_TIMEOUT), move |pieces| async move {
+        let _held = held;
+        for piece in body.chunks(PIECE_BYTES) {
+            pieces.piece(piece.to_vec()).await?;
+        }
+        Ok(())
+    })
 }
 
 impl PieceSender {

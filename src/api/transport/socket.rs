@@ -56,11 +56,6 @@ impl Socket {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Returns whether the client has chosen HTTP/2 during the TLS handshake.
-    pub(in crate::api) fn has_http2(&self) -> bool {
-        matches!(&self.state().wire, Wire::Tls(it) if it.get_ref().1.alpn_protocol() == Some(b"h2"))
-    }
-
     pub(super) fn state(&self) -> MutexGuard<'_, SocketState> {
         lock(&self.0)
     }

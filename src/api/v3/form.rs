@@ -15,7 +15,7 @@ use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Code, Failure, GrpcBody};
 use crate::api::transport::grpc_request::{self, TOO_MANY_FIELDS};
 use crate::api::transport::response::Response;
-use crate::api::transport::slow_readers::{PIECE_BYTES, RESPONSE_TIMEOUT, spawn_writer};
+use crate::api::transport::slow_readers::pieces_of;
 use crate::api::v1::problem::Problem;
 use crate::util::text_file::without_mark;
 
@@ -87,17 +87,7 @@ impl Encoding for Json {
         let mut body = line(&message);
         let Some(permit) = permit else { return Response::json(body) };
         body.push(b'\n');
-        Response::pieces(spawn_writer(
-            self.connection,
-            Some(RESPONSE_TIMEOUT),
-            move |pieces| async move {
-                let _permit = permit;
-                for piece in body.chunks(PIECE_BYTES) {
-                    pieces.piece(piece.to_vec()).await?;
-                }
-                Ok(())
-            },
-        ))
+        Response::pieces(pieces_of(body.into(), self.connection, permit))
     }
 }
 

@@ -78,8 +78,21 @@ impl<'c> WaitQueue<'c> {
             lease = lease::grant(client, request, timeout).await?.message.id;
         }
         let key = key_of(&[self.name, format!("/{lease:x}").as_bytes()].concat())?;
-        let entry = entry(&key, value, lease);
+        let put = put(&key, value.unwrap_or_default(), lease);
+        let entry = only_if(&key, Target::Created(0), put.clone());
         let mut waiter = self.take_place(&key, entry.clone(), is_shared).await?;
+        if let Some(value) = value.filter(|_| !waiter.has_created) {
+            let outdated = |tree: &KeyTree| {
+                tree.key_value(&key)
+                    .filter(|it| **it.value != *encode_value(value))
+                    .as_ref()
+                    .map(created)
+            };
+            if let (_, Some(created)) = self.read(outdated).await? {
+                let correct = only_if(&key, Target::Created(signed(created.0)), put);
+                client.execute(correct, &[], timeout).await?;
+            }
+        }
         loop {
             let (revision, place) = self.read(|tree| self.place_of(&key, tree)).await?;
             let Some((created, before)) = place else {
@@ -112,8 +125,9 @@ impl<'c> WaitQueue<'c> {
         entry: Txn,
         is_shared: bool,
     ) -> Result<Waiter, Failure> {
-        let (client, key, queue, timeout) =
-            (self.client.clone(), key.clone(), self.keys.clone(), self.timeout);
+        let (client, key, queue) = (self.client.clone(), key.clone(), self.keys.clone());
+        // It needs the outcome even after a short deadline of the call.
+        let timeout = self.timeout.max(DEFAULT_TIMEOUT);
         let (sender, taken) = oneshot::channel();
         task::spawn(async move {
             let result = client.execute(entry, std::slice::from_ref(&queue), timeout).await;
@@ -172,26 +186,10 @@ pub(super) fn put(key: &KeyPath, value: &[u8], lease: i64) -> TxnStep {
     TxnStep::Put { key: key.clone(), value: Some(encode_value(value).into()), lease }
 }
 
-/// Returns the transaction that creates a key of a queue, or else corrects its value.
-fn entry(key: &KeyPath, value: Option<&[u8]>, lease: i64) -> Txn {
-    let put = put(key, value.unwrap_or_default(), lease);
-    let correct = value.map(|value| {
-        let is_correct = Target::Value(encode_value(value).into());
-        TxnStep::Txn(unless(KeyRange::of(key), is_correct, Comparison::Equal, put.clone()))
-    });
-    Txn { otherwise: correct.into_iter().collect(), ..only_if(key, Target::Created(0), put) }
-}
-
 /// Returns a transaction that takes a step only if a key has a revision.
 pub(super) fn only_if(key: &KeyPath, target: Target, step: TxnStep) -> Txn {
     let condition = Condition { range: KeyRange::of(key), target, result: Comparison::Equal };
     Txn { conditions: vec![condition], ..Txn::of(vec![step]) }
-}
-
-/// Returns a transaction that takes a step unless all keys of a range meet a condition.
-fn unless(range: KeyRange, target: Target, result: Comparison, step: TxnStep) -> Txn {
-    let conditions = vec![Condition { range, target, result }];
-    Txn { conditions, then: Vec::new(), otherwise: vec![step] }
 }
 
 /// Removes a place that still waits when it is dropped.
@@ -213,9 +211,9 @@ impl Drop for Waiter {
         let mut remove = TxnStep::Delete(KeyRange::of(&self.key));
         if self.is_shared {
             // Once the key is the first, a retry of the client may hold the lock with it.
-            let is_first = Target::Created(created - 1);
-            remove =
-                TxnStep::Txn(unless(self.queue.clone(), is_first, Comparison::Greater, remove));
+            let (range, target) = (self.queue.clone(), Target::Created(created - 1));
+            let conditions = vec![Condition { range, target, result: Comparison::Greater }];
+            remove = TxnStep::Txn(Txn { conditions, then: Vec::new(), otherwise: vec![remove] });
         }
         let remove = only_if(&self.key, Target::Created(created), remove);
         let (client, mut shutdown) = (self.client.clone(), self.client.shutdown());
