@@ -54,7 +54,7 @@ pub struct History {
 #[non_exhaustive]
 pub enum HistoryError {
     /// A machine is running on the directory.
-    #[error("{} is in use by a running machine: follow the machine, or read archive/ in that directory", .0.display())]
+    #[error("{} is in use by a running machine: stop it, follow it, or read the output of etcd log export", .0.display())]
     InUse(PathBuf),
     /// The path contains no log.
     #[error("{} holds no log: wal/, archive/ and sealed files are missing", .0.display())]

@@ -59,6 +59,7 @@
 //! | `recovery` | verification and repair of the segments before use: `scan`, `high_water`, `repair` |
 //! | `stream` | [`EntryStream`]: an asynchronous stream of entries |
 //! | `reader` | [`LogReader`]: one sequence of entries from archive, segments and memory |
+//! | `live` | [`LogReader::open_live`]: a consistent view of a log that another process is writing |
 //! | `history` | [`History`]: the history of a log as one stream of batches, opened by path |
 //! | `wal` | [`Wal`]: the write-ahead log, with the threads that write, seal and delete |
 //! | `copier` | [`Copier`]: incremental copies of the settled log, for backups |
@@ -93,6 +94,8 @@ mod recovery;
 mod stream;
 
 mod reader;
+
+mod live;
 
 mod history;
 

@@ -9,7 +9,7 @@
 //! Starting at any index takes a lookup in memory and the read of one block, preceded by the footer
 //! of its file if that is not open yet.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::fs::File;
 use std::num::NonZeroU64;
@@ -56,6 +56,8 @@ struct Shared {
     tail: Mutex<Tail>,
     /// The segments that were opened last, the latest first.
     files: Mutex<VecDeque<(NonZeroU64, Arc<File>)>>,
+    /// Copies of the segments by their numbers, if another process may reuse the files.
+    copies: BTreeMap<u64, Vec<u8>>,
 }
 
 impl LogReader {
@@ -97,12 +99,17 @@ impl LogReader {
                 membership = Some(members.clone());
             }
         })?;
-        let membership = membership.or_else(|| log.archived_membership()).unwrap_or_default();
-        let voters = membership.voters.iter().flatten().count();
-        let LogState { last, committed, .. } = log.state();
-        let end = if voters == 1 { last } else { committed };
-        let settled = log.first()..log.end(end);
+        let settled = log.settled(membership);
         Ok((log, recovered, settled))
+    }
+
+    /// Returns the entries that are certain to be committed, given the last membership in the
+    /// segments.
+    pub(crate) fn settled(&self, membership: Option<Membership>) -> Range<RaftIndex> {
+        let membership = membership.or_else(|| self.archived_membership()).unwrap_or_default();
+        let voters = membership.voters.iter().flatten().count();
+        let LogState { last, committed, .. } = self.state();
+        self.first()..self.end(if voters == 1 { last } else { committed })
     }
 
     /// Returns the index after `last`; for `None`, the first entry in the log.
@@ -117,12 +124,22 @@ impl LogReader {
     }
 
     pub(crate) fn new(dir: &Path, archive: Archive, tail: Tail) -> Self {
+        Self::with_copies(dir, archive, tail, BTreeMap::new())
+    }
+
+    pub(crate) fn with_copies(
+        dir: &Path,
+        archive: Archive,
+        tail: Tail,
+        copies: BTreeMap<u64, Vec<u8>>,
+    ) -> Self {
         let shared = Shared {
             dir: dir.to_owned(),
             archive,
             damaged: DamagedFiles::default(),
             tail: Mutex::new(tail),
             files: Mutex::new(VecDeque::new()),
+            copies,
         };
         Self { shared: Arc::new(shared) }
     }
@@ -423,6 +440,9 @@ impl LogReader {
     }
 
     fn read_frame(&self, place: Place) -> Result<Vec<u8>, LogError> {
+        if let Some(copy) = self.shared.copies.get(&place.segment.get()) {
+            return Ok(copy[place.offset as usize..][..place.length as usize].to_vec());
+        }
         let path = segment::path(&self.shared.dir, place.segment.get());
         let file = self.file(place.segment, &path)?;
         let mut bytes = vec![0; place.length as usize];

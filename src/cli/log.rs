@@ -63,8 +63,8 @@ pub(super) enum LogCommand {
     Verify {
         #[command(flatten)]
         log: LogArg,
-        /// Check the sealed files and checkpoints of a running
-        /// machine
+        /// Do not lock the directory of a stopped machine, so
+        /// that it can start meanwhile
         #[arg(long, verbatim_doc_comment)]
         live: bool,
         /// Print the result as JSON
@@ -120,7 +120,7 @@ impl LogCommand {
             _ => return Ok(()),
         };
         if follows && !asks {
-            let why = "--follow requires --url: a machine reuses the files in its directory, so they cannot be followed\n";
+            let why = "--follow requires --url: a directory is read only up to its current end\n";
             return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, why));
         }
         let unsupported = filter.action.iter().find(|action| asks && !action.is_of_events());

@@ -12,6 +12,7 @@ use etcd_log::{KeyPath, NodeId, UserName};
 use super::key_arg::ExactArg;
 use super::trust_args::TrustArgs;
 use super::values::{parse_limit, parse_name, with_client_port};
+use crate::storage::lock::is_in_use;
 use crate::tools::keys::{self, Reading};
 use crate::tools::log::{
     self, Action, Condition, DiffQuery, Following, Fork, HistoryQuery, Import, LogPath,
@@ -24,8 +25,8 @@ use crate::util::task;
 /// The location of a log.
 #[derive(Debug, Args)]
 pub(super) struct LogArg {
-    /// Log to read: the directory of a stopped machine or
-    /// a copy of it, an archive/ directory, or an
+    /// Log to read: the directory of a machine (running
+    /// or stopped) or a copy of it, an archive/, or an
     /// exported log
     #[arg(short = 'd', long = "data-dir", value_name = "DIR|FILE", verbatim_doc_comment)]
     #[arg(default_value = "default.etcd")]
@@ -152,12 +153,14 @@ impl ShowArgs {
             return Ok(wait(ask(place.remote()?, out))?);
         }
         let log = place.log.path();
-        let done = log::key_to_read(&log, &name).and_then(|key| log::show(&log, &with(key), out));
         // A machine reports events, not commands.
         let is_of_events = selection.machine.is_none()
             && selection.leader.is_none()
             && selection.actions.iter().all(|action| action.is_of_events());
-        Ok(if is_of_events { or_ask(done, async |machine| ask(machine, out).await) } else { done }?)
+        if let Some(machine) = running_machine(&log).filter(|_| is_of_events) {
+            return Ok(wait(ask(machine, out))?);
+        }
+        Ok(log::show(&log, &with(log::key_to_read(&log, &name)?), out)?)
     }
 }
 
@@ -250,14 +253,14 @@ impl HistoryArgs {
             return Ok(wait(ask(place.remote()?, out))?);
         }
         let log = place.log.path();
-        let done = log::key_to_read(&log, &name).and_then(|key| {
-            let query = HistoryQuery { key, ..query.clone() };
-            if !log::history(&log, &query, out)? && log::never_existed(&log, &query.key)? {
-                warn_of_unknown_key(&query.key);
-            }
-            Ok(())
-        });
-        Ok(or_ask(done, async |machine| ask(machine, out).await)?)
+        if let Some(machine) = running_machine(&log) {
+            return Ok(wait(ask(machine, out))?);
+        }
+        let query = HistoryQuery { key: log::key_to_read(&log, &name)?, ..query };
+        if !log::history(&log, &query, out)? && log::never_existed(&log, &query.key)? {
+            warn_of_unknown_key(&query.key);
+        }
+        Ok(())
     }
 }
 
@@ -304,8 +307,10 @@ impl DiffArgs {
             return Ok(wait(ask(place.remote()?, out))?);
         }
         let log = place.log.path();
-        let done = log::key_to_read(&log, &name).and_then(|key| log::diff(&log, &query(key), out));
-        Ok(or_ask(done, async |machine| ask(machine, out).await)?)
+        if let Some(machine) = running_machine(&log) {
+            return Ok(wait(ask(machine, out))?);
+        }
+        Ok(log::diff(&log, &query(log::key_to_read(&log, &name)?), out)?)
     }
 }
 
@@ -435,8 +440,8 @@ impl ImportArgs {
 /// What to fork.
 #[derive(Debug, Args)]
 pub(super) struct ForkArgs {
-    /// Log to read: the directory of a stopped machine or
-    /// a copy of it, an archive/ directory, or an
+    /// Log to read: the directory of a machine (running
+    /// or stopped) or a copy of it, an archive/, or an
     /// exported log
     #[arg(verbatim_doc_comment)]
     #[arg(value_name = "LOG", default_value = "default.etcd")]
@@ -475,15 +480,10 @@ async fn key_to_read(
     Ok(keys::key_to_read(client, name, Reading::Changes(from)).await?)
 }
 
-/// If a running machine uses the directory of a log, asks that machine, through its admin socket.
-fn or_ask(
-    done: Result<(), ToolError>,
-    ask: impl AsyncFnOnce(Client) -> Result<(), ToolError>,
-) -> Result<(), ToolError> {
-    match done {
-        Err(ToolError::InUse(dir)) => wait(ask(admin_client(&dir))),
-        done => done,
-    }
+/// Returns the admin socket of the machine that runs in the directory of a log. It answers from its
+/// event store, which is faster than a replay.
+fn running_machine(log: &LogPath) -> Option<Client> {
+    is_in_use(&log.path).then(|| admin_client(&log.path))
 }
 
 /// Runs a request to completion.

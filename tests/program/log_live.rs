@@ -281,11 +281,9 @@ fn sealed_files_of_a_running_machine_can_be_read_and_verified() {
         server.post(&format!("/v1/keys/n/{key}"), &[("value", &"x".repeat(100))]);
         key += 1;
     }
-    let in_use = refusal(&["log", "verify", "-d", text(dir.path())]);
-    assert!(in_use.contains("is in use by a running machine"), "{in_use}");
     let good = log(&["verify", "--live", "-d", text(dir.path())]);
     assert!(good.starts_with("good: ") && good.contains(" sealed files, "), "{good}");
-    assert!(good.contains("\nnot checked: wal/"), "{good}");
+    assert!(good.contains("\nnot checked: what a running"), "{good}");
     // The archive can be read directly.
     let shown = log(&["show", "--key", "/n/0", "-d", text(&dir.path().join("archive"))]);
     assert!(shown.contains("  set /n/0 = \"xxx"), "{shown}");

@@ -138,6 +138,14 @@ impl Archive {
         Ok(disk.sync_dir(dir).map_err(IoError::at("sync", dir))?)
     }
 
+    /// Keeps the oldest files open, so that they stay readable if another process removes them.
+    pub(crate) fn pin_oldest(&self, count: usize) -> Result<(), LogError> {
+        for file in self.files().iter_mut().take(count) {
+            *file = Arc::new(file.pinned()?);
+        }
+        Ok(())
+    }
+
     /// Returns the files, oldest first.
     pub(crate) fn sealed(&self) -> Vec<Arc<Sealed>> {
         self.files().iter().cloned().collect()

@@ -28,7 +28,7 @@ use crate::recovery::high_water::{self, HighWaterMark};
 use crate::recovery::scanned::{Recovered, Scanned, Shown, Visitor};
 use crate::recovery::segment_scan::SegmentScan;
 use crate::segments::frame::Chain;
-use crate::segments::segment;
+use crate::segments::segment::{self, SegmentFile};
 use crate::segments::tail::Tail;
 use crate::types::{Index, LogId, RaftIndex};
 
@@ -50,41 +50,61 @@ pub(crate) fn scan(
     max_cached_bytes: usize,
     mut visit: Option<Visitor<'_>>,
 ) -> Result<Scanned, LogError> {
-    let mut scanned = Scanned {
-        tail: Tail::new(max_cached_bytes),
-        recovered: Recovered::default(),
-        chain: Chain::default(),
-        commit: 0,
-        salt: 0,
-        whole: Vec::new(),
-        blank: Vec::new(),
-        spare: Vec::new(),
-    };
+    let mut scanned = Scanned::new(max_cached_bytes);
     let listing = segment::list(dir)?;
     scanned.spare = listing.spare;
     for segment in listing.segments {
-        let path = &segment.path;
-        let length = fs::metadata(path).map_err(IoError::at("read", path))?.len();
-        if length > MAX_SEGMENT_BYTES {
-            let what =
-                format!("file has {length} bytes, the limit of a segment is {MAX_SEGMENT_BYTES}");
-            let next = (scanned.tail.next().unwrap_or_default(), scanned.tail.index().next());
-            return Err(Damage::at(path, 0, next, what));
-        }
-        let bytes = fs::read(path).map_err(IoError::at("read", path))?;
-        let mut scan = SegmentScan { scanned: &mut scanned, segment: &segment, bytes: &bytes };
-        scan.run(&mut visit)?;
+        let bytes = read_segment(&segment, &scanned)?;
+        scanned.add_segment(&segment, &bytes, u64::MAX, &mut visit)?;
     }
-    scanned.tail.clamp_committed();
-    scanned.check_high_water(dir)?;
+    scanned.finish(dir, high_water::read(dir)?)?;
     Ok(scanned)
 }
 
+/// Reads a segment, unless it is too long to be one.
+pub(crate) fn read_segment(segment: &SegmentFile, scanned: &Scanned) -> Result<Vec<u8>, LogError> {
+    let path = &segment.path;
+    let length = fs::metadata(path).map_err(IoError::at("read", path))?.len();
+    if length > MAX_SEGMENT_BYTES {
+        let what =
+            format!("file has {length} bytes, the limit of a segment is {MAX_SEGMENT_BYTES}");
+        return Err(Damage::at(path, 0, scanned.next_entry(), what));
+    }
+    Ok(fs::read(path).map_err(IoError::at("read", path))?)
+}
+
 impl Scanned {
-    /// Fails if the log ends before its high-water mark: then acknowledged writes are lost.
-    fn check_high_water(&mut self, dir: &Path) -> Result<(), LogError> {
+    /// Returns the state before the first segment.
+    pub(crate) fn new(max_cached_bytes: usize) -> Self {
+        Self {
+            tail: Tail::new(max_cached_bytes),
+            recovered: Recovered::default(),
+            chain: Chain::default(),
+            commit: 0,
+            salt: 0,
+            whole: Vec::new(),
+            blank: Vec::new(),
+            spare: Vec::new(),
+        }
+    }
+
+    /// Verifies the next segment and adds its records. Ignores the bytes after `last_commit`.
+    pub(crate) fn add_segment(
+        &mut self,
+        segment: &SegmentFile,
+        bytes: &[u8],
+        last_commit: u64,
+        visit: &mut Option<Visitor<'_>>,
+    ) -> Result<(), LogError> {
+        SegmentScan { scanned: self, segment, bytes, last_commit }.run(visit)
+    }
+
+    /// Ends the scan. Fails if the log ends before its high-water mark: then acknowledged writes are
+    /// lost.
+    pub(crate) fn finish(&mut self, dir: &Path, mark: high_water::Found) -> Result<(), LogError> {
+        self.tail.clamp_committed();
         let path = high_water::path(dir);
-        let HighWaterMark { commit, crc } = match high_water::read(dir)? {
+        let HighWaterMark { commit, crc } = match mark {
             high_water::Found::Nothing => return Ok(()),
             high_water::Found::Unreadable => {
                 self.recovered.unreadable_high_water = Some(path);

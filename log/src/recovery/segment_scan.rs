@@ -17,6 +17,8 @@ pub(crate) struct SegmentScan<'a> {
     pub(crate) scanned: &'a mut Scanned,
     pub(crate) segment: &'a SegmentFile,
     pub(crate) bytes: &'a [u8],
+    /// The commit after which the scan ends, because another process may be writing there.
+    pub(crate) last_commit: u64,
 }
 
 /// The bytes at a position where a commit may begin.
@@ -35,7 +37,7 @@ impl SegmentScan<'_> {
             return self.stop(0, self.segment.first_commit, what);
         }
         let mut at = segment::FILE_HEADER;
-        while at < self.bytes.len() {
+        while at < self.bytes.len() && self.scanned.commit < self.last_commit {
             let first = at == segment::FILE_HEADER;
             let number = if first { self.segment.first_commit } else { self.next() };
             match self.read_commit(at, number)? {

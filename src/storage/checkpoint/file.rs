@@ -166,8 +166,12 @@ fn write_line(out: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
 ///
 /// A first pass over the file verifies its hash, so that nothing of a damaged checkpoint is used,
 /// not even its format.
-pub(super) fn read(path: &Path, ring_capacity: usize) -> Result<Checkpoint, CheckpointError> {
-    let mut file = File::open(path).map_err(IoError::at("open", path))?;
+pub(super) fn read(
+    mut file: File,
+    path: &Path,
+    ring_capacity: usize,
+) -> Result<Checkpoint, CheckpointError> {
+    file.rewind().map_err(IoError::at("read", path))?;
     let length = check(&mut file, path)?;
     file.rewind().map_err(IoError::at("read", path))?;
     let failed = |source| compression_error(path, source);

@@ -3,8 +3,10 @@
 //! A checkpoint is written under a temporary name, synced and renamed, so a file with a final name
 //! is complete. A damaged one is skipped, and more of the log is replayed instead.
 
-use std::fs;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use etcd_log::{EventNumber, Index, IoError, RaftIndex, sync_dir, write_durably};
@@ -16,7 +18,7 @@ use super::thinning::removable;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::identity::RequiredFormat;
 use crate::util::error_chain::ErrorChain;
-use crate::util::files::paths_in;
+use crate::util::files::{if_found, paths_in};
 
 /// The extension of a checkpoint that was received from another machine and is not in use yet.
 const RECEIVED: &str = "received";
@@ -31,6 +33,8 @@ pub struct CheckpointStore {
     ring_capacity: usize,
     disk: DiskSpace,
     required_format: RequiredFormat,
+    /// The open files that are listed and read instead of the directory.
+    pinned: Option<Arc<BTreeMap<PathBuf, File>>>,
 }
 
 impl CheckpointStore {
@@ -42,7 +46,24 @@ impl CheckpointStore {
             ring_capacity,
             disk: DiskSpace::default(),
             required_format: RequiredFormat::default(),
+            pinned: None,
         }
+    }
+
+    /// Opens all checkpoints. The result lists and reads these, even after another process has removed
+    /// them. Its clones share the positions in the files, so only one may read at a time.
+    pub(crate) fn pinned(self) -> Result<Self, CheckpointError> {
+        let mut files = BTreeMap::new();
+        for CheckpointFile { path, .. } in self.list()? {
+            let file = if_found(File::open(&path)).map_err(IoError::at("open", &path))?;
+            files.extend(file.map(|file| (path, file)));
+        }
+        Ok(Self { pinned: Some(Arc::new(files)), ..self })
+    }
+
+    /// Gives the states that are read a ring of `ring_capacity` events.
+    pub(crate) fn with_ring_capacity(self, ring_capacity: usize) -> Self {
+        Self { ring_capacity, ..self }
     }
 
     /// Keeps the reserve of this disk free when writing.
@@ -139,8 +160,11 @@ impl CheckpointStore {
     ///
     /// If the directory cannot be read.
     pub fn list(&self) -> Result<Vec<CheckpointFile>, CheckpointError> {
-        let mut files: Vec<_> =
-            paths_in(&self.dir)?.iter().filter_map(|path| parse_name(path)).collect();
+        let paths = match &self.pinned {
+            Some(pinned) => pinned.keys().cloned().collect(),
+            None => paths_in(&self.dir)?,
+        };
+        let mut files: Vec<_> = paths.iter().filter_map(|path| parse_name(path)).collect();
         files.sort_by_key(|file| file.raft_index);
         Ok(files)
     }
@@ -191,7 +215,9 @@ impl CheckpointStore {
     ///
     /// If it is damaged or cannot be read.
     pub fn read(&self, path: &Path) -> Result<Checkpoint, CheckpointError> {
-        file::read(path, self.ring_capacity)
+        let pinned = self.pinned.as_ref().and_then(|pinned| pinned.get(path));
+        let file = pinned.map_or_else(|| File::open(path), File::try_clone);
+        file::read(file.map_err(IoError::at("open", path))?, path, self.ring_capacity)
     }
 
     /// Writes a checkpoint durably.

@@ -3,7 +3,7 @@
 //! ```text
 //! source: directory, archive, export ─▶ walk ─▶ show, replay, history, diff, stats, bisect
 //!                                          └──▶ export, import, fork, verify
-//! remote: a running machine          ─────────▶ show, history, diff
+//! remote: the API of a machine       ─────────▶ show, history, diff
 //! ```
 //!
 //! Only `import` and `fork` write logs, and only new ones. All tools leave their input unchanged.
@@ -83,7 +83,7 @@ pub enum ToolError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// A running machine uses the directory.
-    #[error("{} is in use by a running machine: stop it, query it with --url, read its archive/ with -d, or run etcd log verify --live", .0.display())]
+    #[error("{} is in use by a running machine", .0.display())]
     InUse(PathBuf),
     /// The log cannot be opened.
     #[error(transparent)]

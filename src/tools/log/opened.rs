@@ -1,8 +1,12 @@
-//! The log of a stopped machine, or an archive, opened for reading.
+//! The log in a data directory or an archive, opened for reading.
+//!
+//! The directory of a stopped machine is locked. That of a running one is read as it was when it was
+//! opened, whatever the machine writes or removes afterwards.
 
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use etcd_log::{IoError, LogError, LogReader, RaftIndex, Recovered};
 use etcd_projections::State;
@@ -10,9 +14,16 @@ use etcd_projections::State;
 use super::ToolError;
 use super::walk::{Read, Reads, Walk};
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointStore};
-use crate::storage::data_dir::{DataDir, DataDirError};
+use crate::storage::data_dir::{DataDir, DataDirError, identity_of};
 
-/// A log that no machine is writing.
+/// How long to wait until a running machine has recorded that its last entries are committed. In a
+/// cluster it does so with the next write, or after a second.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause before the log of a running machine is opened again.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// A log, as it was when it was opened.
 pub(in crate::tools) struct Opened {
     pub(in crate::tools) log: LogReader,
     pub(super) recovered: Recovered,
@@ -22,12 +33,16 @@ pub(in crate::tools) struct Opened {
     pub(super) unsettled: u64,
     /// The path of the directory.
     pub(super) path: PathBuf,
+    /// Whether a machine may be running here.
+    pub(super) is_live: bool,
+    checkpoints: CheckpointStore,
     /// The lock that keeps a machine from starting here. An archive has none.
     _dir: Option<DataDir>,
 }
 
 impl Opened {
-    /// Opens and verifies the log in a directory, and logs warnings about its condition.
+    /// Opens and verifies the log in a directory, and logs warnings about its condition. Fails if a
+    /// machine runs there.
     pub(in crate::tools) fn open(path: &Path) -> Result<Self, ToolError> {
         if is_archive(path)? {
             return Self::read(path, &path.join("wal"), path, None);
@@ -48,11 +63,30 @@ impl Opened {
         Ok(opened)
     }
 
-    /// Opens only the sealed files of a directory. A machine may be running there; entries that it
-    /// has not sealed yet are left out.
-    pub(super) fn open_sealed(path: &Path) -> Result<Self, ToolError> {
-        let archive = if is_archive(path)? { path.to_owned() } else { path.join("archive") };
-        Self::read(path, &path.join("no-segments"), &archive, None)
+    /// Opens a log as [`Self::open`] does, but without a lock: a machine may be running there, or start.
+    pub(super) fn open_live(path: &Path) -> Result<Self, ToolError> {
+        if is_archive(path)? || identity_of(path)?.is_none() && !path.join("wal").exists() {
+            return match Self::open(path) {
+                // The machine has not joined its cluster yet.
+                Err(ToolError::InUse(dir)) => Err(ToolError::Nothing(dir)),
+                opened => opened,
+            };
+        }
+        let (begun, mut opened) = (Instant::now(), Self::read_live(path)?);
+        let end = opened.log.end(opened.log.state().last);
+        while (opened.settled.end < end || !opened.has_start()?) && begun.elapsed() < COMMIT_TIMEOUT
+        {
+            drop(opened);
+            std::thread::sleep(PAUSE);
+            opened = Self::read_live(path)?;
+        }
+        if !opened.has_segments() {
+            return Err(LogError::Missing(path.join("wal")).into());
+        }
+        if opened.settled.end < end {
+            opened.report_notices();
+        }
+        Ok(opened)
     }
 
     fn read(
@@ -61,14 +95,38 @@ impl Opened {
         archive: &Path,
         dir: Option<DataDir>,
     ) -> Result<Self, ToolError> {
-        let (log, recovered, settled) = LogReader::open_settled(wal, archive)?;
+        Ok(Self::new(path, LogReader::open_settled(wal, archive)?, dir))
+    }
+
+    fn read_live(path: &Path) -> Result<Self, ToolError> {
+        // Before the log, so that none is ahead of it.
+        let checkpoints = checkpoints_in(path).pinned()?;
+        // A quarter, since `bisect` opens two logs.
+        let limit = rlimit::increase_nofile_limit(u64::MAX).unwrap_or_default();
+        let max_open_files = usize::try_from(limit / 4).unwrap_or(usize::MAX);
+        let log = LogReader::open_live(&path.join("wal"), &path.join("archive"), max_open_files)?;
+        Ok(Self { is_live: true, checkpoints, ..Self::new(path, log, None) })
+    }
+
+    fn new(
+        path: &Path,
+        (log, recovered, settled): (LogReader, Recovered, Range<RaftIndex>),
+        dir: Option<DataDir>,
+    ) -> Self {
         let unsettled = log.end(log.state().last).0.saturating_sub(settled.end.0);
-        Ok(Self { log, recovered, settled, unsettled, path: path.to_owned(), _dir: dir })
+        let (checkpoints, path) = (checkpoints_in(path), path.to_owned());
+        Self { log, recovered, settled, unsettled, path, is_live: false, checkpoints, _dir: dir }
     }
 
     /// Returns the checkpoints. States that are read from them get a ring of `ring` events.
     pub(super) fn checkpoints(&self, ring: usize) -> CheckpointStore {
-        CheckpointStore::new(self.path.join("checkpoints"), ring)
+        self.checkpoints.clone().with_ring_capacity(ring)
+    }
+
+    /// Returns whether the log has its beginning, or a checkpoint replaces it.
+    fn has_start(&self) -> Result<bool, ToolError> {
+        let (first, files) = (self.log.first(), self.checkpoints.list()?);
+        Ok(first == RaftIndex(0) || files.iter().any(|file| checkpoint::leads_into(file, first)))
     }
 
     /// Returns the empty state; or that of the oldest checkpoint, if the log lacks its beginning.
@@ -122,6 +180,10 @@ impl Opened {
             );
         }
     }
+}
+
+fn checkpoints_in(dir: &Path) -> CheckpointStore {
+    CheckpointStore::new(dir.join("checkpoints"), 1)
 }
 
 /// Returns whether a directory contains sealed files, but no data directory.

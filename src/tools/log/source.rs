@@ -1,5 +1,4 @@
-//! The input of the log commands: the log of a stopped machine, a copy, an archive, or an exported
-//! log.
+//! The input of the log commands: the log of a machine, a copy, an archive, or an exported log.
 //!
 //! ```text
 //! directory ─▶ committed entries       ─┐
@@ -42,7 +41,11 @@ impl Source {
         if from.path.is_file() {
             return Ok(Self::Exported(from.clone()));
         }
-        Ok(Self::Directory(Box::new(Opened::open(&from.path)?)))
+        let opened = match Opened::open(&from.path) {
+            Err(ToolError::InUse(_)) => Opened::open_live(&from.path),
+            opened => opened,
+        };
+        Ok(Self::Directory(Box::new(opened?)))
     }
 
     /// Returns the path of the log.

@@ -4,12 +4,11 @@
 //! If the log lacks its beginning, the replay starts from a checkpoint. That checkpoint, and
 //! anything older, is read and verified, but cannot be compared with the log.
 //!
-//! With `--live`, the machine may be running: only its sealed files and checkpoints are verified,
-//! because the machine is writing to the segments.
+//! The log of a running machine is verified up to its last write before the command started.
 
-use std::io::{self, Write};
+use std::io::Write;
 
-use etcd_log::{Index, IoError, LogError, LogTime};
+use etcd_log::{Index, LogTime};
 use etcd_projections::{Position, RequestRecord, Skipped, State, WatchRing};
 use serde::Serialize;
 
@@ -19,16 +18,13 @@ use super::progress::Progress;
 use super::source::{LogPath, Source};
 use super::text::write_json;
 use super::walk::Walk;
-use crate::storage::checkpoint::{Checkpoint, CheckpointError, CheckpointFile};
-
-/// The number of attempts on a live directory whose files are deleted meanwhile.
-const ATTEMPTS: usize = 5;
+use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
 
 /// The result of a successful verification.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Verification {
-    /// Whether the segments were left out because a machine may be running.
+    /// Whether a machine may be running, so that the log may have grown since.
     live: bool,
     /// The number of log entries; zero for an exported log.
     entries: u64,
@@ -62,7 +58,7 @@ struct CheckpointCount {
 }
 
 /// Verifies frames, checksums and continuity, replays the log, and compares the state with each
-/// checkpoint. With `live`, skips the segments, which a running machine may be writing.
+/// checkpoint. With `live`, never locks the directory, so that a machine can start meanwhile.
 ///
 /// # Errors
 ///
@@ -72,7 +68,12 @@ pub fn verify(
     (live, json): (bool, bool),
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let report = if live { verify_live(from)? } else { verify_source(&Source::open(from)?)? };
+    let source = if live && from.path.is_dir() {
+        Source::Directory(Box::new(Opened::open_live(&from.path)?))
+    } else {
+        Source::open(from)?
+    };
+    let report = verify_source(&source)?;
     if report.index == Index(0) && report.checkpoints.behind == 0 {
         return Err(ToolError::Nothing(from.path.clone()));
     }
@@ -89,29 +90,13 @@ fn verify_source(source: &Source) -> Result<Verification, ToolError> {
     Ok(Verification::of(walk.state()))
 }
 
-/// Verifies the directory of a running machine. If the machine deletes old files meanwhile, starts
-/// again.
-fn verify_live(from: &LogPath) -> Result<Verification, ToolError> {
-    let attempt = || {
-        let opened = Opened::open_sealed(&from.path)?;
-        let walk = opened.walk(WatchRing::DEFAULT_CAPACITY)?;
-        Ok(Verification { live: true, ..verify_opened(&opened, walk)? })
-    };
-    for _ in 1..ATTEMPTS {
-        match attempt() {
-            Err(error) if is_missing_file(&error) => {}
-            attempt => return attempt,
-        }
-    }
-    attempt()
-}
-
 fn verify_opened(opened: &Opened, mut walk: Walk) -> Result<Verification, ToolError> {
     opened.log.verify_archive()?;
     let checkpoints = verify_checkpoints(opened, &mut walk)?;
     let recovered = &opened.recovered;
     let (sealed_files, sealed_bytes) = opened.log.archived();
     Ok(Verification {
+        live: opened.is_live,
         entries: opened.settled.end.0 - opened.settled.start.0,
         sealed_files,
         sealed_bytes,
@@ -142,7 +127,7 @@ fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCoun
     }
     for file in ahead {
         let is_before = file.raft_index < opened.settled.end;
-        if !is_before && opened.has_segments() {
+        if !is_before && opened.has_segments() && !opened.is_live {
             let (path, raft_index) = (file.path.clone(), file.raft_index);
             return Err(ToolError::Ahead { path, raft_index, end: opened.settled.end });
         }
@@ -150,17 +135,6 @@ fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCoun
         *(if is_before { &mut found.before } else { &mut found.behind }) += 1;
     }
     Ok(found)
-}
-
-/// Returns whether an error is a missing file.
-fn is_missing_file(error: &ToolError) -> bool {
-    match error {
-        ToolError::Log(LogError::Io(error)) | ToolError::Checkpoint(CheckpointError::Io(error)) => {
-            let IoError { source, .. } = error;
-            source.kind() == io::ErrorKind::NotFound
-        }
-        _ => false,
-    }
 }
 
 impl Verification {
@@ -186,16 +160,11 @@ impl Verification {
                 out,
                 "good: {entries} entries, {last}; {sealed} bytes in {files} sealed files, "
             )?;
-            if !self.live {
-                let (bytes, segments, frames) = (self.segment_bytes, self.segments, self.frames);
-                write!(out, "{bytes} bytes in {segments} segments, {frames} frames; ")?;
-            }
+            let (bytes, segments, frames) = (self.segment_bytes, self.segments, self.frames);
+            write!(out, "{bytes} bytes in {segments} segments, {frames} frames; ")?;
             writeln!(out, "{compared} checkpoints")?;
         }
         writeln!(out, "digest: {}", self.digest)?;
-        if self.live {
-            writeln!(out, "checked: archive/, completely; checkpoints/")?;
-        }
         if before > 0 {
             writeln!(
                 out,
@@ -203,13 +172,14 @@ impl Verification {
             )?;
         }
         if behind > 0 {
+            let part = if self.live { "checked" } else { "sealed" };
             writeln!(
                 out,
-                "intact, but not compared: {behind} checkpoints after the sealed part of the log"
+                "intact, but not compared: {behind} checkpoints after the {part} part of the log"
             )?;
         }
         if self.live {
-            writeln!(out, "not checked: wal/, which a running machine may be writing")?;
+            writeln!(out, "not checked: what a running machine has written after {index}")?;
         }
         Ok(())
     }

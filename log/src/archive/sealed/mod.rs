@@ -18,11 +18,14 @@ mod footer;
 mod reader;
 mod writer;
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{Damage, LogError};
+use crate::files::IoError;
 use crate::segments::frame::MAX_PAYLOAD;
 use crate::types::{Digest, Index, LogTime, Membership, RaftIndex};
 
@@ -74,6 +77,8 @@ pub(crate) struct Sealed {
     pub(crate) hash: Digest,
     /// The footer without the list of blocks, to save memory in large archives.
     pub(crate) footer: Footer,
+    /// The open file, if it must stay readable after another process has removed it.
+    pinned: Option<Arc<File>>,
 }
 
 /// Returns the path of the file that is being written.
@@ -89,7 +94,14 @@ pub(crate) fn path(dir: &Path, first: Index, last: Index) -> PathBuf {
 impl Sealed {
     fn new(path: PathBuf, bytes: u64, hash: Digest, footer: Footer) -> Self {
         let entry_bytes = footer.entry_bytes();
-        Self { path, bytes, entry_bytes, hash, footer: Footer { blocks: Vec::new(), ..footer } }
+        let footer = Footer { blocks: Vec::new(), ..footer };
+        Self { path, bytes, entry_bytes, hash, footer, pinned: None }
+    }
+
+    /// Opens the file, so that it stays readable after its removal.
+    pub(crate) fn pinned(&self) -> Result<Self, IoError> {
+        let (file, _) = footer::open_file(&self.path)?;
+        Ok(Self { pinned: Some(Arc::new(file)), ..self.clone() })
     }
 
     /// Reads a file's footer and checks the layout of the file. `next` is the expected first entry
@@ -120,7 +132,10 @@ impl Sealed {
     ///
     /// If the file cannot be read, or its footer has changed.
     pub(crate) fn reader(&self) -> Result<SealedReader, LogError> {
-        let (file, bytes) = footer::open_file(&self.path)?;
+        let (file, bytes) = match &self.pinned {
+            Some(file) => (file.try_clone().map_err(IoError::at("open", &self.path))?, self.bytes),
+            None => footer::open_file(&self.path)?,
+        };
         let next = (self.footer.first, self.footer.before.next());
         let (footer, hash) = footer::read(&file, &self.path, bytes, next)?;
         if hash != self.hash {
