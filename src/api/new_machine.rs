@@ -19,6 +19,7 @@ use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, Handler, Incoming, PeerRefusal, Request, Response,
     Stream,
 };
+use crate::tls::{Endpoints, PortKind, RefusalCause};
 use crate::util::accept::accept;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -81,9 +82,14 @@ impl NewMachine {
         prepare(&stream)?;
         let first = first_byte(&stream).await;
         let lacks_tls = !port.accepts_plain() && first != Some(HANDSHAKE);
+        let endpoints = Endpoints::of(&stream, PortKind::Peers);
+        if lacks_tls && first.is_some() {
+            endpoints.log_refusal(RefusalCause::PlainOnTlsPort);
+        }
         let stream: Box<dyn Stream> = match (first, port.tls()) {
             (None, _) => return Ok(()),
             (Some(HANDSHAKE), None) => {
+                endpoints.log_refusal(RefusalCause::TlsOnPlainPort);
                 close_with(stream, &HANDSHAKE_FAILURE).await;
                 return Ok(());
             }

@@ -30,7 +30,7 @@ use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, PeerRefusal, Request,
     Response, SAME_PROTOCOL, Secret, Stream,
 };
-use crate::tls::{ReloadableTls, Session};
+use crate::tls::{Endpoints, PortKind, RefusalCause, ReloadableTls, Session};
 use crate::util::accept::accept;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -112,10 +112,12 @@ async fn serve_connection(
         () = shutdown.begun() => return Ok(()),
         () = slot.evicted() => return Ok(()),
     };
+    let endpoints = Endpoints::of(&stream, PortKind::Peers);
     match (first, port.tls()) {
         (None, _) => Ok(()),
         (Some(HANDSHAKE), Some(tls)) => serve_with_tls(tls, &slot, stream, node, shutdown).await,
         (Some(HANDSHAKE), None) => {
+            endpoints.log_refusal(RefusalCause::TlsOnPlainPort);
             close_with(stream, &HANDSHAKE_FAILURE).await;
             Ok(())
         }
@@ -124,7 +126,7 @@ async fn serve_connection(
             serve_machine(&slot, stream, node, shutdown).await
         }
         (Some(b'e'), _) => {
-            let handler = UncertifiedMachine { node, uses_tls: false };
+            let handler = UncertifiedMachine { node, plain: Some(endpoints) };
             serve_machine(&slot, stream, handler, shutdown).await
         }
         (Some(_), _) if port.accepts_plain() => {
@@ -142,6 +144,7 @@ async fn serve_connection(
             Ok(())
         }
         (Some(_), _) => {
+            endpoints.log_refusal(RefusalCause::PlainOnTlsPort);
             let text = "This Port Is For Machines Of The Cluster";
             close_with(stream, &raw_error(ErrorCode::InvalidRequest, text)).await;
             Ok(())
@@ -176,7 +179,7 @@ async fn serve_with_tls(
         (stream, Some(session)) => (stream, session),
         // Only automatic TLS accepts clients without a certificate, so that they can join.
         (stream, None) => {
-            let handler = UncertifiedMachine { node, uses_tls: true };
+            let handler = UncertifiedMachine { node, plain: None };
             return serve_frames(slot, stream, handler, shutdown).await;
         }
     };
@@ -276,7 +279,8 @@ impl Handler for CertifiedMachine {
 #[derive(Clone)]
 struct UncertifiedMachine {
     node: Node,
-    uses_tls: bool,
+    /// The ends of the connection, if it lacks TLS.
+    plain: Option<Endpoints>,
 }
 
 impl Handler for UncertifiedMachine {
@@ -289,7 +293,7 @@ impl Handler for UncertifiedMachine {
     }
 
     async fn respond(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
-        let text = match (self.uses_tls, request) {
+        let text = match (self.plain.is_none(), request) {
             (true, Request::Admit { token, secret: Secret(secret) }) => {
                 return self.node.admit(token, &secret).await;
             }
@@ -302,6 +306,9 @@ impl Handler for UncertifiedMachine {
                 "it requires TLS: set --server-cert, --server-key and --server-ca-file, without --peer-plain-too"
             }
         };
+        if let Some(endpoints) = self.plain {
+            endpoints.log_refusal(RefusalCause::PlainOnTlsPort);
+        }
         Err(PeerRefusal::Impossible(text.to_owned()))
     }
 }

@@ -21,6 +21,7 @@ mod files;
 mod folder;
 mod identity;
 pub mod issuing;
+mod refusal;
 mod reloading;
 mod revocation;
 mod self_issued;
@@ -33,6 +34,7 @@ pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
 pub use files::{TlsFault, TlsFileError, TlsFiles};
 pub use folder::{CertError, CertFolder};
 pub use identity::written;
+pub(crate) use refusal::{Endpoints, PortKind, RefusalCause};
 pub use reloading::{Purpose, ReloadableTls, TlsVersion};
 pub use self_issued::{
     Authorities, Fingerprint, SelfIssuedCertificates, authorities_of, client_folder, fingerprint,

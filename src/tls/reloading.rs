@@ -21,6 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, server};
 
 use super::files::{Contents, Material, TlsFault, TlsFileError, TlsFiles};
 use super::identity::written;
+use super::refusal::{Endpoints, PortKind};
 use super::revocation::{client_verifier, server_verifier};
 use super::session::{ServerConnection, Session};
 use super::{host_of, provider};
@@ -136,7 +137,7 @@ impl ReloadableTls {
     }
 
     /// Performs the handshake on an accepted connection. Returns the session if the client has
-    /// presented a certificate.
+    /// presented a certificate. Logs a refusal.
     ///
     /// # Errors
     ///
@@ -168,9 +169,15 @@ impl ReloadableTls {
     ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
         let changes = self.0.current.subscribe();
         let current = Arc::clone(&changes.borrow());
+        let kind = match self.0.purpose {
+            Purpose::Clients(_) => PortKind::Clients,
+            Purpose::Peers { .. } => PortKind::Peers,
+        };
+        let endpoints = Endpoints::of(&stream, kind);
         let handshake =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, choose(&current.acceptor).accept(stream));
-        let stream = Box::new(handshake.await??);
+        let accepted = handshake.await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let stream = Box::new(accepted.inspect_err(|error| endpoints.log_failure(error))?);
         let chain = stream.get_ref().1.peer_certificates();
         let session =
             chain.map(|chain| Session::new(changes, &current, chain, None)).transpose()?;

@@ -44,6 +44,7 @@ use super::request_guard::MAX_HEADER_BYTES;
 use super::response::{Body, Response};
 use super::socket::Socket;
 use crate::node::Shutdown;
+use crate::tls::{Endpoints, PortKind, RefusalCause};
 
 /// The beginning of an HTTP/2 connection (RFC 9113, section 3.4). It decides with TLS too: some clients offer
 /// HTTP/2 in the handshake, and speak only HTTP/1.
@@ -197,7 +198,8 @@ impl Http1 {
         }
         let is_new = self.state.requests() == 0;
         Poll::Ready(if is_new && socket.is_plain() && socket.unread[0] == HANDSHAKE {
-            tracing::debug!("TLS handshake on a port without TLS");
+            Endpoints::of(socket.tcp(), PortKind::Clients)
+                .log_refusal(RefusalCause::TlsOnPlainPort);
             Some(End::Tls)
         } else {
             (is_new && self.accepts_http2 && socket.unread.starts_with(HTTP2)).then_some(End::Http2)
