@@ -22,6 +22,7 @@ impl AdminSocket {
         let path = admin_socket_path(dir);
         match listen(&path) {
             Ok(listener) => {
+                tracing::info!("admin socket: {}", path.display());
                 task::spawn(serve_admin_socket(listener, node, request_id_use));
                 Some(Self(path))
             }

@@ -49,6 +49,23 @@ impl Ports {
         Ok(Self { clients, etcd, peers, monitoring, page })
     }
 
+    /// Logs the local address of each port.
+    pub(super) fn announce(&self) -> Result<(), ServeError> {
+        let ports = [
+            ("clients", Some(&self.clients)),
+            ("clients of etcd v3", self.etcd.as_ref()),
+            ("peers", Some(&self.peers)),
+            ("monitoring", self.monitoring.as_ref()),
+            ("the web page", self.page.as_ref()),
+        ];
+        for (purpose, listener) in ports {
+            if let Some(listener) = listener {
+                tracing::info!("listening on {} for {purpose}", local(listener)?);
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the configuration of the client port.
     pub(super) fn client_port(
         &self,
@@ -100,6 +117,16 @@ impl Listeners {
             clients: url(&ports.clients, has_tls, advertised.as_deref())?,
         };
         Ok(Self { ports, addresses, client_port, peer_port })
+    }
+
+    /// Returns the URL of the web page, if it is served.
+    pub(super) fn page_url(&self) -> Result<Option<String>, ServeError> {
+        let clients = &*self.addresses.clients;
+        let url = match (&self.ports.page, clients.rsplit_once(':')) {
+            (Some(page), Some((host, _))) => format!("{host}:{}", local(page)?.port()),
+            _ => clients.to_owned(),
+        };
+        Ok(self.client_port.has_page.then_some(url))
     }
 
     /// Warns of ports that are reachable from other hosts without TLS.

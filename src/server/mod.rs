@@ -63,7 +63,7 @@ use bootstrap::bootstrap;
 use early::EarlyPorts;
 use error::system;
 use join::warn_of_other_cluster;
-use listen::{Listeners, Ports, describe, local};
+use listen::{Listeners, Ports, describe};
 use recovery::{Recovery, open_log};
 use security::{Security, client_tls};
 use signals::{log_reloads, stop_signal};
@@ -195,7 +195,11 @@ impl LocalParts {
             data_dir.check_other_etcd()?;
         }
         let (ports, metrics) = (Ports::bind(options)?, Metrics::default());
-        if !options.join.is_empty() && (options.start_empty || data_dir.identity()?.is_none()) {
+        let is_joining =
+            !options.join.is_empty() && (options.start_empty || data_dir.identity()?.is_none());
+        if is_joining {
+            // Joining may take hours. Otherwise the version is the first line.
+            ports.announce()?;
             startup.reach(Stage::Joining);
         }
         let given = client_tls(options)?;
@@ -221,6 +225,12 @@ impl LocalParts {
         *aside = None;
         startup.reach(Stage::Recovering);
         announce(&identity, &describe(&identity, &listeners.addresses), data_dir);
+        if !is_joining {
+            listeners.ports.announce()?;
+        }
+        if let Some(url) = listeners.page_url()? {
+            tracing::info!("page: {url}");
+        }
         let open = || open_log(data_dir, &identity, options, is_known, &metrics);
         let (wal, recovered) = block_in_place(open)?;
         Ok(Self { listeners, security, identity, is_known, wal, recovered, metrics })
@@ -339,7 +349,6 @@ impl Server {
             task::spawn_in(&mut serving, api::serve_monitoring(listener, node.clone()));
         }
         if let Some(listener) = page {
-            tracing::info!("page: http://{}", local(&listener)?);
             task::spawn_in(
                 &mut serving,
                 api::serve_page(listener, node.clone(), client_port.clone()),

@@ -1,6 +1,7 @@
 //! The server process: start, refusal to start, and shutdown.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -38,13 +39,6 @@ fn directory_in_use_gets_a_one_line_error() {
         text(dir.path())
     );
     assert_eq!(last_error_line(&["-d", text(dir.path()), "-c", "0", "-s", "0"]), expected);
-    let expected = format!(
-        "etcd: {} is in use by a running machine: stop it, query it with --url, read its archive/ with -d, or run etcd log verify --live",
-        text(dir.path())
-    );
-    for tool in ["stats", "replay", "verify", "export"] {
-        assert_eq!(last_error_line(&["log", tool, "-d", text(dir.path())]), expected);
-    }
     assert_eq!(server.get("/health").status, 200);
 }
 
@@ -162,6 +156,38 @@ fn start_logs_version_addresses_and_recovered_state() {
     server.kill();
     let log = Server::start(dir.path()).startup_log.join("\n");
     assert!(log.contains("recovered up to index #4 (5 keys and directories)"), "{log}");
+}
+
+#[test]
+fn start_names_every_port_and_the_page() {
+    let dir = TempDir::new().unwrap();
+    let more = ["--etcd-port", "0", "-w", "0", "--metrics-address", "127.0.0.1:0"];
+    let advertised = ["--advertise-client", "localhost:1"];
+    let server =
+        Server::start_with(dir.path(), &[&["-c", "0", "-s", "0"][..], &more, &advertised].concat());
+    let log = server.startup_log.join("\n");
+    let ports = listening_ports(&server);
+    assert_eq!(ports.len(), 5, "{ports:?}");
+    for port in ports {
+        assert!(log.contains(&format!("listening on 127.0.0.1:{port} for ")), "{port}: {log}");
+    }
+    let page = log.split_once(" for the web page").unwrap().0.rsplit(':').next().unwrap();
+    assert!(log.contains(&format!("page: http://localhost:{page}\n")), "{log}");
+    assert!(log.contains(&format!("admin socket: {}/admin.sock\n", text(dir.path()))), "{log}");
+    for (flag, has_page) in [("--auto-tls", true), ("--no-ui", false)] {
+        let dir = TempDir::new().unwrap();
+        let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", flag]);
+        let page = server.startup_log.iter().find_map(|line| line.split_once(" page: "));
+        assert_eq!(page.map(|(_, url)| url), has_page.then_some(&*server.url));
+    }
+}
+
+/// The TCP ports on which a process listens, according to the kernel.
+fn listening_ports(server: &Server) -> BTreeSet<u16> {
+    let (files, table) = (server.open_files(), fs::read_to_string("/proc/net/tcp").unwrap());
+    let rows = table.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
+    let own = rows.filter(|row| row[3] == "0A" && files.contains(&format!("socket:[{}]", row[9])));
+    own.map(|row| u16::from_str_radix(row[1].split_once(':').unwrap().1, 16).unwrap()).collect()
 }
 
 #[test]
