@@ -20,7 +20,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          todo: "The cluster continues while a majority runs. Start the machine again, or remove it: etcd machine remove NAME."
+          todo: "The cluster continues while a majority runs. Start the machine again, or remove it: etcd machine remove NAME -u URL, with the URL of a running machine."
 
       - alert: EtcdLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[15m]) >= 4
@@ -65,7 +65,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests a second: more writes arrive than it can process"
-          todo: "Find the busiest keys (etcd log stats -d DIR/archive), and limit their clients (--rate-limit). Or use a faster disk."
+          todo: "Find the busiest keys (etcd log stats -d DIR), and limit their clients (--rate-limit). Or use a faster disk."
 
       - alert: EtcdQuotaFull
         expr: etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.9
@@ -73,14 +73,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the quota is used"
-          todo: "Delete keys, or raise the quota: etcd quota set SIZE."
+          todo: "Delete keys, or raise the quota: etcd quota set SIZE -d DIR, on a machine."
 
       - alert: EtcdCertificateEnds
         expr: etcd_tls_not_after_seconds - time() < 7 * 86400
         labels: {severity: ticket}
         annotations:
           summary: "the certificate for {{ $labels.port }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          todo: "Replace its file (etcd cert). The machine reloads it within ten seconds, without a restart."
+          todo: "Replace its file, for example with etcd cert machine NAME --host HOST --renew. The machine reloads it within ten seconds, without a restart."
 
       - alert: EtcdBackupBehind
         expr: etcd_backup_lag_seconds > 300

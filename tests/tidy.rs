@@ -2,6 +2,10 @@
 //! of imports, timeouts of tests, the documentation, and the licences of dependencies.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "tidy/advice.rs"]
+mod advice;
+#[path = "support/advised.rs"]
+mod advised;
 #[path = "tidy/dependencies.rs"]
 mod dependencies;
 #[path = "support/pages.rs"]
@@ -60,6 +64,7 @@ const FOLDERS_OF_THE_LOG: Order<'_> = &[
     &["recovery"],
     &["stream"],
     &["reader"],
+    &["live"],
     &["history"],
     &["wal"],
     &["copier"],

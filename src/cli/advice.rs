@@ -25,7 +25,7 @@ use crate::storage::data_dir::DataDirError;
 use crate::storage::recovery::RecoveryError;
 
 /// The remedy if no single file can be restored.
-const REPLACE_MACHINE: &str = "in a cluster, remove this machine (etcd machine remove NAME) and let it join again (-C) with an empty directory; if it is the only machine, use a copy of its directory that etcd log verify finds good, or restore a backup (etcd restore)";
+const REPLACE_MACHINE: &str = "in a cluster, remove this machine (etcd machine remove NAME -u URL, with the URL of a running machine), and start it with -i and -C; if it is the only machine, use an intact copy of its directory (etcd log verify -d COPY), or restore a backup into a new directory (etcd restore BACKUPS -d DIR)";
 
 /// Returns the remedy for an error that prevents a start; `None` if none is known.
 pub(crate) fn advice(error: &ServeError) -> Option<String> {

@@ -79,7 +79,7 @@ pub(super) struct ImplausibleTerm {
 /// A stored vote with an implausible term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the stored Raft term is implausibly high; remove this machine from its cluster, and start it anew with -i"
+    "the stored Raft term is implausibly high; remove this machine from its cluster, and start it with -i and -C"
 )]
 pub(super) struct ImplausibleStoredTerm(#[from] ImplausibleTerm);
 

@@ -64,7 +64,7 @@ pub enum ServeError {
     Tls(#[from] TlsFileError),
     /// The machines issue their own certificates, and this one cannot get their certificate authority.
     #[error(
-        "-C with --peer-auto-tls requires --cluster-secret or --join-token; for a new cluster, set ETCD_CLUSTER_SECRET on all machines to the output of one etcd ca create; to join a cluster, run etcd ca export or etcd join-token on a member"
+        "-C with --peer-auto-tls requires --cluster-secret or --join-token; for a new cluster, set ETCD_CLUSTER_SECRET on all machines to the output of one etcd ca create; to join a cluster, run etcd ca export -d DIR or etcd join-token -d DIR on a member"
     )]
     NoAuthority,
     /// The machine cannot issue its own certificate.

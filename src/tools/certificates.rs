@@ -18,7 +18,7 @@ pub enum CertificateError {
     #[error(transparent)]
     Folder(CertError),
     /// The directory contains no CA.
-    #[error("no certificate authority in {}; create one with etcd cert init", .0.display())]
+    #[error("no certificate authority in {dir}; create one with etcd cert init -d {dir}", dir = .0.display())]
     NoAuthority(PathBuf),
     /// The certificate cannot be created.
     #[error(transparent)]

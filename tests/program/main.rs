@@ -1,6 +1,7 @@
 //! The program from the operator's view: start, refusal to start, shutdown, and the tools beside
 //! the server.
 
+mod advice;
 mod bench;
 mod docs;
 mod etcd_settings;
@@ -13,11 +14,13 @@ mod joining;
 mod keys;
 mod lock;
 mod log_live;
+mod log_running;
 mod log_scripts;
 mod log_tool;
 mod log_trimmed;
 mod output;
 mod process;
+mod refused_tls;
 mod service;
 mod setting_values;
 mod settings;

@@ -4,6 +4,7 @@
 #![allow(clippy::print_stderr, reason = "a failing test prints the logs of its machines")]
 #![allow(unreachable_pub, reason = "several test programs share this")]
 
+pub mod advised;
 pub mod certs;
 pub mod cluster;
 pub mod http;

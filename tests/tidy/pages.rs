@@ -121,7 +121,7 @@ fn error_in(cli: &Command, words: &[&str]) -> Option<String> {
 }
 
 /// Returns whether a command has a flag, long or short, with or without a value.
-fn has(command: &Command, flag: &str) -> bool {
+pub(crate) fn has(command: &Command, flag: &str) -> bool {
     let name = flag.split('=').next().unwrap_or(flag);
     command.get_arguments().any(|argument| match name.strip_prefix("--") {
         Some(long) => {
@@ -132,7 +132,7 @@ fn has(command: &Command, flag: &str) -> bool {
     })
 }
 
-fn has_anywhere(command: &Command, flag: &str) -> bool {
+pub(crate) fn has_anywhere(command: &Command, flag: &str) -> bool {
     has(command, flag) || command.get_subcommands().any(|command| has_anywhere(command, flag))
 }
 

@@ -30,6 +30,21 @@ pub(crate) fn tokens(text: &str) -> Vec<Token<'_>> {
     found
 }
 
+/// Returns the contents of the string literals in a file, with continued lines joined.
+pub(crate) fn strings(text: &str) -> Vec<String> {
+    let (mut found, mut rest) = (Vec::new(), text);
+    while !rest.is_empty() {
+        let (element, remaining) = rest.split_at(next(rest).0);
+        if let Some(contents) = element.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+            let contents = contents.replace(r"\\", "");
+            let joined: String = contents.split("\\\n").map(str::trim_start).collect();
+            found.push(joined.replace("\\n", "\n"));
+        }
+        rest = remaining;
+    }
+    found
+}
+
 /// Returns the length of the first element of a text, and whether it is a token.
 fn next(text: &str) -> (usize, bool) {
     let first = text.chars().next().map_or(0, char::len_utf8);

@@ -115,7 +115,7 @@ async fn ask(context: ProposerContext, membership: Membership, here: Check) -> O
         let machines = context.published.machines();
         let found = machines.iter().find(|machine| machine.node == *node);
         tracing::error!(
-            "state of machine {} after entry {entry} differs from this machine's, and no majority agrees with either: run `etcd log verify --live` on each machine",
+            "state of machine {} after entry {entry} differs from this machine's, and no majority agrees with either: run etcd log verify -d DIR on each machine",
             found.map_or_else(|| node.to_string(), |machine| machine.name.to_string())
         );
     }
