@@ -15,6 +15,7 @@
 mod process;
 mod readings;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -47,6 +48,8 @@ pub struct Metrics {
     /// The last time at which the backup was up to date.
     backed_up: Arc<Mutex<Option<Instant>>>,
     certificates: IntGaugeVec,
+    /// The values of `certificates`, by port.
+    expiries: Arc<Mutex<BTreeMap<String, SystemTime>>>,
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
     unsent: IntCounterVec,
@@ -94,6 +97,7 @@ impl Default for Metrics {
             shed,
             backed_up: Arc::default(),
             certificates,
+            expiries: Arc::default(),
             sent_bytes,
             received_bytes,
             unsent,
@@ -180,11 +184,22 @@ impl Metrics {
         *lock(&self.backed_up) = Some(then);
     }
 
+    /// Returns the time since the backup was last up to date; `None` without a backup.
+    pub fn backup_age(&self) -> Option<Duration> {
+        lock(&self.backed_up).map(|at| at.elapsed())
+    }
+
     /// Records when the certificate of a port expires. The port is `clients` or `peers`.
     pub fn certificate(&self, port: &str, until: SystemTime) {
         let seconds = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         self.certificates.with_label_values(&[port]).set(seconds);
+        lock(&self.expiries).insert(port.to_owned(), until);
+    }
+
+    /// Returns when the certificate of each port with TLS expires.
+    pub fn certificate_expiries(&self) -> BTreeMap<String, SystemTime> {
+        lock(&self.expiries).clone()
     }
 
     /// Counts a refused request or connection.
@@ -218,9 +233,9 @@ impl Metrics {
     ///
     /// Never: names and labels are UTF-8.
     pub fn text(&self, mut readings: Readings) -> String {
-        if let Some(at) = *lock(&self.backed_up) {
+        if let Some(age) = self.backup_age() {
             let help = "Time since the backup was last up to date.";
-            readings.seconds("etcd_backup_lag_seconds", help, at.elapsed());
+            readings.seconds("etcd_backup_lag_seconds", help, age);
         }
         readings.process();
         let mut families = self.registry.gather();

@@ -8,6 +8,7 @@ pub mod assemble;
 mod certificate_authority;
 mod client;
 mod cluster_events;
+mod details;
 mod founding;
 mod handle;
 mod leader_clock;
@@ -40,6 +41,7 @@ pub use crate::past::{
     PointInTime, RangeWatch, RestoreQuery, Restored, Seen, Start, TimelinePart, TtlPolicy, Watch,
     WatchError,
 };
+pub use crate::peers::Details;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
 pub(crate) use accounts::Accounts;

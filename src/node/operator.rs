@@ -11,6 +11,7 @@ use super::client::Client;
 use super::reads::Freshness;
 use crate::backup::{BackupError, BackupStatus, BackupUrl};
 use crate::members::MemberStatus;
+use crate::peers::Details;
 use crate::replica::error::{ReadError, Unavailable};
 use crate::security::Principal;
 use crate::util::blocking::blocking;
@@ -81,6 +82,13 @@ impl Client {
     pub async fn list_machines(&self) -> Result<Vec<MemberStatus>, Denied> {
         self.require_user()?;
         Ok(self.node.inner.members.list().await)
+    }
+
+    /// Returns the details of a listed machine; `None` if it does not report them.
+    pub(crate) async fn details_of(&self, listed: &MemberStatus) -> Option<Details> {
+        // A machine that has just failed to respond is not waited for again.
+        listed.status.as_ref()?;
+        self.node.details_of(listed.machine.node).await
     }
 
     /// Returns all machines that this one knows, once it serves stale reads.

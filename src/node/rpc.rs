@@ -80,6 +80,7 @@ impl Handler for Node {
             }
             Request::LogClock => Ok(Response::LogTime(self.time(&self.current()))),
             Request::Status => Ok(Response::Status(members.own_status())),
+            Request::Details => Ok(Response::Details(self.details())),
             Request::StateAfter { entry } => {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })
             }

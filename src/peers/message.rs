@@ -9,6 +9,7 @@ use etcd_log::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::details::Details;
 use crate::tls::Authorities;
 use crate::tls::issuing::IssuedCertificate;
 use crate::util::blocking::LONG_BYTES;
@@ -125,6 +126,8 @@ pub enum Request {
     /// Ask for the receiver's status.
     #[serde(rename = "standing")]
     Status,
+    /// Ask for the receiver's details. Earlier versions refuse this request.
+    Details,
     /// Ask for a digest of the state after an entry. Earlier versions refuse this request.
     StateAfter {
         /// The entry.
@@ -236,6 +239,8 @@ pub enum Response {
     /// The responder's status.
     #[serde(rename = "standing")]
     Status(Status),
+    /// The responder's details.
+    Details(Details),
     /// The digest of the state after the entry.
     StateAfter {
         /// The digest; absent if the responder no longer has it.

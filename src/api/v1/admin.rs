@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use hyper::{Method, Request};
 use percent_encoding::percent_decode_str;
 
@@ -106,12 +107,15 @@ async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, 
     }
 }
 
-/// Returns all machines with their status.
-async fn list(client: &Client) -> Result<Response, Problem> {
+/// Returns all machines with their status; if `is_verbose`, also with their details.
+async fn list(client: &Client, is_verbose: bool) -> Result<Response, Problem> {
     let listed = client.list_machines().await?;
     let newest = listed.iter().filter_map(|listed| Some(listed.status.as_ref()?.applied)).max();
-    let lines = listed.iter().map(|listed| json::machine(listed, newest.unwrap_or_default()));
-    Ok(Response::json([b"[", &lines.collect::<Vec<_>>().join(&b","[..])[..], b"]"].concat()))
+    let lines = listed.iter().map(|listed| async move {
+        let details = if is_verbose { client.details_of(listed).await } else { None };
+        json::machine(listed, newest.unwrap_or_default(), details)
+    });
+    Ok(Response::json([b"[", &join_all(lines).await.join(&b","[..])[..], b"]"].concat()))
 }
 
 /// Returns the name and version of this program.
@@ -129,7 +133,7 @@ async fn machines<B>(client: &Client, request: &Request<B>) -> Result<Response, 
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
     let machines = client.machines(timeout).await?;
     if fields.flag("detail")? {
-        return list(client).await;
+        return list(client, fields.verbose()?).await;
     }
     let urls: Vec<_> = machines.iter().map(|machine| &*machine.client_url).collect();
     Ok(Response::raw_text(urls.join(", ")))

@@ -82,7 +82,7 @@ fn fields_of(route: &str) -> &'static [&'static str] {
         "/v1/timeline" => &["prefix", "exact", "limit", "stale", "min_index", "timeout"],
         "/v1/pulse" => &["prefix", "exact", "timeout"],
         "/v1/quotas" => &["stale", "min_index", "timeout"],
-        "/v1/machines" => &["detail", "timeout"],
+        "/v1/machines" => &["detail", "verbose", "timeout"],
         _ if route.starts_with("/readyz") => &["exclude", "verbose", "timeout"],
         "/health" => &["timeout", "exclude", "serializable"],
         _ => &[],

@@ -12,7 +12,7 @@ use etcd_projections::{Change, Event, Position, Quota, TreeNode, unknown_variant
 use serde::Serialize;
 
 use super::escapes::to_vec;
-use crate::node::{Client, MemberStatus, Seen, is_removed};
+use crate::node::{Client, Details, MemberStatus, Seen, is_removed};
 use crate::storage::events::Origin;
 use crate::util::blocking::{LONG_BYTES, busy};
 
@@ -34,10 +34,13 @@ struct MachineLine<'a> {
     /// How many commands the machine is behind the most advanced one.
     #[serde(skip_serializing_if = "Option::is_none")]
     lag: Option<u64>,
+    /// What the machine reports about itself, on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<Details>,
 }
 
 /// Serializes a machine; `newest` is the highest applied index of all machines.
-pub fn machine(listed: &MemberStatus, newest: Index) -> Vec<u8> {
+pub fn machine(listed: &MemberStatus, newest: Index, details: Option<Details>) -> Vec<u8> {
     let MemberStatus { machine, votes, status } = listed;
     let role = match status {
         None => "unreachable",
@@ -54,6 +57,7 @@ pub fn machine(listed: &MemberStatus, newest: Index) -> Vec<u8> {
         client_url: &machine.client_url,
         index,
         lag: index.map(|index| newest.0.saturating_sub(index)),
+        status: details,
     })
 }
 

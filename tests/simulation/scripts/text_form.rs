@@ -32,6 +32,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::LogClock
         | Request::Process
         | Request::Status
+        | Request::Details
         | Request::StateAfter { .. }
         | Request::History(_)
         | Request::Entries { .. }

@@ -1,0 +1,51 @@
+//! The details of this machine and of the others, for `etcd status`.
+
+use std::time::Duration;
+
+use etcd_log::NodeId;
+
+use super::Node;
+use crate::peers::{BackupAge, Details, Request, Response};
+
+/// How long another machine may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Node {
+    /// Returns the details of a machine; `None` if it does not respond, or runs an earlier version.
+    pub(super) async fn details_of(&self, node: NodeId) -> Option<Details> {
+        if node == self.inner.consensus.me() {
+            return Some(self.details());
+        }
+        match self.inner.peers.ask(node, &Request::Details, &[], RESPONSE_TIMEOUT).await {
+            Ok(Response::Details(details)) => Some(details),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// Returns the details of this machine.
+    pub(super) fn details(&self) -> Details {
+        let inner = &self.inner;
+        let continuous = inner.backup_task.as_ref().and_then(|task| task.always.as_ref());
+        let backup = continuous.map(|(_, interval)| BackupAge {
+            age_seconds: inner.metrics.backup_age().unwrap_or_default().as_secs(),
+            interval_seconds: interval.as_secs(),
+        });
+        let certificates = inner.metrics.certificate_expiries().into_iter();
+        let faults = [
+            (inner.disk.is_low(), "disk nearly full: writes are refused"),
+            (inner.log.is_hanging(), "disk stalled: a write has not finished"),
+            (!inner.past.stores_events(), "the event store cannot be opened or written"),
+        ];
+        let faults = faults.into_iter().filter(|(is_so, _)| *is_so).map(|(_, it)| it.to_owned());
+        let damaged = inner.log.damaged_file().map(|file| format!("sealed file damaged: {file}"));
+        let bytes = self.current().state.quotas().total();
+        Details {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            bytes,
+            authentication: self.access().is_enabled(),
+            backup,
+            certificates: certificates.map(|(port, until)| (port, until.into())).collect(),
+            faults: faults.chain(damaged).collect(),
+        }
+    }
+}
