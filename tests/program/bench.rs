@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::cluster::Cluster;
 use crate::support::port::kept_port;
-use crate::support::users::{ROOT, enable_auth};
-use crate::support::{KillOnDrop, Server, agent, etcd, eventually, signal, timeout};
+use crate::support::users::{ALICE, ROOT, enable_auth};
+use crate::support::{KillOnDrop, Server, WAIT_TIMEOUT, agent, etcd, eventually, signal, timeout};
 
 /// Each workload, and what it measures.
 const WORKLOADS: [(&str, &[&str]); 5] = [
@@ -151,6 +152,39 @@ fn credentials_and_the_socket_of_a_machine_are_used() {
     let data = dir.path().to_str().unwrap();
     let args = [&["bench", "put", "-d", data, "--json"][..], &SHORT].concat();
     results(&etcd(&args).output().unwrap());
+}
+
+#[test]
+fn session_token_authenticates_with_the_v3_api() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.enable_auth();
+    let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
+    let all = urls.join(",");
+    // One machine issues the token, and all accept it.
+    let login = serde_json::json!({"name": "alice", "password": ALICE}).to_string();
+    let issued = agent(WAIT_TIMEOUT).post(format!("{}/v3/auth/authenticate", urls[0])).send(login);
+    let issued = issued.unwrap().body_mut().read_to_string().unwrap();
+    let issued: Value = serde_json::from_str(&issued).unwrap();
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("token");
+    std::fs::write(&file, issued["token"].as_str().unwrap()).unwrap();
+    // After a linearizable read, a machine knows all users.
+    cluster.running().for_each(|server| assert_eq!(server.get("/v1/keys/").status, 200));
+    let token = ["--api", "v3", "--token-file", file.to_str().unwrap()];
+    run_all(&all, &[&token[..], &["--prefix", "/app/bench"]].concat());
+    let written = cluster.server(1).get("/v1/history/app/bench?recursive=true&by=alice&limit=1");
+    assert!(written.body.contains("/app/bench/"), "{}", written.body);
+    // The token has only the permissions of its user, and a password is no token.
+    let password = format!("alice:{ALICE}");
+    for (args, status, why) in [
+        (&token[..], 1, "permission denied"),
+        (&["--api", "v3"], 1, "user name is empty"),
+        (&["--api", "v3", "--user", &password], 2, "use --token-file"),
+    ] {
+        let refused = bench("put", &all, args);
+        let error = String::from_utf8(refused.stderr).unwrap();
+        assert!(refused.status.code() == Some(status) && error.contains(why), "{args:?}: {error}");
+    }
 }
 
 /// A quota refuses most of the writes.
