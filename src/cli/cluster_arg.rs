@@ -7,7 +7,7 @@ use clap::builder::{StringValueParser, TypedValueParser as _};
 use etcd_follow::Client;
 
 use super::environment::{self, is_of_environment};
-use super::trust_args::TrustArgs;
+use super::trust_args::{CONNECTION, TrustArgs};
 use super::values::with_client_port;
 use crate::tools::{TrustError, admin_client, admin_socket_url, has_machine};
 
@@ -19,6 +19,7 @@ pub(super) struct ClusterArg {
     /// fails. The default port is 4001
     #[arg(
         short = 'u',
+        help_heading = CONNECTION,
         long,
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
@@ -31,6 +32,7 @@ pub(super) struct ClusterArg {
     /// permissions of root
     #[arg(short = 'd', long = "data-dir", value_name = "DIR", verbatim_doc_comment,
           conflicts_with_all = ["url", "login", "token_file", "certificate"])]
+    #[arg(help_heading = CONNECTION)]
     dir: Option<PathBuf>,
     #[command(flatten)]
     trust: TrustArgs,

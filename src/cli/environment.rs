@@ -6,6 +6,8 @@
 //! ETCD_DATA_DIR=/data                   -d /data, for the server and for every other command
 //! ETCD_CLIENT_PORT=4002                 -u 127.0.0.1:4002, for commands without -u and -d
 //! ETCD_CLIENT_PORT=tcp://10.0.0.1:4001  a container link: ignored, with a warning
+//! ETCD_CLI_DATA_DIR=/data               -d /data, for all commands but the server
+//! ETCD_CLI_URL=10.0.0.1:4001            -u 10.0.0.1:4001, and so on: see `connection.rs`
 //! ```
 //!
 //! Docker and Kubernetes describe linked containers and services in variables that begin with their
@@ -22,7 +24,7 @@ use super::home_dir::PathResolver;
 const PREFIX: &str = "ETCD_";
 
 /// The long name of the flag for the data directory.
-const DATA_DIR: &str = "data-dir";
+pub(super) const DATA_DIR: &str = "data-dir";
 
 /// The long name of the flag for the client port.
 const CLIENT_PORT: &str = "client-port";
@@ -56,6 +58,11 @@ pub(super) fn read(all: impl Iterator<Item = (OsString, OsString)>) -> Vec<Varia
 }
 
 impl Variable {
+    /// Returns the long name of the flag if the variable is only for the tools, not for the server.
+    pub(super) fn flag_of_tools(&self) -> Option<&str> {
+        self.flag.strip_prefix("cli-")
+    }
+
     /// Returns whether Docker or Kubernetes has set the variable for a container or a service.
     pub(super) fn is_link(&self) -> bool {
         let has_part = |part: &str| format!("-{}-", self.flag).contains(part);
@@ -116,8 +123,13 @@ pub(super) fn warnings_of_tool(variables: &[Variable]) -> Vec<String> {
     warnings(&links).into_iter().chain(invalid).collect()
 }
 
-/// Returns the data directory, if a variable sets it.
+/// Returns the data directory of the tools, if a variable sets it: their own, or that of the server.
 pub(super) fn data_dir(variables: &[Variable]) -> Option<&OsStr> {
+    let own = variables.iter().find(|variable| variable.flag_of_tools() == Some(DATA_DIR));
+    own.map(|variable| &*variable.value).or_else(|| data_dir_of_server(variables))
+}
+
+fn data_dir_of_server(variables: &[Variable]) -> Option<&OsStr> {
     let named = variables.iter().find(|variable| variable.flag == DATA_DIR && !variable.is_link());
     named.map(|variable| &*variable.value)
 }
@@ -129,10 +141,11 @@ pub(super) fn client_port() -> Option<u16> {
     port.port().filter(|port| *port > 0)
 }
 
-/// Returns whether a data directory is the one that a variable sets.
+/// Returns whether a data directory is the one that the variable of the server sets.
 pub(super) fn is_of_environment(dir: &Path) -> bool {
     let variables = read(std::env::vars_os());
-    let set = data_dir(&variables).and_then(|set| PathResolver::default().resolve(set.into()).ok());
+    let set = data_dir_of_server(&variables)
+        .and_then(|set| PathResolver::default().resolve(set.into()).ok());
     set.is_some_and(|set| set.as_os_str() == dir.as_os_str())
 }
 

@@ -18,6 +18,7 @@ use super::cluster_arg::ClusterArg;
 use super::key_arg::ExactArg;
 use super::lock::LockArgs;
 use super::output::is_closed_pipe;
+use super::register::RegisterArgs;
 use super::values::{parse_limit, parse_ttl};
 use super::watch::WatchArgs;
 use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report};
@@ -48,7 +49,12 @@ Set a value, the content of a file, or the output of a command:
   etcd set /app/config --file config.json
   date | etcd set /app/started --ttl 10m
 
-Exit status: 5 if a condition fails, 6 if no machine can answer.")]
+Let a key expire ten minutes from now, and keep its value:
+  etcd set /app/started --refresh --ttl 10m
+
+Exit status: 4 if a key to refresh does not exist, 5 if a condition fails, 6 if
+no machine can answer.")]
+    #[command(visible_alias = "put")]
     Set(SetArgs),
     /// Delete a key, or a directory with all keys below it
     #[command(after_help = "\
@@ -58,6 +64,7 @@ Delete a key, and a directory:
 
 Exit status: 4 if the key does not exist, 5 if a condition fails, 6 if no
 machine can answer.")]
+    #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// List the keys in a directory
     #[command(after_help = "\
@@ -65,6 +72,7 @@ List all keys below /app with their values:
   etcd list /app --recursive --values
 
 Exit status: 4 if the directory does not exist, 6 if no machine can answer.")]
+    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Print each change of a key as it happens, or run a command
     #[command(after_help = super::watch::HELP)]
@@ -95,6 +103,9 @@ Exit status: 4 if the key never existed, 6 if no machine can answer.")]
     /// Run a command while holding a lock
     #[command(after_help = super::lock::HELP)]
     Lock(LockArgs),
+    /// Keep a key alive while a command runs
+    #[command(after_help = super::register::HELP)]
+    Register(RegisterArgs),
 }
 
 #[derive(Debug, Args)]
@@ -136,6 +147,9 @@ pub(super) struct SetArgs {
     /// or a duration like 10m
     #[arg(long, value_name = "TIME", value_parser = parse_ttl, verbatim_doc_comment)]
     ttl: Option<u64>,
+    /// Keep the value, and only extend the TTL
+    #[arg(long, requires = "ttl", conflicts_with_all = ["value", "file", "if_absent"])]
+    refresh: bool,
     /// Set the key only if it has this value
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true, conflicts_with = "if_absent")]
     if_value: Option<String>,
@@ -291,6 +305,7 @@ impl KeyCommand {
             Self::Diff(args) => args.run(),
             Self::Revert(args) => args.run(),
             Self::Lock(args) => args.run(),
+            Self::Register(args) => args.run(),
         }
     }
 }
@@ -314,8 +329,17 @@ impl GetArgs {
 
 impl SetArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, value, file, ttl, if_value, if_absent, json, cluster } = self;
+        let Self { key, exact, value, file, ttl, refresh, if_value, if_absent, json, cluster } =
+            self;
         let name = exact.name(Some(&key))?;
+        if let Some(ttl) = ttl.filter(|_| refresh) {
+            let mut client = cluster.machines()?;
+            return run(async |out| {
+                keys::check_write(&mut client, &name, None).await?;
+                let how = (ttl, if_value.as_deref());
+                keys::refresh(&mut client, name.key(), how, (report(json), out)).await
+            });
+        }
         let value = match value {
             Some(value) => value.into_vec(),
             None => read_value(file.as_deref())?,

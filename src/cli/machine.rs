@@ -12,11 +12,13 @@ use crate::tools::machines;
 pub(super) enum MachineCommand {
     /// List all machines, with their roles and how far each is behind
     #[command(after_help = COLUMNS)]
+    #[command(alias = "ls")]
     List {
         #[command(flatten)]
         cluster: ClusterArg,
     },
     /// Remove a machine from the cluster; its directory becomes unusable
+    #[command(alias = "rm")]
     Remove {
         /// Name of the machine, as in the list
         #[arg(value_name = "NAME")]

@@ -7,8 +7,10 @@ mod backup;
 mod bench;
 mod cert;
 mod cluster_arg;
+mod connection;
 mod environment;
 mod etcd_settings;
+mod help;
 mod home_dir;
 mod import;
 mod joining;
@@ -22,9 +24,11 @@ mod output;
 mod pages;
 mod quota;
 mod recover;
+mod register;
 mod retain_arg;
 mod serve;
 mod settings;
+mod status;
 mod tls_args;
 mod trust_args;
 mod values;
@@ -34,6 +38,7 @@ mod watch;
 use std::error::Error;
 use std::ffi::OsString;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use etcd_log::LogError;
 
@@ -45,6 +50,7 @@ use crate::tools::TrustError;
 use crate::tools::import::ImportError;
 use crate::tools::keys::{CommandStatus, KeyError};
 use crate::tools::log::ToolError;
+use crate::tools::status::Unhealthy;
 use crate::util::error_chain;
 use crate::util::printable::Printable;
 use accounts::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
@@ -63,6 +69,7 @@ use quota::QuotaCommand;
 use recover::RecoverArgs;
 use serve::ServeArgs;
 use settings::{MergedSettings, SettingError, is_tool, merge};
+use status::StatusArgs;
 use tls_args::current_flag;
 
 /// A replicated key-value store that keeps every change in a log
@@ -88,7 +95,12 @@ use tls_args::current_flag;
                     etcd -a 10.0.0.1 -C 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001\n\n\
                   Flags can also be set in the environment (ETCD_CLIENT_PORT=4002), or in the file\n\
                   that --config names (client-port = 4002). ETCD_DATA_DIR is the default of\n\
-                  --data-dir in all commands."
+                  --data-dir in all commands.\n\n\
+                  These variables configure the connection of all commands. Flags win over them,\n\
+                  and a machine ignores them:\n  \
+                    ETCD_CLI_URL, ETCD_CLI_DATA_DIR\n  \
+                    ETCD_CLI_CA_FILE, ETCD_CLI_CERT_FILE, ETCD_CLI_KEY_FILE\n  \
+                    ETCD_CLI_USER, ETCD_CLI_PASSWORD_FILE, ETCD_CLI_TOKEN_FILE"
 )]
 pub struct Cli {
     #[command(flatten)]
@@ -109,8 +121,10 @@ enum Command {
     /// Show, search, check, export, import or fork a log
     #[command(subcommand)]
     Log(LogCommand),
+    /// Show the health of a cluster and of its machines
+    Status(StatusArgs),
     /// List or remove machines of a cluster
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "member")]
     Machine(MachineCommand),
     /// List, add, change or remove users
     #[command(subcommand)]
@@ -166,11 +180,14 @@ impl Cli {
                 // clap requires a `'static` default.
                 command = environment::with_data_dir(command, Box::leak(dir.into()));
             }
-            (Self::parse_with(command, line), environment::warnings_of_tool(&variables))
+            let line = connection::merge(&command, line, &variables)?;
+            let warnings =
+                [environment::warnings_of_tool(&variables), connection::warnings(&variables)];
+            (Self::parse_with(command, &line), warnings.concat())
         } else {
             let MergedSettings { line, ignored } = merge(&command, line, variables)?;
             // First, so that --help and --version work in any environment.
-            let cli = Self::parse_with(command, line);
+            let cli = Self::parse_with(command, &line);
             etcd_settings::check_variables(&ignored).map_err(SettingError::from)?;
             (cli, environment::warnings(&ignored))
         };
@@ -178,8 +195,16 @@ impl Cli {
     }
 
     /// Parses arguments. Ends the process if they are invalid, and after printing help.
-    fn parse_with(mut command: clap::Command, line: Vec<OsString>) -> Self {
-        let matches = command.try_get_matches_from_mut(line).unwrap_or_else(|error| error.exit());
+    fn parse_with(mut command: clap::Command, line: &[OsString]) -> Self {
+        let unparsed = command.clone();
+        let matches = command.try_get_matches_from_mut(line).unwrap_or_else(|error| {
+            use ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand};
+            // The layout hides flags and commands, so it is only used to print the help.
+            if matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand) {
+                help::laid_out(unparsed, line).get_matches_from(line);
+            }
+            error.exit()
+        });
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }
 
@@ -212,6 +237,7 @@ impl Cli {
             Some(Command::Recover(args)) => args.run(),
             Some(Command::Restore(args)) => args.run(),
             Some(Command::Role(command)) => command.run(),
+            Some(Command::Status(args)) => args.run(),
             Some(Command::Token(command)) => command.run(),
             Some(Command::User(command)) => command.run(),
         }
@@ -236,6 +262,9 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
         return *status;
     }
     if let Some(error) = error.downcast_ref::<KeyError>() {
+        return error.status();
+    }
+    if let Some(error) = error.downcast_ref::<Unhealthy>() {
         return error.status();
     }
     let is_of_line = matches!(error.downcast_ref(), Some(ToolError::Trust(_)))

@@ -31,13 +31,15 @@ const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + cfg!(debug_assert
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub(super) struct ServeArgs {
-    /// Port for other machines;
-    /// 0 picks a free port
+    /// Port for other machines
+    ///
+    /// 0 picks a free port.
     #[arg(short = 's', long, value_name = "PORT", verbatim_doc_comment, default_value_t = 7001)]
     pub(super) peer_port: u16,
 
-    /// Port for clients;
-    /// 0 picks a free port
+    /// Port for clients
+    ///
+    /// 0 picks a free port.
     #[arg(short = 'c', long, value_name = "PORT", verbatim_doc_comment, default_value_t = 4001)]
     pub(super) client_port: u16,
 
@@ -45,28 +47,28 @@ pub(super) struct ServeArgs {
     /// etcd use; 0 picks a free port
     /// [default: 2379 if -c is 4001, else none]
     #[arg(long, value_name = "PORT", verbatim_doc_comment)]
+    #[arg(help_heading = "Network")]
     etcd_port: Option<u16>,
 
     /// Data directory
     #[arg(short = 'd', long, value_name = "DIR", default_value = "default.etcd")]
     pub(super) data_dir: PathBuf,
 
-    /// Peer ports of the machines of the cluster,
-    /// in the same order on each: the first one
-    /// founds it, the others join. If one is a
-    /// member already, join its cluster. Later
-    /// starts use them only to find members that
-    /// have moved
-    /// [default: found a cluster alone]
+    /// Peer ports of the machines of the cluster
+    ///
+    /// Write them in the same order on each: the first one creates the
+    /// cluster, the others join. If one is a member already, join its
+    /// cluster. Later starts use them only to find members that have moved
+    /// [default: create a cluster alone]
     #[arg(short = 'C', long, value_name = "HOST:PORT,...", value_delimiter = ',',
           verbatim_doc_comment,
           value_parser = parse_host_and_port)]
     pub(super) join: Vec<String>,
 
-    /// Listen on this address, and announce it;
-    /// 0.0.0.0 and :: (all addresses) require
-    /// --advertise-peer and --advertise-client,
-    /// too
+    /// Address to listen on
+    ///
+    /// It is also announced. So 0.0.0.0 and :: (all addresses) require
+    /// --advertise-peer and --advertise-client.
     #[arg(short = 'a', long, value_name = "IP", verbatim_doc_comment,
           default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_parser = parse_address)]
     address: IpAddr,
@@ -75,18 +77,21 @@ pub(super) struct ServeArgs {
     /// for example that of a proxy
     /// [default: -a and -s]
     #[arg(long, value_name = "HOST:PORT", verbatim_doc_comment, value_parser = parse_host_and_port)]
+    #[arg(help_heading = "Network")]
     advertise_peer: Option<String>,
 
     /// Announce this address to clients, for
     /// example that of a proxy
     /// [default: -a and -c]
     #[arg(long, value_name = "HOST:PORT", verbatim_doc_comment, value_parser = parse_host_and_port)]
+    #[arg(help_heading = "Network")]
     advertise_client: Option<String>,
 
     /// Let web pages of these origins (scheme,
     /// host and port) use the client port;
     /// * allows all
     #[arg(long, value_name = "ORIGIN,...", value_delimiter = ',', verbatim_doc_comment)]
+    #[arg(help_heading = "Network")]
     cors: Vec<Origin>,
 
     /// Accept requests for these host names,
@@ -94,21 +99,25 @@ pub(super) struct ServeArgs {
     /// any, if -a is not a loopback address]
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', verbatim_doc_comment,
           value_parser = parse_host)]
+    #[arg(help_heading = "Network")]
     allowed_hosts: Vec<String>,
 
     /// Serve the web page on this port, too;
     /// 0 picks a free port
     #[arg(short = 'w', long, value_name = "PORT", verbatim_doc_comment, conflicts_with = "no_ui")]
+    #[arg(help_heading = "Network")]
     web_port: Option<u16>,
 
     /// Do not serve the web page
     #[arg(long)]
+    #[arg(help_heading = "Network")]
     no_ui: bool,
 
     /// Serve metrics and health checks on this
     /// address, too, without TLS and without
     /// authentication; port 0 picks a free port
     #[arg(long, value_name = "IP:PORT", verbatim_doc_comment)]
+    #[arg(help_heading = "Monitoring")]
     metrics_address: Option<SocketAddr>,
 
     /// Permanent name of this machine in the
@@ -116,6 +125,7 @@ pub(super) struct ServeArgs {
     /// with -C and a directory default.etcd or
     /// etcd, the host name]
     #[arg(short = 'n', long, value_name = "NAME", verbatim_doc_comment, value_parser = parse_name)]
+    #[arg(help_heading = "Cluster")]
     name: Option<String>,
 
     /// Keep this many events in memory for
@@ -124,46 +134,54 @@ pub(super) struct ServeArgs {
     #[arg(short = 'm', long, value_name = "N", verbatim_doc_comment,
           default_value_t = WatchRing::DEFAULT_CAPACITY as u32,
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(help_heading = "Storage")]
     ring_size: u32,
 
     /// Write a checkpoint after this much
     /// log
     #[arg(verbatim_doc_comment)]
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
+    #[arg(help_heading = "Storage")]
     checkpoint_bytes: u64,
 
     /// Keep this much history: a size of sealed
     /// files (10GiB), an age (30d, 12h, 2w), or
     /// forever
     #[arg(long, value_name = "SIZE|AGE", default_value = "10GiB", verbatim_doc_comment)]
+    #[arg(help_heading = "Storage")]
     retain: RetainArg,
 
     /// Keep a backup of the log up to date in
     /// this directory on another disk, or at
     /// this s3:// URL, for etcd restore
     #[arg(long, value_name = "PATH|URL", verbatim_doc_comment)]
+    #[arg(help_heading = "Storage")]
     backup_to: Option<BackupUrl>,
 
     /// Interval between backups
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_interval, requires = "backup_to")]
+    #[arg(help_heading = "Storage")]
     backup_interval: Duration,
 
     /// Size of a log segment, 1KiB to
     /// 256MiB
     #[arg(verbatim_doc_comment)]
     #[arg(long, value_name = "SIZE", default_value = "8MiB", value_parser = parse_segment_size)]
+    #[arg(help_heading = "Storage")]
     segment_bytes: u32,
 
     /// Refuse writes if less disk space is
     /// free
     #[arg(verbatim_doc_comment)]
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
+    #[arg(help_heading = "Storage")]
     disk_reserve: u64,
 
     /// Reserve disk space with a file of this
     /// size, which is removed when the disk is
     /// nearly full
     #[arg(long, value_name = "SIZE", verbatim_doc_comment, default_value = "64MiB", value_parser = parse_size)]
+    #[arg(help_heading = "Storage")]
     ballast_bytes: u64,
 
     /// Heartbeat interval of a leader, in
@@ -171,6 +189,7 @@ pub(super) struct ServeArgs {
     #[arg(verbatim_doc_comment)]
     #[arg(long, value_name = "MS", default_value_t = 100,
           value_parser = clap::value_parser!(u64).range(20..=10_000))]
+    #[arg(help_heading = "Cluster")]
     heartbeat: u64,
 
     /// Start an election after a random time in
@@ -178,32 +197,38 @@ pub(super) struct ServeArgs {
     /// milliseconds
     #[arg(long, value_name = "MIN-MAX", verbatim_doc_comment,
           default_value = "600-1200", value_parser = parse_election)]
+    #[arg(help_heading = "Cluster")]
     election: (Duration, Duration),
 
     /// Limit the client connections of each IP
     /// address [default: no limit]
     #[arg(long, value_name = "N", verbatim_doc_comment)]
+    #[arg(help_heading = "Limits")]
     connections_per_ip: Option<NonZeroUsize>,
 
     /// Limit the requests per second of each
     /// user, or of each IP address without
     /// authentication [default: no limit]
     #[arg(long, value_name = "N", verbatim_doc_comment)]
+    #[arg(help_heading = "Limits")]
     rate_limit: Option<NonZeroU32>,
 
     /// Log slower requests
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_wait)]
+    #[arg(help_heading = "Monitoring")]
     slow: Duration,
 
     /// Report the progress of idle watches of
     /// etcd v3 this often
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_interval)]
     #[arg(alias = "watch-progress-notify-interval", verbatim_doc_comment)]
+    #[arg(help_heading = "Network")]
     watch_progress: Duration,
 
     /// Use the X-Request-Id of a write as its
     /// Idempotency-Key; deprecated
     #[arg(long, verbatim_doc_comment)]
+    #[arg(help_heading = "Network")]
     idempotent_request_id: bool,
 
     /// Format of log lines
@@ -214,6 +239,7 @@ pub(super) struct ServeArgs {
         default_value = "text",
         hide_possible_values = true
     )]
+    #[arg(help_heading = "Monitoring")]
     pub(super) log_format: LineFormat,
 
     /// Play a version that reads this format of a log and none beyond it, for tests of upgrades
@@ -228,10 +254,12 @@ pub(super) struct ServeArgs {
     /// Start again: first move the data in the
     /// directory to a subdirectory
     #[arg(short = 'i', long, verbatim_doc_comment)]
+    #[arg(help_heading = "Storage")]
     pub(super) ignore: bool,
 
     /// Log more, for debugging
     #[arg(short = 'v', long)]
+    #[arg(help_heading = "Monitoring")]
     pub(super) verbose: bool,
 
     #[command(flatten)]

@@ -85,9 +85,7 @@ pub(super) struct MergedSettings {
 
 /// Returns whether a command line runs a subcommand, not a machine.
 pub(super) fn is_tool(command: &Command, line: &[OsString]) -> bool {
-    line.get(1).is_some_and(|word| {
-        word == "help" || command.get_subcommands().any(|tool| word == tool.get_name())
-    })
+    line.get(1).is_some_and(|word| word == "help" || command.find_subcommand(word).is_some())
 }
 
 /// Adds the settings of the environment and of the configuration file to a machine's command line.
@@ -104,7 +102,7 @@ pub(super) fn merge(
     let mut given = given(command, &line);
     let (mut added, mut ignored) = (Vec::new(), Vec::new());
     let mut file = value_of("--config", &line);
-    for variable in variables {
+    for variable in variables.into_iter().filter(|it| it.flag_of_tools().is_none()) {
         match flag(command, &variable.flag).filter(|_| !variable.is_link()) {
             None => ignored.push(variable),
             Some(_) if given.contains(&variable.flag) => {}

@@ -10,27 +10,37 @@ use crate::tls::ClientTls;
 use crate::tools::{TrustError, client_of};
 use crate::util::text_file::text;
 
+/// The heading of these flags in the help.
+pub(super) const CONNECTION: &str = "Connection";
+
 /// The credentials of requests.
 #[derive(Debug, Args)]
 pub(super) struct TrustArgs {
     /// Accept a machine's certificate from this CA
     #[arg(long = "ca-file", value_name = "FILE")]
+    #[arg(help_heading = CONNECTION)]
     authority: Option<PathBuf>,
     /// Authenticate with this certificate
     #[arg(long = "cert-file", value_name = "FILE", requires_all = ["authority", "own_key"])]
+    #[arg(help_heading = CONNECTION)]
     certificate: Option<PathBuf>,
     /// Private key of --cert-file
     #[arg(long = "key-file", value_name = "FILE", requires = "certificate")]
+    #[arg(help_heading = CONNECTION)]
     own_key: Option<PathBuf>,
-    /// Authenticate as this user, with a password
-    /// from the terminal or the standard input
-    #[arg(id = "login", long = "user", value_name = "USER", verbatim_doc_comment)]
+    /// Authenticate as this user. Without a
+    /// password, ask on the terminal, or read
+    /// it from the standard input
+    #[arg(id = "login", long = "user", value_name = "USER[:PASSWORD]", verbatim_doc_comment)]
+    #[arg(help_heading = CONNECTION)]
     login: Option<String>,
     /// Read the password from this file
     #[arg(long, value_name = "FILE", requires = "login")]
+    #[arg(help_heading = CONNECTION)]
     password_file: Option<PathBuf>,
     /// Authenticate with the token in this file
     #[arg(long, value_name = "FILE", conflicts_with = "login")]
+    #[arg(help_heading = CONNECTION)]
     token_file: Option<PathBuf>,
 }
 
@@ -47,17 +57,27 @@ impl TrustArgs {
 
     /// Returns a client of these machines. Reads the files, and asks for a password if necessary.
     pub(super) fn client(self, urls: Vec<String>) -> Result<Client, TrustError> {
+        if urls.iter().any(|url| may_have_password(url)) {
+            return Err(TrustError::Address);
+        }
         let mut client = client_of(urls);
         if let Some(authority) = self.authority {
             let own = self.certificate.zip(self.own_key);
             client = client.tls(ClientTls::open(&authority, own)?.config());
         }
-        if let Some(user) = self.login {
-            let password = match self.password_file {
-                Some(path) => first_line("password", &path)?,
-                None => ask(&format!("Password for {user}: ")).map_err(TrustError::Password)?,
+        if let Some(login) = &self.login {
+            // As in curl, the name ends at the first colon.
+            let (user, given) = login
+                .split_once(':')
+                .map_or((&**login, None), |(user, password)| (user, Some(password)));
+            let password = match (self.password_file, given) {
+                (Some(path), _) => first_line("password", &path)?,
+                (None, Some(password)) => password.to_owned(),
+                (None, None) => {
+                    ask(&format!("Password for {user}: ")).map_err(TrustError::Password)?
+                }
             };
-            return Ok(client.password(&user, &password));
+            return Ok(client.password(user, &password));
         }
         let Some(path) = self.token_file else { return Ok(client) };
         client.token(&first_line("token", &path)?).map_err(|_| {
@@ -66,6 +86,15 @@ impl TrustArgs {
             TrustError::Secret { what: "token", path, source }
         })
     }
+}
+
+/// Returns whether an address looks like `-u USER:PASSWORD` of curl, or like a URL with a password.
+/// The error of a connection would show it.
+fn may_have_password(url: &str) -> bool {
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let port = address.trim_end_matches('/').rsplit_once(':').map(|(_, port)| port);
+    let is_invalid = address.contains('@') || port.is_some_and(|it| it.parse::<u16>().is_err());
+    is_invalid && !url.starts_with("unix:")
 }
 
 /// Reads a secret from the first line of a file.

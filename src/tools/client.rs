@@ -76,6 +76,11 @@ pub enum TrustError {
         /// The error.
         source: io::Error,
     },
+    /// An address is invalid. It is not shown, since it may contain a password.
+    #[error(
+        "invalid address in -u or ETCD_CLI_URL: expected HOST:PORT; for a user and a password, use --user"
+    )]
+    Address,
     /// The password cannot be read from the terminal.
     #[error("cannot read the password")]
     Password(#[source] io::Error),

@@ -4,10 +4,11 @@ use std::io::{self, Write};
 
 use etcd_follow::{Client, ClientError, Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::client::{RequestError, ask};
 use super::table;
+use crate::peers::Details;
 use crate::util::printable::Printable;
 
 /// The reason why a machine command fails.
@@ -44,16 +45,18 @@ pub enum MachineError {
 }
 
 /// A machine in a listing of the API.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct MachineRow {
-    name: String,
-    id: String,
-    role: String,
-    peer_url: String,
-    client_url: String,
-    index: Option<u64>,
-    lag: Option<u64>,
+pub(super) struct MachineRow {
+    pub(super) name: String,
+    pub(super) id: String,
+    pub(super) role: String,
+    pub(super) peer_url: String,
+    pub(super) client_url: String,
+    pub(super) index: Option<u64>,
+    pub(super) lag: Option<u64>,
+    /// Only on request, and not of earlier versions.
+    pub(super) status: Option<Details>,
 }
 
 /// Prints the machines of the cluster.
@@ -69,7 +72,7 @@ pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), Machi
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |n| n.to_string());
     let lines = serde_json::from_slice::<Vec<MachineRow>>(&response.body)?;
     let rows = lines.into_iter().map(|line| {
-        let MachineRow { name, id, role, peer_url, client_url, index, lag } = line;
+        let MachineRow { name, id, role, peer_url, client_url, index, lag, .. } = line;
         [name, id, role, peer_url, client_url, number(index), number(lag)]
     });
     let titles = ["NAME", "ID", "ROLE", "PEERS", "CLIENTS", "INDEX", "LAG"];

@@ -17,6 +17,7 @@ mod previous_tls;
 pub mod quotas;
 pub mod restore;
 mod starting;
+pub mod status;
 mod table;
 
 pub use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};

@@ -67,6 +67,41 @@ fn value_comes_from_the_line_a_file_or_the_standard_input() {
     assert!(output(&["get", "/long", "--raw", "-u", url]) == long);
 }
 
+#[test]
+fn commands_have_the_names_of_other_tools() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let url = &server.url;
+    // An alias is no start of a machine, which this variable would stop.
+    let mut put = etcd(&["put", "/app/port", "80", "-u", url]);
+    assert!(put.env("ETCD_INITIAL_CLUSTER", "a=b").status().unwrap().success());
+    assert_eq!(output(&["ls", "/app", "-u", url]), "/app/port\n");
+    output(&["rm", "/app/port", "-u", url]);
+    assert_eq!(server.get("/v1/keys/app/port").status, 404);
+    assert!(output(&["member", "list", "-u", url]).contains(" leader "));
+}
+
+#[test]
+fn refresh_extends_the_ttl_and_keeps_the_value() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let url = &server.url;
+    let refresh = |key| ["set", key, "--refresh", "--ttl", "2h", "-u", url];
+    for (key, value) in [("/text", "a&b"), ("/empty", "")] {
+        output(&["set", key, value, "--ttl", "1h", "-u", url]);
+        assert_eq!(failure(&[&refresh(key)[..], &["--if-value", "other"]].concat()).0, 5);
+        let json = output(&[&refresh(key)[..], &["--if-value", value, "--json"]].concat());
+        assert!(json.starts_with(r#"{"action":"REFRESH""#), "{json}");
+        assert_eq!(output(&refresh(key)), "");
+        let found = server.get(&format!("/v1/keys{key}")).body;
+        let found: serde_json::Value = serde_json::from_str(&found).unwrap();
+        assert!(found["value"] == value && found["ttl"].as_u64().unwrap() > 3600, "{found}");
+    }
+    assert_eq!(failure(&refresh("/nothing")).0, 4);
+    assert_eq!(failure(&["set", "/text", "--refresh", "-u", url]).0, 2);
+    assert_eq!(failure(&[&refresh("/text")[..], &["new"]].concat()).0, 2);
+}
+
 /// `etcd set /db $UNSET` in a service or a cron job.
 #[test]
 fn missing_value_is_not_an_empty_one() {

@@ -3,11 +3,13 @@
 
 mod advice;
 mod bench;
+mod connection;
 mod docs;
 mod etcd_settings;
 mod exact_keys;
 mod examples;
 mod formats;
+mod help;
 mod import;
 mod installing;
 mod joining;
@@ -21,10 +23,12 @@ mod log_trimmed;
 mod output;
 mod process;
 mod refused_tls;
+mod register;
 mod service;
 mod setting_values;
 mod settings;
 mod startup;
+mod status;
 #[path = "../support/mod.rs"]
 mod support;
 mod timeout;

@@ -1,8 +1,8 @@
 //! The commands that read, write, watch and lock keys of a running cluster.
 //!
 //! ```text
-//! Client ─▶ read: get, list      write: set, delete, revert      lock ─┐
-//! Follower ─▶ changes ─▶ exec: watch --exec ───────────────────────────┴─▶ process
+//! Client ─▶ read: get, list    write: set, delete, revert    lock, register ─┐
+//! Follower ─▶ changes ─▶ exec: watch --exec ─────────────────────────────────┴─▶ process
 //! ```
 //!
 //! `lookup` finds the key that a user means.
@@ -17,6 +17,7 @@ mod lock;
 mod lookup;
 mod process;
 mod read;
+mod register;
 mod write;
 
 pub use error::{CommandStatus, KeyError};
@@ -24,4 +25,5 @@ pub use exec::exec;
 pub use lock::{Lock, lock};
 pub use lookup::{Reading, check_write, key_to_read, never_existed};
 pub use read::{Format, ListQuery, get, history, list};
-pub use write::{Condition, Report, delete, revert, set};
+pub use register::{Registration, register};
+pub use write::{Condition, Report, delete, refresh, revert, set};

@@ -105,6 +105,33 @@ fn as_text(value: &[u8]) -> Option<&str> {
     }
 }
 
+/// Moves the expiry of a key to `ttl` seconds from now, without a change of its value.
+///
+/// # Errors
+///
+/// As [`set`], or if the key does not exist.
+pub async fn refresh(
+    client: &mut Client,
+    key: &KeyPath,
+    (ttl, previous): (u64, Option<&str>),
+    report: (Report, &mut dyn Write),
+) -> Result<(), KeyError> {
+    let response = client.send(refresh_request(key, ttl, previous)).await?;
+    write_report(&response, key, report, |it| format!("refreshed, index {}", it.index))
+}
+
+/// Returns the request that moves the expiry of a key, if it has the `previous` value.
+pub(super) fn refresh_request(key: &KeyPath, ttl: u64, previous: Option<&str>) -> Request {
+    let request = Request::for_key(Method::PUT, "/v1/keys", key);
+    let request = request.query("refresh", true).query("ttl", ttl);
+    match previous {
+        // A form cannot contain the empty value.
+        Some("") => request.query("raw", true).query("prevValue", ""),
+        // A previous value may be too long for a path.
+        _ => request.form_some("prevValue", previous),
+    }
+}
+
 /// Deletes a key, or a directory with everything below it.
 ///
 /// # Errors

@@ -1,0 +1,205 @@
+//! The variables that configure the connection of all commands, and which of them apply.
+//!
+//! ```text
+//! ETCD_CLI_URL=a:4001 etcd get /x              etcd get --url=a:4001 /x
+//! ETCD_CLI_URL=a:4001 etcd get /x -u b:4001    unchanged: a flag wins
+//! ETCD_CLI_URL=a:4001 etcd get /x -d node1     unchanged: a directory needs no connection
+//! ```
+//!
+//! A variable becomes a flag of the command line. So it is parsed like one, and no help shows its
+//! value.
+
+use std::ffi::OsString;
+
+use clap::parser::ValueSource;
+use clap::{Arg, Command};
+
+use super::environment::{DATA_DIR, Variable};
+use super::settings::SettingError;
+
+/// The long names of the flags that have a variable, besides that of the data directory.
+const FLAGS: [&str; 7] =
+    ["url", "ca-file", "cert-file", "key-file", "user", "password-file", "token-file"];
+
+/// Pairs of a flag and another one that it requires.
+const REQUIRED: [(&str, &str); 3] =
+    [("cert-file", "key-file"), ("cert-file", "ca-file"), ("key-file", "cert-file")];
+
+/// The flags of the subcommand that a command line runs.
+struct Given {
+    command: Command,
+    /// The position after the names of the subcommands.
+    start: usize,
+    /// The arguments on the line.
+    flags: Vec<Arg>,
+    /// Whether `--user` has a password.
+    has_password: bool,
+}
+
+/// Adds the flags of the variables to the command line of a tool.
+///
+/// # Errors
+///
+/// If the variables contradict each other, or one is missing.
+pub(super) fn merge(
+    command: &Command,
+    mut line: Vec<OsString>,
+    variables: &[Variable],
+) -> Result<Vec<OsString>, SettingError> {
+    let known = variables.iter().filter(|variable| !variable.is_link()).filter_map(|variable| {
+        variable.flag_of_tools().filter(|flag| FLAGS.contains(flag)).map(|flag| (flag, variable))
+    });
+    let mut used: Vec<_> = known.collect();
+    if used.is_empty() {
+        return Ok(line);
+    }
+    let Some(given) = Given::of(command, &line) else { return Ok(line) };
+    let has_own_user = used.iter().any(|(flag, _)| *flag == "user");
+    used.retain(|(flag, _)| given.accepts(flag));
+    let is_set = |name: &str| given.has(name) || used.iter().any(|(flag, _)| *flag == name);
+    check(&used, is_set)?;
+    // The password of the environment belongs to its user, not to another one.
+    let is_other_user = given.has("user") && (has_own_user || given.has_password);
+    if is_other_user || !is_set("user") {
+        used.retain(|(flag, _)| *flag != "password-file");
+    }
+    let words = used.into_iter().map(|(flag, variable)| {
+        let mut word = OsString::from(format!("--{flag}="));
+        word.push(&variable.value);
+        word
+    });
+    // Not at the end, which may belong to another command.
+    line.splice(given.start..given.start, words);
+    Ok(line)
+}
+
+/// Reports what clap would report as well, but with the names of the variables.
+fn check(used: &[(&str, &Variable)], is_set: impl Fn(&str) -> bool) -> Result<(), SettingError> {
+    for (flag, variable) in used {
+        let missing = REQUIRED.iter().find(|(of, other)| of == flag && !is_set(other));
+        let what = match missing {
+            Some((_, other)) => format!("requires {} or --{other}", variable_of(other)),
+            None if *flag == "token-file" && is_set("user") => {
+                format!("cannot be combined with {}; unset one of them", variable_of("user"))
+            }
+            None => continue,
+        };
+        return Err(SettingError::Value { place: variable.name.clone(), what });
+    }
+    Ok(())
+}
+
+/// Returns the warnings about variables with the prefix of the tools that set no flag.
+pub(super) fn warnings(variables: &[Variable]) -> Vec<String> {
+    let is_unknown = |flag: &str| flag != DATA_DIR && !FLAGS.contains(&flag);
+    let unknown =
+        variables.iter().filter(|it| !it.is_link() && it.flag_of_tools().is_some_and(is_unknown));
+    let warning = |it: &Variable| {
+        format!("ignoring unknown environment variable {}; etcd --help lists them", it.name)
+    };
+    unknown.map(warning).collect()
+}
+
+fn variable_of(flag: &str) -> String {
+    format!("ETCD_CLI_{}", flag.to_uppercase().replace('-', "_"))
+}
+
+impl Given {
+    /// Parses a line that may lack required flags. Returns `None` if it asks for help.
+    fn of(command: &Command, line: &[OsString]) -> Option<Self> {
+        let mut root = command.clone().ignore_errors(true);
+        let matches = root.try_get_matches_from_mut(line).ok()?;
+        let (mut command, mut matches, mut start) = (&root, &matches, 1);
+        while let Some((name, below)) = matches.subcommand() {
+            (command, matches, start) = (command.find_subcommand(name)?, below, start + 1);
+        }
+        let is_given = |flag: &&Arg| {
+            matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine)
+        };
+        let flags: Vec<_> = command.get_arguments().filter(is_given).cloned().collect();
+        let user = flags.iter().find(|flag| flag.get_long() == Some("user"));
+        let mut values = user.and_then(|it| matches.get_raw(it.get_id().as_str())).into_iter();
+        let has_password =
+            values.any(|mut all| all.any(|value| value.as_encoded_bytes().contains(&b':')));
+        Some(Self { command: command.clone(), start, flags, has_password })
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.flags.iter().any(|flag| flag.get_long() == Some(name))
+    }
+
+    /// Returns whether the command has a flag, and the line neither has it nor excludes it.
+    fn accepts(&self, name: &str) -> bool {
+        let mut all = self.command.get_arguments();
+        let Some(flag) = all.find(|flag| flag.get_long() == Some(name)) else { return false };
+        let excludes = |one, other| self.command.get_arg_conflicts_with(one).contains(&other);
+        let is_excluded = self.flags.iter().any(|it| excludes(it, flag) || excludes(flag, it));
+        // A password on the line is that of a user, and none is needed with a token.
+        let is_replaced = name == "token-file" && self.has("password-file");
+        !(self.has(name) || self.has(DATA_DIR) || is_excluded || is_replaced)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::cli::{Cli, environment};
+
+    /// Returns the merged line, which must be valid. The variables are written without their prefix.
+    fn merged(variables: &str, line: &str) -> Result<String, String> {
+        let variables = variables.split(' ').map(|variable| variable.split_once('=').unwrap());
+        let variables =
+            variables.map(|(name, value)| (format!("ETCD_CLI_{name}").into(), value.into()));
+        let line = ["etcd"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+        let line = merge(&Cli::command(), line, &environment::read(variables));
+        let line = line.map_err(|error| error.to_string())?;
+        Cli::command().try_get_matches_from(&line).unwrap();
+        Ok(line[1..].iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn variables_add_the_flags_that_the_line_leaves_open() {
+        let (url, alice) = ("URL=a:1", "USER=alice PASSWORD_FILE=p");
+        for (variables, line, expected) in [
+            (url, "ls", "ls --url=a:1"),
+            (url, "lock /l -- ls -u", "lock --url=a:1 /l -- ls -u"),
+            (url, "watch --exec ls -u", "watch --url=a:1 --exec ls -u"),
+            (url, "log tail", "log tail --url=a:1"),
+            (url, "log diff -1h", "log diff --url=a:1 -1h"),
+            ("URL=a:1 CA_FILE=c", "list -ru b:2", "list --ca-file=c -ru b:2"),
+            (alice, "list", "list --password-file=p --user=alice"),
+            (alice, "list --password-file q", "list --user=alice --password-file q"),
+            ("PASSWORD_FILE=p", "list --user bob", "list --password-file=p --user bob"),
+        ] {
+            assert_eq!(merged(variables, line).as_deref(), Ok(expected), "{variables}");
+        }
+    }
+
+    #[test]
+    fn flags_win_over_variables() {
+        let alice = "USER=alice PASSWORD_FILE=p";
+        for (variables, line) in [
+            ("URL=a:1 CA_FILE=c USER=alice", "list -d node1"),
+            ("URL=a:1 CA_FILE=c USER=alice", "log show -d node1"),
+            ("URL=a:1", "log show --without-end"),
+            ("URL=a:1", "cert init"),
+            (alice, "list --user bob"),
+            (alice, "list --token-file t"),
+            ("PASSWORD_FILE=p", "list --user bob:secret"),
+            ("PASSWORD_FILE=p", "list"),
+            ("TOKEN_FILE=t", "list --user bob"),
+        ] {
+            assert_eq!(merged(variables, line).as_deref(), Ok(line), "{variables}");
+        }
+    }
+
+    #[test]
+    fn error_names_the_variables() {
+        let both = "ETCD_CLI_TOKEN_FILE: cannot be combined with ETCD_CLI_USER; unset one of them";
+        assert_eq!(merged("USER=alice:secret TOKEN_FILE=t", "list").unwrap_err(), both);
+        let missing = "ETCD_CLI_CERT_FILE: requires ETCD_CLI_KEY_FILE or --key-file";
+        assert_eq!(merged("CA_FILE=a CERT_FILE=c", "list").unwrap_err(), missing);
+    }
+}

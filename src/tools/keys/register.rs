@@ -1,0 +1,153 @@
+//! `etcd register`: keeps a key alive while a command runs.
+//!
+//! ```text
+//! set the key with a TTL ─▶ run the command, refresh the key ─▶ delete the key
+//!                                             ▲ │ it has expired
+//!                                             └─┘ set it again
+//! ```
+//!
+//! Unlike a lock, the key excludes no other client. So the command keeps running whatever happens to
+//! the key. A value that another client has written since is neither renewed, replaced nor deleted.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::pin::pin;
+use std::time::Duration;
+
+use etcd_follow::Client;
+use etcd_log::{KeyPath, encode_value};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::error::KeyError;
+use super::process::{Running, Signals, command, status_after, status_of};
+use super::write::{Condition, Report, delete, put, refresh_request};
+use crate::util::error_chain::ErrorChain;
+use crate::util::printable::Printable;
+
+/// The longest interval between renewals, so that a key with a long TTL is soon set again, too.
+const MAX_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The bounds of the time that one machine has for a renewal.
+const RENEWAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(8));
+
+/// The timeout for deleting the key.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A key, and the command for whose lifetime it exists.
+#[derive(Clone, Debug)]
+pub struct Registration {
+    /// The key.
+    pub key: KeyPath,
+    /// The value.
+    pub value: Vec<u8>,
+    /// How long the key lasts without renewal, in seconds.
+    pub ttl: u64,
+    /// The program and its arguments.
+    pub command: Vec<OsString>,
+}
+
+/// Sets a key, runs a command, and deletes the key when that has ended. Returns the status of the
+/// command, or the status after a signal.
+///
+/// # Errors
+///
+/// If the key cannot be set at first, or if the command cannot be started.
+pub async fn register(client: &mut Client, registration: &Registration) -> Result<u8, KeyError> {
+    let mut signals = Signals::receive()?;
+    let sent = Instant::now();
+    let interrupted = tokio::select! {
+        done = registration.set(client, &Condition::None) => done.map(|()| None)?,
+        signal = signals.next() => Some(signal),
+    };
+    let ended = match interrupted {
+        // The key may have been set already.
+        Some(signal) => Ok(status_after(signal)),
+        None => registration.run(client, sent, &mut signals).await,
+    };
+    registration.delete(client).await;
+    ended
+}
+
+impl Registration {
+    /// Runs the command, and renews the key until it ends. `sent` is when the key was set.
+    async fn run(
+        &self,
+        client: &mut Client,
+        sent: Instant,
+        signals: &mut Signals,
+    ) -> Result<u8, KeyError> {
+        // Without another machine, the key would expire with the one in use.
+        client.learn_machines().await;
+        let mut running = Running::start(command(&self.command))?;
+        let mut renewing = pin!(self.keep_alive(client, sent));
+        loop {
+            tokio::select! {
+                status = running.wait() => return Ok(status_of(status?)),
+                signal = signals.next() => running.pass_on(signal),
+                never = &mut renewing => match never {},
+            }
+        }
+    }
+
+    /// Renews the key for ever. A series of failures is logged at its start and at its end.
+    async fn keep_alive(&self, client: &mut Client, sent: Instant) -> Infallible {
+        let (key, interval) = (Printable(&self.key), self.interval());
+        let (mut next, mut is_failing) = (sent + interval, false);
+        loop {
+            sleep_until(next).await;
+            next = Instant::now() + interval;
+            let renewed = self.renew(client).await;
+            match &renewed {
+                Ok(()) if is_failing => tracing::info!("renewed {key} again"),
+                Err(error) if !is_failing => {
+                    tracing::warn!("cannot renew {key}: {}; retrying", ErrorChain(error));
+                }
+                Ok(()) | Err(_) => {}
+            }
+            if matches!(renewed, Err(KeyError::Unreachable(_))) {
+                next = Instant::now() + interval / 6;
+            }
+            is_failing = renewed.is_err();
+        }
+    }
+
+    /// Moves the expiry of the key, which wakes no watches, or sets the key if it is gone.
+    async fn renew(&self, client: &mut Client) -> Result<(), KeyError> {
+        // Several machines can be asked before the key expires.
+        let timeout = (self.interval() / 2).clamp(RENEWAL_TIMEOUT.0, RENEWAL_TIMEOUT.1);
+        let request = refresh_request(&self.key, self.ttl, Some(&encode_value(&self.value)));
+        let response = client.send(request.timeout(timeout)).await?;
+        if response.is_ok() {
+            return Ok(());
+        }
+        if response.code() != "key-not-found" {
+            return Err(KeyError::of_response(&response, &self.key));
+        }
+        self.set(client, &Condition::Absent).await?;
+        tracing::warn!("{} had expired or was deleted; set it again", Printable(&self.key));
+        Ok(())
+    }
+
+    async fn set(&self, client: &mut Client, condition: &Condition) -> Result<(), KeyError> {
+        let response =
+            put(client, &self.key, self.value.clone(), Some(self.ttl), condition).await?;
+        if response.is_ok() { Ok(()) } else { Err(KeyError::of_response(&response, &self.key)) }
+    }
+
+    /// Deletes the key if it still has the value. If that fails, the key expires.
+    async fn delete(&self, client: &mut Client) {
+        let (value, mut out) = (encode_value(&self.value), std::io::sink());
+        let deleting = delete(client, &self.key, false, Some(&value), (Report::Nothing, &mut out));
+        let why = match timeout(DELETE_TIMEOUT, deleting).await {
+            Ok(Ok(()) | Err(KeyError::NotFound(_) | KeyError::Condition(_))) => return,
+            Ok(Err(error)) => ErrorChain(&error).to_string(),
+            Err(late) => late.to_string(),
+        };
+        tracing::warn!("cannot delete {}, which expires by itself: {why}", Printable(&self.key));
+    }
+
+    /// Returns the interval between renewals.
+    fn interval(&self) -> Duration {
+        (Duration::from_secs(self.ttl) / 3).min(MAX_INTERVAL)
+    }
+}

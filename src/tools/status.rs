@@ -1,0 +1,288 @@
+//! `etcd status`: the machines of a cluster, and what an operator has to act on.
+//!
+//! One machine asks the others through their peer ports. So the command needs only one client port
+//! or admin socket, and no leader.
+
+use std::io::{self, Write};
+
+use bytesize::ByteSize;
+use chrono::{DateTime, Utc};
+use etcd_follow::{Client, Method, Request, Response};
+use serde::Serialize;
+
+use super::client::{LONG_TIMEOUT, ask};
+use super::keys::KeyError;
+use super::machines::MachineRow;
+use super::table;
+use crate::peers::Details;
+use crate::util::printable::Printable;
+
+const DAY: i64 = 24 * 3600;
+
+/// A certificate is a problem this many seconds before it expires, as in `ops/alerts.yml`.
+const CERTIFICATE_MARGIN: i64 = 7 * DAY;
+
+/// A backup is a problem this many seconds after it was due.
+const BACKUP_MARGIN: u64 = 300;
+
+/// The reason why a cluster is not healthy.
+#[derive(Debug, thiserror::Error)]
+pub enum Unhealthy {
+    /// It serves clients, but has this many problems.
+    #[error("the cluster works, but has {0} {noun}", noun = if *.0 == 1 { "problem" } else { "problems" })]
+    Degraded(usize),
+    /// It accepts no writes.
+    #[error("the cluster is unavailable; start its machines, and check the network between them")]
+    Unavailable,
+}
+
+impl Unhealthy {
+    /// Returns the exit status.
+    pub fn status(&self) -> u8 {
+        match self {
+            Self::Degraded(_) => 9,
+            Self::Unavailable => 6,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Health {
+    Healthy,
+    Degraded,
+    Unavailable,
+}
+
+/// The status of a cluster, as one of its machines sees it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterStatus {
+    cluster: String,
+    health: Health,
+    /// The address of the machine that was asked.
+    reported_by: String,
+    leader: Option<String>,
+    /// Whether authentication is enabled; `None` if no machine reports it.
+    authentication: Option<bool>,
+    machines: Vec<MachineRow>,
+    problems: Vec<String>,
+}
+
+impl ClusterStatus {
+    /// Asks the machines of a client in turn, until one reaches a majority.
+    ///
+    /// # Errors
+    ///
+    /// If no machine responds, or the request is refused.
+    pub async fn read(client: &mut Client) -> Result<Self, KeyError> {
+        let first = Self::read_once(client).await?;
+        if first.health == Health::Unavailable {
+            // That machine may be the only one that is cut off.
+            for _ in 1..client.urls().len() {
+                client.switch_machine();
+                match Self::read_once(client).await {
+                    Ok(other) if other.health != Health::Unavailable => return Ok(other),
+                    Ok(other) if other.reported_by != first.reported_by => {}
+                    Ok(_) | Err(_) => break,
+                }
+            }
+        }
+        Ok(first)
+    }
+
+    async fn read_once(client: &mut Client) -> Result<Self, KeyError> {
+        let (mut response, mut machines) = list(client).await?;
+        let mut outage = outage(client).await;
+        if outage.is_none() && !machines.iter().any(is_leader) {
+            // The list is from before an election, or from the start of a new cluster.
+            (response, machines) = list(client).await?;
+            outage = (!machines.iter().any(is_leader)).then(|| "no leader responds".to_owned());
+        }
+        let now = Utc::now();
+        let mut problems: Vec<_> = outage.iter().cloned().collect();
+        problems.extend(machines.iter().flat_map(|machine| problems_of(machine, now)));
+        let health = match (&outage, problems.is_empty()) {
+            (Some(_), _) => Health::Unavailable,
+            (None, true) => Health::Healthy,
+            (None, false) => Health::Degraded,
+        };
+        // A leader that has lost its majority may not have noticed that yet.
+        let leader = machines.iter().find(|it| is_leader(it) && outage.is_none());
+        let newest = machines.iter().filter(|it| it.status.is_some()).max_by_key(|it| it.index);
+        Ok(Self {
+            cluster: response.cluster().unwrap_or_default().to_string(),
+            health,
+            reported_by: response.url,
+            leader: leader.map(|leader| leader.name.clone()),
+            authentication: newest.and_then(|it| Some(it.status.as_ref()?.authentication)),
+            machines,
+            problems,
+        })
+    }
+
+    /// Checks that the cluster is healthy.
+    ///
+    /// # Errors
+    ///
+    /// If it has a problem.
+    pub fn check(&self) -> Result<(), Unhealthy> {
+        match self.health {
+            Health::Healthy => Ok(()),
+            Health::Degraded => Err(Unhealthy::Degraded(self.problems.len())),
+            Health::Unavailable => Err(Unhealthy::Unavailable),
+        }
+    }
+
+    /// Writes the status as one line of JSON.
+    ///
+    /// # Errors
+    ///
+    /// If the output cannot be written.
+    pub fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
+        serde_json::to_writer(&mut *out, self)?;
+        writeln!(out)
+    }
+
+    /// Writes the status for people.
+    ///
+    /// # Errors
+    ///
+    /// If the output cannot be written.
+    pub fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let health = match self.health {
+            Health::Healthy => "healthy",
+            Health::Degraded => "degraded",
+            Health::Unavailable => "unavailable",
+        };
+        let authentication = match self.authentication {
+            Some(true) => "enabled",
+            Some(false) => "disabled",
+            None => "unknown",
+        };
+        writeln!(out, "cluster         {}", self.cluster)?;
+        writeln!(out, "health          {health}")?;
+        writeln!(out, "leader          {}", Printable(self.leader.as_deref().unwrap_or("none")))?;
+        writeln!(out, "authentication  {authentication}\n")?;
+        let titles = ["NAME", "ROLE", "CLIENTS", "VERSION", "LAG", "SIZE", "BACKUP", "CERT"];
+        let now = Utc::now();
+        table::write(out, titles, self.machines.iter().map(|machine| cells(machine, now)))?;
+        if !self.problems.is_empty() {
+            writeln!(out)?;
+        }
+        self.problems.iter().try_for_each(|it| writeln!(out, "problem: {}", Printable(it)))
+    }
+}
+
+/// Lists the machines with their details.
+async fn list(client: &mut Client) -> Result<(Response, Vec<MachineRow>), KeyError> {
+    let request = Request::new(Method::GET, "/v1/machines?detail=true&verbose=true");
+    let response = ask(client, request).await?.check()?;
+    let machines = serde_json::from_slice(&response.body)?;
+    Ok((response, machines))
+}
+
+fn is_leader(machine: &MachineRow) -> bool {
+    machine.role == "leader"
+}
+
+/// Returns why the machine in use cannot serve clients; `None` if it can.
+async fn outage(client: &mut Client) -> Option<String> {
+    // The timeout is long enough for an election.
+    let request = Request::new(Method::GET, "/readyz?timeout=3").timeout(LONG_TIMEOUT);
+    let response = client.send_once(&request).await;
+    let url = client.url();
+    let Ok(response) = response else { return Some(format!("{url} no longer responds")) };
+    let checks = String::from_utf8_lossy(&response.body);
+    if checks.contains("[-]linearizable_read") {
+        return Some(format!("{url} reaches no leader with a majority; writes fail"));
+    }
+    let is_new = checks.contains("new cluster");
+    is_new.then(|| "the cluster is new, and a majority has not joined yet".to_owned())
+}
+
+/// Returns the problems of a machine.
+fn problems_of(machine: &MachineRow, now: DateTime<Utc>) -> Vec<String> {
+    let mut problems = Vec::new();
+    if machine.role == "unreachable" {
+        problems.push(format!("unreachable at {}", machine.peer_url));
+    }
+    if let Some(status) = &machine.status {
+        problems.extend(status.faults.iter().cloned());
+        if let Some(backup) = &status.backup
+            && backup.age_seconds > backup.interval_seconds.saturating_add(BACKUP_MARGIN)
+        {
+            let age = span(backup.age_seconds);
+            problems.push(format!("backup is {age} old; the machine's log names the reason"));
+        }
+        for (port, expiry) in &status.certificates {
+            let left = (*expiry - now).num_seconds();
+            let (what, time) = (format!("certificate for {port}"), span(left.unsigned_abs()));
+            match left {
+                ..=0 => problems.push(format!("{what} expired {time} ago; replace it")),
+                1..CERTIFICATE_MARGIN => {
+                    problems.push(format!("{what} expires in {time}; replace it"));
+                }
+                _ => {}
+            }
+        }
+    }
+    problems.into_iter().map(|problem| format!("{}: {problem}", machine.name)).collect()
+}
+
+/// Returns the row of a machine. What it does not report is a dash.
+fn cells(machine: &MachineRow, now: DateTime<Utc>) -> [String; 8] {
+    let of = |cell: &dyn Fn(&Details) -> String| {
+        machine.status.as_ref().map_or_else(|| "-".to_owned(), cell)
+    };
+    let certificate = |status: &Details| match status.certificates.values().min() {
+        None => "none".to_owned(),
+        Some(expiry) if *expiry <= now => "expired".to_owned(),
+        Some(expiry) => span((*expiry - now).num_seconds().unsigned_abs()),
+    };
+    [
+        machine.name.clone(),
+        machine.role.clone(),
+        machine.client_url.clone(),
+        of(&|status| status.version.clone()),
+        machine.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
+        of(&|status| ByteSize(status.bytes).to_string()),
+        of(&|it| it.backup.as_ref().map_or_else(|| "none".to_owned(), |it| span(it.age_seconds))),
+        of(&certificate),
+    ]
+}
+
+/// Returns a duration in the largest unit of which it has at least two.
+fn span(seconds: u64) -> String {
+    let units = [(DAY.unsigned_abs(), 'd'), (3600, 'h'), (60, 'm')];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / size)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn problems(age: u64, interval: u64, expiry: &str) -> Vec<String> {
+        let backup = json!({"ageSeconds": age, "intervalSeconds": interval});
+        let status = json!({"backup": backup, "certificates": {"peers": expiry}});
+        let machine = json!({"name": "one", "id": "1", "role": "leader", "peerUrl": "",
+                             "clientUrl": "", "status": status});
+        let now = "2026-01-10T00:00:00Z".parse().unwrap();
+        problems_of(&serde_json::from_value(machine).unwrap(), now)
+    }
+
+    #[test]
+    fn late_backups_and_expiring_certificates_are_problems() {
+        let later = "2026-01-17T00:00:00Z";
+        assert_eq!(problems(3800, 3600, later), [""; 0]);
+        let late = "one: backup is 5m old; the machine's log names the reason";
+        assert_eq!(problems(311, 10, later), [late]);
+        let soon = "one: certificate for peers expires in 6d; replace it";
+        assert_eq!(problems(0, 10, "2026-01-16T23:00:00Z"), [soon]);
+        let over = "one: certificate for peers expired 3h ago; replace it";
+        assert_eq!(problems(0, 10, "2026-01-09T21:00:00Z"), [over]);
+    }
+}

@@ -1,0 +1,53 @@
+//! The help: `-h` fits on a screen, and `--help` describes everything, in groups.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use clap::CommandFactory as _;
+use etcd::cli::Cli;
+
+use crate::support::etcd;
+
+fn help(path: &[&str], flag: &str) -> String {
+    let output = etcd(path).arg(flag).output().unwrap();
+    assert!(output.status.success(), "{path:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn short_help_fits_on_a_screen_and_no_help_omits_a_flag() {
+    let cli = Cli::command();
+    let mut commands = vec![(Vec::new(), &cli)];
+    while let Some((path, command)) = commands.pop() {
+        let (short, long) = (help(&path, "-h"), help(&path, "--help"));
+        assert!(short.lines().count() <= 24, "{short}");
+        for line in short.lines().chain(long.lines()) {
+            assert!(line.chars().count() <= 80, "{path:?}: {line}");
+        }
+        let flags = command.get_arguments().filter(|flag| !flag.is_hide_set());
+        for flag in flags.filter_map(clap::Arg::get_long).map(|name| format!("--{name}")) {
+            assert!(long.contains(&flag), "{flag}: {long}");
+            // A machine has too many flags.
+            assert!(path.is_empty() || short.contains(&flag), "{flag}: {short}");
+        }
+        let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        assert!(long.contains(&examples), "{long}");
+        for below in command.get_subcommands() {
+            assert!(short.contains(below.get_name()), "{}: {short}", below.get_name());
+            commands.push(([&path[..], &[below.get_name()]].concat(), below));
+        }
+    }
+}
+
+#[test]
+fn commands_and_flags_are_grouped() {
+    let short = help(&[], "-h");
+    assert!(
+        short.contains("\n  Keys          get, set (put), delete (rm), list (ls), "),
+        "{short}"
+    );
+    let long = help(&[], "--help");
+    for heading in ["Keys", "Security", "Network", "Storage", "TLS"] {
+        assert!(long.contains(&format!("\n\n{heading}:\n")), "{heading}: {long}");
+    }
+    assert!(help(&["get"], "-h").contains("\nConnection: -u/--url "));
+    assert!(help(&["get"], "--help").contains("\nConnection:\n  -u, --url "));
+}

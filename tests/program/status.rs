@@ -1,0 +1,119 @@
+//! `etcd status`: what it reports about a cluster that is healthy, degraded or unavailable.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::certs::{Ca, CertSpec};
+use crate::support::cluster::Cluster;
+use crate::support::proxy::Cut;
+use crate::support::users::ALICE;
+use crate::support::{Server, etcd, eventually, last_release};
+
+/// Runs the command until it has an exit status, and returns its output. On a busy computer, a
+/// machine may be late once.
+fn text(args: &[&str], status: i32) -> String {
+    let mut text = String::new();
+    eventually(&format!("the exit status is {status}"), || {
+        let output = etcd(&["status"]).args(args).output().unwrap();
+        text = String::from_utf8(output.stdout).unwrap();
+        output.status.code() == Some(status)
+    });
+    text
+}
+
+fn json(args: &[&str], status: i32) -> Value {
+    serde_json::from_str(&text(&[args, &["--json"]].concat(), status)).unwrap()
+}
+
+#[test]
+fn status_follows_the_loss_of_machines() {
+    let mut cluster = Cluster::start(3, &[]);
+    let url = cluster.server(0).url.clone();
+    cluster.server(0).put("/v1/keys/a", &[("value", &"x".repeat(5000))]);
+    let mut status = Value::Null;
+    eventually("all machines report their size", || {
+        status = json(&["-u", &url], 0);
+        (0..3).all(|at| status["machines"][at]["status"]["bytes"].as_u64() > Some(5000))
+    });
+    assert_eq!(status["cluster"], cluster.server(0).cluster());
+    assert_eq!((&status["health"], &status["authentication"]), (&json!("healthy"), &json!(false)));
+    assert!(status["leader"].as_str().unwrap().starts_with("node"), "{status}");
+    assert_eq!(status["machines"][2]["status"]["version"], env!("CARGO_PKG_VERSION"));
+    cluster.kill(2);
+    let degraded = text(&["-u", &url], 9);
+    assert!(degraded.contains("health          degraded\n"), "{degraded}");
+    assert!(degraded.contains("\nproblem: node3: unreachable at "), "{degraded}");
+    cluster.kill(1);
+    let status = json(&["-u", &url], 6);
+    assert_eq!((&status["health"], &status["leader"]), (&json!("unavailable"), &Value::Null));
+    assert_eq!(status["problems"].as_array().unwrap().len(), 3, "{status}");
+    assert_eq!(status["machines"][0]["status"]["version"], env!("CARGO_PKG_VERSION"));
+    cluster.kill(0);
+    assert_eq!(text(&["-u", &url], 6), "");
+}
+
+/// The admin socket responds before the machine has joined its own cluster.
+#[test]
+fn starting_cluster_is_not_healthy_without_a_leader() {
+    let dir = TempDir::new().unwrap();
+    let _server = Server::launch(etcd(&["-c", "0", "-s", "0", "-n", "one", "-d"]).arg(dir.path()));
+    assert_eq!(json(&["-d", dir.path().to_str().unwrap()], 0)["leader"], "one");
+}
+
+#[test]
+fn next_machine_is_asked_if_the_first_one_is_cut_off() {
+    let cluster = Cluster::start_behind_proxies(3, &[]);
+    cluster.cut(0, Cut::Closed);
+    cluster.leader_without(0);
+    let [first, second] = [0, 1].map(|at| &cluster.server(at).url);
+    let status = json(&["-u", &format!("{first},{second}")], 9);
+    assert_eq!(status["reportedBy"], **second);
+    assert_eq!(status["machines"][0]["role"], "unreachable");
+}
+
+#[test]
+fn backup_of_another_machine_and_authentication_are_reported() {
+    let dir = TempDir::new().unwrap();
+    let backups = dir.path().display().to_string();
+    let args = move |at| if at == 1 { vec![format!("--backup-to={backups}")] } else { Vec::new() };
+    let mut cluster = Cluster::start_each(2, args, None);
+    cluster.enable_auth();
+    let url = &cluster.server(0).url;
+    assert_eq!(text(&["-u", url], 1), "");
+    let login = format!("alice:{ALICE}");
+    assert!(text(&["-u", url, "--user", &login], 0).contains("authentication  enabled\n"));
+    // The admin socket needs no credentials for the other machines either.
+    let status = json(&["-d", cluster.dir(0).to_str().unwrap()], 0);
+    let [without, with] = [0, 1].map(|at| &status["machines"][at]["status"]["backup"]);
+    assert!(without.is_null() && with["ageSeconds"].is_u64(), "{status}");
+    assert_eq!(with["intervalSeconds"], 10);
+}
+
+#[test]
+fn expiring_certificate_and_full_disk_are_problems() {
+    let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
+    let signed = ca.sign("machine", &CertSpec { valid_days: (-1, 4), ..CertSpec::default() });
+    let mut start = etcd(&["-c", "0", "-s", "0", "-n", "one", "--disk-reserve", "1000PB", "-d"]);
+    start.arg(dir.path()).arg("--client-cert").arg(&signed.cert);
+    let server = Server::start_command(start.arg("--client-key").arg(&signed.key));
+    let ca = ca.file();
+    let args = ["-u", &server.url, "--ca-file", ca.to_str().unwrap()];
+    eventually("the disk is reported", || text(&args, 9).contains("one: disk nearly full"));
+    let status = text(&args, 9);
+    assert!(status.contains("problem: one: certificate for clients expires in 3d"), "{status}");
+    assert!(status.lines().any(|it| it.starts_with("one ") && it.ends_with(" 3d")), "{status}");
+}
+
+/// That release reports no details, and refuses the request for them.
+#[test]
+fn machine_of_the_last_release_is_listed() {
+    let Some(released) = last_release::program() else { return };
+    let cluster = Cluster::start_programs(&[Some(released), None], &[]);
+    for (at, authentication) in [(0, Value::Null), (1, json!(false))] {
+        let status = json(&["-u", &cluster.server(at).url], 0);
+        assert_eq!(status["authentication"], authentication);
+        assert!(status["machines"][0]["index"].is_u64(), "{status}");
+        assert!(status["machines"][0]["status"].is_null(), "{status}");
+    }
+}
