@@ -62,7 +62,7 @@ fn request(host: &str, path: &str, value: Option<&str>) -> String {
 
 /// Reads a response, whose body ends with a line of JSON if the request succeeded.
 fn read_response(stream: &mut TcpStream) {
-    // A new key of etcd 3.4 is answered with status 201.
+    // A new key of etcd 3.4 is responded with status 201.
     const SUCCESS: [&[u8]; 2] = [b"HTTP/1.1 200 ", b"HTTP/1.1 201 "];
     let (mut response, mut buffer) = (Vec::new(), [0; 4096]);
     while !response.ends_with(b"}\n") {

@@ -103,7 +103,7 @@ impl Appends {
         let responses = self.responses.get_mut().unwrap_or_else(PoisonError::into_inner);
         let response = responses.next().await;
         self.in_flight = None;
-        match response.expect("there is an answer to each")? {
+        match response.expect("there is a response to each")? {
             AppendEntriesResponse::Success if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))
             }
@@ -270,7 +270,7 @@ mod tests {
                 return responded.unwrap();
             }
         }
-        unreachable!("it is answered in the end")
+        unreachable!("a response arrives in the end")
     }
 
     #[tokio::test]

@@ -88,13 +88,13 @@ pub(super) struct ImplausibleStoredTerm(#[from] ImplausibleTerm);
 pub(super) enum Implausible {
     #[error(transparent)]
     ImplausibleTerm(#[from] ImplausibleTerm),
-    #[error("the answer claims a vote of this machine in {0}, a term that it has not reached")]
+    #[error("the response claims a vote of this machine in {0}, a term that it has not reached")]
     NotMine(Term),
-    #[error("the answer acknowledges entries that were not sent, up to {0}")]
+    #[error("the response acknowledges entries that were not sent, up to {0}")]
     NotSent(LogId),
-    #[error("the answer reports an empty log")]
+    #[error("the response reports an empty log")]
     NoEntry,
-    #[error("the answer reports that the entry before the first is missing")]
+    #[error("the response reports that the entry before the first is missing")]
     NoPrevious,
     #[error(transparent)]
     LostEntry(#[from] LostEntry),

@@ -116,7 +116,7 @@ pub(super) fn failed(error: &CallError) -> RPCError<u64, BasicNode, RaftError<u6
 }
 
 pub(super) fn unexpected(response: &Response) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("unexpected answer: {response:?}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("unexpected response: {response:?}"))
 }
 
 #[cfg(test)]

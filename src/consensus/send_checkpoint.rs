@@ -37,7 +37,7 @@ pub(super) enum SendError {
     Read(#[from] IoError),
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("the answer is invalid")]
+    #[error("the response is invalid")]
     Response(#[from] Implausible),
 }
 

@@ -116,6 +116,6 @@ impl Members {
 fn describe(machine: &Machine, reads: Option<LogFormat>) -> String {
     match reads {
         Some(reads) => format!("{} Reads Log Format {reads}", machine.name),
-        None => format!("{} Does Not Answer", machine.name),
+        None => format!("{} Does Not Respond", machine.name),
     }
 }

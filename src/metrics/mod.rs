@@ -60,7 +60,7 @@ impl Default for Metrics {
     fn default() -> Self {
         let all = Registry::new();
         let (name, labels) = ("etcd_http_request_duration_seconds", ["route", "method", "code"]);
-        let help = "Time from a client's request to the first byte of the answer.";
+        let help = "Time from a client's request to the first byte of the response.";
         let requests = timed_each(&all, name, help, &labels);
         let help = "Time to write and sync a commit to the log.";
         let commits = HistogramOpts::new("etcd_disk_wal_fsync_duration_seconds", help);
@@ -82,7 +82,7 @@ impl Default for Metrics {
         let certificates = registered(&all, IntGaugeVec::new(certificates, &["port"]));
         let sent_bytes = counted_each(&all, "sent_bytes", "Bytes sent.", "To");
         let received_bytes = counted_each(&all, "received_bytes", "Bytes received.", "From");
-        let help = "Requests to a machine that got no answer.";
+        let help = "Requests to a machine that got no response.";
         let unsent = counted_each(&all, "sent_failures", help, "To");
         let name = "etcd_network_peer_round_trip_time_seconds";
         let help = "Round-trip time of a leader's heartbeat.";

@@ -51,7 +51,7 @@ impl Conversation {
     pub async fn next(&mut self) -> Result<Part, CallError> {
         let Frame { kind, envelope, body } = self.receive().await?;
         let is_from_another = self.envelope.to != NodeId::NONE && envelope.from != self.envelope.to;
-        let instead = || self.invalid(&format!("machine {} answered instead", envelope.from));
+        let instead = || self.invalid(&format!("machine {} responded instead", envelope.from));
         match kind {
             FrameKind::PeerRefusal => {
                 let refusal = self.decoded(&body)?;
@@ -71,7 +71,7 @@ impl Conversation {
                 self.decoded(&body).map(Part::Response)
             }
             FrameKind::Request | FrameKind::End => {
-                Err(self.invalid("received a request instead of an answer"))
+                Err(self.invalid("received a request instead of a response"))
             }
         }
     }
@@ -90,7 +90,7 @@ impl Conversation {
 
     /// Returns the error for a streamed response where a single one is expected.
     pub(super) fn unexpected_stream(&self) -> CallError {
-        self.invalid("expected an answer in one part")
+        self.invalid("expected a response in one part")
     }
 
     /// Returns the error for a response that makes no progress.
@@ -101,7 +101,7 @@ impl Conversation {
 
     /// Returns the error for a response of the wrong type.
     pub fn unexpected(&self, response: &Response) -> CallError {
-        self.invalid(&format!("unexpected answer: {response:?}"))
+        self.invalid(&format!("unexpected response: {response:?}"))
     }
 
     pub(super) async fn send(&mut self, kind: FrameKind, body: &[u8]) -> Result<(), CallError> {

@@ -19,7 +19,7 @@ pub enum CallError {
         source: io::Error,
     },
     /// The request may have been received, but no response arrived.
-    #[error("no answer from {to}")]
+    #[error("no response from {to}")]
     Lost {
         /// The machine it was sent to.
         to: Arc<str>,

@@ -208,7 +208,7 @@ fn encode(response: &Result<Response, PeerRefusal>) -> (FrameKind, Vec<u8>) {
     if body.len() <= RESPONSE_BYTES {
         return (kind, body);
     }
-    let text = format!("an answer of {} bytes exceeds the limit of {RESPONSE_BYTES}", body.len());
+    let text = format!("a response of {} bytes exceeds the limit of {RESPONSE_BYTES}", body.len());
     (FrameKind::PeerRefusal, encoding::encode(&PeerRefusal::NotUnderstood(text), &[]))
 }
 

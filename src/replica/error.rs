@@ -21,7 +21,7 @@ pub enum Unavailable {
     #[error("index not reached")]
     NotReached,
     /// The maximum of concurrent large responses is reached.
-    #[error("too many large answers in progress")]
+    #[error("too many large responses in progress")]
     Busy,
     /// More writes arrive than the cluster can process.
     #[error("overloaded")]

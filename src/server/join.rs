@@ -172,7 +172,7 @@ impl JoinRequest {
             Response::Joined { cluster } => Ok(cluster),
             _ => Err(CallError::Refused {
                 to: Arc::from(address),
-                refusal: PeerRefusal::NotUnderstood("unexpected answer".to_owned()),
+                refusal: PeerRefusal::NotUnderstood("unexpected response".to_owned()),
             }),
         }
     }
@@ -240,7 +240,7 @@ pub(super) fn warn_of_missing_list(state: &State) {
     }
 }
 
-/// Returns whether an HTTP server has answered instead of a machine.
+/// Returns whether an HTTP server has responded instead of a machine.
 pub(super) fn speaks_http(error: &CallError) -> bool {
     matches!(error, CallError::Lost { source: FrameError::Magic(magic), .. } if magic == b"HTTP")
 }

@@ -152,7 +152,7 @@ async fn ask_at(address: &str, token: JoinToken) -> Result<Admitted, CallError> 
     let plain = peers(Sockets::Plain);
     let response = plain.ask_at(address, &Request::KnownAuthorities, TIMEOUT).await?.1;
     let Response::KnownAuthorities { certificates } = response else {
-        return Err(refused("unexpected answer"));
+        return Err(refused("unexpected response"));
     };
     let authority = matching_token(&token, &certificates).ok_or_else(|| {
         refused("its certificate authority is not the one of the join token; create a new token there with etcd join-token")
@@ -162,6 +162,6 @@ async fn ask_at(address: &str, token: JoinToken) -> Result<Admitted, CallError> 
     let admit = Request::Admit { token: token.id, secret: Secret(token.secret) };
     match peers(Sockets::Pinned(tls)).ask_at(address, &admit, TIMEOUT).await?.1 {
         Response::Admitted { authorities, clients } => Ok(Admitted { authorities, clients }),
-        _ => Err(refused("unexpected answer")),
+        _ => Err(refused("unexpected response")),
     }
 }

@@ -315,7 +315,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let ballast = Ballast::new(dir.path().join("ballast"), 0);
         let disk = DiskSpace::default();
-        disk.update(Err(io::Error::other("no answer")), Reserve::default(), &ballast);
+        disk.update(Err(io::Error::other("no response")), Reserve::default(), &ballast);
         assert!(!disk.monitor.unknown_warning.is_due(), "the warning was just logged");
     }
 
@@ -334,7 +334,7 @@ mod tests {
         let reserve = Reserve { free: 100, ballast: 10 };
         let disk = DiskSpace::default();
         disk.update(Ok(0), reserve, &ballast);
-        disk.update(Err(io::Error::other("no answer")), reserve, &ballast);
+        disk.update(Err(io::Error::other("no response")), reserve, &ballast);
         assert!(!disk.is_low());
     }
 

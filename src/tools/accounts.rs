@@ -26,7 +26,7 @@ pub enum AccountError {
     #[error("request refused: {0}")]
     Refused(String),
     /// The response is malformed.
-    #[error("cannot read the answer")]
+    #[error("cannot read the response")]
     Response(#[from] serde_json::Error),
     /// The output cannot be written.
     #[error("cannot write the output")]

@@ -44,7 +44,7 @@ pub enum BackupCommandError {
     #[error(transparent)]
     Asked(#[from] AccountError),
     /// The response of the machine is malformed.
-    #[error("cannot read the answer")]
+    #[error("cannot read the response")]
     Response(#[from] serde_json::Error),
     /// Some of the backups are damaged or cannot be read: their number, and the total.
     #[error("{0} of {1} backups are damaged")]

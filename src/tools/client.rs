@@ -40,7 +40,7 @@ pub enum RequestError {
     #[error("{0} is not ready: {1}")]
     NotReady(String, String),
     /// The server is not a machine of a cluster.
-    #[error("{0} is not a machine of a cluster: it answered with status {1}")]
+    #[error("{0} is not a machine of a cluster: it responded with status {1}")]
     NoMachine(String, StatusCode),
 }
 

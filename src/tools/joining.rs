@@ -27,7 +27,7 @@ pub enum JoiningError {
     #[error("cannot export the CAs: a certificate or key is not in PEM")]
     NotPem,
     /// The machine's response is not a token.
-    #[error("unexpected answer: it has no token")]
+    #[error("unexpected response: it has no token")]
     NoToken,
     /// The data directory cannot be read.
     #[error(transparent)]

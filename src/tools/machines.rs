@@ -20,7 +20,7 @@ pub enum MachineError {
     Request(#[from] RequestError),
     /// The outcome of a removal is unknown.
     #[error(
-        "no answer from {url}: machine {name} may or may not have been removed; check with etcd machine list"
+        "no response from {url}: machine {name} may or may not have been removed; check with etcd machine list"
     )]
     Unknown {
         /// The URL of the request.
@@ -37,7 +37,7 @@ pub enum MachineError {
     #[error("there is no machine {0}")]
     NotFound(String),
     /// The response is malformed.
-    #[error("cannot read the answer")]
+    #[error("cannot read the response")]
     Response(#[from] serde_json::Error),
     /// The output cannot be written.
     #[error("cannot write the output")]

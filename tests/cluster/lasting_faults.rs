@@ -343,8 +343,8 @@ fn unreachable_machines_are_named_in_errors() {
     let reply = post_within(cluster.server(other), 5);
     assert_eq!(reply.status, 503);
     let expected = [
-        format!("No Leader: {name} Does Not Answer\n"),
-        format!("No Majority: {name} Does Not Answer\n"),
+        format!("No Leader: {name} Does Not Respond\n"),
+        format!("No Majority: {name} Does Not Respond\n"),
     ];
     assert!(expected.contains(&reply.body), "{}", reply.body);
     eventually("the missing leader is logged", || {

@@ -49,7 +49,7 @@ fn joining_machine_names_both_protocols() {
     let server = Server::launch(command.arg("-d").arg(dir.path().join("late")));
     wait_for_warning(
         &server,
-        &format!("no answer from {address}: it uses peer protocol 1, and this machine 2"),
+        &format!("no response from {address}: it uses peer protocol 1, and this machine 2"),
     );
 }
 

@@ -64,7 +64,9 @@ pub(crate) fn write(urls: &[String], writer: usize, ends: &AtomicBool) -> BTreeM
 /// Repeats a request while it is refused because a busy machine has not told its log format in time.
 pub(crate) fn until_all_respond(request: impl Fn() -> Reply) -> Reply {
     let mut reply = None;
-    eventually("all machines answer", || !reply.insert(request()).body.contains("Does Not Answer"));
+    eventually("all machines respond", || {
+        !reply.insert(request()).body.contains("Does Not Respond")
+    });
     reply.unwrap()
 }
 
@@ -239,7 +241,7 @@ fn unreachable_machine_blocks_the_upgrade_and_is_named() {
     let refused = create(cluster.server(0), "lock");
     assert_eq!(
         (refused.status, &*refused.body),
-        (409, "Upgrade Not Finished: node3 Does Not Answer\n")
+        (409, "Upgrade Not Finished: node3 Does Not Respond\n")
     );
     cluster.launch(2, &[]);
     cluster.wait(2);

@@ -184,7 +184,7 @@ impl Problem {
             return self;
         }
         let verb = if names.len() == 1 { "Does" } else { "Do" };
-        let text = format!("{}: {} {verb} Not Answer", self.text, names.join(", "));
+        let text = format!("{}: {} {verb} Not Respond", self.text, names.join(", "));
         Self { text: text.into(), ..self }
     }
 
@@ -214,7 +214,7 @@ impl Unavailable {
             Self::NoLeader => "No Leader",
             Self::NoMajority => "No Majority",
             Self::NotReached => "Index Not Reached",
-            Self::Busy => "Too Many Large Answers In Progress",
+            Self::Busy => "Too Many Large Responses In Progress",
             Self::Overloaded => "Overloaded",
             Self::Late => "Reading History Timed Out: Raise timeout=",
         }

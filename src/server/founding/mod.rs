@@ -188,7 +188,7 @@ impl<'a> Search<'a> {
             }
             Ok(_) => Err(CallError::Refused {
                 to: Arc::from(address),
-                refusal: PeerRefusal::NotUnderstood("unexpected answer".to_owned()),
+                refusal: PeerRefusal::NotUnderstood("unexpected response".to_owned()),
             }),
             Err(CallError::Refused { refusal: PeerRefusal::OtherCluster(cluster), .. })
                 if cluster != ClusterId(0) =>

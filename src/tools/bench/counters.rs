@@ -68,8 +68,8 @@ impl fmt::Display for FaultKind {
         match self {
             Self::Connect => f.write_str("cannot connect"),
             Self::Lost => f.write_str("connection lost"),
-            Self::Timeout => f.write_str("no answer"),
-            Self::Malformed => f.write_str("malformed answer"),
+            Self::Timeout => f.write_str("no response"),
+            Self::Malformed => f.write_str("malformed response"),
             Self::Status(status) => write!(f, "status {status}"),
             Self::MissingEvent => f.write_str("event not received"),
             Self::Locked => f.write_str("lock not acquired"),

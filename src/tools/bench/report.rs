@@ -97,7 +97,7 @@ impl Report {
         if !self.is_connected {
             let why =
                 self.counters.faults.clone().remove(&FaultKind::Connect).map(|fault| fault.first);
-            let why = why.unwrap_or_else(|| "no machine answers".to_owned());
+            let why = why.unwrap_or_else(|| "no machine responds".to_owned());
             return Some(KeyError::Unreachable(format!("lost all connections: {why}")));
         }
         let has_succeeded = self.main_measures().any(|of| self.counters.measured(of) > 0);

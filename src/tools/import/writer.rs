@@ -131,7 +131,7 @@ async fn write(
             }
             _ if response.status == StatusCode::SERVICE_UNAVAILABLE => {
                 let why = format!(
-                    "{} cannot answer: {}; try again later",
+                    "{} cannot respond: {}; try again later",
                     response.url,
                     response.message()
                 );

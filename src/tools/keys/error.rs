@@ -66,7 +66,7 @@ pub enum KeyError {
     #[error("request refused: {0}")]
     Refused(String),
     /// The response is malformed.
-    #[error("cannot read the answer")]
+    #[error("cannot read the response")]
     Response(#[from] serde_json::Error),
     /// The command cannot be run.
     #[error("cannot run {}", Printable(command))]
@@ -153,7 +153,7 @@ impl KeyError {
     fn of_status(url: &str, status: StatusCode, text: &str) -> Self {
         match status.as_u16() {
             408 | 429 | 503 | 504 => {
-                Self::Unreachable(format!("{url} cannot answer: {text}; try again later"))
+                Self::Unreachable(format!("{url} cannot respond: {text}; try again later"))
             }
             401 => Self::Refused(format!("{text}; use --user or --token-file")),
             _ => Self::Refused(text.to_owned()),

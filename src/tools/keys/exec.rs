@@ -221,5 +221,5 @@ async fn read_all(
             return Err(KeyError::Refused(why.to_owned()));
         }
     }
-    Err(KeyError::Unreachable(format!("{} ended its answer too early", lines.url())))
+    Err(KeyError::Unreachable(format!("{} ended its response too early", lines.url())))
 }

@@ -184,7 +184,7 @@ async fn enter_queues(client: &mut Client, held: &Held<'_>) -> Result<Option<Hol
     client.learn_machines().await;
     if is_late() {
         // The key may have expired before its response arrived, as in an election.
-        let why = format!("the answer took too long for a lock of {} s", lock.ttl);
+        let why = format!("the response took too long for a lock of {} s", lock.ttl);
         return Err(KeyError::Unreachable(why));
     }
     Ok(None)
