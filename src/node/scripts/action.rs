@@ -147,6 +147,12 @@ pub(super) enum Action {
         #[arg(key)]
         revision: u64,
     },
+    Commits(String),
+    Read {
+        name: String,
+        #[arg(key, optional)]
+        count: Option<usize>,
+    },
     Grant(u64),
     KeepAlive(u64),
     Close {

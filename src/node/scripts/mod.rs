@@ -27,7 +27,7 @@
 //! close                              shuts a machine down
 //! ```
 //!
-//! `v3` has further ones. Commands are sent to n1, or to another machine with `on=n2`. A response is
+//! `v3` and `commits` have further ones. Commands are sent to n1, or to another machine with `on=n2`. A response is
 //! shown below the command during which it arrived.
 //!
 //! Each script is a test, and its first lines state what its output shows.
@@ -40,6 +40,7 @@
 //! The second command records all outputs again. Compare the changes with the claims.
 
 mod action;
+mod commits;
 mod disk;
 mod hints;
 mod network;
@@ -59,7 +60,7 @@ use test_each_file::test_each_path;
 use tokio::task::AbortHandle;
 
 use super::Node;
-use crate::past::{RangeWatch, Seen, Start, Watch};
+use crate::past::{CommitStream, RangeWatch, Seen, Start, Watch};
 use crate::replica::authored;
 use crate::security::Principal;
 use crate::state::filter::{Actions, Filter};
@@ -100,6 +101,7 @@ struct Runner {
     waiting: BTreeMap<String, AbortHandle>,
     watches: BTreeMap<String, Watch>,
     ranges: BTreeMap<String, RangeWatch>,
+    streams: BTreeMap<String, CommitStream>,
     /// The number of requests whose responses arrive later.
     requests: usize,
 }
@@ -133,6 +135,8 @@ impl goldenscript::Runner for Runner {
             | Action::Seen(_)
             | Action::Drop(_) => self.watch(action)?,
             Action::Txn { bytes, pairs } => self.txn(pairs, *bytes)?,
+            Action::Commits(name) => self.stream_commits(name)?,
+            Action::Read { name, count } => self.read_commits(name, count.unwrap_or(1))?,
             Action::Grant(id) => self.lease(*id, true)?,
             Action::KeepAlive(id) => self.lease(*id, false)?,
             Action::Range { .. } | Action::Changes(_) | Action::Unread { .. } => {
@@ -168,6 +172,7 @@ impl Runner {
             waiting: BTreeMap::new(),
             watches: BTreeMap::new(),
             ranges: BTreeMap::new(),
+            streams: BTreeMap::new(),
             requests: 0,
         }
     }
