@@ -60,7 +60,7 @@ pub(super) struct RestoreArgs {
     #[arg(value_name = "PATH|URL")]
     from: BackupUrl,
     /// Restore the state at this point in time: an index, a
-    /// time (RFC 3339), or a duration before the end (-10m)
+    /// date and time, or a duration before the end (-1h30m)
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Data directory of the new machine (new or empty)

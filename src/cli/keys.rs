@@ -116,7 +116,7 @@ pub(super) struct GetArgs {
     #[command(flatten)]
     exact: ExactArg,
     /// Read the key at this point in time: an index,
-    /// a time (RFC 3339), or a duration before now
+    /// yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Print only the bytes of the value, without a
@@ -197,7 +197,7 @@ pub(super) struct ListArgs {
     #[arg(short = 'v', long, conflicts_with = "json")]
     values: bool,
     /// List the keys at this point in time: an index,
-    /// a time (RFC 3339), or a duration before now
+    /// yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
     /// Print keys and values as lines of JSON
@@ -217,8 +217,8 @@ pub(super) struct HistoryArgs {
     /// Include changes below the key, which is the default
     #[arg(short = 'r', long, hide = true)]
     recursive: bool,
-    /// Start at this point in time: an index, a time
-    /// (RFC 3339), or a duration before now
+    /// Start at this point in time: an index,
+    /// yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment)]
     from: Option<PointInTime>,
@@ -248,8 +248,8 @@ pub(super) struct DiffArgs {
     key: Option<String>,
     #[command(flatten)]
     exact: ExactArg,
-    /// First point in time: an index, a time
-    /// (RFC 3339), or a duration before now
+    /// First point in time: an index,
+    /// yesterday, "2026-12-26 02:00", or -1h30m
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment)]
     from: PointInTime,
@@ -275,8 +275,8 @@ pub(super) struct RevertArgs {
     #[command(flatten)]
     exact: ExactArg,
     /// Restore the state at this point in time: an
-    /// index, a time (RFC 3339), or a duration before
-    /// now
+    /// index, yesterday, "2026-12-26 02:00", or
+    /// -1h30m
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: PointInTime,
     /// Only print what would change

@@ -46,8 +46,8 @@ impl LogArg {
 /// A part of a log.
 #[derive(Debug, Args)]
 pub(super) struct SpanArgs {
-    /// Start at this point in time: an index, a time (RFC
-    /// 3339), or a duration before the end of the log (in
+    /// Start at this point in time: an index, a date and
+    /// time, or a duration before the end of the log (in
     /// a running cluster: before now)
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment)]
@@ -267,7 +267,7 @@ impl HistoryArgs {
 /// What to compare.
 #[derive(Debug, Args)]
 pub(super) struct DiffArgs {
-    /// First point in time: an index, a time (RFC 3339),
+    /// First point in time: an index, a date and time,
     /// or a duration before the end (with --url: before
     /// now)
     #[arg(verbatim_doc_comment)]
@@ -379,8 +379,8 @@ impl BisectArgs {
 pub(super) struct ReplayArgs {
     #[command(flatten)]
     log: LogArg,
-    /// Stop at this point in time: an index, a time (RFC
-    /// 3339), or a duration before the end (-10m)
+    /// Stop at this point in time: an index, a date and
+    /// time, or a duration before the end (-10m)
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     to: Option<PointInTime>,
     /// Print the keys as lines of JSON, as the API lists
@@ -446,8 +446,8 @@ pub(super) struct ForkArgs {
     #[arg(verbatim_doc_comment)]
     #[arg(value_name = "LOG", default_value = "default.etcd")]
     log: PathBuf,
-    /// Fork at this point in time: an index, a time (RFC
-    /// 3339), or a duration before the end (-10m)
+    /// Fork at this point in time: an index, a date and
+    /// time, or a duration before the end (-10m)
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: PointInTime,
     /// Data directory of the new machine (new or empty)

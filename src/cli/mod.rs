@@ -34,6 +34,7 @@ mod trust_args;
 mod values;
 mod version;
 mod watch;
+mod when;
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -176,6 +177,7 @@ impl Cli {
         let (paths, variables) = (PathResolver::default(), environment::read(std::env::vars_os()));
         let mut command = paths.install(Self::command());
         let (cli, warnings) = if is_tool(&command, &line) {
+            let line = when::join_day_and_time(&command, line);
             if let Some(dir) = environment::data_dir(&variables) {
                 // clap requires a `'static` default.
                 command = environment::with_data_dir(command, Box::leak(dir.into()));

@@ -40,7 +40,7 @@ pub(super) struct WatchArgs {
     #[command(flatten)]
     exact: ExactArg,
     /// Begin with the changes since this point in time:
-    /// an index, a time, or a duration before now
+    /// an index, a date and time, or -1h30m
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
     #[arg(verbatim_doc_comment, conflicts_with = "exec")]
     from: Option<PointInTime>,

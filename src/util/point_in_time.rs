@@ -1,6 +1,7 @@
 //! Points in time: an index, a time, or a duration before now.
 //!
-//! Resolving them to a position needs a log, and is left to its users.
+//! Resolving them to a position needs a log, and is left to its users. Local times need the
+//! time zone of the user, and are left to the command line and the page.
 
 use std::fmt;
 use std::str::FromStr;
@@ -35,7 +36,7 @@ pub struct InvalidPointInTime;
 impl FromStr for PointInTime {
     type Err = InvalidPointInTime;
 
-    /// Parses an index (`41`), a time (RFC 3339) or a duration before now (`-10m`; s, m, h, d).
+    /// Parses an index (`41`), a time (RFC 3339) or a duration before now (`-1h30m`).
     fn from_str(text: &str) -> Result<Self, InvalidPointInTime> {
         if let Some(span) = text.strip_prefix('-') {
             return span_of(span).map(Self::Ago).ok_or(InvalidPointInTime);
@@ -51,19 +52,24 @@ impl FromStr for PointInTime {
     }
 }
 
-/// Parses a duration such as `10m` (s, m, h, d) into nanoseconds.
+/// Parses a duration such as `10m` or `1h30m` (s, m, h, d, w) into nanoseconds.
 pub(crate) fn span_of(text: &str) -> Option<u64> {
-    let unit = text.chars().next_back()?;
-    let seconds = match unit {
+    let mut parts = text.split_inclusive(|it: char| !it.is_ascii_digit()).map(part_of_span);
+    let first = parts.next()??;
+    parts.try_fold(first, |sum, part| Some(sum.saturating_add(part?)))
+}
+
+/// Parses digits and a unit into nanoseconds.
+fn part_of_span(text: &str) -> Option<u64> {
+    let seconds = match text.chars().next_back()? {
         's' => 1,
         'm' => 60,
         'h' => 3600,
         'd' => 24 * 3600,
+        'w' => 7 * 24 * 3600,
         _ => return None,
     };
-    let number = &text[..text.len() - 1];
-    let is_number = number.bytes().all(|byte| byte.is_ascii_digit());
-    let number: u64 = is_number.then(|| number.parse().ok()).flatten()?;
+    let number: u64 = text[..text.len() - 1].parse().ok()?;
     Some(number.saturating_mul(seconds).saturating_mul(1_000_000_000))
 }
 
@@ -118,6 +124,9 @@ mod tests {
             ("-10m", PointInTime::Ago(600 * second)),
             ("-2h", PointInTime::Ago(7200 * second)),
             ("-1d", PointInTime::Ago(86_400 * second)),
+            ("-1w", PointInTime::Ago(7 * 86_400 * second)),
+            ("-1h30m", PointInTime::Ago(5400 * second)),
+            ("-99999999999999d1s", PointInTime::Ago(u64::MAX)),
             ("-99999999999999d", PointInTime::Ago(u64::MAX)),
         ] {
             assert_eq!(text.parse(), Ok(point), "{text}");
@@ -128,7 +137,10 @@ mod tests {
             "yesterday",
             "-m",
             "-1",
-            "-1w",
+            "-1y",
+            "-1h30",
+            "-1h-30m",
+            "-1hm",
             "--1m",
             "-+1m",
             "4.5",

@@ -207,7 +207,7 @@ fn invalid_request_about_the_past_has_the_exact_error() {
     for (path, status, body) in [
         ("/v1/keys/p?at=yesterday", 400, "At: Neither An Index Nor A Time: yesterday\n"),
         ("/v1/keys/p?at=", 400, "At: Neither An Index Nor A Time: (No Name)\n"),
-        ("/v1/keys/p?at=-10w", 400, "At: Neither An Index Nor A Time: -10w\n"),
+        ("/v1/keys/p?at=-10y", 400, "At: Neither An Index Nor A Time: -10y\n"),
         ("/v1/history/p?from=x", 400, "From: Neither An Index Nor A Time: x\n"),
         ("/v1/diff/p?from=3&to=y", 400, "To: Neither An Index Nor A Time: y\n"),
         ("/v1/keys/p?at=99", 400, "At: 99 Is Not Reached; The Newest Is 8\n"),
@@ -255,7 +255,7 @@ fn restore_to_a_time_before_the_first_command_is_refused() {
     let (_dir, server) = with_history();
     let end = "Is Before The First Command; To Restore The Empty State, Use at=0\n";
     for (at, shown) in
-        [("-10m", "-600s"), ("2001-01-01T00:00:00Z", "2001-01-01T00:00:00.000000000Z")]
+        [("-1w1h30m", "-610200s"), ("2001-01-01T00:00:00Z", "2001-01-01T00:00:00.000000000Z")]
     {
         for dry in ["true", "false"] {
             let refused = restore(&server, "/", &[("at", at), ("dry_run", dry)]);

@@ -21,6 +21,7 @@ mod log_scripts;
 mod log_tool;
 mod log_trimmed;
 mod output;
+mod points_in_time;
 mod process;
 mod refused_tls;
 mod register;
