@@ -1,12 +1,13 @@
-//! The client's reads of users and roles, and its sessions, for the etcd v3 API.
+//! The client's reads of users and roles, and its sessions.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use etcd_log::{EventNumber, UserName};
-use etcd_projections::{Access, Permission};
+use etcd_log::{EventNumber, KeyPath, Right, UserName};
+use etcd_projections::{Access, Denied, Permission};
 
 use super::client::Client;
 use super::login::Visitor;
@@ -22,7 +23,44 @@ pub(crate) enum Accounts<'a> {
     Role(&'a str),
 }
 
+/// The user of a client, and a summary of the permissions.
+#[derive(Debug)]
+pub(crate) struct OwnAccount {
+    /// The user; `None` while authentication is disabled.
+    pub(crate) user: Option<UserName>,
+    pub(crate) is_root: bool,
+    /// Whether the client may write any key.
+    pub(crate) may_write: bool,
+    /// The outermost keys at which a grant begins, and that the client may read with all keys below them.
+    pub(crate) readable: Vec<KeyPath>,
+}
+
 impl Client {
+    /// Returns the account of the client as this machine knows it, so that it needs no leader.
+    pub(crate) fn own_account(&self) -> Result<OwnAccount, Denied> {
+        let access = self.node.access();
+        let user = self.principal.name(&access).filter(|_| access.is_enabled());
+        if user.is_none() {
+            access.permit(None, &Permission::Everything)?;
+        }
+        let may = |permission| access.permit(user.as_ref(), &permission).is_ok();
+        let roles =
+            user.iter().filter_map(|name| access.user(name.as_str())).flat_map(|it| &it.roles);
+        let grants = roles.filter_map(|role| access.role(role.as_str())).flat_map(|role| &role.0);
+        let (mut keys, mut may_write) = (BTreeSet::from([KeyPath::top(), KeyPath::root()]), false);
+        for (range, right) in grants {
+            may_write |= *right != Right::Read;
+            // The range of the keys below a directory begins with its name and a slash.
+            let start = str::from_utf8(range.start()).unwrap_or_default().trim_end_matches('/');
+            keys.extend(KeyPath::exact(start));
+        }
+        keys.retain(|key| may(Permission::ReadBelow(key.clone())));
+        let is_outermost = |key: &&KeyPath| !keys.iter().any(|it| it != *key && it.covers(key));
+        let readable = keys.iter().filter(is_outermost).cloned().collect();
+        let is_root = may(Permission::Everything);
+        Ok(OwnAccount { user, is_root, may_write: may_write || is_root, readable })
+    }
+
     /// Returns the current users and roles, if the client may read those that it wants.
     pub(crate) async fn accounts(
         &self,

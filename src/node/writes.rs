@@ -176,8 +176,11 @@ impl Client {
         let (by, access) = (self.author(&now.state), now.state.access());
         access.permit_command(by.as_ref(), command)?;
         let is_of_accounts = matches!(command, Command::User { .. } | Command::Token { .. });
+        let is_logout = matches!(command, Command::Token { id, change: TokenChange::Remove }
+            if self.principal.is_authenticated_with(*id));
         // A stolen token must not give access to further credentials.
         let is_bearer = is_of_accounts
+            && !is_logout
             && access.is_enabled()
             && !self.principal.is_authenticated_without_token();
         match by.as_ref().filter(|by| is_bearer && !access.is_root(by)) {

@@ -77,6 +77,11 @@ impl Principal {
         has_secret && self.name(access).is_none()
     }
 
+    /// Returns whether the user was authenticated with this token.
+    pub fn is_authenticated_with(&self, token: TokenId) -> bool {
+        matches!(self, Self::User(shown) if shown.1 == Proof::Token(token))
+    }
+
     /// Checks that the principal has a permission.
     ///
     /// # Errors

@@ -198,6 +198,48 @@ fn password_guesses_are_throttled_without_delaying_other_users() {
 }
 
 #[test]
+fn token_can_revoke_itself_but_no_other() {
+    let (_dir, server) = start_with_auth();
+    let alice = server.client_as("alice", ALICE);
+    let [own, other] = [(); 2].map(|()| alice.add_token("alice", &[]));
+    let bearer = server.client_with(&Credentials::token(&own));
+    let revoke = |token: &str| {
+        bearer.delete(&format!("/v1/auth/tokens/{}", token.split_once('.').unwrap().0)).status
+    };
+    assert_eq!([revoke(&other), revoke(&own)], [403, 200]);
+    assert_eq!(bearer.get("/v1/keys/app").status, 401);
+}
+
+#[test]
+fn whoami_names_the_user_and_the_outermost_readable_keys() {
+    let (_dir, server) = start_with_auth();
+    let (root, alice) = (server.client_as("root", ROOT), server.client_as("alice", ALICE));
+    let path = "/v1/auth/whoami";
+    assert_eq!(server.anonymous_client().get(path).status, 401);
+    let all = r#""root":true,"writes":true,"readable":[""]}"#;
+    assert_eq!(root.get(path).body.trim_end(), format!(r#"{{"enabled":true,"user":"root",{all}"#));
+    let grant = |right, keys| {
+        let granted = root.ask("PUT", "/v1/auth/roles/dev/grants", &[("right", right), keys]);
+        assert_eq!(granted.status, 200, "{}", granted.body);
+        let body = alice.get(path).body;
+        let rest = body.trim_end().strip_prefix(r#"{"enabled":true,"user":"alice","root":false,"#);
+        rest.unwrap_or_else(|| panic!("{body}")).to_owned()
+    };
+    let two = r#""writes":true,"readable":["/app","/read"]}"#;
+    assert_eq!(grant("read", ("key", "/app/inner")), two);
+    assert_eq!(grant("write", ("key", "/inbox")), two);
+    assert_eq!(grant("read", ("range", "/one,/one%00")), two);
+    assert_eq!(grant("read", ("key", "/app")), two);
+    assert_eq!(
+        grant("read", ("key", "/inbox")),
+        r#""writes":false,"readable":["/app","/inbox","/read"]}"#
+    );
+    assert_eq!(grant("read", ("key", "/")), r#""writes":false,"readable":["/"]}"#);
+    assert_eq!(root.ask("PUT", "/v1/auth", &[("enabled", "false")]).status, 200);
+    assert_eq!(alice.get(path).body.trim_end(), format!(r#"{{"enabled":false,"user":null,{all}"#));
+}
+
+#[test]
 fn tokens_expire_and_passwords_can_be_changed() {
     let (_dir, server) = start_with_auth();
     let (root, alice) = (server.client_as("root", ROOT), server.client_as("alice", ALICE));

@@ -2,6 +2,7 @@
 //!
 //! | request | fields | effect |
 //! |---|---|---|
+//! | `GET /v1/auth/whoami` | | returns the user of the request, and what it may read |
 //! | `PUT /v1/auth` | `enabled=` | enables or disables authentication |
 //! | `POST /v1/auth/users/U` | `password=`, optional | adds a user |
 //! | `PUT /v1/auth/users/U` | `password=` | changes the password |
@@ -23,6 +24,7 @@ use etcd_log::{
 };
 use hyper::Method;
 use percent_encoding::percent_decode_str;
+use serde::Serialize;
 
 use super::api_request::ApiRequest;
 use super::escapes::to_vec;
@@ -49,6 +51,7 @@ pub(super) async fn route(
     let is_set = matches!(method, Method::PUT | Method::POST);
     match parts[..] {
         [] if is_set => auth(client, request).await,
+        ["whoami"] if matches!(method, Method::GET | Method::HEAD) => whoami(client),
         ["users", user] => match method {
             Method::POST => add_user(client, name(user)?, request).await,
             Method::PUT => set_password(client, name(user)?, request).await,
@@ -89,6 +92,7 @@ pub(super) async fn route(
         }
         [] => Err(Problem::method("PUT, POST")),
         ["authority" | "tokens"] => Err(Problem::method("POST")),
+        ["whoami"] => Err(Problem::method("GET, HEAD")),
         ["tokens", _] => Err(Problem::method("DELETE")),
         _ => Err(Problem::unknown_path()),
     }
@@ -113,6 +117,25 @@ async fn fields(request: &mut ApiRequest, known: &[&str]) -> Result<Fields, Prob
     let fields = Fields::of_request(request).await?;
     fields.allow_only(&[known, &["timeout"]].concat())?;
     Ok(fields)
+}
+
+fn whoami(client: &Client) -> Result<Response, Problem> {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        enabled: bool,
+        user: Option<&'a str>,
+        root: bool,
+        writes: bool,
+        readable: Vec<&'a str>,
+    }
+    let account = client.own_account()?;
+    Ok(Response::json(to_vec(&Line {
+        enabled: account.user.is_some(),
+        user: account.user.as_ref().map(UserName::as_str),
+        root: account.is_root,
+        writes: account.may_write,
+        readable: account.readable.iter().map(KeyPath::as_str).collect(),
+    })))
 }
 
 async fn auth(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
