@@ -29,12 +29,14 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 22] = files! {
+static FILES: [(&str, &str, &str); 24] = files! {
     "index.html": HTML,
     "style.css": "text/css; charset=utf-8",
     "icon.svg": "image/svg+xml",
     "main.js": SCRIPT,
     "api.js": SCRIPT,
+    "account.js": SCRIPT,
+    "when.js": SCRIPT,
     "dom.js": SCRIPT,
     "events.js": SCRIPT,
     "keys.js": SCRIPT,

@@ -1,9 +1,9 @@
-// The latest changes of all keys, up to the point in time that is shown.
+// The latest changes of all keys or of a directory, up to the point in time that is shown.
 
 import { ask, inPath, lines } from "./api.js";
 import { el, peek, shown } from "./dom.js";
 import { isIn, isSystem, what, when } from "./events.js";
-import { ALL } from "./keys.js";
+import { ALL, isReadable } from "./keys.js";
 
 /** The number of listed changes, and of those that are searched for them. */
 const [LISTED, READ] = [60, 200];
@@ -15,6 +15,7 @@ export class Activity {
     this.from = null;
     /** @type {number | null} */
     this.to = null;
+    this.scope = ALL;
     /** Whether there were changes since the last load. */
     this.isStale = true;
     this.list = document.getElementById("events");
@@ -22,13 +23,15 @@ export class Activity {
     this.action.addEventListener("change", () => this.load());
   }
 
-  /** Shows the changes up to a point in time, or those between two. */
-  show({ at, from }) {
+  /** Shows the changes in a directory up to a point in time, or those between two. */
+  show({ at, from }, scope) {
     const [older, newer] = from === null ? [null, at] : [Math.min(from, at ?? Infinity), at === null ? null : Math.max(from, at)];
-    const isSame = !this.isStale && older === this.from && newer === this.to;
-    [this.from, this.to] = [older, newer];
+    const isSame = !this.isStale && older === this.from && newer === this.to && scope === this.scope;
+    [this.from, this.to, this.scope] = [older, newer, scope];
     const end = newer === null ? "now" : `#${newer}`;
-    document.getElementById("span").textContent = older !== null ? `#${older} to ${end}` : newer === null ? "" : `up to ${end}`;
+    const span = older !== null ? `#${older} to ${end}` : newer === null ? "" : `up to ${end}`;
+    document.getElementById("span").textContent = scope === ALL ? span : `in ${scope} ${span}`.trim();
+    /** @type {HTMLElement} */ (this.action.querySelector("[value=SYSTEM]")).hidden = !isReadable("/_etcd");
     if (!isSame) this.load();
   }
 
@@ -47,7 +50,7 @@ export class Activity {
     const isWanted = (event) => isSystem(event.key) === isSystemShown && (isSystemShown || !action || event.action === action);
     try {
       const fields = { recursive: true, reverse: true, limit: READ, from: from === null ? null : from + 1, to };
-      const path = isSystemShown ? "/v1/history/_etcd" : `/v1/history${inPath(ALL)}`;
+      const path = isSystemShown ? "/v1/history/_etcd" : `/v1/history${inPath(this.scope)}`;
       const isEmpty = from !== null && from === to;
       const events = isEmpty ? [] : (await lines(await ask("GET", path, fields, signal))).filter((event) => !event.error);
       const wanted = events.filter((event) => isIn(event, to) && isWanted(event));

@@ -5,9 +5,10 @@ import { ask as dialog, el } from "./dom.js";
 const SHOWN = "etcd-authorization";
 
 export class Refused extends Error {
-  constructor(status, text) {
+  constructor({ status, headers }, text) {
     super(text);
     this.status = status;
+    this.headers = headers;
   }
 }
 
@@ -52,7 +53,7 @@ export async function content(file) {
 
 /** Returns the link to a binary value. Links send no token, so after a login it contains the value itself. */
 export function link(key, at, value) {
-  if (sessionStorage.getItem(SHOWN)) return value.replace(":", ":application/octet-stream");
+  if (isLoggedIn()) return value.replace(":", ":application/octet-stream");
   return joined(`/v1/keys${inPath(key)}`, query({ at, raw: true }));
 }
 
@@ -75,10 +76,10 @@ export async function ask(method, path, fields = {}, signal = undefined) {
   if (!reads) headers["content-type"] = "application/x-www-form-urlencoded";
   // Otherwise the browser would open its own login dialog.
   const answer = await fetch(joined(path, search), { method, headers, body, signal, credentials: "omit" });
-  if (answer.status === 401 && (await logIn())) return ask(method, path, fields, signal);
+  if (answer.status === 401 && (shown !== sessionStorage.getItem(SHOWN) || (!isDeclined && (await logIn())))) return ask(method, path, fields, signal);
   // A user who may not read all keys may still read those below `/`.
   if (answer.status === 403 && reads && path.endsWith("?exact=")) return ask(method, path.replace("?exact=", ""), fields, signal);
-  if (!answer.ok) throw new Refused(answer.status, (await answer.text()).trim());
+  if (!answer.ok) throw new Refused(answer, (await answer.text()).trim());
   return answer;
 }
 
@@ -106,25 +107,47 @@ export async function* streamed(answer) {
 }
 
 let asking;
+/** Whether the user has cancelled the login or logs out. Then requests fail without a dialog. */
+let isDeclined = false;
+
+export const isLoggedIn = () => sessionStorage.getItem(SHOWN) !== null;
 
 /** Shows one login dialog, also if several requests need it. Returns whether it was completed. */
-function logIn() {
+export function logIn() {
   asking ??= (async () => {
-    const user = el("input", { autocomplete: "username", required: true });
-    const password = el("input", { type: "password", autocomplete: "current-password" });
-    const isSent = await dialog("Log in", (form) =>
-      form.append(el("label", {}, "User", user), el("label", {}, "Password", password)));
-    if (!isSent) return false;
-    const bytes = new TextEncoder().encode(`${user.value}:${password.value}`);
-    const basic = `Basic ${btoa(String.fromCharCode(...bytes))}`;
-    // The password is exchanged for a token that is valid for eight hours, and not stored.
-    const headers = { authorization: basic, "content-type": "application/x-www-form-urlencoded" };
-    const body = query({ user: user.value, ttl: 8 * 3600 });
-    const made = await fetch("/v1/auth/tokens", { method: "POST", headers, body, credentials: "omit" });
-    sessionStorage.setItem(SHOWN, made.ok ? `Bearer ${(await made.json()).token}` : basic);
-    return true;
+    sessionStorage.removeItem(SHOWN);
+    isDeclined = !(await askForPassword());
+    window.dispatchEvent(new Event("login"));
+    return !isDeclined;
   })().finally(() => { asking = undefined; });
   return asking;
+}
+
+async function askForPassword(name = "", problem = null) {
+  const user = el("input", { autocomplete: "username", required: true, value: name });
+  const password = el("input", { type: "password", autocomplete: "current-password", autofocus: name !== "" });
+  const isSent = await dialog("Log in", (form) => form.append(el("label", {}, "User", user), el("label", {}, "Password", password),
+    problem === null ? "" : el("p", { className: "bad", role: "alert" }, problem)));
+  if (!isSent) return false;
+  const bytes = new TextEncoder().encode(`${user.value}:${password.value}`);
+  const basic = `Basic ${btoa(String.fromCharCode(...bytes))}`;
+  // The password is exchanged for a token that is valid for eight hours, and not stored.
+  const headers = { authorization: basic, "content-type": "application/x-www-form-urlencoded" };
+  const body = query({ user: user.value, ttl: 8 * 3600 });
+  const made = await fetch("/v1/auth/tokens", { method: "POST", headers, body, credentials: "omit" });
+  if ([401, 429].includes(made.status)) return askForPassword(user.value, await made.text());
+  sessionStorage.setItem(SHOWN, made.ok ? `Bearer ${(await made.json()).token}` : basic);
+  return true;
+}
+
+/** Revokes the token, forgets it even if that fails, and loads the page again, so that it keeps no data. */
+export async function logOut() {
+  isDeclined = true;
+  const id = /^Bearer ([^.]+)/.exec(sessionStorage.getItem(SHOWN))?.[1];
+  const revoked = id && ask("DELETE", `/v1/auth/tokens/${id}`).catch(() => null);
+  sessionStorage.removeItem(SHOWN);
+  await revoked;
+  location.replace("/");
 }
 
 /** Returns the curl command for a request. A raw value is written to a file. */

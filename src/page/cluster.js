@@ -7,7 +7,7 @@ const ROLES = {
   leader: "orders all writes",
   follower: "has a vote, and takes over if the leader fails",
   learner: "has no vote yet",
-  unreachable: "does not answer",
+  unreachable: "does not respond",
 };
 
 export function size(count) {

@@ -1,5 +1,6 @@
 // The selected key: its value at a point in time, its children or its history, and the actions on it.
 
+import { account } from "./account.js";
 import { ask, binary, inPath, lines, streamed } from "./api.js";
 import { Directory } from "./directory.js";
 import { el, fill, shown, time } from "./dom.js";
@@ -7,7 +8,7 @@ import { download, Edit } from "./edit.js";
 import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
 import { history, table } from "./history.js";
-import { ALL, ancestors, below, children, name, nextPart, parent } from "./keys.js";
+import { ALL, ancestors, below, children, isReadable, name, nextPart, parent } from "./keys.js";
 import { pretty } from "./compare.js";
 import { changeTable, command, Writes } from "./writes.js";
 
@@ -83,7 +84,7 @@ export class Key {
       const listed = await list();
       return { found: null, listed, logged: listed.logged };
     }
-    // The user may have no right to the keys below it.
+    // The user may have no permission for the keys below it.
     const subtree = await ask("GET", path, { at, recursive: true, limit: 1 }, signal).catch(() => null);
     const hasChildren = subtree !== null && (nextPart(subtree) !== null || (await lines(subtree)).length > 1);
     return { found, listed: hasChildren ? await list() : null, logged: answer.headers.get("x-etcd-time") };
@@ -102,22 +103,22 @@ export class Key {
     if (key === ALL) return [at === null ? "Cluster" : "All keys"];
     const link = (text, to, label = null) => el("button", { type: "button", className: "plain", ariaLabel: label, onclick: () => this.go({ key: to }) }, text);
     return [...ancestors(key).slice(1), key].flatMap((one) => {
-      if (one === "/") return [link("/", ALL, "All keys")];
+      if (one === "/") return [isReadable(one) ? link("/", ALL, "All keys") : "/"];
       const [slash, text] = [below(parent(one)).slice(parent(one).length), shown(name(one), 300)];
-      return [slash, one === key || name(one) === "" ? el("span", {}, text) : link(text, one)];
+      return [slash, one === key || name(one) === "" || !isReadable(one) ? el("span", {}, text) : link(text, one)];
     });
   }
 
   /** Names the point in time that is shown. */
   past(key, at, logged, isThere) {
     return el("div", { className: "then" }, el("span", {}, `State after #${at}`, logged ? [", ", time(logged)] : ""),
-      isThere && !isSystem(key) ? el("button", { type: "button", id: "restore", onclick: () => this.writes.restore(key, at) }, "Restore this state…") : null,
+      isThere && account.root && !isSystem(key) ? el("button", { type: "button", id: "restore", onclick: () => this.writes.restore(key, at) }, "Restore this state…") : null,
       el("button", { type: "button", onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
   }
 
   /** Renders the value, or the editor with its unsaved changes. */
   file(key, at, found) {
-    const isFixed = at !== null || isSystem(key);
+    const isFixed = at !== null || isSystem(key) || !account.writes;
     if (isFixed && binary(found.value)) return download(key, at, found.value);
     if (isFixed) return el("pre", { tabIndex: 0, id: "then" }, shown(pretty(found.value)));
     if (this.edit?.key !== key || !this.edit.isTouched) {
@@ -128,12 +129,12 @@ export class Key {
 
   /** Renders a directory. That of all keys is below the overview of the cluster. */
   directoryOf(key, at, { found, next }, hasValue, signal) {
-    const isNow = at === null && !isSystem(key);
+    const isNow = at === null && !isSystem(key) && account.writes;
     const isAll = key === ALL;
     const isEmpty = !found.some((child) => !isAll || !isSystem(child.key));
     const system = el("p", { className: "faint" }, "Machines, users and quotas are in the ",
       el("button", { type: "button", className: "plain", onclick: () => this.go({ key: "/_etcd" }) }, "system keys"), ".");
-    if (isAll && at === null && isEmpty && next === null) return [this.first.element, this.cluster.element, system];
+    if (isAll && at === null && isEmpty && next === null && account.writes) return [this.first.element, this.cluster.element, system];
     const remove = () => this.writes.removeDirectory(key, isEmpty);
     const [id, label] = hasValue ? ["delete-all", "Delete all"] : ["delete", "Delete"];
     const actions = isNow ? el("div", { className: "actions" },
@@ -149,7 +150,7 @@ export class Key {
     return el("div", {}, el("p", { className: "faint" }, at === null ? "This key does not exist." : "This key did not exist."),
       at === null ? el("p", { className: "actions" },
         was ? el("button", { type: "button", className: "main", onclick: () => this.go({ at: before(was) }) }, "Show the last value") : null,
-        el("button", { type: "button", onclick: () => this.writes.create(key, was?.prevValue) }, was ? "Create it again" : "Create it")) : null);
+        account.writes && el("button", { type: "button", onclick: () => this.writes.create(key, was?.prevValue) }, was ? "Create it again" : "Create it")) : null);
   }
 
   /** Renders the differences in a subtree between two points in time. */

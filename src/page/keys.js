@@ -1,6 +1,7 @@
 // Keys as a tree, and the children of a directory. A key of etcd v3 is any text: `a/b`, `/a//b`, `/a/`.
 
-import { ask } from "./api.js";
+import { account, isLimited } from "./account.js";
+import { ask, inPath } from "./api.js";
 
 /** The directory of all keys. It contains `/`, and the keys that do not begin with a slash. */
 export const ALL = "";
@@ -25,6 +26,17 @@ export const ancestors = (key) => (key === ALL ? [] : [...ancestors(parent(key))
 /** Returns the last part of a key, which may be empty. */
 export const name = (key) => key.slice(below(parent(key)).length);
 
+const contains = (directory, key) => key === directory || key.startsWith(below(directory));
+
+/** Returns whether the user may read a key and all keys below it. */
+export const isReadable = (key) => !isLimited() || account.readable.some((directory) => contains(directory, key));
+
+/** Returns the directory of the activity and the search: all keys, or the one that the user may read and that has this key. */
+export const scopeOf = (key) => (isLimited() ? account.readable.find((directory) => contains(directory, key)) ?? account.readable[0] : ALL);
+
+/** Returns the first directory below a key that the user may read, or else the key. */
+export const entryOf = (key) => (isReadable(key) ? key : account.readable.find((directory) => contains(key, directory)) ?? key);
+
 /** Returns the start of the next part of a listing; null after the last one. */
 export function nextPart(answer) {
   const next = answer.headers.get("x-etcd-next");
@@ -44,8 +56,21 @@ async function part(directory, fields, signal) {
   return { found: [...found.values()], next: nextPart(answer), logged: answer.headers.get("x-etcd-time") };
 }
 
+/** Loads the outermost keys that a limited user may read. Those that do not exist are shown as directories. */
+async function readable(at, signal) {
+  const found = await Promise.all(account.readable.map(async (key) => {
+    const { value } = await ask("GET", `/v1/keys${inPath(key)}`, { at, limit: 1 }, signal).then((response) => response.json(), (error) => {
+      if (error.status !== 404) throw error;
+      return {};
+    });
+    return { key, value, dir: value === undefined };
+  }));
+  return { found, next: null, logged: null };
+}
+
 /** Loads a part of what the page lists in a directory. Among all keys, those of `/` come first. */
 export async function children(directory, { at, limit, start = "" }, signal = undefined) {
+  if (directory === ALL && isLimited()) return readable(at, signal);
   if (directory !== ALL || /^[^/]/.test(start)) return part(directory, { at, limit, start }, signal);
   const root = await part("/", { at, limit, start: start.slice(1) }, signal);
   if (root.next !== null) return { ...root, next: `/${root.next}` };

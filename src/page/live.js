@@ -17,18 +17,25 @@ export class Live {
     this.counts = Array(SECONDS).fill(0);
     document.addEventListener("visibilitychange", () => (document.hidden ? this.stop?.abort() : this.run()));
     setInterval(() => this.tick(), 1000);
+    /** The directory whose changes are streamed; undefined if the user may read none. @type {string | undefined} */
+    this.scope = undefined;
+  }
+
+  follow(scope) {
+    if (scope === this.scope) return;
+    this.scope = scope;
     this.run();
   }
 
   async run() {
     this.stop?.abort();
-    if (document.hidden) return;
+    if (document.hidden || this.scope === undefined) return;
     this.stop = new AbortController();
     const { signal } = this.stop;
     while (!signal.aborted) {
       let isFirst = true;
       try {
-        for await (const line of streamed(await ask("GET", "/v1/pulse?exact=", {}, signal))) {
+        for await (const line of streamed(await ask("GET", `/v1/pulse?exact=${encodeURIComponent(this.scope)}`, {}, signal))) {
           if (line.error) throw new Error(line.error);
           this.counts[SECONDS - 1] += line.events;
           this.summary(line, isFirst);

@@ -1,22 +1,26 @@
 // The page. Its URL contains the selected key and point in time, so that a view can be shared.
 
+import { account, isLimited, loadAccount } from "./account.js";
 import { Activity } from "./activity.js";
 import { ask, inPath, lines } from "./api.js";
 import { Cluster } from "./cluster.js";
 import { ask as dialog, throttled, el, notify } from "./dom.js";
 import { Key } from "./key.js";
-import { ALL, below } from "./keys.js";
+import { ALL, below, entryOf, isReadable, scopeOf } from "./keys.js";
 import { Live } from "./live.js";
 import { Time } from "./time.js";
 import { Tree } from "./tree.js";
+import { askForPoints, resolve } from "./when.js";
 
 const search = /** @type {HTMLInputElement} */ (document.getElementById("search"));
+const typed = new URLSearchParams(location.search);
+await loadAccount();
 let shown = read();
 
 function read() {
   const given = new URLSearchParams(location.search);
-  const number = (name) => (given.has(name) ? Number(given.get(name)) : null);
-  return { key: given.get("key") ?? ALL, at: number("at"), from: number("from"), match: given.get("match") ?? "" };
+  const number = (name) => (/^\d+$/.test(given.get(name)) ? Number(given.get(name)) : null);
+  return { key: entryOf(given.get("key") ?? ALL), at: number("at"), from: number("from"), match: given.get("match") ?? "" };
 }
 
 function address({ key, at, from, match }) {
@@ -34,22 +38,29 @@ const time = new Time(document.getElementById("time"), (moments) => go(moments))
 /** Applies a change to the view and the URL. */
 async function go(change) {
   const before = shown;
-  shown = { ...shown, ...change };
+  shown = { ...shown, ...change, key: entryOf(change.key ?? shown.key) };
   const isSliding = change.at !== undefined && before.at !== null && shown.at !== null;
   history[isSliding || address(shown) === address(before) ? "replaceState" : "pushState"](null, "", address(shown));
   await draw(before);
 }
 
 async function draw(before) {
+  const scope = scopeOf(shown.key);
+  live.follow(scope);
+  // A user who may read no directory may still read the key of a link.
+  const isLinked = document.body.classList.toggle("linked", account.user !== null && shown.key !== ALL);
+  if (scope === undefined) return void (isLinked && key.show(shown.key, shown));
   document.title = `${shown.key === ALL ? "" : `${shown.key} · `}etcd`;
   document.body.classList.toggle("past", shown.at !== null);
   document.body.classList.toggle("searching", shown.match !== "");
   document.querySelector(".keys .moment").textContent = shown.at === null ? "" : `after #${shown.at}`;
   time.set(shown);
-  activity.show(shown);
-  if (before === null || before.at !== shown.at || before.match !== shown.match) tree.show(shown.at, shown.match).then(() => tree.reveal(shown.key));
-  else tree.reveal(shown.key);
-  if (before === null || before.key !== shown.key) time.load(shown.key);
+  activity.show(shown, scope);
+  const isEntered = before === null || scopeOf(before.key) !== scope;
+  if (isEntered || before.at !== shown.at || before.match !== shown.match) {
+    tree.show(shown.at, shown.match, scope).then(() => tree.reveal(shown.key, isEntered && isLimited() && shown.key === scope));
+  } else tree.reveal(shown.key);
+  if (before === null || before.key !== shown.key) time.load(isReadable(shown.key) ? shown.key : scope);
   const logged = await key.show(shown.key, shown);
   if (logged) time.set(shown, logged);
   if (cluster.element.isConnected) cluster.load();
@@ -87,11 +98,13 @@ async function renew() {
 
 let loading = null;
 let seconds = 0;
-new Live({
+const live = new Live({
   tick(changes) {
     cluster.rate(changes);
+    if (++seconds % 5 === 0) renewAccount();
+    if (live.scope === undefined) return;
     activity.renew();
-    if (seconds++ % 5 === 0) cluster.load();
+    if (seconds % 5 === 1) cluster.load();
   },
   summary(line, isFirst) {
     document.body.classList.toggle("away", line === null);
@@ -109,13 +122,22 @@ new Live({
   },
 });
 
+/** Shows the keys again if the user or the permissions have changed. */
+async function renewAccount() {
+  if (!(await loadAccount())) return;
+  if (account.user !== null && !isReadable(shown.key)) shown = { ...shown, key: entryOf(ALL) };
+  activity.isStale = true;
+  draw(null);
+}
+window.addEventListener("login", renewAccount);
+
 let typing;
 search.value = shown.match;
 search.addEventListener("input", () => {
   clearTimeout(typing);
   typing = setTimeout(() => go({ match: search.value }), 200);
 });
-document.getElementById("new").addEventListener("click", () => key.writes.createIn(shown.key));
+document.getElementById("new").addEventListener("click", () => account.writes && key.writes.createIn(shown.key));
 document.getElementById("help").addEventListener("click", () => help());
 window.addEventListener("popstate", () => {
   const before = shown;
@@ -142,12 +164,15 @@ function help() {
 }
 
 async function moment() {
-  const input = el("input", { id: "moment", placeholder: "41, -10m, or 2026-12-18T12:00:00Z", required: true });
-  if (!(await dialog("Go to", (form) => form.append(el("label", {}, "Index, time, or duration before now", input))))) return;
+  const texts = await askForPoints();
+  if (texts) await goTo(texts);
+}
+
+/** Shows the state at a typed point in time, and compares it with that at a second one. */
+async function goTo(texts) {
   try {
-    // The API resolves the input to an index.
-    const answer = await ask("GET", "/v1/list/", { at: input.value, limit: 1 });
-    go({ at: Number(answer.headers.get("x-etcd-index")) });
+    const [at, from] = await resolve(texts, scopeOf(shown.key));
+    go({ at, from });
   } catch (error) {
     notify(error.message);
   }
@@ -156,7 +181,7 @@ async function moment() {
 document.addEventListener("keydown", (event) => {
   const target = /** @type {HTMLElement} */ (event.target);
   const isTyping = target.matches("input:not([type=range]):not([type=radio]), textarea, select");
-  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog")) return;
+  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog") || live.scope === undefined) return;
   if (isTyping && event.key === "Escape") return target.blur();
   if (isTyping || !(event.key in keys)) return;
   event.preventDefault();
@@ -164,3 +189,6 @@ document.addEventListener("keydown", (event) => {
 });
 
 draw(null);
+// A link may have other points in time than indexes.
+const points = [typed.get("at"), typed.get("from")];
+if (live.scope !== undefined && points.some((text) => /\D/.test(text ?? ""))) goTo(points);

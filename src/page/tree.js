@@ -1,9 +1,10 @@
 // The key tree. Only visible rows are rendered, and children are loaded on demand.
 
+import { isLimited } from "./account.js";
 import { ask, inPath, lines } from "./api.js";
 import { throttled, el, shown } from "./dom.js";
 import { isSystem } from "./events.js";
-import { ALL, ancestors, children, listedIn, name, nextPart } from "./keys.js";
+import { ALL, ancestors, children, isReadable, listedIn, name, nextPart } from "./keys.js";
 
 const ROW = 28;
 /** The number of children that are loaded at a time. */
@@ -17,8 +18,8 @@ const nodeOf = ({ key, dir = false, value = undefined }, level) => ({ key, dir, 
 const root = () => ({ ...nodeOf({ key: ALL, dir: true }, 0), open: true });
 
 /** Loads a part of the keys that contain a text, or whose values do. */
-async function matches(match, fields, signal) {
-  const answer = await ask("GET", `/v1/keys${inPath(ALL)}`, { ...fields, recursive: true, match }, signal);
+async function matches(scope, match, fields, signal) {
+  const answer = await ask("GET", `/v1/keys${inPath(scope)}`, { ...fields, recursive: true, match }, signal);
   return { found: await lines(answer), next: nextPart(answer) };
 }
 
@@ -32,20 +33,21 @@ export class Tree {
     this.isRefreshing = false;
     this.at = null;
     this.search = "";
+    this.scope = ALL;
+    this.stop = new AbortController();
     this.space = el("div", { className: "rows", role: "presentation" });
     this.fresh = new Map();
     element.append(this.space);
     element.addEventListener("scroll", () => this.draw(), { passive: true });
     element.addEventListener("keydown", (event) => this.press(event));
     new ResizeObserver(() => this.draw()).observe(element);
-    this.show(null, "");
   }
 
-  /** Shows the keys at a point in time, or now if it is null; with `search`, only those that contain it. */
-  async show(at, search) {
+  /** Shows the keys at a point in time, or now if it is null; with `search`, only those in `scope` that contain it. */
+  async show(at, search, scope) {
     const before = this.root;
-    [this.at, this.search, this.root] = [at, search, root()];
-    this.stop?.abort();
+    [this.at, this.search, this.scope, this.root] = [at, search, scope, root()];
+    this.stop.abort();
     this.stop = new AbortController();
     const open = [...walk(before)].filter((node) => node.open && node.key !== ALL);
     await this.load(this.root);
@@ -64,7 +66,7 @@ export class Tree {
     const fields = { limit: PART, start: node.next, at: this.at };
     try {
       const { signal } = this.stop;
-      const { found, next } = await (this.search ? matches(this.search, fields, signal) : children(node.key, fields, signal));
+      const { found, next } = await (this.search ? matches(this.scope, this.search, fields, signal) : children(node.key, fields, signal));
       node.children.push(...found.map((child) => nodeOf(child, node.level + 1)));
       node.next = next;
       this.problem = null;
@@ -93,13 +95,15 @@ export class Tree {
     this.draw();
   }
 
-  /** Opens the parents of a key, and scrolls to it. */
-  async reveal(key) {
+  /** Opens the parents of a key, and scrolls to it. With `opens`, it opens the key too. */
+  async reveal(key, opens = false) {
     this.chosen = key;
     let node = this.root;
-    for (const path of this.search ? [] : ancestors(key).filter((above) => above !== ALL && above !== "/")) {
+    const parents = ancestors(key).filter((above) => above !== ALL && above !== "/" && isReadable(above));
+    if (opens) parents.push(key);
+    for (const path of this.search ? [] : parents) {
       node = node.children.find((child) => child.key === path);
-      if (!node) break;
+      if (!node?.dir) break;
       if (!node.open) await this.open(node);
     }
     const at = this.flat().findIndex((row) => row.key === key);
@@ -190,7 +194,7 @@ export class Tree {
       return place(el("div", { className: "row faint", role: "presentation" }, "…"), at, node.level);
     }
     const isFresh = Date.now() - (this.fresh.get(node.key) ?? 0) < FRESH;
-    const label = this.search ? node.key : node.key === "/_etcd" ? "System keys" : name(node.key) || node.key;
+    const label = this.search || (isLimited() && node.level === 1) ? node.key : node.key === "/_etcd" ? "System keys" : name(node.key) || node.key;
     // Otherwise `/a` and `a` would look the same.
     const hasSlash = node.level === 1 && node.key === `/${label}`;
     const row = el("div", {

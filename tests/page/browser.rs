@@ -98,6 +98,13 @@ impl Browser {
         self.ask("goog/cdp/execute", &command);
     }
 
+    /// Emulates a time zone, such as `Europe/Berlin`.
+    pub(crate) fn set_time_zone(&self, zone: &str) {
+        let params = json!({ "timezoneId": zone });
+        let command = json!({ "cmd": "Emulation.setTimezoneOverride", "params": params });
+        self.ask("goog/cdp/execute", &command);
+    }
+
     /// Sends a `WebDriver` command.
     pub(crate) fn ask(&self, what: &str, with: &Value) -> Value {
         post(&format!("{}/{what}", self.session), with)

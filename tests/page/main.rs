@@ -6,8 +6,10 @@
 
 mod any_keys;
 mod browser;
+mod points_in_time;
 #[path = "../support/mod.rs"]
 mod support;
+mod users;
 mod views;
 
 use serde_json::json;
@@ -210,13 +212,25 @@ fn user_can_log_in() {
     browser.until("document.querySelector('#children').textContent.includes('by root')");
 }
 
-/// Checks the WCAG rules of axe-core. `AXE_CORE` is the path of its `axe.min.js`.
+/// Checks the WCAG rules of axe-core, if `AXE_CORE` is the path of its `axe.min.js`.
+fn assert_accessible(browser: &Browser, view: &str) {
+    let Some(axe) = std::env::var_os("AXE_CORE") else { return };
+    browser.run(&std::fs::read_to_string(axe).unwrap());
+    for colours in ["dark", "light"] {
+        browser.prefer(colours);
+        let broken = browser.run(
+            "return axe.run().then(({ violations }) => violations.map(({ help, nodes }) => \
+             `${help}: ${nodes.map((node) => node.failureSummary + node.html).join(' ')}`))",
+        );
+        assert_eq!(broken, json!([]), "{view}, {colours}");
+    }
+}
+
 #[test]
 fn page_is_accessible() {
-    let Some(axe) = std::env::var_os("AXE_CORE").filter(|_| browser::is_installed()) else {
+    if std::env::var_os("AXE_CORE").is_none() || !browser::is_installed() {
         return;
-    };
-    let rules = std::fs::read_to_string(axe).unwrap();
+    }
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let browser = Browser::open(&server.url, WIDE);
@@ -237,15 +251,7 @@ fn page_is_accessible() {
             "restore" => browser.click("Restore this state…"),
             button => browser.click(&format!("#{button}")),
         }
-        browser.run(&rules);
-        for colours in ["light", "dark"] {
-            browser.prefer(colours);
-            let broken = browser.run(
-                "return axe.run().then(({ violations }) => violations.map(({ help, nodes }) => \
-                 `${help}: ${nodes.map((node) => node.failureSummary + node.html).join(' ')}`))",
-            );
-            assert_eq!(broken, json!([]), "{page}, {colours}");
-        }
+        assert_accessible(&browser, page);
     }
 }
 

@@ -1,0 +1,34 @@
+// The user: the name in the header, logging in and out, and the keys that the page can show.
+
+import { ask, isLoggedIn, logIn, logOut } from "./api.js";
+import { el, fill } from "./dom.js";
+
+/** The last response of /v1/auth/whoami. Without one, the page offers everything, and the API refuses what is not permitted. */
+export const account = { enabled: false, user: null, root: true, writes: true, readable: [""], isLoggedIn: false };
+
+/** Returns whether the user may read only some directories below `/`, or none. */
+export const isLimited = () => !account.readable.some((key) => key === "" || key === "/");
+
+/** Loads the account. Returns whether it has changed. */
+export async function loadAccount() {
+  const before = JSON.stringify(account);
+  try {
+    Object.assign(account, await (await ask("GET", "/v1/auth/whoami")).json());
+  } catch (error) {
+    if (error.status === 401) Object.assign(account, { enabled: true, user: null, root: false, writes: false, readable: [] });
+  }
+  account.isLoggedIn = isLoggedIn();
+  if (JSON.stringify(account) === before) return false;
+  const { enabled, user, writes, readable } = account;
+  const button = (id, text, onclick) => el("button", { type: "button", id, onclick }, text);
+  fill(document.getElementById("account"),
+    enabled && user !== null ? el("span", { id: "user", title: user }, el("span", { className: "hidden" }, "User "), el("b", {}, user)) : null,
+    !enabled ? null : isLoggedIn() ? button("log-out", "Log out", logOut) : button("log-in", "Log in", () => logIn()));
+  document.body.classList.toggle("read-only", !writes);
+  document.body.classList.toggle("several", isLimited() && readable.length > 1);
+  document.body.classList.toggle("locked", readable.length === 0);
+  const advice = [`${user} may not read any directory. An administrator can permit that with `, el("code", {}, "etcd role grant ROLE read KEY"), "."];
+  fill(document.getElementById("locked"), readable.length > 0 ? null
+    : [el("h1", {}, user === null ? "Not logged in" : "No permission"), el("p", {}, user === null ? "Log in to see the keys." : advice)]);
+  return true;
+}
