@@ -10,7 +10,8 @@
 //! * **Retention** removes the oldest sealed files. So the view keeps them open.
 //!
 //! If the writer seals or removes a file during these steps, one of the checks of the scan fails, and
-//! the steps are repeated. The view takes no lock, and writes nothing.
+//! the steps are repeated. Only if the mark is missing or does not fit the archive, as after a power failure,
+//! the scan ends at the last complete commit, which may not be synced yet. The view takes no lock, and writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

@@ -1,9 +1,9 @@
-//! The lock of a data directory, which allows only one process at a time.
+//! The lock of a data directory, which keeps all other processes out while one writes.
 //!
 //! | process | lock |
 //! |---|---|
 //! | a machine, or a tool that writes | exclusive |
-//! | a tool that reads | exclusive; none if the file system does not support locks |
+//! | a tool that reads | shared; none if the file system does not support locks |
 //! | a check whether a machine runs there | shared, for an instant; the others retry meanwhile |
 
 use std::fs::{File, TryLockError};
@@ -24,9 +24,13 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// Locks an open lock file, or fails if another process holds it.
 pub(super) fn lock_now(lock: &File, dir: &Path) -> Result<(), DataDirError> {
+    retry(|| lock.try_lock(), dir)
+}
+
+fn retry(try_lock: impl Fn() -> Result<(), TryLockError>, dir: &Path) -> Result<(), DataDirError> {
     let begun = Instant::now();
     loop {
-        match lock.try_lock() {
+        match try_lock() {
             Ok(()) => return Ok(()),
             Err(TryLockError::WouldBlock) if begun.elapsed() < PROBE_TIMEOUT => {
                 std::thread::sleep(PAUSE);
@@ -40,11 +44,9 @@ pub(super) fn lock_now(lock: &File, dir: &Path) -> Result<(), DataDirError> {
 /// Locks a directory for reading. A copy of a data directory may lack a lock file.
 pub(super) fn lock_to_read(dir: &Path) -> Result<Option<File>, DataDirError> {
     let path = dir.join("LOCK");
-    // NFS grants exclusive locks only on files that are open for writing.
-    let opened = File::options().read(true).write(true).open(&path);
-    let opened = if_found(opened.or_else(|_| File::open(&path)));
+    let opened = if_found(File::open(&path));
     let Some(lock) = opened.map_err(IoError::at("read", &path))? else { return Ok(None) };
-    match lock_now(&lock, dir) {
+    match retry(|| lock.try_lock_shared(), dir) {
         Err(DataDirError::Io(error)) => {
             // Reading is harmless. At worst it sees a log that is being written.
             tracing::warn!("reading without a lock: {}", ErrorChain(&error));
@@ -55,7 +57,7 @@ pub(super) fn lock_to_read(dir: &Path) -> Result<Option<File>, DataDirError> {
     Ok(Some(lock))
 }
 
-/// Returns whether a process, such as a running machine, has locked a directory.
+/// Returns whether a process that writes, such as a running machine, has locked a directory.
 pub fn is_in_use(dir: &Path) -> bool {
     let lock = File::open(dir.join("LOCK"));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))

@@ -107,6 +107,7 @@ fn tools_read_a_prefix_while_the_machine_writes_seals_and_trims() {
             let lines = server.new_log_lines();
             trims += lines.iter().filter(|line| line.contains("dropped history")).count();
             rounds += 1;
+            assert!(rounds < 2000, "the machine has trimmed its history {trims} times");
         }
     });
 }
@@ -126,10 +127,26 @@ fn export_survives_the_removal_of_all_its_files() {
     while files.iter().any(|file| file.exists()) {
         write(&server, number);
         number += 1;
+        assert!(number < 20_000, "the files are not removed");
     }
     let lines: Vec<_> = [first].into_iter().chain(lines).collect();
     assert!(export.0.wait().unwrap().success());
     assert_eq!(last_command_of(&lines.join("\n")), last);
+}
+
+/// Otherwise its checks would be those for a running machine.
+#[test]
+fn another_reader_is_not_taken_for_a_machine() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for number in 0..100 {
+        write(&server, number);
+    }
+    server.kill();
+    let alone = log(dir.path(), &["verify"]);
+    let mut export = KillOnDrop(etcd(&["log", "export", "-d"]).arg(dir.path()).spawn().unwrap());
+    BufReader::new(export.0.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    assert_eq!(log(dir.path(), &["verify"]), alone);
 }
 
 #[test]
@@ -158,5 +175,9 @@ fn members_of_a_cluster_export_only_committed_commands() {
     cluster.kill(1 - leader);
     let timeout = std::time::Duration::from_secs(1);
     cluster.server(leader).try_post("/v1/keys/lonely", &[("value", "x")], timeout);
-    assert_eq!(last_command_of(&log(&cluster.dir(leader), &["export"])), last);
+    eventually("the write is in the log", || {
+        let export = etcd(&["log", "export", "-d"]).arg(cluster.dir(leader)).output().unwrap();
+        assert_eq!(last_command_of(&String::from_utf8_lossy(&export.stdout)), last);
+        String::from_utf8_lossy(&export.stderr).contains("not known to be committed")
+    });
 }
