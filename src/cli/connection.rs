@@ -21,6 +21,9 @@ use super::settings::SettingError;
 const FLAGS: [&str; 7] =
     ["url", "ca-file", "cert-file", "key-file", "user", "password-file", "token-file"];
 
+/// The flags that authenticate a user.
+const CREDENTIALS: [&str; 3] = ["user", "token-file", "cert-file"];
+
 /// Pairs of a flag and another one that it requires.
 const REQUIRED: [(&str, &str); 3] =
     [("cert-file", "key-file"), ("cert-file", "ca-file"), ("key-file", "cert-file")];
@@ -32,8 +35,8 @@ struct Given {
     start: usize,
     /// The arguments on the line.
     flags: Vec<Arg>,
-    /// Whether `--user` has a password.
-    has_password: bool,
+    /// The value of `--user`.
+    user: Option<OsString>,
 }
 
 /// Adds the flags of the variables to the command line of a tool.
@@ -46,20 +49,35 @@ pub(super) fn merge(
     mut line: Vec<OsString>,
     variables: &[Variable],
 ) -> Result<Vec<OsString>, SettingError> {
-    let known = variables.iter().filter(|variable| !variable.is_link()).filter_map(|variable| {
+    let known = variables.iter().filter_map(|variable| {
         variable.flag_of_tools().filter(|flag| FLAGS.contains(flag)).map(|flag| (flag, variable))
     });
     let mut used: Vec<_> = known.collect();
-    if used.is_empty() {
+    let directory = variables.iter().find(|it| it.flag_of_tools() == Some(DATA_DIR));
+    if used.is_empty() && directory.is_none() {
         return Ok(line);
     }
     let Some(given) = Given::of(command, &line) else { return Ok(line) };
-    let has_own_user = used.iter().any(|(flag, _)| *flag == "user");
+    // With credentials, the command would use the default port instead, which may be another cluster's.
+    if let Some(directory) = directory
+        && given.accepts("url")
+        && used.iter().all(|(flag, _)| *flag != "url")
+    {
+        let Some(flag) = CREDENTIALS.into_iter().find(|flag| given.has(flag)) else {
+            return Ok(line);
+        };
+        let what = format!("an admin socket takes no --{flag}; name the machine with -u");
+        return Err(SettingError::Value { place: directory.name.clone(), what });
+    }
+    let is_own_user = |(flag, variable): &(&str, &Variable)| {
+        *flag == "user" && Some(&variable.value) != given.user.as_ref()
+    };
+    let has_own_user = used.iter().any(is_own_user);
     used.retain(|(flag, _)| given.accepts(flag));
     let is_set = |name: &str| given.has(name) || used.iter().any(|(flag, _)| *flag == name);
     check(&used, is_set)?;
     // The password of the environment belongs to its user, not to another one.
-    let is_other_user = given.has("user") && (has_own_user || given.has_password);
+    let is_other_user = given.has("user") && (has_own_user || given.has_password());
     if is_other_user || !is_set("user") {
         used.retain(|(flag, _)| *flag != "password-file");
     }
@@ -118,10 +136,13 @@ impl Given {
         };
         let flags: Vec<_> = command.get_arguments().filter(is_given).cloned().collect();
         let user = flags.iter().find(|flag| flag.get_long() == Some("user"));
-        let mut values = user.and_then(|it| matches.get_raw(it.get_id().as_str())).into_iter();
-        let has_password =
-            values.any(|mut all| all.any(|value| value.as_encoded_bytes().contains(&b':')));
-        Some(Self { command: command.clone(), start, flags, has_password })
+        let user =
+            user.and_then(|it| matches.get_raw(it.get_id().as_str())?.next()).map(Into::into);
+        Some(Self { command: command.clone(), start, flags, user })
+    }
+
+    fn has_password(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| user.as_encoded_bytes().contains(&b':'))
     }
 
     fn has(&self, name: &str) -> bool {
@@ -171,6 +192,9 @@ mod tests {
             ("URL=a:1 CA_FILE=c", "list -ru b:2", "list --ca-file=c -ru b:2"),
             (alice, "list", "list --password-file=p --user=alice"),
             (alice, "list --password-file q", "list --user=alice --password-file q"),
+            (alice, "list --user alice", "list --password-file=p --user alice"),
+            ("DATA_DIR=d URL=a:1 USER=alice", "list", "list --url=a:1 --user=alice"),
+            ("DATA_DIR=d USER=alice", "list", "list"),
             ("PASSWORD_FILE=p", "list --user bob", "list --password-file=p --user bob"),
         ] {
             assert_eq!(merged(variables, line).as_deref(), Ok(expected), "{variables}");
@@ -199,6 +223,8 @@ mod tests {
     fn error_names_the_variables() {
         let both = "ETCD_CLI_TOKEN_FILE: cannot be combined with ETCD_CLI_USER; unset one of them";
         assert_eq!(merged("USER=alice:secret TOKEN_FILE=t", "list").unwrap_err(), both);
+        let socket = "ETCD_CLI_DATA_DIR: an admin socket takes no --user; name the machine with -u";
+        assert_eq!(merged("DATA_DIR=d", "list --user bob").unwrap_err(), socket);
         let missing = "ETCD_CLI_CERT_FILE: requires ETCD_CLI_KEY_FILE or --key-file";
         assert_eq!(merged("CA_FILE=a CERT_FILE=c", "list").unwrap_err(), missing);
     }

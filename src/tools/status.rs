@@ -93,7 +93,7 @@ impl ClusterStatus {
 
     async fn read_once(client: &mut Client) -> Result<Self, KeyError> {
         let (mut response, mut machines) = list(client).await?;
-        let mut outage = outage(client).await;
+        let (mut outage, failed_checks) = readiness(client).await;
         if outage.is_none() && !machines.iter().any(is_leader) {
             // The list is from before an election, or from the start of a new cluster.
             (response, machines) = list(client).await?;
@@ -102,6 +102,12 @@ impl ClusterStatus {
         let now = Utc::now();
         let mut problems: Vec<_> = outage.iter().cloned().collect();
         problems.extend(machines.iter().flat_map(|machine| problems_of(machine, now)));
+        // An earlier version reports no details.
+        for check in failed_checks {
+            if !problems.iter().any(|problem| problem.ends_with(&check)) {
+                problems.push(format!("{}: {check}", response.url));
+            }
+        }
         let health = match (&outage, problems.is_empty()) {
             (Some(_), _) => Health::Unavailable,
             (None, true) => Health::Healthy,
@@ -186,19 +192,30 @@ fn is_leader(machine: &MachineRow) -> bool {
     machine.role == "leader"
 }
 
-/// Returns why the machine in use cannot serve clients; `None` if it can.
-async fn outage(client: &mut Client) -> Option<String> {
+/// Returns why the machine in use cannot serve clients, if it cannot, and the faults of its storage.
+async fn readiness(client: &mut Client) -> (Option<String>, Vec<String>) {
     // The timeout is long enough for an election.
     let request = Request::new(Method::GET, "/readyz?timeout=3").timeout(LONG_TIMEOUT);
     let response = client.send_once(&request).await;
     let url = client.url();
-    let Ok(response) = response else { return Some(format!("{url} no longer responds")) };
-    let checks = String::from_utf8_lossy(&response.body);
-    if checks.contains("[-]linearizable_read") {
-        return Some(format!("{url} reaches no leader with a majority; writes fail"));
+    let Ok(response) = response else { return (Some(format!("{url} no longer responds")), vec![]) };
+    let (checks, mut outage, mut faults) = (String::from_utf8_lossy(&response.body), None, vec![]);
+    for failed in
+        checks.lines().filter_map(|line| line.strip_prefix("[-]")?.split_once(" failed: "))
+    {
+        match failed {
+            ("linearizable_read", _) => {
+                outage = Some(format!("{url} reaches no leader with a majority; writes fail"));
+            }
+            ("non_learner", why) if why.starts_with("new cluster") => {
+                outage
+                    .get_or_insert("the cluster is new, and a majority has not joined yet".into());
+            }
+            ("non_learner", _) => {}
+            (_, fault) => faults.push(fault.to_owned()),
+        }
     }
-    let is_new = checks.contains("new cluster");
-    is_new.then(|| "the cluster is new, and a majority has not joined yet".to_owned())
+    (outage, faults)
 }
 
 /// Returns the problems of a machine.
@@ -212,12 +229,13 @@ fn problems_of(machine: &MachineRow, now: DateTime<Utc>) -> Vec<String> {
         if let Some(backup) = &status.backup
             && backup.age_seconds > backup.interval_seconds.saturating_add(BACKUP_MARGIN)
         {
-            let age = span(backup.age_seconds);
+            let age = duration_text(backup.age_seconds);
             problems.push(format!("backup is {age} old; the machine's log names the reason"));
         }
         for (port, expiry) in &status.certificates {
             let left = (*expiry - now).num_seconds();
-            let (what, time) = (format!("certificate for {port}"), span(left.unsigned_abs()));
+            let (what, time) =
+                (format!("certificate for {port}"), duration_text(left.unsigned_abs()));
             match left {
                 ..=0 => problems.push(format!("{what} expired {time} ago; replace it")),
                 1..CERTIFICATE_MARGIN => {
@@ -238,7 +256,7 @@ fn cells(machine: &MachineRow, now: DateTime<Utc>) -> [String; 8] {
     let certificate = |status: &Details| match status.certificates.values().min() {
         None => "none".to_owned(),
         Some(expiry) if *expiry <= now => "expired".to_owned(),
-        Some(expiry) => span((*expiry - now).num_seconds().unsigned_abs()),
+        Some(expiry) => duration_text((*expiry - now).num_seconds().unsigned_abs()),
     };
     [
         machine.name.clone(),
@@ -247,13 +265,15 @@ fn cells(machine: &MachineRow, now: DateTime<Utc>) -> [String; 8] {
         of(&|status| status.version.clone()),
         machine.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
         of(&|status| ByteSize(status.bytes).to_string()),
-        of(&|it| it.backup.as_ref().map_or_else(|| "none".to_owned(), |it| span(it.age_seconds))),
+        of(&|it| {
+            it.backup.as_ref().map_or_else(|| "none".to_owned(), |it| duration_text(it.age_seconds))
+        }),
         of(&certificate),
     ]
 }
 
 /// Returns a duration in the largest unit of which it has at least two.
-fn span(seconds: u64) -> String {
+fn duration_text(seconds: u64) -> String {
     let units = [(DAY.unsigned_abs(), 'd'), (3600, 'h'), (60, 'm')];
     let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, 's'));
     format!("{}{unit}", seconds / size)

@@ -70,6 +70,17 @@ fn variables_configure_all_commands() {
     assert!(status == 0 && dir.path().join("copy").exists(), "{printed}");
 }
 
+/// It looks like a variable that Kubernetes sets for a service, which other names must not be taken for.
+#[test]
+fn url_of_another_scheme_is_not_replaced_by_the_default() {
+    let dir = TempDir::new().unwrap();
+    let _server = Server::start(dir.path());
+    let mut list = command("list");
+    list.env("ETCD_DATA_DIR", dir.path()).env("ETCD_CLI_URL", "tcp://127.0.0.1:1");
+    let (status, printed) = run(&mut list);
+    assert_ne!(status, 0, "{printed}");
+}
+
 #[test]
 fn flags_win_over_variables() {
     let dir = TempDir::new().unwrap();

@@ -107,6 +107,7 @@ fn expiring_certificate_and_full_disk_are_problems() {
 
 /// That release reports no details, and refuses the request for them.
 #[test]
+#[ignore = "builds the last release first"]
 fn machine_of_the_last_release_is_listed() {
     let Some(released) = last_release::program() else { return };
     let cluster = Cluster::start_programs(&[Some(released), None], &[]);
@@ -116,4 +117,11 @@ fn machine_of_the_last_release_is_listed() {
         assert!(status["machines"][0]["index"].is_u64(), "{status}");
         assert!(status["machines"][0]["status"].is_null(), "{status}");
     }
+    let dir = TempDir::new().unwrap();
+    let mut full = crate::support::program(
+        released,
+        &["-c", "0", "-s", "0", "--disk-reserve", "1000PB", "-d"],
+    );
+    let full = Server::start_command(full.arg(dir.path()));
+    assert!(text(&["-u", &full.url], 9).contains("disk nearly full"));
 }

@@ -11,6 +11,7 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
+use std::mem::discriminant;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -56,13 +57,15 @@ pub async fn register(client: &mut Client, registration: &Registration) -> Resul
     let mut signals = Signals::receive()?;
     let sent = Instant::now();
     let interrupted = tokio::select! {
-        done = registration.set(client, &Condition::None) => done.map(|()| None)?,
-        signal = signals.next() => Some(signal),
+        done = registration.set(client, &Condition::None) => done.map(|()| None),
+        signal = signals.next() => Ok(Some(signal)),
     };
     let ended = match interrupted {
-        // The key may have been set already.
-        Some(signal) => Ok(status_after(signal)),
-        None => registration.run(client, sent, &mut signals).await,
+        Ok(None) => registration.run(client, sent, &mut signals).await,
+        // In these two cases, the key may have been set.
+        Ok(Some(signal)) => Ok(status_after(signal)),
+        Err(error @ KeyError::Unreachable(_)) => Err(error),
+        Err(error) => return Err(error),
     };
     registration.delete(client).await;
     ended
@@ -89,17 +92,17 @@ impl Registration {
         }
     }
 
-    /// Renews the key for ever. A series of failures is logged at its start and at its end.
+    /// Renews the key for ever. A series of failures of one kind is logged at its start and at its end.
     async fn keep_alive(&self, client: &mut Client, sent: Instant) -> Infallible {
         let (key, interval) = (Printable(&self.key), self.interval());
-        let (mut next, mut is_failing) = (sent + interval, false);
+        let (mut next, mut failure) = (sent + interval, None);
         loop {
             sleep_until(next).await;
             next = Instant::now() + interval;
             let renewed = self.renew(client).await;
             match &renewed {
-                Ok(()) if is_failing => tracing::info!("renewed {key} again"),
-                Err(error) if !is_failing => {
+                Ok(()) if failure.is_some() => tracing::info!("renewed {key} again"),
+                Err(error) if failure != Some(discriminant(error)) => {
                     tracing::warn!("cannot renew {key}: {}; retrying", ErrorChain(error));
                 }
                 Ok(()) | Err(_) => {}
@@ -107,7 +110,7 @@ impl Registration {
             if matches!(renewed, Err(KeyError::Unreachable(_))) {
                 next = Instant::now() + interval / 6;
             }
-            is_failing = renewed.is_err();
+            failure = renewed.as_ref().err().map(discriminant);
         }
     }
 
