@@ -35,7 +35,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdNoLeader", alertstate="firing", instance="a", severity="page"}', value: 1}
 
-  - name: a machine does not answer, with any name of the scrape job
+  - name: a machine does not respond, with any name of the scrape job
     interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x9 0x1500'}

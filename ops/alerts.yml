@@ -11,7 +11,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} has no leader and rejects writes"
-          todo: "The log of the machine names those that do not answer. Start them until a majority runs."
+          todo: "The log of the machine names those that do not respond. Start them until a majority runs."
 
       - alert: EtcdMachineAway
         # The scrape job may have any name: an instance that reported this metric within two weeks is a machine.
@@ -19,7 +19,7 @@ groups:
         for: 2m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
           todo: "The cluster continues while a majority runs. Start the machine again, or remove it: etcd machine remove NAME -u URL, with the URL of a running machine."
 
       - alert: EtcdLeaderChanges

@@ -22,7 +22,7 @@ pub enum ClientError {
         source: Cause,
     },
     /// A write was sent, but no response says whether it has happened.
-    #[error("no answer from {url}: the write may or may not have happened")]
+    #[error("no response from {url}: the write may or may not have happened")]
     OutcomeUnknown {
         /// The URLs of the machines that were tried.
         url: String,
@@ -42,7 +42,7 @@ pub enum ClientError {
     #[error("{0} requires TLS: use https://, and name its certificate authority")]
     RequiresTls(String),
     /// The machine rejected the request.
-    #[error("{url} answered with status {status}: {message}")]
+    #[error("{url} responded with status {status}: {message}")]
     Refused {
         /// The URL.
         url: String,
@@ -73,7 +73,7 @@ pub enum FollowError {
     Address(String),
     /// No available machine has the next event, because its history was deleted, or the cluster was
     /// restored since: events have been missed.
-    #[error("events after {after} are no longer kept; {url} answered: {said}")]
+    #[error("events after {after} are no longer kept; {url} responded: {said}")]
     Gone {
         /// The last received event, or the one given as the start.
         after: EventNumber,
@@ -103,7 +103,7 @@ pub enum FollowError {
         said: String,
     },
     /// The machines repeatedly sent invalid responses.
-    #[error("{url} sent an invalid answer")]
+    #[error("{url} sent an invalid response")]
     Broken {
         /// The machine that responded last.
         url: String,

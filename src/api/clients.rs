@@ -47,7 +47,7 @@ use super::v3;
 use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};
 use crate::security::{LoginError, Principal, Proof};
-use crate::tls::{Endpoints, PortKind, RefusalCause, ReloadableTls, Session};
+use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
 use crate::util::accept::accept_any;
 use crate::util::network::network;
 use crate::util::rate_limit::RateLimit;
@@ -445,7 +445,8 @@ pub(super) async fn accept_tls(
             Ok(Some((Socket::new(Wire::Tls(stream)), session)))
         }
         Some(_) => {
-            Endpoints::of(&stream, PortKind::Clients).log_refusal(RefusalCause::PlainOnTlsPort);
+            HandshakeAddresses::of(&stream, PortKind::Clients)
+                .log_refusal(RefusalCause::PlainOnTlsPort);
             let refusal = raw_error(ErrorCode::TlsRequired, "This Port Speaks TLS: Use https://");
             close_with(stream, &refusal).await;
             Ok(None)

@@ -19,7 +19,7 @@ use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, Handler, Incoming, PeerRefusal, Request, Response,
     Stream,
 };
-use crate::tls::{Endpoints, PortKind, RefusalCause};
+use crate::tls::{HandshakeAddresses, PortKind, RefusalCause};
 use crate::util::accept::accept;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -82,7 +82,7 @@ impl NewMachine {
         prepare(&stream)?;
         let first = first_byte(&stream).await;
         let lacks_tls = !port.accepts_plain() && first != Some(HANDSHAKE);
-        let endpoints = Endpoints::of(&stream, PortKind::Peers);
+        let endpoints = HandshakeAddresses::of(&stream, PortKind::Peers);
         if lacks_tls && first.is_some() {
             endpoints.log_refusal(RefusalCause::PlainOnTlsPort);
         }

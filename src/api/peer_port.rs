@@ -30,7 +30,7 @@ use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, PeerRefusal, Request,
     Response, SAME_PROTOCOL, Secret, Stream,
 };
-use crate::tls::{Endpoints, PortKind, RefusalCause, ReloadableTls, Session};
+use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
 use crate::util::accept::accept;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -112,7 +112,7 @@ async fn serve_connection(
         () = shutdown.begun() => return Ok(()),
         () = slot.evicted() => return Ok(()),
     };
-    let endpoints = Endpoints::of(&stream, PortKind::Peers);
+    let endpoints = HandshakeAddresses::of(&stream, PortKind::Peers);
     match (first, port.tls()) {
         (None, _) => Ok(()),
         (Some(HANDSHAKE), Some(tls)) => serve_with_tls(tls, &slot, stream, node, shutdown).await,
@@ -280,7 +280,7 @@ impl Handler for CertifiedMachine {
 struct UncertifiedMachine {
     node: Node,
     /// The ends of the connection, if it lacks TLS.
-    plain: Option<Endpoints>,
+    plain: Option<HandshakeAddresses>,
 }
 
 impl Handler for UncertifiedMachine {

@@ -19,7 +19,7 @@ use crate::util::printable::Printable;
 /// The default target of these commands.
 const DEFAULT_TARGET: &str = "\
 Without -u or -d, the command goes to the machine in ./default.etcd, with the
-rights of root.";
+permissions of root.";
 
 /// An example that sets up authentication from the beginning.
 const FIRST_STEPS: &str = "\
@@ -33,7 +33,7 @@ Create a user who can write below /app:
   curl -u alice 127.0.0.1:4001/v1/keys/app/a -d value=1
 
 Without -u or -d, the command goes to the machine in ./default.etcd, with the
-rights of root.";
+permissions of root.";
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = FIRST_STEPS)]

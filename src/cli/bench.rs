@@ -28,22 +28,22 @@ A run writes keys below /bench, and overwrites those with the same names. They
 stay, unless --clean is given. Ctrl-C ends it early, with its results.
 
 With --rate, a latency counts from the time at which the request was due, even
-if it had to wait for the answer to an earlier one.
+if it had to wait for the response to an earlier one.
 
-Exit status: 5 if another client holds the lock, 6 if no machine can answer.";
+Exit status: 5 if another client holds the lock, 6 if no machine responds.";
 
 /// What the workloads write.
 const KEYS: &str = "\
 This writes the keys /bench/00000000, /bench/00000001 and so on, and overwrites
 existing ones. They stay, unless --clean is given.
 
-Exit status: 6 if no machine can answer.";
+Exit status: 6 if no machine responds.";
 
 /// What the workload `lock` writes.
 const LOCK: &str = "\
 This writes and deletes the key /bench/lock.
 
-Exit status: 5 if another client holds the lock, 6 if no machine can answer.";
+Exit status: 5 if another client holds the lock, 6 if no machine responds.";
 
 /// The largest value that a machine accepts.
 const MAX_VALUE_BYTES: u64 = 1 << 20;

@@ -40,7 +40,7 @@ Print a value, also one of ten minutes ago, and store one in a file:
   etcd get /app/port --at -10m
   etcd get /app/logo --raw > logo.png
 
-Exit status: 4 if the key does not exist, 6 if no machine can answer.")]
+Exit status: 4 if the key does not exist, 6 if no machine responds.")]
     Get(GetArgs),
     /// Set a key to a value
     #[command(after_help = "\
@@ -53,7 +53,7 @@ Let a key expire ten minutes from now, and keep its value:
   etcd set /app/started --refresh --ttl 10m
 
 Exit status: 4 if a key to refresh does not exist, 5 if a condition fails, 6 if
-no machine can answer.")]
+no machine responds.")]
     #[command(visible_alias = "put")]
     Set(SetArgs),
     /// Delete a key, or a directory with all keys below it
@@ -63,7 +63,7 @@ Delete a key, and a directory:
   etcd delete /app --recursive
 
 Exit status: 4 if the key does not exist, 5 if a condition fails, 6 if no
-machine can answer.")]
+machine responds.")]
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// List the keys in a directory
@@ -71,7 +71,7 @@ machine can answer.")]
 List all keys below /app with their values:
   etcd list /app --recursive --values
 
-Exit status: 4 if the directory does not exist, 6 if no machine can answer.")]
+Exit status: 4 if the directory does not exist, 6 if no machine responds.")]
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Print each change of a key as it happens, or run a command
@@ -82,7 +82,7 @@ Exit status: 4 if the directory does not exist, 6 if no machine can answer.")]
 Print the last two changes below /app:
   etcd history /app --reverse --limit 2
 
-Exit status: 4 if the key has no history, 6 if no machine can answer.")]
+Exit status: 4 if the key has no history, 6 if no machine responds.")]
     History(HistoryArgs),
     /// Compare a key, and the keys below it, at two points in time
     #[command(after_help = "\
@@ -98,7 +98,7 @@ See what would change, and restore /app as it was an hour ago:
 This is a single change, which another revert can undo. To create a new cluster
 from a backup, use etcd restore.
 
-Exit status: 4 if the key never existed, 6 if no machine can answer.")]
+Exit status: 4 if the key never existed, 6 if no machine responds.")]
     Revert(RevertArgs),
     /// Run a command while holding a lock
     #[command(after_help = super::lock::HELP)]

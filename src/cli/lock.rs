@@ -24,7 +24,7 @@ holder has a higher one than the holder before. etcdctl lock with the same name
 waits for this lock, and is waited for.
 
 Exit status: that of the command; 5 if another client holds the lock, 6 if no
-machine can answer, 7 if the lock was lost.";
+machine responds, 7 if the lock was lost.";
 
 #[derive(Debug, Args)]
 pub(super) struct LockArgs {

@@ -31,7 +31,7 @@ pub(super) enum MachineCommand {
 /// The columns of the list of machines.
 const COLUMNS: &str = "\
 ROLE     leader; follower, with a vote; learner, without a vote yet; or
-         unreachable, as seen by the machine that answers
+         unreachable, as seen by the machine that responds
 PEERS    address for other machines
 CLIENTS  address for clients
 INDEX    index of the last command that it has applied

@@ -86,7 +86,7 @@ use tls_args::current_flag;
                     etcd get /app/port\n  \
                     etcd watch /app\n\n\
                   The exit status is 2 for invalid arguments, 4 if a key does not exist, 5 if a\n\
-                  condition fails or a lock is held, 6 if no machine can answer, 3 if a machine\n\
+                  condition fails or a lock is held, 6 if no machine responds, 3 if a machine\n\
                   cannot run until an operator acts, and 1 for other errors.\n\n\
                   Start a cluster of three machines on one computer:\n  \
                     etcd -d node1\n  \

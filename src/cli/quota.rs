@@ -20,7 +20,7 @@ refused. A write that makes its key smaller, or a delete, is always accepted:
   etcd quota list
 
 Without -u or -d, the command goes to the machine in ./default.etcd, with the
-rights of root.")]
+permissions of root.")]
 pub(super) enum QuotaCommand {
     /// List all quotas, and how much of each is used
     List {

@@ -34,7 +34,7 @@ pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
 pub use files::{TlsFault, TlsFileError, TlsFiles};
 pub use folder::{CertError, CertFolder};
 pub use identity::written;
-pub(crate) use refusal::{Endpoints, PortKind, RefusalCause};
+pub(crate) use refusal::{HandshakeAddresses, PortKind, RefusalCause};
 pub use reloading::{Purpose, ReloadableTls, TlsVersion};
 pub use self_issued::{
     Authorities, Fingerprint, SelfIssuedCertificates, authorities_of, client_folder, fingerprint,

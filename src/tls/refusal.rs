@@ -62,13 +62,13 @@ pub(crate) enum RefusalCause {
 
 /// The ends of an accepted connection. A failed handshake consumes the connection itself.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Endpoints {
+pub(crate) struct HandshakeAddresses {
     /// The client's address and the local port; `None` if the client had already disconnected.
     ends: Option<(SocketAddr, u16)>,
     kind: PortKind,
 }
 
-impl Endpoints {
+impl HandshakeAddresses {
     /// Returns the ends of a connection to a port of this kind.
     pub(crate) fn of(stream: &TcpStream, kind: PortKind) -> Self {
         let port = stream.local_addr().ok().map(|local| local.port());

@@ -21,7 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, server};
 
 use super::files::{Contents, Material, TlsFault, TlsFileError, TlsFiles};
 use super::identity::written;
-use super::refusal::{Endpoints, PortKind};
+use super::refusal::{HandshakeAddresses, PortKind};
 use super::revocation::{client_verifier, server_verifier};
 use super::session::{ServerConnection, Session};
 use super::{host_of, provider};
@@ -173,7 +173,7 @@ impl ReloadableTls {
             Purpose::Clients(_) => PortKind::Clients,
             Purpose::Peers { .. } => PortKind::Peers,
         };
-        let endpoints = Endpoints::of(&stream, kind);
+        let endpoints = HandshakeAddresses::of(&stream, kind);
         let handshake =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, choose(&current.acceptor).accept(stream));
         let accepted = handshake.await.unwrap_or_else(|elapsed| Err(elapsed.into()));

@@ -86,8 +86,9 @@ fn page_cannot_read_after_dns_rebinding() {
     for (method, path) in [("GET", "/v1/keys/a"), ("GET", "/health"), ("PUT", "/v1/keys/a")] {
         let host = format!("evil.example:{port}");
         let refused = server.ask(method, path, &[("host", &host)]);
-        let text = format!("Host Not Allowed: {host}; Add It To --allowed-hosts\n");
-        assert_eq!((refused.status, refused.body), (403, text), "{method} {path}");
+        let text = format!("Host Not Allowed: {host}; Add It To --allowed-hosts");
+        let body = if path == "/health" { crate::support::unhealthy(&text) } else { text + "\n" };
+        assert_eq!((refused.status, refused.body), (403, body), "{method} {path}");
     }
     for host in ["localhost", "127.0.0.1", "[::1]:4001", "10.1.2.3", "Node2.example:80"] {
         assert_eq!(server.ask("GET", "/v1/keys/a", &[("host", host)]).status, 200, "{host}");

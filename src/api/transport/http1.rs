@@ -44,7 +44,7 @@ use super::request_guard::MAX_HEADER_BYTES;
 use super::response::{Body, Response};
 use super::socket::Socket;
 use crate::node::Shutdown;
-use crate::tls::{Endpoints, PortKind, RefusalCause};
+use crate::tls::{HandshakeAddresses, PortKind, RefusalCause};
 
 /// The beginning of an HTTP/2 connection (RFC 9113, section 3.4). It decides with TLS too: some clients offer
 /// HTTP/2 in the handshake, and speak only HTTP/1.
@@ -198,7 +198,7 @@ impl Http1 {
         }
         let is_new = self.state.requests() == 0;
         Poll::Ready(if is_new && socket.is_plain() && socket.unread[0] == HANDSHAKE {
-            Endpoints::of(socket.tcp(), PortKind::Clients)
+            HandshakeAddresses::of(socket.tcp(), PortKind::Clients)
                 .log_refusal(RefusalCause::TlsOnPlainPort);
             Some(End::Tls)
         } else {

@@ -26,7 +26,7 @@ const INVALID_PASSWORD: Failure =
 /// In etcd, it is a name like any other.
 const GUEST: Failure = Failure(
     InvalidArgument,
-    "etcdserver: the rights of the user guest apply to all clients without credentials: choose another name, or run etcd user add guest",
+    "etcdserver: the permissions of the user guest apply to all clients without credentials: choose another name, or run etcd user add guest",
 );
 
 messages! {
