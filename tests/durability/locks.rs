@@ -9,7 +9,8 @@ use tempfile::TempDir;
 use super::disk_faults::can_inject;
 use crate::support::Server;
 
-/// NFS locks a file exclusively only if it is open for writing; some file systems lock none.
+/// NFS grants a shared lock on a file that is open for reading, as it can be in a directory that may not be
+/// written. Some file systems lock no file.
 #[test]
 fn log_is_read_on_file_systems_with_unusual_locks() {
     if !can_inject() {
@@ -34,15 +35,8 @@ fn log_is_read_on_file_systems_with_unusual_locks() {
     assert_eq!(show(&[]), "");
     let traced = fs::read_to_string(&trace).unwrap();
     let opened = traced.lines().find(|line| line.contains("/LOCK")).unwrap();
-    assert!(opened.contains("O_RDWR"), "{opened}");
+    assert!(opened.contains("O_RDONLY"), "{opened}");
+    assert!(traced.contains("LOCK_SH") && !traced.contains("LOCK_EX"), "{traced}");
     let stderr = show(&["-e", "inject=flock:error=ENOLCK"]);
     assert!(stderr.contains("WARN reading without a lock: cannot lock "), "{stderr}");
-    // Where the directory may not be written, it is opened for reading.
-    let stderr = show(&[
-        "-e",
-        "inject=openat:error=EROFS:when=1",
-        "-P",
-        dir.path().join("LOCK").to_str().unwrap(),
-    ]);
-    assert_eq!(stderr, "");
 }
