@@ -11,6 +11,7 @@
 
 use std::ffi::OsString;
 
+use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, Command};
 
@@ -122,10 +123,22 @@ fn variable_of(flag: &str) -> String {
     format!("ETCD_CLI_{}", flag.to_uppercase().replace('-', "_"))
 }
 
+/// Leaves all values unparsed, since some parsers print notes, which would then appear twice.
+fn with_raw_values(command: Command) -> Command {
+    let raw = |flag: Arg| {
+        if flag.get_action().takes_values() {
+            flag.value_parser(ValueParser::os_string())
+        } else {
+            flag
+        }
+    };
+    command.mut_args(raw).mut_subcommands(with_raw_values)
+}
+
 impl Given {
     /// Parses a line that may lack required flags. Returns `None` if it asks for help.
     fn of(command: &Command, line: &[OsString]) -> Option<Self> {
-        let mut root = command.clone().ignore_errors(true);
+        let mut root = with_raw_values(command.clone()).ignore_errors(true);
         let matches = root.try_get_matches_from_mut(line).ok()?;
         let (mut command, mut matches, mut start) = (&root, &matches, 1);
         while let Some((name, below)) = matches.subcommand() {

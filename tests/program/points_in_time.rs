@@ -39,6 +39,9 @@ fn local_time_is_that_of_the_command_and_is_printed() {
         |at: &[&str]| run(NEPAL, &[&["get", "-u", &server.url, "--at"], at, &["/port"]].concat());
     assert_eq!(get(&[&typed]), expected);
     assert_eq!(get(&[&day, &time]), expected, "without quotes");
+    let mut configured = etcd(&["get", "/port", "--at", &typed]);
+    let configured = configured.env("TZ", NEPAL).env("ETCD_CLI_URL", &server.url).output().unwrap();
+    assert_eq!(String::from_utf8(configured.stderr).unwrap(), expected.2, "with variables");
     // These mean the same everywhere, so nothing is printed.
     assert_eq!(get(&[&local]), (0, "80\n".to_owned(), String::new()));
     assert_eq!(get(&["now"]), (0, "443\n".to_owned(), String::new()));
