@@ -24,7 +24,8 @@ const SLICE: Duration = Duration::from_millis(100);
 /// The slowest rate that keeps a body alive, in bytes per second.
 const MIN_RATE: u32 = 4 << 10;
 
-/// The rate that each body needs by itself while the memory for bodies is used up: slow clients must not keep it from others.
+/// The rate that each body needs by itself while the memory for bodies is used up: slow clients must not
+/// keep it from others.
 const MIN_CONTENDED_RATE: u32 = 200 << 10;
 
 /// How long one body may keep the server waiting in all. The largest arrives earlier at the slowest rate.

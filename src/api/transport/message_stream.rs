@@ -97,7 +97,7 @@ impl MessageStream {
 pub(in crate::api) struct MessageSender {
     sender: mpsc::Sender<Part>,
     connection: Arc<ConnectionState>,
-    /// Whether a message was given up.
+    /// Whether a message was dropped because the client did not read.
     is_unread: Arc<AtomicBool>,
 }
 

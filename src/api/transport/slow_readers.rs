@@ -1,7 +1,7 @@
 //! Responses that hold memory or a view until the client has read them.
 //!
 //! If the client reads nothing for [`PIECE_TIMEOUT`], or a response is not complete after [`RESPONSE_TIMEOUT`], the
-//! response is given up ([`until_read`]). That frees what it holds. Its HTTP/1 connection or its HTTP/2 stream
+//! response is abandoned ([`until_read`]). That frees what it holds. Its HTTP/1 connection or its HTTP/2 stream
 //! is reset, so the client cannot take a part of it for the whole.
 //!
 //! A large response of the v1 API shows the keys at one index, however long it takes to read. Its writer holds
@@ -31,7 +31,7 @@ pub(super) const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a response that holds memory or a view may take in all.
 pub(in crate::api) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Waits until something is `read`. Gives up at the deadline, or if the client reads nothing
+/// Waits until something is `read`. Fails at the deadline, or if the client reads nothing
 /// for `timeout`: responses on one connection share its speed, so the others may come first.
 pub(super) async fn until_read<T>(
     connection: &ConnectionState,
@@ -92,7 +92,7 @@ where
     Box::pin(pieces.fuse())
 }
 
-/// Returns a complete body in pieces. Something is `held` until they are read or given up.
+/// Returns a complete body in pieces. Something is `held` until they are read or abandoned.
 pub(in crate::api) fn pieces_of(
     body: Bytes,
     connection: Arc<ConnectionState>,
