@@ -49,8 +49,8 @@ use etcd_log::{
     UserName,
 };
 use etcd_projections::{
-    Change, Commit, Event, KeyRevisions, RecordedResult, RequestRecord, State, StateItem, Success,
-    TreeNode, unknown_variant,
+    CheckpointItem, Commit, KeyRevisions, RecordedResult, RequestRecord, State, Success,
+    TreeChange, TreeEntry, TreeEvent, unknown_variant,
 };
 use test_each_file::test_each_path;
 
@@ -103,18 +103,18 @@ impl Runner {
     fn query(&self, query: &Action) -> Result<String, Box<dyn Error>> {
         let state = &self.state;
         Ok(match query {
-            Action::Tree => {
-                lines(state.tree().iter().map(|(key, node)| format!("{key}{}", node_shown(node))))
-            }
+            Action::Tree => lines(
+                state.tree().entries().map(|(key, node)| format!("{key}{}", node_shown(node))),
+            ),
             Action::List(directory) => {
                 let directory = KeyPath::clean(directory)?;
-                let children = state.tree().children(&directory);
+                let children = state.tree().entries_in(&directory);
                 lines(children.map(|(key, node)| format!("{}{}", key.name(), node_shown(node))))
             }
-            Action::Ring => lines(state.ring().iter().map(|event| event_shown(event))),
-            Action::Since(number) if state.ring().holds_from(EventNumber(*number)) => {
-                lines(state.ring().since(EventNumber(*number)).map(|event| event_shown(event)))
-            }
+            Action::Ring => lines(state.ring().events().map(|event| event_shown(event))),
+            Action::Since(number) if state.ring().holds_from(EventNumber(*number)) => lines(
+                state.ring().events_since(EventNumber(*number)).map(|event| event_shown(event)),
+            ),
             Action::FromIndex(index) if state.ring().reaches_back_to(Index(*index)) => {
                 format!("{}\n", state.ring().first_at(Index(*index)))
             }
@@ -134,7 +134,7 @@ impl Runner {
                 format!("{} {} {}\n", position.index, position.event, seconds(position.time))
             }
             Action::Digest => format!("{}\n", state.digest()),
-            Action::Range(range) => lines(state.tree().range(&range.parse()?).map(|found| {
+            Action::Range(range) => lines(state.tree().keys_in(&range.parse()?).map(|found| {
                 let KeyRevisions { created, modified, version } = found.revisions;
                 let lease = found.lease.map(|id| format!(" lease {:x}", id.0)).unwrap_or_default();
                 let revisions = format!("{} {} {version}", created.0, modified.0);
@@ -264,9 +264,9 @@ impl goldenscript::Runner for Runner {
             Action::Sleep(seconds) => self.now += seconds,
             Action::At(second) => self.now = *second,
             Action::Restore { ring } => {
-                let items: Vec<StateItem> = self.state.items().collect();
+                let items: Vec<CheckpointItem> = self.state.checkpoint_items().collect();
                 let header = self.state.snapshot_header();
-                self.state = State::from_items(&header, items, ring.unwrap_or(5))?;
+                self.state = State::from_checkpoint(&header, items, ring.unwrap_or(5))?;
             }
             action => {
                 return match self.commands(action)? {
@@ -418,40 +418,40 @@ fn shown(commit: &Commit) -> impl Iterator<Item = String> {
     first.into_iter().chain(commit.events().map(|event| event_shown(event)))
 }
 
-fn event_shown(event: &Event) -> String {
-    let Event { number, index, key, change, by, .. } = event;
+fn event_shown(event: &TreeEvent) -> String {
+    let TreeEvent { number, index, key, change, by, .. } = event;
     let change = match change {
-        Change::Set { value, prev, deadline } => {
+        TreeChange::Set { value, prev, deadline } => {
             let prev = prev.as_ref().map_or("new".to_owned(), |prev| format!("was {prev}"));
             let until = deadline
                 .map(|deadline| format!(" until {}", seconds(deadline)))
                 .unwrap_or_default();
             format!("set {key}={value}{until}, {prev}")
         }
-        Change::Delete { prev, deadline } => {
+        TreeChange::Delete { prev, deadline } => {
             let until = deadline
                 .map(|deadline| format!(" until {}", seconds(deadline)))
                 .unwrap_or_default();
             format!("delete {key}, was {prev}{until}")
         }
-        Change::DeleteDir => format!("delete directory {key}"),
-        Change::Expire { prev, deadline } => {
+        TreeChange::DeleteDir => format!("delete directory {key}"),
+        TreeChange::Expire { prev, deadline } => {
             format!("expire {key}, was {prev} until {}", seconds(*deadline))
         }
-        Change::Refresh { deadline } => format!("refresh {key} until {}", seconds(*deadline)),
+        TreeChange::Refresh { deadline } => format!("refresh {key} until {}", seconds(*deadline)),
         change => unknown_variant(change),
     };
     let by = by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
     format!("{number} {index} {change}{by}")
 }
 
-fn node_shown(node: &TreeNode) -> String {
+fn node_shown(node: &TreeEntry) -> String {
     match node {
-        TreeNode::File { value, deadline: None } => format!("={value}"),
-        TreeNode::File { value, deadline: Some(deadline) } => {
+        TreeEntry::File { value, deadline: None } => format!("={value}"),
+        TreeEntry::File { value, deadline: Some(deadline) } => {
             format!("={value} until {}", seconds(*deadline))
         }
-        TreeNode::Directory => "/".to_owned(),
+        TreeEntry::Directory => "/".to_owned(),
     }
 }
 

@@ -124,7 +124,7 @@ pub(super) fn parse_limit(text: &str) -> Result<usize, String> {
 }
 
 pub(super) fn parse_key(text: &str) -> Result<KeyPath, String> {
-    KeyPath::clean(text).map_err(|error| error.to_string())
+    KeyPath::clean_escaped(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

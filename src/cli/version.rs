@@ -47,7 +47,11 @@ const FORMATS: [SupportedFormat; 7] = [
     },
     SupportedFormat::only("segments", SEGMENT_FORMAT),
     SupportedFormat::only("sealed files", SEALED_FILE_FORMAT),
-    SupportedFormat::only("checkpoints", checkpoint::FORMAT),
+    SupportedFormat {
+        what: "checkpoints",
+        reads: (checkpoint::FIRST_FORMAT, checkpoint::FORMAT),
+        writes: checkpoint::FORMAT,
+    },
     SupportedFormat::only("events", events::FORMAT),
     SupportedFormat::only("peer protocol", PROTOCOL_VERSION as u32),
 ];

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{
-    ClusterId, Command, IdempotentCommand, LogStorage, LogTime, Machine, NodeId, RequestId,
+    ClusterId, Command, IdempotentCommand, LogFormat, LogStorage, LogTime, Machine, NodeId,
+    RequestId,
 };
 use tokio::sync::watch as latest;
 use tokio::time::Instant;
@@ -145,7 +146,7 @@ impl Node {
     /// As [`Self::propose`], and notes when the command was proposed.
     pub(super) async fn propose_and_note(
         &self,
-        command: Command,
+        mut command: Command,
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
@@ -156,6 +157,11 @@ impl Node {
             return Err(Unavailable::NoMajority.into());
         }
         let begun = Instant::now();
+        if self.inner.published.format() >= LogFormat::BYTES {
+            command.decode_values();
+        } else {
+            command.encode_values();
+        }
         self.inner.members.wait_for_format(command.format(), begun + timeout).await?;
         self.inner.proposer.propose(command, (begun, timeout), at).await
     }

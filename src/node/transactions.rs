@@ -339,7 +339,8 @@ impl Client {
 fn collect_leases(txn: &Txn, leases: &mut BTreeSet<LeaseId>) {
     for step in txn.steps() {
         match step {
-            TxnStep::Put { lease: PutLease::Lease(id), .. } => drop(leases.insert(*id)),
+            TxnStep::Put { lease: PutLease::Lease(id), .. }
+            | TxnStep::PutBytes { lease: PutLease::Lease(id), .. } => drop(leases.insert(*id)),
             TxnStep::Txn(nested) => collect_leases(nested, leases),
             _ => {}
         }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath};
-use etcd_projections::{Event, KeyChange, Position};
+use etcd_projections::{KeyChange, Position, TreeEvent};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -115,7 +115,7 @@ impl ReadLimits {
 /// Consecutive events below a prefix: as the v1 API has them, or as complete changes.
 #[derive(Debug)]
 pub(super) struct Part {
-    pub(super) events: Vec<Arc<Event>>,
+    pub(super) events: Vec<Arc<TreeEvent>>,
     pub(super) changes: Vec<KeyChange>,
     /// The position up to which there are no others. Index and time are 0 if they are not known.
     pub(super) reached: Position,
@@ -123,7 +123,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub(super) fn new(events: Vec<Arc<Event>>, reached: Position, limits: &ReadLimits) -> Self {
+    pub(super) fn new(events: Vec<Arc<TreeEvent>>, reached: Position, limits: &ReadLimits) -> Self {
         let bytes = events.iter().map(|event| event.size()).sum();
         Self { events, changes: Vec::new(), reached, _size: limits.count(bytes) }
     }

@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, LogTime, Revision};
-use etcd_projections::{Change, Event, KeyTree, Position, unknown_variant};
+use etcd_log::{Index, KeyPath, LogTime, Revision, Value};
+use etcd_projections::{KeyTree, Position, TreeEvent};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -201,14 +201,9 @@ pub(super) fn take_back(
 }
 
 /// Returns the approximate growth of a tree in bytes when an event is undone.
-fn growth(event: &Event) -> i64 {
-    let (more, less) = match &event.change {
-        Change::Set { value, prev, .. } => (prev.as_deref(), Some(&**value)),
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => (Some(&**prev), None),
-        Change::DeleteDir | Change::Refresh { .. } => (None, None),
-        change => unknown_variant(change),
-    };
-    let size = |value: Option<&str>| {
+fn growth(event: &TreeEvent) -> i64 {
+    let (more, less) = (event.change.prev(), event.change.value());
+    let size = |value: Option<&Value>| {
         value.map_or(0, |value| 128 + i64::try_from(value.len()).unwrap_or(i64::MAX))
     };
     size(more) - size(less)

@@ -166,9 +166,9 @@ pub struct HistoryRequest {
 
 /// Reads a key, or the empty text of the directory that contains all keys.
 fn key_or_top<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<KeyPath, D::Error> {
-    match String::deserialize(deserializer)?.as_str() {
-        "" => Ok(KeyPath::top()),
-        text => KeyPath::exact(text).map_err(serde::de::Error::custom),
+    match serde_json::Value::deserialize(deserializer)? {
+        top if top == "" => Ok(KeyPath::top()),
+        key => KeyPath::deserialize(key).map_err(serde::de::Error::custom),
     }
 }
 
@@ -334,6 +334,12 @@ pub struct Status {
 }
 
 impl Request {
+    /// Returns whether it has commands of log format 9, which the receiver then reads.
+    pub(super) fn has_bytes(&self) -> bool {
+        matches!(self, Self::Propose { commands }
+            if commands.iter().any(|command| command.format() >= LogFormat::BYTES))
+    }
+
     /// Returns whether the request is so large that encoding it would block the event loop.
     pub(super) fn is_long(&self) -> bool {
         matches!(self, Self::Propose { commands }

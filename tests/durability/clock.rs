@@ -99,7 +99,7 @@ impl Running<'_> {
         self.set("/tick", 0);
         let (client, key) = (self.node.client(Principal::Owner), KeyPath::clean(key).unwrap());
         let read = client.read(&key, Freshness::Linearizable, WAIT_TIMEOUT);
-        self.runtime.block_on(read).unwrap().state.tree().get(&key).is_some()
+        self.runtime.block_on(read).unwrap().state.tree().entry(&key).is_some()
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use etcd::peers::{CallError, HistoryRequest, PeerRefusal, Peers, Request, Response, Sockets};
 use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
 use etcd_log::{EventNumber, Index, KeyPath, NodeId};
-use etcd_projections::{SnapshotItem, State};
+use etcd_projections::{CheckpointItem, State};
 
 use crate::support::cluster::Cluster;
 use crate::support::{WAIT_TIMEOUT, eventually};
@@ -34,17 +34,18 @@ fn remove_key(dir: &Path, lost: &str) {
 /// A checkpoint without one of its keys.
 pub(crate) fn without(checkpoint: Checkpoint, lost: &str) -> Checkpoint {
     let Checkpoint { applied, membership, state } = checkpoint;
-    let is_lost = |item: &SnapshotItem| match item {
-        SnapshotItem::File { key, .. } => key.as_str() == lost,
-        SnapshotItem::Directory { .. }
-        | SnapshotItem::Event(_)
-        | SnapshotItem::Request(_)
-        | SnapshotItem::Secret { .. } => false,
+    let is_lost = |item: &CheckpointItem| match item {
+        CheckpointItem::File { key, .. } => key.as_str() == lost,
+        CheckpointItem::Directory { .. }
+        | CheckpointItem::Event(_)
+        | CheckpointItem::Request(_)
+        | CheckpointItem::Secret { .. } => false,
     };
-    let pieces: Vec<SnapshotItem> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
+    let pieces: Vec<CheckpointItem> =
+        state.checkpoint_items().filter(|item| !is_lost(item)).collect();
     let mut summary = state.snapshot_header();
     summary.nodes -= 1;
-    let state = State::from_snapshot(&summary, pieces, RING).unwrap();
+    let state = State::from_checkpoint(&summary, pieces, RING).unwrap();
     Checkpoint { applied, membership, state }
 }
 

@@ -22,7 +22,7 @@ use etcd::util::clock::Clock;
 use etcd_log::{
     ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,
 };
-use etcd_projections::{SnapshotItem, State, TreeNode};
+use etcd_projections::{CheckpointItem, State, TreeEntry};
 use tempfile::TempDir;
 use turmoil::net::TcpListener;
 
@@ -166,20 +166,21 @@ impl MachineStorage {
         let (checkpoint, _) = store.newest(|_| true).unwrap()?;
         let Checkpoint { applied, membership, state } = checkpoint;
         let keys = KEYS.map(|key| KeyPath::clean(key).unwrap());
-        let is_there = |key: &KeyPath| matches!(state.tree().get(key), Some(TreeNode::File { .. }));
+        let is_there =
+            |key: &KeyPath| matches!(state.tree().entry(key), Some(TreeEntry::File { .. }));
         let there: Vec<_> = keys.into_iter().filter(is_there).collect();
         let lost = (!there.is_empty()).then(|| dice.pick(&there).clone())?;
-        let is_lost = |item: &SnapshotItem| match item {
-            SnapshotItem::File { key, .. } => *key == lost,
-            SnapshotItem::Directory { .. }
-            | SnapshotItem::Event(_)
-            | SnapshotItem::Request(_)
-            | SnapshotItem::Secret { .. } => false,
+        let is_lost = |item: &CheckpointItem| match item {
+            CheckpointItem::File { key, .. } => *key == lost,
+            CheckpointItem::Directory { .. }
+            | CheckpointItem::Event(_)
+            | CheckpointItem::Request(_)
+            | CheckpointItem::Secret { .. } => false,
         };
-        let pieces: Vec<_> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
+        let pieces: Vec<_> = state.checkpoint_items().filter(|item| !is_lost(item)).collect();
         let mut summary = state.snapshot_header();
         summary.nodes -= 1;
-        let state = State::from_snapshot(&summary, pieces, RING).unwrap();
+        let state = State::from_checkpoint(&summary, pieces, RING).unwrap();
         store.write(&Checkpoint { applied, membership, state }).unwrap();
         Some(lost)
     }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Values may be empty since format 6. Since format 7, keys may be other texts than clean paths, and
-//! numbers called revisions count the changes.
+//! numbers called revisions count the changes. Since format 9, keys and values may be any bytes.
 //!
 //! The JSON is part of the log format. A command never changes its meaning, so that an old log
 //! always replays to the same state: another meaning needs a new command. Unknown fields are
@@ -25,8 +25,8 @@ use super::access::{
 };
 use super::addressed::AddressedCommand;
 use super::alarm::Alarm;
+use super::binary::SetBytes;
 use super::format::LogFormat;
-use super::json_text::written;
 use super::key_path::KeyPath;
 use super::lease::LeaseChange;
 use super::numbers::{ClusterId, LeaseId, LogTime, NodeId, Revision, TokenId};
@@ -66,6 +66,8 @@ pub enum Command {
     },
     /// Sets a key if it has the expected value.
     TestAndSet(TestAndSet),
+    /// Sets a key to a binary value, as one of the three commands before does (format 9).
+    SetBytes(SetBytes),
     /// Deletes a key.
     Delete {
         /// The key.
@@ -245,13 +247,17 @@ impl Command {
 
     /// Returns the oldest log format that supports the command.
     pub fn format(&self) -> LogFormat {
-        if self.has_unclean_key() {
-            return LogFormat(7);
-        }
-        if self.has_empty_value() {
-            return LogFormat(6);
-        }
+        let of_values = if self.has_empty_value() { LogFormat(6) } else { LogFormat::FIRST };
+        self.format_of_kind().max(self.format_of_keys()).max(of_values)
+    }
+
+    /// Returns the oldest log format that has this kind of command, and all its parts.
+    fn format_of_kind(&self) -> LogFormat {
         match self {
+            Self::SetBytes(_) => LogFormat::BYTES,
+            Self::Txn(txn) if txn.needs_bytes() => LogFormat::BYTES,
+            Self::Restore(restore) if restore.has_bytes() => LogFormat::BYTES,
+            Self::Role { change, .. } if change.has_long_range() => LogFormat::BYTES,
             Self::Set { .. }
             | Self::TestAndSet(_)
             | Self::Delete { .. }
@@ -280,9 +286,13 @@ impl Command {
         }
     }
 
-    /// Returns whether the command has a key that is not a clean path, which earlier formats do not
-    /// have.
-    fn has_unclean_key(&self) -> bool {
+    /// Returns the oldest log format that has the keys of the command.
+    fn format_of_keys(&self) -> LogFormat {
+        let of = |key: &KeyPath| match key {
+            _ if key.is_clean() => LogFormat::FIRST,
+            _ if key.is_path() => LogFormat(7),
+            _ => LogFormat::BYTES,
+        };
         match self {
             Self::Set { key, .. }
             | Self::Create { key, .. }
@@ -292,12 +302,11 @@ impl Command {
             | Self::DeleteDir { key }
             | Self::DeleteTree { key }
             | Self::Refresh { key, .. }
-            | Self::Quota { prefix: key, .. } => !key.is_clean(),
+            | Self::Quota { prefix: key, .. } => of(key),
             Self::Restore(restore) => {
-                let mut keys = restore.changes.iter().map(RestoreChange::key);
-                !restore.key.is_clean() || keys.any(|key| !key.is_clean())
+                restore.changes.iter().map(|it| of(it.key())).fold(of(&restore.key), Ord::max)
             }
-            _ => false,
+            _ => LogFormat::FIRST,
         }
     }
 
@@ -395,62 +404,6 @@ impl Command {
             Self::Txn(txn) => txn.changes(),
             _ => 1,
         }
-    }
-
-    /// Returns the approximate size of the command in memory, in bytes.
-    pub fn size(&self) -> usize {
-        64 + self.sum(str::len)
-    }
-
-    /// Returns the approximate encoded size of the command, in bytes. It is rarely too low.
-    ///
-    /// Reads every byte of the texts, because JSON needs six bytes for a control character.
-    pub fn written_size(&self) -> usize {
-        64 + self.sum(written)
-    }
-
-    /// Sums up the sizes of all texts whose length is not bounded by a small constant.
-    fn sum(&self, size: impl Fn(&str) -> usize) -> usize {
-        let texts: [&str; 3] = match self {
-            Self::Set { key, value, .. } | Self::Create { key, value, .. } => {
-                [key.as_str(), value, ""]
-            }
-            Self::TestAndSet(TestAndSet { key, prev_value, value, .. }) => {
-                [key.as_str(), prev_value, value]
-            }
-            Self::Delete { key }
-            | Self::DeleteDir { key }
-            | Self::DeleteTree { key }
-            | Self::Quota { prefix: key, .. } => [key.as_str(), "", ""],
-            Self::Refresh { key, prev_value, .. } => {
-                [key.as_str(), prev_value.as_deref().unwrap_or_default(), ""]
-            }
-            Self::TestAndDelete { key, prev_value } => [key.as_str(), prev_value, ""],
-            Self::Sync { .. }
-            | Self::Upgrade { .. }
-            | Self::Compact { .. }
-            | Self::Lease { .. }
-            | Self::Skip {}
-            | Self::Alarm { .. }
-            | Self::ExtendLeases { .. } => [""; 3],
-            Self::Restore(restore) => return restore.sum(size),
-            Self::Txn(txn) => return txn.sum(&size),
-            Self::As(asked) => {
-                let id = size(asked.id.as_str());
-                return 128 + id + asked.command.sum(size);
-            }
-            Self::By(authored) => {
-                let user = size(authored.user.as_str());
-                return 32 + user + authored.command.sum(size);
-            }
-            // As text, an address has at most 45 characters.
-            Self::From(addressed) => return 80 + addressed.command.sum(size),
-            Self::User { .. } | Self::Token { .. } | Self::Auth { .. } => return 512,
-            Self::Role { change, .. } => return 128 + change.size(),
-            Self::Join(machine) => [&*machine.name, &machine.peer_url, &machine.client_url],
-            Self::Leave { name } => [&**name, "", ""],
-        };
-        texts.into_iter().filter(|text| !text.is_empty()).map(size).sum()
     }
 }
 

@@ -6,20 +6,20 @@
 //! #9 delete /a/c=…                              shrinks: accepted, and #8 can be retried
 //! ```
 //!
-//! The size is the length of all keys and values, without the system's keys. The quota of the root
+//! The size is the length of all keys and values, without the system's keys. Before log format 9, a
+//! binary value has the length of its data URL. The quota of the root
 //! also limits keys that do not begin with a slash. Only commands that increase the size are rejected,
 //! so a full quota never prevents deletions. Quotas are enforced when the
 //! log is applied: all machines reject the same commands.
 
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, RestoreChange};
+use etcd_log::{KeyPath, KeyRange, LogFormat, RestoreChange, Value};
 
-use crate::keys::tree::{KeyTree, TreeNode};
-use crate::model::event::{Change, Event};
+use crate::keys::tree::{KeyTree, TreeEntry};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::refusal::Refusal;
 use crate::model::system_keys::{is_reserved, quota_of};
-use crate::model::unknown::unknown_variant;
 
 /// A limit for the size of a subtree.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,21 +43,21 @@ impl Quota {
 #[derive(Clone, Debug, Default)]
 pub struct Quotas {
     total: u64,
+    /// The format by which the sizes are counted.
+    format: LogFormat,
     /// Sorted by key. Few quotas are expected.
     all: Arc<Vec<Quota>>,
 }
 
 /// Returns the size of a key and its value, in bytes.
-fn size(key: &KeyPath, value: &str) -> u64 {
-    (key.as_str().len() + value.len()) as u64
+fn size(format: LogFormat, key: &KeyPath, value: &Value) -> u64 {
+    let value = if format >= LogFormat::BYTES { value.len() } else { value.encoded_len() };
+    (key.as_bytes().len() + value) as u64
 }
 
 /// Returns the size of a file in a tree, in bytes; 0 if it does not exist.
 fn size_in(tree: &KeyTree, key: &KeyPath) -> u64 {
-    match tree.get(key) {
-        Some(TreeNode::File { value, .. }) => size(key, value),
-        Some(TreeNode::Directory) | None => 0,
-    }
+    tree.value(key).map_or(0, |value| size(tree.format(), key, value))
 }
 
 /// The size before and after a change, in bytes.
@@ -68,27 +68,14 @@ struct Difference {
 }
 
 impl Difference {
-    fn of(key: &KeyPath, change: &Change) -> Self {
-        match change {
-            Change::Set { value, prev, .. } => {
-                let before = prev.as_ref().map_or(0, |prev| size(key, prev));
-                Self { after: size(key, value), before }
-            }
-            Change::Delete { prev, .. } | Change::Expire { prev, .. } => {
-                Self { after: 0, before: size(key, prev) }
-            }
-            Change::DeleteDir | Change::Refresh { .. } => Self::default(),
-        }
+    fn of(format: LogFormat, key: &KeyPath, change: &TreeChange) -> Self {
+        let size = |value: Option<&Value>| value.map_or(0, |value| size(format, key, value));
+        Self { after: size(change.value()), before: size(change.prev()) }
     }
 
     fn of_step(tree: &KeyTree, step: &RestoreChange) -> Self {
-        let before = size_in(tree, step.key());
-        let after = match step {
-            RestoreChange::Set { key, value, .. } => size(key, value),
-            RestoreChange::Delete(_) | RestoreChange::DeleteDir(_) => 0,
-            _ => unknown_variant(step),
-        };
-        Self { after, before }
+        let after = step.sets().map_or(0, |(value, _)| size(tree.format(), step.key(), &value));
+        Self { after, before: size_in(tree, step.key()) }
     }
 
     fn and(self, other: Self) -> Self {
@@ -113,13 +100,11 @@ impl Quotas {
 
     /// Computes the sizes from a tree.
     pub(crate) fn restore(tree: &KeyTree) -> Self {
-        let counted = |(key, node): (&KeyPath, &TreeNode)| match node {
-            TreeNode::File { value, .. } if !is_reserved(key) => size(key, value),
-            TreeNode::File { .. } | TreeNode::Directory => 0,
-        };
-        let mut quotas = Self { total: tree.files().map(counted).sum(), ..Self::default() };
+        let (format, keys) = (tree.format(), tree.keys_in(&KeyRange::all()));
+        let total = keys.map(|found| size(format, found.key, found.value)).sum();
+        let mut quotas = Self { total, format, ..Self::default() };
         for (key, node) in tree.system_files() {
-            if let (Some(prefix), TreeNode::File { value, .. }) = (quota_of(key), node) {
+            if let (Some(prefix), TreeEntry::File { value, .. }) = (quota_of(key), node) {
                 quotas.put(prefix, value, tree);
             }
         }
@@ -127,8 +112,10 @@ impl Quotas {
     }
 
     /// Refuses the changes of a command if they would exceed a quota.
-    pub(crate) fn permit(&self, changes: &[(KeyPath, Change)]) -> Result<(), Refusal> {
-        self.permit_all(&changes.iter().map(|(key, change)| (key, Difference::of(key, change))))
+    pub(crate) fn permit(&self, changes: &[(KeyPath, TreeChange)]) -> Result<(), Refusal> {
+        self.permit_all(
+            &changes.iter().map(|(key, change)| (key, Difference::of(self.format, key, change))),
+        )
     }
 
     /// Refuses the steps of a restore if they would exceed a quota.
@@ -156,15 +143,19 @@ impl Quotas {
     }
 
     /// Applies an event. `tree` must already include it.
-    pub(crate) fn apply(&mut self, event: &Event, tree: &KeyTree) {
-        let Event { key, change, .. } = event;
+    pub(crate) fn apply(&mut self, event: &TreeEvent, tree: &KeyTree) {
+        if self.format != tree.format() {
+            *self = Self::restore(tree);
+            return;
+        }
+        let TreeEvent { key, change, .. } = event;
         if let Some(prefix) = quota_of(key) {
             match change {
-                Change::Set { value, .. } => self.put(prefix, value, tree),
-                Change::Delete { .. }
-                | Change::Expire { .. }
-                | Change::DeleteDir
-                | Change::Refresh { .. } => {
+                TreeChange::Set { value, .. } => self.put(prefix, value, tree),
+                TreeChange::Delete { .. }
+                | TreeChange::Expire { .. }
+                | TreeChange::DeleteDir
+                | TreeChange::Refresh { .. } => {
                     Arc::make_mut(&mut self.all).retain(|quota| quota.prefix != prefix);
                 }
             }
@@ -172,7 +163,7 @@ impl Quotas {
         if is_reserved(key) {
             return;
         }
-        let difference = Difference::of(key, change);
+        let difference = Difference::of(self.format, key, change);
         self.total = difference.applied(self.total);
         if self.all.iter().any(|quota| quota.limits(key)) {
             let all = Arc::make_mut(&mut self.all).iter_mut();
@@ -183,13 +174,13 @@ impl Quotas {
     }
 
     /// Sets a quota from the value of its key, and computes the current size.
-    fn put(&mut self, prefix: KeyPath, value: &str, tree: &KeyTree) {
+    fn put(&mut self, prefix: KeyPath, value: &Value, tree: &KeyTree) {
         // Only the system can write the key.
-        let most = value.parse().expect("the value is a number of bytes");
+        let most = value.encoded().parse().expect("the value is a number of bytes");
         let used = if prefix.is_root() {
             self.total
         } else {
-            let below = tree.subtree(&prefix, "").map(|(key, _)| size_in(tree, key));
+            let below = tree.files_below(&prefix).map(|(key, _)| size_in(tree, key));
             size_in(tree, &prefix) + below.sum::<u64>()
         };
         let all = Arc::make_mut(&mut self.all);

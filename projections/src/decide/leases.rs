@@ -4,7 +4,7 @@ use etcd_log::{KeyPath, LeaseChange, LeaseId, LogTime};
 
 use super::Decision;
 use crate::keys::leases::{Lease, Leases};
-use crate::model::event::Change;
+use crate::model::event::TreeChange;
 use crate::model::refusal::Refusal;
 use crate::model::system_keys::lease_key;
 use crate::model::unknown::unknown_variant;
@@ -38,7 +38,7 @@ pub(super) fn decide_lease(
 pub(super) fn extend_leases(
     leases: Leases<'_>,
     from: LogTime,
-) -> Result<Vec<(KeyPath, Change)>, Refusal> {
+) -> Result<Vec<(KeyPath, TreeChange)>, Refusal> {
     // Their ends differ, so that they need not all end with one batch.
     let extended = leases.ids().zip(from.0..).filter_map(|(id, from)| {
         let (from, Lease { ttl, deadline }) = (LogTime(from), leases.get(id)?);

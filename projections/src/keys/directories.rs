@@ -52,7 +52,7 @@ impl Directories {
 
     /// Returns the number of a directory; `None` if it does not exist.
     pub(crate) fn find(&self, path: &KeyPath) -> Option<Number> {
-        path.levels().try_fold(TOP, |above, name| self.below(above, name))
+        path.is_path().then(|| path.levels())?.try_fold(TOP, |above, name| self.below(above, name))
     }
 
     /// Returns the first part of a path, from the root, that is not a directory; `None` if the
@@ -136,16 +136,10 @@ impl Directories {
     }
 
     /// Returns the subdirectory with this name.
-    pub(crate) fn below(&self, above: Number, name: &str) -> Option<Number> {
-        self.entry(above, name).map(|(_, number)| number)
-    }
-
-    /// Returns the subdirectory with this name, together with the stored name.
-    pub(crate) fn entry(&self, above: Number, name: &str) -> Option<(&str, Number)> {
+    fn below(&self, above: Number, name: &str) -> Option<Number> {
         if above == TOP && name.is_empty() {
-            return Some((&ROOT_NAME, ROOT));
+            return Some(ROOT);
         }
-        let ((_, name), number) = self.by_name.get_key_value(&(above, SmolStr::from(name)))?;
-        Some((name, *number))
+        self.by_name.get(&(above, SmolStr::from(name))).copied()
     }
 }

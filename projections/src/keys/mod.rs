@@ -6,6 +6,5 @@ pub(crate) mod expiry;
 pub(crate) mod leases;
 pub(crate) mod revisions;
 mod sorted_map;
-mod subtree;
 pub(crate) mod tree;
 pub(crate) mod watch_ring;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use etcd_log::{Digest, Revision, SecretHash};
 use serde::{Deserialize, Serialize};
 
-use super::event::Event;
+use super::event::TreeEvent;
 use super::key_change::{KeyChange, Refresh};
 use super::position::{Bookmark, Position};
 use super::refusal::Refusal;
@@ -116,8 +116,8 @@ impl Commit {
         if let Ok(Success::Refreshed(refresh)) = &self.result { Some(refresh) } else { None }
     }
 
-    /// Returns the refresh or the changes, as the v1 API has them.
-    pub fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
+    /// Returns the refresh or the changes, as events.
+    pub fn events(&self) -> impl Iterator<Item = &Arc<TreeEvent>> {
         let refresh = self.refresh().map(Refresh::event);
         refresh.into_iter().chain(self.changes.iter().map(KeyChange::event))
     }

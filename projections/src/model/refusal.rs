@@ -3,11 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use etcd_log::{Index, KeyPath, LeaseId, Revision, UserName};
+use etcd_log::{Index, KeyPath, LeaseId, Revision, UserName, Value};
 use serde::{Deserialize, Serialize};
 
 use super::denied::Denied;
-use super::key_value::Value;
 use super::request::RequestRecord;
 
 /// Why a command failed. It took an index and changed no key. Every machine refuses the same commands
@@ -126,13 +125,13 @@ impl Refusal {
     /// on this, so it is part of the log format.
     pub(crate) fn size(&self) -> usize {
         match self {
-            Self::TestFailed { found, expected } => found.size() + expected.size(),
+            Self::TestFailed { found, expected } => found.encoded_len() + expected.encoded_len(),
             Self::NotAFile(key)
             | Self::NotADirectory(key)
             | Self::NotEmpty(key)
             | Self::KeyExists(key)
             | Self::TreeTooLarge(key)
-            | Self::Reserved(key) => key.as_str().len(),
+            | Self::Reserved(key) => key.as_bytes().len(),
             Self::InvalidMachine(name) => name.len(),
             Self::KeyNotFound
             | Self::Overtaken { .. }

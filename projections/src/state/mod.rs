@@ -15,7 +15,6 @@ use etcd_log::{Batch, Check, ClusterId, Digest, Index, LogFormat, RaftIndex};
 
 use crate::accounts::access::Access;
 use crate::accounts::quotas::Quotas;
-use crate::cluster::identity::ActiveFormat;
 use crate::cluster::machines::Machines;
 use crate::compat::LastBatch;
 use crate::keys::expiry::ExpiryIndex;
@@ -81,7 +80,6 @@ pub struct State {
     machines: Machines,
     access: Access,
     quotas: Quotas,
-    format: ActiveFormat,
     pub(crate) requests: Requests,
     digester: Digester,
     trail: Trail,
@@ -105,7 +103,6 @@ impl State {
             machines: Machines::default(),
             access: Access::default(),
             quotas: Quotas::default(),
-            format: ActiveFormat::default(),
             requests: Requests::default(),
             digester: Digester::default(),
             trail: Trail::default(),
@@ -175,7 +172,7 @@ impl State {
 
     /// Returns the active log format.
     pub fn format(&self) -> LogFormat {
-        self.format.0
+        self.tree.format()
     }
 
     /// Returns the hash over all commits so far.

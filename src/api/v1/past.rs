@@ -10,8 +10,8 @@
 
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, UserName};
-use etcd_projections::{Event, Refusal, is_reserved};
+use etcd_log::{KeyPath, UserName, Value};
+use etcd_projections::{Refusal, TreeEvent, is_reserved};
 use hyper::Request;
 use tokio::time::Instant;
 
@@ -133,7 +133,7 @@ impl HistoryLines {
                     break;
                 }
             };
-            let is_selected = |event: &Event| self.by.is_none() || event.by == self.by;
+            let is_selected = |event: &TreeEvent| self.by.is_none() || event.by == self.by;
             for (event, origin) in events.iter().filter(|(it, _)| is_selected(it)).take(self.left) {
                 piece.extend(json::past_event(event, origin));
                 piece.push(b'\n');
@@ -256,6 +256,7 @@ async fn write_changes(diff: Diff, output: PieceSender) -> Result<(), TruncatedB
     let Diff { changes, place, .. } = diff;
     let mut piece = Vec::new();
     for NetChange { key, from, to } in changes {
+        let [from, to] = [&from, &to].map(|value| value.as_ref().map(Value::encoded));
         piece.extend(json::net_change(&key, from.as_deref(), to.as_deref()));
         piece.push(b'\n');
         if piece.len() >= PIECE_BYTES {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_log::EventNumber;
-use etcd_projections::Event;
+use etcd_projections::TreeEvent;
 use futures_util::stream;
 use hyper::body::Frame;
 use hyper::{Request, header};
@@ -42,7 +42,7 @@ const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(2);
 thread_local! {
     /// The last event that this thread has serialized. An event wakes all its watches, and is
     /// serialized once for them.
-    static SERIALIZED: RefCell<Option<(Arc<Event>, StreamFormat, Bytes)>> = const { RefCell::new(None) };
+    static SERIALIZED: RefCell<Option<(Arc<TreeEvent>, StreamFormat, Bytes)>> = const { RefCell::new(None) };
 }
 
 /// The format of a stream.
@@ -63,7 +63,7 @@ pub(super) struct EventStream {
     deadline: Option<Instant>,
     format: StreamFormat,
     /// An event that was found before the stream began.
-    first: Option<Arc<Event>>,
+    first: Option<Arc<TreeEvent>>,
     is_over: bool,
 }
 
@@ -93,7 +93,7 @@ impl StreamFormat {
     }
 
     /// Formats an event.
-    fn event(self, event: &Arc<Event>) -> Bytes {
+    fn event(self, event: &Arc<TreeEvent>) -> Bytes {
         SERIALIZED.with_borrow_mut(|written| match written {
             Some((of, format, line)) if Arc::ptr_eq(of, event) && *format == self => line.clone(),
             _ => {
@@ -213,7 +213,7 @@ pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String
         WatchError::Log(error) => {
             tracing::error!("cannot read the log for a stream: {}", ErrorChain(error));
             let place = match watch.seen() {
-                Seen::Upto(position) => format!("After Event {}", position.event.0),
+                Seen::Upto(position) => format!("After TreeEvent {}", position.event.0),
                 Seen::NothingBefore(index) => format!("From Index {}", index.0),
             };
             format!("The Log Cannot Be Read; Resume {place}")
@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn error_is_the_last_line_of_either_form() {
         let end_reason = history_expired(crate::node::Cursor::Number(EventNumber(3)), Index(17));
-        let line = r#"{"error":"Watch From Event: 3 Is No Longer Kept; The Oldest Is 17"}"#;
+        let line = r#"{"error":"Watch From TreeEvent: 3 Is No Longer Kept; The Oldest Is 17"}"#;
         assert_eq!(
             text(StreamFormat::Lines { bookmarks: false }.error(&end_reason)),
             format!("{line}\n")

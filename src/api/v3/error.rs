@@ -48,10 +48,10 @@ pub(super) const EMPTY_WATCH: &str = "mvcc: watcher range is empty";
 pub(super) const RESPONSE_TOO_LARGE: Failure =
     Failure(ResourceExhausted, "etcdserver: the response is larger than 256 MiB: use a limit");
 
-/// This program stores keys as text.
+/// Some keys need log format 9.
 pub(super) const INVALID_KEY: Failure = Failure(
     InvalidArgument,
-    "etcdserver: invalid key: must be UTF-8, not only slashes, with at most 128 slashes and 4096 bytes (fewer with a lease)",
+    "etcdserver: invalid key: until all members are upgraded, it must have more than slashes, and at most 1350 bytes with a lease",
 );
 /// The write may or may not have happened. Clients do not repeat it.
 pub(super) const OUTCOME_UNKNOWN: Failure = Failure(IsUnavailable, "etcdserver: request timed out");

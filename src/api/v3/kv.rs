@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, encode_value};
+use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, Value};
 use etcd_projections::{KeyChange, Permission};
 
 use super::Reply;
@@ -120,8 +120,7 @@ pub(super) async fn put(
 
 /// Converts a key that is to be written.
 pub(super) fn key_of(bytes: &[u8]) -> Result<KeyPath, Failure> {
-    let key = str::from_utf8(bytes).ok().and_then(|key| KeyPath::exact(key).ok());
-    key.ok_or(if bytes.is_empty() { error::EMPTY_KEY } else { error::INVALID_KEY })
+    KeyPath::from_bytes(bytes).ok_or(error::EMPTY_KEY)
 }
 
 /// Checks a put, and converts it. Also returns its key.
@@ -136,13 +135,13 @@ pub(super) fn put_step(request: &PutRequest) -> Result<(TxnStep, KeyPath), Failu
         return Err(error::LEASE_PROVIDED);
     }
     let key = key_of(&request.key)?;
-    let value = (!request.ignore_value).then(|| encode_value(&request.value).into());
+    let value = (!request.ignore_value).then(|| Value::from_bytes(&request.value));
     let lease = match request.lease {
         _ if request.ignore_lease => PutLease::Keep,
         0 => PutLease::None,
         id => PutLease::Lease(lease_id(id)),
     };
-    Ok((TxnStep::Put { key: key.clone(), value, lease }, key))
+    Ok((TxnStep::put(key.clone(), value, lease), key))
 }
 
 /// Deletes the keys of a range.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Alarm, AlarmKind, Command, KeyPath, KeyRange, NodeId, Revision};
+use etcd_log::{Alarm, AlarmKind, Command, KeyPath, KeyRange, LogFormat, NodeId, Revision};
 use etcd_projections::{KeyRevisions, KeyTree, Refusal, compacted, unknown_variant};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -206,14 +206,17 @@ pub(super) async fn hash(
 
 fn hash_of(tree: &KeyTree) -> u32 {
     let mut hasher = Xxh3::new();
-    for found in tree.range(&KeyRange::all()) {
+    for found in tree.keys_in(&KeyRange::all()) {
         let KeyRevisions { created, modified, version } = found.revisions;
-        let (key, value) = (found.key.as_str(), found.value);
+        let (key, value) = (found.key.as_bytes(), &found.value);
+        // Machines of earlier versions hash the text.
+        let text = (tree.format() < LogFormat::BYTES).then(|| value.encoded());
+        let value = text.as_deref().map_or(value.as_bytes(), str::as_bytes);
         for number in [key.len() as u64, value.len() as u64, created.0, modified.0, version] {
             hasher.update(&number.to_le_bytes());
         }
-        hasher.update(key.as_bytes());
-        hasher.update(value.as_bytes());
+        hasher.update(key);
+        hasher.update(value);
     }
     // Clients take 0 for a missing hash.
     ((hasher.digest() >> 32) as u32).max(1)

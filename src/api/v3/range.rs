@@ -15,21 +15,17 @@ use crate::api::transport::grpc::Failure;
 /// The keys from `key` up to `range_end`, as requests give them: without an end, only the key; with a
 /// zero byte as the end, all from the key on. Returns `None` if the range is empty.
 pub(super) fn range_of(key: &[u8], range_end: &[u8]) -> Option<KeyRange> {
-    // Longer texts are no keys, and sort like their beginnings.
-    let bound = |bytes: &[u8]| bytes[..bytes.len().min(KeyPath::MAX_BYTES + 1)].to_vec();
-    let start = bound(key);
     match range_end {
-        b"" if key.len() > KeyPath::MAX_BYTES => None,
-        b"" => KeyRange::new(&start, Some(&[&start[..], b"\0"].concat())).ok(),
-        b"\0" => KeyRange::new(&start, None).ok(),
-        end => KeyRange::new(&start, Some(&bound(end))).ok(),
+        b"" => KeyRange::new(key, Some(&[key, b"\0"].concat())).ok(),
+        b"\0" => KeyRange::new(key, None).ok(),
+        end => KeyRange::new(key, Some(end)).ok(),
     }
 }
 
 /// Returns the keys on which a request needs a permission. If its range is empty, that is its key: no
 /// request is answered, or written into the log, without any.
 pub(super) fn guarded_range(key: &[u8], range_end: &[u8]) -> KeyRange {
-    let only_key = || range_of(&key[..key.len().min(KeyPath::MAX_BYTES)], b"");
+    let only_key = || range_of(&key[..key.len().min(KeyPath::MAX_RAW_BYTES)], b"");
     range_of(key, range_end).or_else(only_key).expect("the range of one key is not empty")
 }
 
@@ -37,8 +33,7 @@ pub(super) fn guarded_range(key: &[u8], range_end: &[u8]) -> KeyRange {
 /// everywhere.
 pub(super) fn directory_of(range: &KeyRange) -> KeyPath {
     if range.is_one_key() {
-        let key = std::str::from_utf8(range.start()).ok().and_then(|key| KeyPath::exact(key).ok());
-        return key.unwrap_or_else(KeyPath::top);
+        return KeyPath::from_bytes(range.start()).unwrap_or_else(KeyPath::top);
     }
     let start = range.start();
     // All keys of the range begin with the text that both bounds share, if the end continues it by
@@ -49,8 +44,9 @@ pub(super) fn directory_of(range: &KeyRange) -> KeyPath {
     // `/a0` is the end of the keys that begin with `/a/`.
     let is_below = start.get(shared) == Some(&b'/') && end.get(shared..) == Some(b"0");
     let directory = if is_below { Some(shared) } else { slash };
-    let text = directory.and_then(|slash| std::str::from_utf8(&start[..slash]).ok());
-    text.map_or_else(KeyPath::top, KeyPath::of_children)
+    // Only a path is a directory, so this asks for that of a key there.
+    let child = directory.and_then(|slash| KeyPath::from_bytes(&[&start[..=slash], b"x"].concat()));
+    child.and_then(|child| child.parent()).unwrap_or_else(KeyPath::top)
 }
 
 /// The limits of a response.
@@ -145,20 +141,18 @@ impl Query {
         range: Option<&KeyRange>,
         limits: ResponseLimits,
     ) -> Option<RangeResponse> {
-        let (mut found, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let (mut found, mut bytes) = (Vec::new(), 0);
         let is_sorted = self.target == SortTarget::Key && self.order == SortOrder::Ascend;
-        for next in range.into_iter().flat_map(|range| tree.range(range)) {
-            count += 1;
-            if count > limits.keys {
+        let keys = range.filter(|_| !self.count_only).into_iter().flat_map(|it| tree.keys_in(it));
+        for (next, visited) in keys.zip(1..) {
+            if (is_sorted || !self.has_order) && found.len() > self.limit {
+                break;
+            }
+            if visited > limits.keys {
                 return None;
             }
-            let is_enough =
-                self.count_only || ((is_sorted || !self.has_order) && found.len() > self.limit);
             let revisions = next.revisions;
-            if !is_enough
-                && self.modified.holds(revisions.modified)
-                && self.created.holds(revisions.created)
-            {
+            if self.modified.holds(revisions.modified) && self.created.holds(revisions.created) {
                 bytes += response_size(&next, self.keys_only);
                 if bytes > limits.bytes && (is_sorted || found.len() < self.limit) {
                     return None;
@@ -176,21 +170,19 @@ impl Query {
             return None;
         }
         let kvs = found.iter().map(|found| key_value(&found.into(), self.keys_only)).collect();
+        let count = range.map_or(0, |range| tree.count(range));
         Some(RangeResponse { header: None, kvs, more, count: signed(count as u64) })
     }
 
-    fn sort(&self, found: &mut [projections::KeyValue<'_>]) {
-        let compare = |left: &projections::KeyValue<'_>, right: &projections::KeyValue<'_>| {
+    fn sort(&self, found: &mut [projections::KeyRef<'_>]) {
+        let compare = |left: &projections::KeyRef<'_>, right: &projections::KeyRef<'_>| {
             let (one, other) = (left.revisions, right.revisions);
             match self.target {
-                SortTarget::Key => left.key.as_str().cmp(right.key.as_str()),
+                SortTarget::Key => left.key.as_bytes().cmp(right.key.as_bytes()),
                 SortTarget::Version => one.version.cmp(&other.version),
                 SortTarget::Create => one.created.cmp(&other.created),
                 SortTarget::Mod => one.modified.cmp(&other.modified),
-                SortTarget::Value => {
-                    let [left, right] = [left, right].map(|it| KeyState::from(it).value);
-                    left.to_bytes().cmp(&right.to_bytes())
-                }
+                SortTarget::Value => left.value.as_bytes().cmp(right.value.as_bytes()),
             }
         };
         let is_descending = self.order == SortOrder::Descend;
@@ -200,13 +192,13 @@ impl Query {
 }
 
 /// Returns about how large a key is in a response.
-pub(super) fn response_size(found: &projections::KeyValue<'_>, keys_only: bool) -> usize {
-    32 + found.key.as_str().len() + if keys_only { 0 } else { found.value.len() }
+pub(super) fn response_size(found: &projections::KeyRef<'_>, keys_only: bool) -> usize {
+    32 + found.key.as_bytes().len() + if keys_only { 0 } else { found.value.len() }
 }
 
 /// Converts a key with its value.
 pub(super) fn key_value(found: &KeyState, keys_only: bool) -> KeyValue {
-    let value = if keys_only { Vec::new() } else { found.value.to_bytes().into_owned() };
+    let value = if keys_only { Vec::new() } else { found.value.as_bytes().to_vec() };
     KeyValue {
         key: found.key.as_bytes().to_vec(),
         create_revision: signed(found.revisions.created.0),
@@ -235,7 +227,7 @@ mod tests {
         assert_eq!(range(b"\0", b"\0"), some("%00,"));
         assert_eq!(range(b"/a", b"/b"), some("/a,/b"));
         assert_eq!(range(b"/b", b"/a"), None);
-        assert_eq!(range(&[b'x'; 5000], b""), None);
+        assert!(range_of(&[b'x'; 5000], b"").is_some_and(|range| range.is_one_key()));
         assert!(range(&[b'x'; 5000], &[b'y'; 5000]).is_some());
     }
 

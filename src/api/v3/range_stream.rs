@@ -1,7 +1,7 @@
 //! `RangeStream`: the keys of a range at one revision, in messages of about a megabyte. So a list of any
 //! size needs no pages, and takes the memory of one message.
 
-use etcd_projections::KeyValue;
+use etcd_projections::KeyRef;
 use futures_util::StreamExt as _;
 
 use super::kv::{header, lasting_view, read_now};
@@ -14,7 +14,6 @@ use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::api::transport::slow_readers::RESPONSE_TIMEOUT;
 use crate::node::Client;
-use crate::util::blocking::busy;
 
 /// The size from which a message gets no further key.
 const MESSAGE_BYTES: usize = 1 << 20;
@@ -49,9 +48,9 @@ async fn send_keys(
     let revision = read_now(client, request, DEFAULT_TIMEOUT).await?.state.tree().revision();
     let (view, revision) = lasting_view(client, request, revision, DEFAULT_TIMEOUT).await?;
     let range = range_of(&request.key, &request.range_end);
-    let (mut keys, mut sent) = (range.iter().flat_map(|range| view.tree.range(range)), 0);
+    let (mut keys, mut sent) = (range.iter().flat_map(|range| view.tree.keys_in(range)), 0);
     loop {
-        let (mut part, mut bytes) = (Vec::<KeyValue<'_>>::new(), 0);
+        let (mut part, mut bytes) = (Vec::<KeyRef<'_>>::new(), 0);
         while bytes < MESSAGE_BYTES
             && sent < limit
             && let Some(next) = keys.next()
@@ -62,10 +61,10 @@ async fn send_keys(
         let is_last = bytes < MESSAGE_BYTES;
         let mut response = RangeResponse::default();
         if is_last {
-            let rest = busy(sent == limit, || keys.by_ref().count());
+            let count = range.as_ref().map_or(0, |range| view.tree.count(range));
             response.header = header(client, revision);
-            response.more = rest > 0 && !request.count_only;
-            response.count = signed((sent + rest) as u64);
+            response.more = count > sent && !request.count_only;
+            response.count = signed(count as u64);
         }
         let message = || {
             let kvs =

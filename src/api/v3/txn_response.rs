@@ -111,7 +111,7 @@ impl<'r> Responder<'r> {
         }
         let before: Vec<_> =
             self.changes[next].iter().filter_map(|change| change.before()).collect();
-        let bytes = before.iter().map(|it| 32 + it.key.as_bytes().len() + it.value.size()).sum();
+        let bytes = before.iter().map(|it| 32 + it.key.as_bytes().len() + it.value.len()).sum();
         self.count(bytes).await?;
         let convert = || before.iter().map(|before| key_value(before, false)).collect();
         Ok(busy(bytes > ResponseLimits::SMALL.bytes, convert))

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, LogTime, RestoreChange, TestAndSet, Ttl};
+use etcd_log::{Command, LogTime, RestoreChange, SetBytes, TestAndSet, Ttl};
 use etcd_projections::ExpiryIndex;
 
 use super::leases::LeaseGuard;
@@ -38,7 +38,9 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     for command in commands.iter_mut().map(Command::inner_mut) {
         if let Command::Restore(restore) = command {
             for change in &mut restore.changes {
-                if let RestoreChange::Set { ttl: Some(ttl), .. } = change {
+                if let RestoreChange::Set { ttl: Some(ttl), .. }
+                | RestoreChange::SetBytes { ttl: Some(ttl), .. } = change
+                {
                     *ttl = extended(*ttl);
                 }
             }
@@ -46,6 +48,7 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
         if let Command::Set { ttl: Some(ttl), .. }
         | Command::Create { ttl: Some(ttl), .. }
         | Command::TestAndSet(TestAndSet { ttl: Some(ttl), .. })
+        | Command::SetBytes(SetBytes { ttl: Some(ttl), .. })
         | Command::Refresh { ttl, .. } = command
         {
             *ttl = extended(*ttl);

@@ -10,7 +10,9 @@
 //! knows the commands before it when it makes a batch, and updates the base if none of them affects
 //! the restored keys. If another leader inserts an entry in between, the restore is refused.
 
-use etcd_log::{Command, Index, KeyPath, KeyRange, LeaseChange, Restore, TestAndSet, Txn, TxnStep};
+use etcd_log::{
+    Command, Index, KeyPath, KeyRange, LeaseChange, Restore, SetBytes, TestAndSet, Txn, TxnStep,
+};
 use etcd_projections::{State, is_reserved, unknown_variant};
 
 /// Sets the base of each restore to the command before it, unless its keys have changed since it
@@ -34,7 +36,7 @@ fn is_unchanged(state: &State, restore: &Restore) -> bool {
     if restore.base > state.position().index || !ring.reaches_back_to(next) {
         return false;
     }
-    let (mut since, scope) = (ring.since(ring.first_at(next)), restore.scope());
+    let (mut since, scope) = (ring.events_since(ring.first_at(next)), restore.scope());
     since.all(|event| !concerns(&event.key, &scope))
 }
 
@@ -50,6 +52,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         Command::Set { key: changed, .. }
         | Command::Create { key: changed, .. }
         | Command::TestAndSet(TestAndSet { key: changed, .. })
+        | Command::SetBytes(SetBytes { key: changed, .. })
         | Command::Delete { key: changed }
         | Command::TestAndDelete { key: changed, .. }
         | Command::DeleteDir { key: changed }
@@ -84,9 +87,11 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
 /// Returns whether a transaction may affect a restore of this key.
 fn touches_by_txn(txn: &Txn, key: &KeyPath) -> bool {
     txn.steps().any(|step| match step {
-        TxnStep::Put { key: changed, .. } => concerns(changed, key),
+        TxnStep::Put { key: changed, .. } | TxnStep::PutBytes { key: changed, .. } => {
+            concerns(changed, key)
+        }
         TxnStep::Delete(range) => {
-            let is_above = key.ancestors().any(|path| range.holds_text(path));
+            let is_above = key.directories().any(|path| range.holds_text(path));
             is_above || KeyRange::subtree(key).iter().any(|below| below.overlaps(range))
         }
         TxnStep::Read | TxnStep::ReadAt(_) => false,

@@ -8,6 +8,9 @@
 //! {"request":{…}}                                               every known idempotency key
 //! ```
 //!
+//! That is format 2. From log format 9 on, a checkpoint has format 3: after the first line, each item is
+//! [packed](etcd_log::pack), and follows its length, four bytes in little-endian order.
+//!
 //! The hash covers the compressed lines. It is stored in a frame that zstd skips, so `zstd -dc`
 //! prints a checkpoint.
 //!
@@ -21,16 +24,19 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Wr
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use etcd_log::{Digest, IoError, LogId, Membership, format_of};
+use etcd_log::{Digest, IoError, LogFormat, LogId, Membership, format_of};
 use etcd_projections::{RestoreError, SnapshotHeader, State};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::items::{self, ItemError};
+use super::items::{self, Encoding, ItemError, ParseError};
 use crate::storage::disk_space::DiskSpace;
 
-/// The format of checkpoints.
-pub const FORMAT: u32 = 2;
+/// The newest format of checkpoints.
+pub const FORMAT: u32 = 3;
+
+/// The format of checkpoints before log format 9.
+pub const FIRST_FORMAT: u32 = 2;
 
 /// The bytes before the hash.
 const TRAILER: [u8; 16] = *b"\x5e\x2a\x4d\x18\x18\0\0\0etcdckpt";
@@ -103,7 +109,7 @@ pub enum CheckpointError {
         /// The line's number, from 1.
         line: usize,
         /// The parse error.
-        source: serde_json::Error,
+        source: ParseError,
     },
     /// The file does not match its hash.
     #[error("{}: checkpoint has hash {found}, expected {expected}", path.display())]
@@ -146,9 +152,14 @@ pub(super) fn write(file: &File, checkpoint: &Checkpoint, disk: &DiskSpace) -> i
     let (membership_at, membership) = checkpoint.membership.clone();
     let summary = checkpoint.state.snapshot_header();
     let applied = checkpoint.applied;
-    write_line(&mut out, &Meta { format: FORMAT, applied, membership, membership_at, summary })?;
-    for piece in checkpoint.state.items() {
-        write_line(&mut out, &piece)?;
+    let format = if checkpoint.state.format() >= LogFormat::BYTES { FORMAT } else { FIRST_FORMAT };
+    serde_json::to_writer(&mut out, &Meta { format, applied, membership, membership_at, summary })?;
+    out.write_all(b"\n")?;
+    let mut bytes = Vec::new();
+    for item in checkpoint.state.checkpoint_items() {
+        bytes.clear();
+        encoding_of(format).write(&mut bytes, &item)?;
+        out.write_all(&bytes)?;
     }
     let compressed = out.into_inner().map_err(io::IntoInnerError::into_error)?;
     let hashing = compressed.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?;
@@ -157,9 +168,8 @@ pub(super) fn write(file: &File, checkpoint: &Checkpoint, disk: &DiskSpace) -> i
     file.write_all(&[TRAILER, hash].concat())
 }
 
-fn write_line(out: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, line)?;
-    out.write_all(b"\n")
+fn encoding_of(format: u32) -> Encoding {
+    if format > FIRST_FORMAT { Encoding::Packed } else { Encoding::Lines }
 }
 
 /// Reads a checkpoint, with a ring that holds `ring_capacity` events.
@@ -184,8 +194,11 @@ pub(super) fn read(
     }
     let unreadable =
         |line, source| CheckpointError::Unreadable { path: path.to_owned(), line, source };
-    let meta: Meta = serde_json::from_slice(&first).map_err(|source| unreadable(1, source))?;
-    let state = items::read(text, |items| State::from_items(&meta.summary, items, ring_capacity));
+    let meta: Meta =
+        serde_json::from_slice(&first).map_err(|source| unreadable(1, source.into()))?;
+    let state = items::read(text, encoding_of(meta.format), |items| {
+        State::from_checkpoint(&meta.summary, items, ring_capacity)
+    });
     let state = state.map_err(|error| match error {
         ItemError::Io(source) => failed(source),
         ItemError::Line { line, source } => unreadable(1 + line, source),

@@ -8,7 +8,7 @@ mod store;
 mod thinning;
 mod writer;
 
-pub use file::{Checkpoint, CheckpointError, FORMAT};
+pub use file::{Checkpoint, CheckpointError, FIRST_FORMAT, FORMAT};
 pub use name::CheckpointFile;
 pub use store::CheckpointStore;
 pub use thinning::{NEWEST, leads_into};

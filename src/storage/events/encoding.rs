@@ -30,9 +30,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use etcd_log::{Index, KeyPath, LogTime};
+use etcd_log::{Index, KeyPath, LogTime, Value};
 use etcd_projections::{
-    Change, Event, EventRevisions, KeyChange, Position, Refresh, Undo, unknown_variant,
+    EventRevisions, KeyChange, Position, Refresh, TreeChange, TreeEvent, Undo, unknown_variant,
 };
 
 use super::origin::Origin;
@@ -70,13 +70,15 @@ const HAD_DEADLINE: u8 = 128;
 pub(super) fn weight(record: &Record) -> usize {
     let Some(event) = record.event() else { return 8 };
     let values = match &event.change {
-        Change::Set { value, prev, .. } => value.len() + prev.as_ref().map_or(0, |prev| prev.len()),
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => prev.len(),
-        Change::DeleteDir | Change::Refresh { .. } => 0,
+        TreeChange::Set { value, prev, .. } => {
+            value.len() + prev.as_ref().map_or(0, |prev| prev.len())
+        }
+        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => prev.len(),
+        TreeChange::DeleteDir | TreeChange::Refresh { .. } => 0,
         change => unknown_variant(change),
     };
     let user = event.by.as_ref().map_or(0, |user| 2 + user.as_str().len());
-    16 + event.key.as_str().len() + values + user
+    16 + event.key.as_bytes().len() + values + user
 }
 
 /// Appends a record that follows the position `before`.
@@ -105,12 +107,12 @@ pub(super) fn encode(out: &mut Vec<u8>, before: Position, record: &Record) {
         number(out, elapsed);
     }
     let Some(event) = record.event() else { return };
-    text(out, event.key.as_str());
+    raw(out, event.key.as_bytes());
     change(out, &event.change, time);
     if let Some(deadline) = undo.deadline {
         since(out, deadline, time);
     }
-    if matches!(event.change, Change::Set { prev: None, .. }) {
+    if matches!(event.change, TreeChange::Set { prev: None, .. }) {
         number(out, u64::from(undo.made));
     }
 }
@@ -143,28 +145,30 @@ fn tag(record: &Record, undo: Undo) -> u8 {
     };
     let had_deadline = flag(undo.deadline.is_some(), HAD_DEADLINE);
     match &event.change {
-        Change::Set { prev, deadline, .. } => {
+        TreeChange::Set { prev, deadline, .. } => {
             let had_value = flag(prev.is_some(), HAD_VALUE);
             SET | had_value | had_deadline | flag(deadline.is_some(), HAS_DEADLINE)
         }
-        Change::Delete { deadline, .. } => DELETE | flag(deadline.is_some(), HAS_DEADLINE),
-        Change::DeleteDir => DELETE_DIR,
-        Change::Expire { .. } => EXPIRE | HAS_DEADLINE,
-        Change::Refresh { .. } => REFRESH | HAS_DEADLINE | had_deadline,
+        TreeChange::Delete { deadline, .. } => DELETE | flag(deadline.is_some(), HAS_DEADLINE),
+        TreeChange::DeleteDir => DELETE_DIR,
+        TreeChange::Expire { .. } => EXPIRE | HAS_DEADLINE,
+        TreeChange::Refresh { .. } => REFRESH | HAS_DEADLINE | had_deadline,
         change => unknown_variant(change),
     }
 }
 
-fn change(out: &mut Vec<u8>, change: &Change, time: LogTime) {
+fn change(out: &mut Vec<u8>, change: &TreeChange, time: LogTime) {
     match change {
-        Change::Set { value, prev, .. } => {
-            text(out, value);
+        TreeChange::Set { value, prev, .. } => {
+            text(out, &value.encoded());
             if let Some(prev) = prev {
-                text(out, prev);
+                text(out, &prev.encoded());
             }
         }
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => text(out, prev),
-        Change::DeleteDir | Change::Refresh { .. } => {}
+        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => {
+            text(out, &prev.encoded())
+        }
+        TreeChange::DeleteDir | TreeChange::Refresh { .. } => {}
         _ => unknown_variant(change),
     }
     if let Some(deadline) = change.deadline() {
@@ -189,8 +193,12 @@ fn low_byte(number: u64) -> u8 {
 }
 
 fn text(out: &mut Vec<u8>, text: &str) {
-    number(out, text.len() as u64);
-    out.extend_from_slice(text.as_bytes());
+    raw(out, text.as_bytes());
+}
+
+fn raw(out: &mut Vec<u8>, bytes: &[u8]) {
+    number(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
 }
 
 /// Appends the signed distance from a time to a deadline, which may have passed. The sign is the
@@ -293,7 +301,7 @@ impl<'a> Records<'a> {
     }
 
     fn parts(&mut self, tag: u8, time: LogTime) -> Result<Parts<'a>, Malformed> {
-        let key = KeyPath::exact(self.text()?).map_err(|_| Malformed)?;
+        let key = KeyPath::from_bytes(self.bytes()?).ok_or(Malformed)?;
         let kind = tag & KIND;
         let is_set = kind == SET;
         let value = if is_set { self.text()? } else { "" };
@@ -381,16 +389,16 @@ impl Parts<'_> {
     fn event(self, position: Position, revisions: EventRevisions) -> Result<RecordKind, Malformed> {
         let Self { key, deadline, undo, .. } = self;
         let by = self.by.map(str::parse).transpose().map_err(|_| Malformed)?;
-        let prev = self.prev.map(Arc::from);
+        let prev = self.prev.map(Value::from);
         let change = match (self.kind, prev, deadline) {
-            (SET, prev, deadline) => Change::Set { value: Arc::from(self.value), prev, deadline },
-            (DELETE, Some(prev), deadline) => Change::Delete { prev, deadline },
-            (EXPIRE, Some(prev), Some(deadline)) => Change::Expire { prev, deadline },
-            (REFRESH, _, Some(deadline)) => Change::Refresh { deadline },
-            _ => Change::DeleteDir,
+            (SET, prev, deadline) => TreeChange::Set { value: self.value.into(), prev, deadline },
+            (DELETE, Some(prev), deadline) => TreeChange::Delete { prev, deadline },
+            (EXPIRE, Some(prev), Some(deadline)) => TreeChange::Expire { prev, deadline },
+            (REFRESH, _, Some(deadline)) => TreeChange::Refresh { deadline },
+            _ => TreeChange::DeleteDir,
         };
         let Position { index, event: number, time } = position;
-        let event = Arc::new(Event { number, index, time, key, change, by });
+        let event = Arc::new(TreeEvent { number, index, time, key, change, by });
         Ok(match self.kind {
             REFRESH => RecordKind::Refresh(Refresh::new(event, undo)),
             _ => RecordKind::Change(KeyChange::new(event, undo, revisions)),

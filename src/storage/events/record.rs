@@ -12,7 +12,9 @@
 use std::sync::Arc;
 
 use etcd_log::{Batch, KeyPath, NodeId};
-use etcd_projections::{Change, Commit, Event, KeyChange, Position, Refresh, State, Success};
+use etcd_projections::{
+    Commit, KeyChange, Position, Refresh, State, Success, TreeChange, TreeEvent,
+};
 
 use super::origin::Origin;
 
@@ -85,7 +87,7 @@ impl Record {
     }
 
     /// Returns the change or the refresh, as the v1 API has it.
-    pub fn event(&self) -> Option<&Arc<Event>> {
+    pub fn event(&self) -> Option<&Arc<TreeEvent>> {
         match &self.kind {
             RecordKind::Change(change) => Some(change.event()),
             RecordKind::Refresh(refresh) => Some(refresh.event()),
@@ -113,7 +115,7 @@ impl Record {
 
     /// Returns whether it is the first record of an expiry, or a tick.
     pub(super) fn is_from_clock(&self) -> bool {
-        let is_expiry = |event: &Arc<Event>| matches!(event.change, Change::Expire { .. });
+        let is_expiry = |event: &Arc<TreeEvent>| matches!(event.change, TreeChange::Expire { .. });
         self.kind == RecordKind::Tick || self.event().is_some_and(is_expiry)
     }
 

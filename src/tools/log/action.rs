@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use etcd_log::Command;
-use etcd_projections::{Change, Event, unknown_variant};
+use etcd_projections::{TreeChange, TreeEvent, unknown_variant};
 
 /// The action of a command or an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +72,7 @@ impl Action {
             Command::Set { .. } => Self::Set,
             Command::Create { .. } => Self::Create,
             Command::TestAndSet(_) => Self::TestAndSet,
+            Command::SetBytes(set) => Self::of_command(&set.to_text()),
             Command::Delete { .. } => Self::Delete,
             Command::DeleteDir { .. } => Self::DeleteDir,
             Command::DeleteTree { .. } => Self::DeleteTree,
@@ -101,12 +102,12 @@ impl Action {
     }
 
     /// Returns the action of an event whose command is unknown: set, delete or expire.
-    pub(super) fn of_event(event: &Event) -> Self {
+    pub(super) fn of_event(event: &TreeEvent) -> Self {
         match &event.change {
-            Change::Set { .. } => Self::Set,
-            Change::Delete { .. } | Change::DeleteDir => Self::Delete,
-            Change::Expire { .. } => Self::Expire,
-            Change::Refresh { .. } => Self::Refresh,
+            TreeChange::Set { .. } => Self::Set,
+            TreeChange::Delete { .. } | TreeChange::DeleteDir => Self::Delete,
+            TreeChange::Expire { .. } => Self::Expire,
+            TreeChange::Refresh { .. } => Self::Refresh,
             change => unknown_variant(change),
         }
     }
