@@ -23,7 +23,7 @@ pub(crate) fn replay(export: impl BufRead, out: &mut impl Write) -> Result<(), B
     for batch in &recording.batches {
         state.commit(batch);
     }
-    for (key, node) in state.tree().entriesies() {
+    for (key, node) in state.tree().entries() {
         match node {
             TreeEntry::File { value, deadline: None } => writeln!(out, "{key} = {value:?}")?,
             TreeEntry::File { value, deadline: Some(deadline) } => {

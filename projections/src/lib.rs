@@ -74,6 +74,7 @@ pub use decide::txn::{compacted, holds};
 pub use etcd_log::Value;
 pub use keys::expiry::ExpiryIndex;
 pub use keys::leases::{Lease, Leases};
+pub use keys::staged::{Staged, StagedPart};
 pub use keys::tree::{KeyRef, KeyTree, KeyedEntry, TreeEntry};
 pub use keys::watch_ring::WatchRing;
 pub use model::cluster_value::ClusterValue;

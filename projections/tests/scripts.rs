@@ -4,6 +4,7 @@
 //! set KEY=VALUE… [ttl=S]     testandset KEY FROM TO [ttl=S]      delete KEY      deletedir KEY
 //! create KEY VALUE [ttl=S]   testanddelete KEY FROM
 //! put_back KEY [base=N] STEP…  a restore; a step is `KEY=VALUE`, `KEY=` (delete) or `KEY/=`
+//! stage KEY [after=N] STEP…  put_back_staged KEY AFTER     a restore in several commands
 //! sync ID [format=N]   upgrade N   join NAME NODE [port=P]   leave NAME
 //! sleep S  at S              the next batch is S seconds later, or at second S
 //! request ID [since=N]       the next command has this request id; its first attempt was after
@@ -45,8 +46,8 @@ use std::sync::Arc;
 use etcd_log::{
     AuthenticatedCommand, Batch, ClusterId, Command, EventNumber, IdempotentCommand, Index,
     InvalidKey, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime, Machine, NodeId, PutLease,
-    RequestHash, RequestId, Restore, RestoreChange, Revision, TestAndSet, Ttl, Txn, TxnStep,
-    UserName,
+    RequestHash, RequestId, Restore, RestoreChange, Revision, Stage, StagedRestore, TestAndSet,
+    Ttl, Txn, TxnStep, UserName,
 };
 use etcd_projections::{
     CheckpointItem, Commit, KeyRevisions, RecordedResult, RequestRecord, State, Success,
@@ -179,6 +180,13 @@ enum Action {
         base: Option<u64>,
         steps: Vec<(String, String)>,
     },
+    Stage {
+        key: String,
+        #[arg(key, optional)]
+        after: Option<u64>,
+        steps: Vec<(String, String)>,
+    },
+    PutBackStaged(String, u64),
     Delete(String),
     #[command(name = "deletedir")]
     DeleteDir(String),
@@ -316,6 +324,16 @@ impl Runner {
                 let changes = steps.iter().map(step).collect::<Result<_, _>>()?;
                 vec![Command::Restore(Restore { key, at: Index(1), base, changes })]
             }
+            Action::Stage { key, after, steps } => {
+                let (key, after) = (Some(KeyPath::clean(key)?), after.map(Index));
+                let changes = steps.iter().map(step).collect::<Result<_, _>>()?;
+                vec![Command::Stage(Stage { key, after, changes })]
+            }
+            Action::PutBackStaged(key, after) => {
+                let (key, base) = (Some(KeyPath::clean(key)?), self.state.position().index);
+                let (at, after) = (Index(1), Index(*after));
+                vec![Command::RestoreStaged(StagedRestore { key, at, base, after, lag: 0 })]
+            }
             Action::Sync { cluster, format } => {
                 let format = format.map_or(LogFormat::FIRST, LogFormat);
                 vec![Command::Sync { cluster: ClusterId(*cluster), format }]
@@ -407,6 +425,7 @@ fn lines(lines: impl Iterator<Item = String>) -> String {
 fn shown(commit: &Commit) -> impl Iterator<Item = String> {
     let index = commit.position.index;
     let first = match &commit.result {
+        Ok(Success::Staged) => Some(format!("{index} staged")),
         Ok(Success::Txn(txn)) => {
             let branch = if txn.succeeded { "then" } else { "else" };
             Some(format!("{index} {branch}, {}", commit.revision))

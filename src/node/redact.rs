@@ -29,6 +29,8 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::ExtendLeases { .. }
         | Command::DeleteDir { .. }
         | Command::Restore(_)
+        | Command::Stage(_)
+        | Command::RestoreStaged(_)
         | Command::Sync { .. }
         | Command::Upgrade { .. }
         | Command::Join(_)

@@ -303,7 +303,7 @@ proptest! {
         let at = at.index(world.states.len());
         let (base, (then, tree)) = (world.state.position(), world.states[at].clone());
         let (then_held, before) = (shown(&tree, &key), shown(world.state.tree(), &key));
-        let Plan { command, diff } = match world.plan(&key, at, ttl) {
+        let Plan { command, diff, .. } = match world.plan(&key, at, ttl) {
             Ok(plan) => plan,
             Err(error) => {
                 let above = world.state.tree().file_above(&key);

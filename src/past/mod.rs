@@ -41,6 +41,7 @@ mod other_machines;
 mod range_watch;
 mod restore;
 mod restore_plan;
+mod restore_stages;
 mod serve;
 mod throttle;
 mod timeline;

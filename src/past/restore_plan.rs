@@ -12,6 +12,8 @@ use super::restore::{RestoreQuery, TtlPolicy};
 /// The command of a restore, and its net changes.
 pub(super) struct Plan {
     pub(super) command: Restore,
+    /// Whether the log can hold it as it is, and not only in stages.
+    pub(super) fits: bool,
     pub(super) diff: Vec<NetChange>,
 }
 
@@ -43,27 +45,29 @@ pub(super) fn plan(
     let changes = planner.changes(&keys, &targets, &query.key);
     let key = if query.key.is_top() { KeyPath::root() } else { query.key.clone() };
     let command = Restore { key, at: then.index, base: base.index, changes };
-    check_size(&command, now.format())?;
-    Ok(Plan { command, diff: targets.into_iter().map(Target::net).collect() })
+    let fits = fits(&command, now.format())?;
+    Ok(Plan { command, fits, diff: targets.into_iter().map(Target::net).collect() })
 }
 
-fn check_size(restore: &Restore, format: LogFormat) -> Result<(), PastError> {
+/// Returns whether a restore fits into one command. From log format 9 on, a larger one is staged.
+fn fits(restore: &Restore, format: LogFormat) -> Result<bool, PastError> {
+    let (changes, can_stage) = (restore.changes.len(), format >= LogFormat::BYTES);
+    let max = if can_stage { Command::MAX_CHANGES } else { Restore::MAX_CHANGES };
+    if changes > max {
+        return Err(PastError::TooLarge { what: "Changes", found: changes, max });
+    }
+    if changes > Restore::MAX_CHANGES {
+        return Ok(false);
+    }
     let mut command = Command::Restore(restore.clone());
-    if format < LogFormat::BYTES {
+    if !can_stage {
         command.encode_values();
     }
-    let (changes, bytes) = (restore.changes.len(), command.written_size());
-    if changes > Restore::MAX_CHANGES {
-        return Err(PastError::TooLarge {
-            what: "Changes",
-            found: changes,
-            max: Restore::MAX_CHANGES,
-        });
-    }
-    if bytes > Restore::MAX_BYTES {
+    let bytes = command.written_size();
+    if bytes > Restore::MAX_BYTES && !can_stage {
         return Err(PastError::TooLarge { what: "Bytes", found: bytes, max: Restore::MAX_BYTES });
     }
-    Ok(())
+    Ok(bytes <= Restore::MAX_BYTES)
 }
 
 /// The input of the computation.

@@ -1,6 +1,7 @@
 //! Clients of etcd v3 against real processes: the JSON gateway, calls over HTTP/2, etcdctl, and the same
 //! requests to etcd itself.
 
+mod any_bytes;
 mod any_keys;
 mod caller;
 mod calls;
@@ -14,6 +15,7 @@ mod gateway_forms;
 mod go_client;
 mod http2;
 mod kubernetes;
+mod large;
 mod leases;
 mod link;
 mod lock_command;

@@ -52,7 +52,7 @@ fn version_lists_the_formats() {
         let printed = String::from_utf8(output.stdout).unwrap();
         let lines: Vec<_> = printed.lines().collect();
         assert!(output.status.success() && lines[0] == format!("etcd {VERSION}"), "{printed}");
-        assert!(lines.contains(&"log commands    1-8    8"), "{printed}");
+        assert!(lines.contains(&"log commands    1-9    9"), "{printed}");
         assert_eq!(lines.len(), 10, "{printed}");
     }
 }

@@ -29,15 +29,16 @@ use super::binary::SetBytes;
 use super::format::LogFormat;
 use super::key_path::KeyPath;
 use super::lease::LeaseChange;
-use super::numbers::{ClusterId, LeaseId, LogTime, NodeId, Revision, TokenId};
+use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
+use super::staged::{Stage, StagedRestore};
 use super::txn::Txn;
 
 /// The lifetime of a key or token, in whole seconds, at least 1.
 pub type Ttl = NonZeroU64;
 
-/// A requested change. It takes an [`Index`](super::Index) whether it succeeds or is rejected.
+/// A requested change. It takes an [`Index`] whether it succeeds or is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -117,6 +118,10 @@ pub enum Command {
     As(IdempotentCommand),
     /// Applies many changes below a directory at once, to restore an earlier state (format 2).
     Restore(Restore),
+    /// Keeps changes for a later [`Self::RestoreStaged`], and changes no key (format 9).
+    Stage(Stage),
+    /// Applies the staged changes of a directory at once (format 9).
+    RestoreStaged(StagedRestore),
     /// Activates a newer log format, which all members can read (format 2).
     Upgrade {
         /// The format.
@@ -245,6 +250,10 @@ impl Command {
     /// How many numbers [`Self::Skip`] takes: more than a lost cluster has used after its last backup.
     pub const SKIPPED: u64 = 1_000_000_000;
 
+    /// The maximum number of keys and directories that a deletion or a restore changes, from format 9 on.
+    /// A million keys fit with three directories each. It is part of the log format.
+    pub const MAX_CHANGES: usize = 1 << 22;
+
     /// Returns the oldest log format that supports the command.
     pub fn format(&self) -> LogFormat {
         let of_values = if self.has_empty_value() { LogFormat(6) } else { LogFormat::FIRST };
@@ -254,7 +263,7 @@ impl Command {
     /// Returns the oldest log format that has this kind of command, and all its parts.
     fn format_of_kind(&self) -> LogFormat {
         match self {
-            Self::SetBytes(_) => LogFormat::BYTES,
+            Self::SetBytes(_) | Self::Stage(_) | Self::RestoreStaged(_) => LogFormat::BYTES,
             Self::Txn(txn) if txn.needs_bytes() => LogFormat::BYTES,
             Self::Restore(restore) if restore.has_bytes() => LogFormat::BYTES,
             Self::Role { change, .. } if change.has_long_range() => LogFormat::BYTES,
@@ -351,6 +360,16 @@ impl Command {
         }
     }
 
+    /// Returns the index whose state the command restores, if it is a restore.
+    pub fn restored(&self) -> Option<Index> {
+        match self.inner() {
+            Self::Restore(Restore { at, .. }) | Self::RestoreStaged(StagedRestore { at, .. }) => {
+                Some(*at)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the address of the client, if the command names it.
     pub fn address(&self) -> Option<IpAddr> {
         if let Self::From(addressed) = self { Some(addressed.address) } else { None }
@@ -400,7 +419,7 @@ impl Command {
     pub(super) fn changes(&self) -> usize {
         match self.inner() {
             Self::Restore(restore) => restore.changes.len(),
-            Self::DeleteTree { .. } => Restore::MAX_CHANGES,
+            Self::DeleteTree { .. } | Self::RestoreStaged(_) => Self::MAX_CHANGES,
             Self::Txn(txn) => txn.changes(),
             _ => 1,
         }

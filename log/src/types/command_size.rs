@@ -78,6 +78,11 @@ impl Command {
             | Self::Alarm { .. }
             | Self::ExtendLeases { .. } => 0,
             Self::Restore(restore) => restore.sum(size),
+            Self::Stage(stage) => {
+                let changes = stage.changes.iter().map(|change| change.sum(size));
+                64 + size.key(&stage.scope()) + changes.sum::<usize>()
+            }
+            Self::RestoreStaged(restore) => 128 + size.key(&restore.scope()),
             Self::Txn(txn) => txn.sum(size),
             Self::As(asked) => 128 + size.text(asked.id.as_str()) + asked.command.sum(size),
             Self::By(authored) => {

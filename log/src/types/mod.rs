@@ -19,6 +19,7 @@ mod numbers;
 mod packed;
 mod request;
 mod restore;
+mod staged;
 mod txn;
 mod value;
 
@@ -44,5 +45,6 @@ pub use numbers::{
 pub use packed::{UnpackError, is_packed, pack, unpack};
 pub use request::{IdempotentCommand, InvalidRequestId, RequestId};
 pub use restore::{Restore, RestoreChange};
+pub use staged::{Stage, StagedRestore};
 pub use txn::{Comparison, Condition, Target, Txn, TxnStep};
 pub use value::{Value, decode_value, encode_value};

@@ -115,8 +115,10 @@ impl TryFrom<Read> for IdempotentCommand {
 
     fn try_from(read: Read) -> Result<Self, Self::Error> {
         let Read { id, hash, since, command } = read;
-        let is_clients = matches!(*command, Command::Restore(_) | Command::SetBytes(_))
-            || said(&command).is_some();
+        let is_clients = matches!(
+            *command,
+            Command::Restore(_) | Command::RestoreStaged(_) | Command::SetBytes(_)
+        ) || said(&command).is_some();
         if !is_clients {
             return Err("this command cannot have a request id");
         }
@@ -160,6 +162,8 @@ fn said(command: &Command) -> Option<RequestHash> {
             ("testAndRefresh", [key.as_str(), "", prev_value], Some(*ttl))
         }
         Command::Restore(_)
+        | Command::Stage(_)
+        | Command::RestoreStaged(_)
         | Command::Txn(_)
         | Command::Compact { .. }
         | Command::Alarm { .. }

@@ -68,8 +68,8 @@ pub enum RestoreChange {
 impl Restore {
     /// The maximum number of changes of one command. Applying them takes a tenth of a second.
     ///
-    /// [`Command::DeleteTree`](super::Command::DeleteTree) has the same limits, so that a restore
-    /// can undo it. They are part of the log format.
+    /// [`Command::DeleteTree`](super::Command::DeleteTree) has the same limits before format 9, so
+    /// that a restore can undo it. They are part of the log format.
     pub const MAX_CHANGES: usize = 20_000;
 
     /// The former name of [`Self::MAX_CHANGES`].

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::command::Command;
 use super::command_size::Measure;
 use super::key_path::KeyPath;
 use super::key_range::KeyRange;
@@ -129,8 +130,8 @@ pub enum TxnStep {
 }
 
 impl Txn {
-    /// The maximum number of keys that one transaction changes. Applying them takes half a second.
-    /// It is part of the log format.
+    /// The maximum number of keys that one transaction compares, and before format 9, changes. Applying
+    /// them takes half a second. It is part of the log format.
     pub const MAX_CHANGES: usize = 100_000;
 
     /// The former name of [`Self::MAX_CHANGES`].
@@ -151,7 +152,7 @@ impl Txn {
     pub(super) fn changes(&self) -> usize {
         let of = |steps: &[TxnStep]| {
             let changes = steps.iter().map(TxnStep::changes);
-            changes.fold(0, usize::saturating_add).min(Self::MAX_CHANGES)
+            changes.fold(0, usize::saturating_add).min(Command::MAX_CHANGES)
         };
         of(&self.then).max(of(&self.otherwise))
     }
@@ -209,7 +210,7 @@ impl TxnStep {
         match self {
             Self::Put { .. } | Self::PutBytes { .. } => 1,
             Self::Delete(range) if range.is_one_key() => 1,
-            Self::Delete(_) => Txn::MAX_CHANGES,
+            Self::Delete(_) => Command::MAX_CHANGES,
             Self::Read | Self::ReadAt(_) => 0,
             Self::Txn(txn) => txn.changes(),
         }

@@ -175,6 +175,8 @@ impl Access {
             Command::User { name, change: UserChange::Password(_) } if by == Some(name) => None,
             Command::Token { id, change } if by.is_some() && self.owner(*id, change) == by => None,
             Command::Restore(Restore { .. })
+            | Command::Stage(_)
+            | Command::RestoreStaged(_)
             | Command::User { .. }
             | Command::Role { .. }
             | Command::Token { .. }

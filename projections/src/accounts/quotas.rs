@@ -119,12 +119,12 @@ impl Quotas {
     }
 
     /// Refuses the steps of a restore if they would exceed a quota.
-    pub(crate) fn permit_restore(
+    pub(crate) fn permit_restore<'s>(
         &self,
         tree: &KeyTree,
-        steps: &[RestoreChange],
+        steps: impl Iterator<Item = &'s RestoreChange> + Clone,
     ) -> Result<(), Refusal> {
-        self.permit_all(&steps.iter().map(|step| (step.key(), Difference::of_step(tree, step))))
+        self.permit_all(&steps.map(|step| (step.key(), Difference::of_step(tree, step))))
     }
 
     fn permit_all<'k>(

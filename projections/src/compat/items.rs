@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::StoredRequest;
 use crate::keys::revisions::RevisionCounter;
+use crate::keys::staged::StagedPart;
 use crate::model::revisions::KeyRevisions;
 use crate::model::text_event::Event;
 use crate::state::State;
@@ -82,6 +83,8 @@ pub enum StateItem {
     },
     /// The revision; absent before the first change in log format 7.
     Revision(RevisionCounter),
+    /// A part of a large restore.
+    Staged(Arc<StagedPart>),
 }
 
 impl From<SnapshotItem> for StateItem {
@@ -112,6 +115,7 @@ macro_rules! conversion {
                     $from::Request(first) => Self::Request(first),
                     $from::Secret { key, hash } => Self::Secret { key, hash },
                     $from::Revision(counter) => Self::Revision(counter),
+                    $from::Staged(part) => Self::Staged(part),
                 }
             }
         }
@@ -133,7 +137,7 @@ impl State {
             StateItem::Event(event) => Some(SnapshotItem::Event(event)),
             StateItem::Request(first) => Some(SnapshotItem::Request(first)),
             StateItem::Secret { key, hash } => Some(SnapshotItem::Secret { key, hash }),
-            StateItem::Revision(_) => None,
+            StateItem::Revision(_) | StateItem::Staged(_) => None,
         })
     }
 
@@ -148,6 +152,7 @@ impl State {
             }
             CheckpointItem::Event(_)
             | CheckpointItem::Request(_)
+            | CheckpointItem::Staged(_)
             | CheckpointItem::Secret { .. } => (2, None),
         });
         items.into_iter().map(StateItem::from)

@@ -17,6 +17,7 @@ impl Commit {
     pub(super) fn outcomes(&self) -> impl Iterator<Item = Outcome> {
         let first = match &self.result {
             Ok(Success::Changed | Success::Expired) => None,
+            Ok(Success::Staged) => Some(OutcomeKind::Rejection(Rejection::NothingToDo)),
             Ok(Success::Tick) => Some(OutcomeKind::Tick),
             Ok(Success::Refreshed(refresh)) => {
                 Some(OutcomeKind::Rejection(Rejection::Refreshed(to_text(refresh.event()))))

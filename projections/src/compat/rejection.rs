@@ -47,6 +47,9 @@ pub enum Rejection {
     },
     /// No change of the restore was necessary.
     NothingToDo,
+    /// As [`Refusal::NotStaged`].
+    #[serde(skip)]
+    NotStaged(Index),
     /// The command is a retry. The client gets the first outcome as its response.
     #[serde(skip)]
     Repeated(Arc<FirstAnswer>),
@@ -160,7 +163,7 @@ macro_rules! conversions {
 
 conversions! {
     KeyNotFound, NotAFile(key), NotADirectory(key), NotEmpty(key),
-    KeyExists(key), Overtaken { base }, NothingToDo, RequestIdUsed,
+    KeyExists(key), Overtaken { base }, NothingToDo, NotStaged(index), RequestIdUsed,
     RequestForgotten, Denied(denied), AccountNotFound(key), RootNeeded,
     TooManyTokens(user), Compacted(first), FutureRevision(revision), LeaseNotFound(id),
     LeaseExists(id), LeaseFull(id), TooManyLeases, TreeTooLarge(key),

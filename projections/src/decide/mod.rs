@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use etcd_log::{
     Command, Index, KeyPath, LogFormat, LogTime, Machine, Restore, RestoreChange, SetBytes, SetIf,
-    TestAndSet, Ttl, Value,
+    Stage, StagedRestore, TestAndSet, Ttl, Value,
 };
 
 use crate::accounts::access::Access;
@@ -48,12 +48,16 @@ pub(crate) enum Decision<'c> {
     Refresh { key: KeyPath, time: LogTime, deadline: LogTime },
     /// It takes these steps, each decided after the one before it is applied ([`decide_step`]).
     Restore(&'c [RestoreChange]),
+    /// It keeps changes for a later restore.
+    Stage(&'c Stage),
+    /// It takes the steps that were kept.
+    RestoreStaged(&'c StagedRestore),
     /// It executes a transaction.
     Txn(TxnPlan),
 }
 
 /// Decides what a command does at a logged time. `last` is the index of the command before it. The
-/// caller checks request ids, permissions and quotas.
+/// caller checks request ids, permissions, quotas and what is staged.
 pub(crate) fn decide<'c>(
     (tree, access): (&KeyTree, &Access),
     command: &'c Command,
@@ -81,7 +85,12 @@ pub(crate) fn decide<'c>(
         }
         // A restore is valid only directly after the command that its changes were computed from.
         Command::Restore(restore) if restore.base == last => Decision::Restore(&restore.changes),
-        Command::Restore(restore) => return Err(Refusal::Overtaken { base: restore.base }),
+        Command::RestoreStaged(restore) if restore.base == last => Decision::RestoreStaged(restore),
+        Command::Restore(Restore { base, .. })
+        | Command::RestoreStaged(StagedRestore { base, .. }) => {
+            return Err(Refusal::Overtaken { base: *base });
+        }
+        Command::Stage(stage) => Decision::Stage(stage),
         Command::As(asked) => decide((tree, access), &asked.command, time, last)?,
         Command::By(authored) => decide((tree, access), &authored.command, time, last)?,
         Command::From(from) => decide((tree, access), &from.command, time, last)?,
@@ -142,6 +151,11 @@ pub(crate) fn decide_step(
 /// Returns whether clients of etcd v3 can set a key. Before format 9, it must have more than slashes.
 fn can_have_value(tree: &KeyTree, key: &KeyPath) -> bool {
     tree.format() >= LogFormat::BYTES || key.parts().next().is_some()
+}
+
+/// Returns how many keys and directories a command may change, given the limit before format 9.
+pub(crate) fn max_changes(tree: &KeyTree, former: usize) -> usize {
+    if tree.format() >= LogFormat::BYTES { Command::MAX_CHANGES } else { former }
 }
 
 fn create(
@@ -239,23 +253,31 @@ fn delete_tree(tree: &KeyTree, key: &KeyPath) -> Result<Vec<(KeyPath, TreeChange
     if tree.is_directory(key) && matches!(top, TreeEntry::File { .. }) {
         waiting.push((key.clone(), &TreeEntry::Directory));
     }
-    // The restore contains the key itself, too.
-    let mut bytes = RestoreChange::Delete(key.clone()).written_size();
+    let max = max_changes(tree, Restore::MAX_CHANGES);
+    // Before format 9, the restore must fit into one command, with the key itself.
+    let mut bytes = (tree.format() < LogFormat::BYTES)
+        .then(|| RestoreChange::Delete(key.clone()).written_size());
     while let Some((found, node)) = waiting.pop() {
-        let (change, undone) = match node {
+        if let Some(bytes) = &mut bytes {
+            let undone = match node.value() {
+                Some(value) => {
+                    RestoreChange::Set { key: found.clone(), value: value.into(), ttl: None }
+                }
+                None => RestoreChange::DeleteDir(found.clone()),
+            };
+            *bytes += undone.written_size();
+        }
+        let change = match node {
             TreeEntry::File { value, deadline } => {
-                let undone =
-                    RestoreChange::Set { key: found.clone(), value: value.into(), ttl: None };
-                (TreeChange::Delete { prev: value.clone(), deadline: *deadline }, undone)
+                TreeChange::Delete { prev: value.clone(), deadline: *deadline }
             }
             TreeEntry::Directory => {
-                waiting.extend(tree.entries_in(&found).take(Restore::MAX_CHANGES));
-                (TreeChange::DeleteDir, RestoreChange::DeleteDir(found.clone()))
+                waiting.extend(tree.entries_in(&found).take(max));
+                TreeChange::DeleteDir
             }
         };
-        bytes += undone.written_size();
         changes.push((found, change));
-        if changes.len() + waiting.len() > Restore::MAX_CHANGES || bytes > Restore::MAX_BYTES {
+        if changes.len() + waiting.len() > max || bytes > Some(Restore::MAX_BYTES) {
             return Err(Refusal::TreeTooLarge(key.clone()));
         }
     }

@@ -10,11 +10,11 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_log::{
-    Comparison, Condition, KeyPath, KeyRange, LeaseId, LogFormat, PutLease, Revision, Target, Txn,
-    TxnStep, Value, decode_value,
+    Command, Comparison, Condition, KeyPath, KeyRange, LeaseId, LogFormat, PutLease, Revision,
+    Target, Txn, TxnStep, Value, decode_value,
 };
 
-use super::can_have_value;
+use super::{can_have_value, max_changes};
 use crate::keys::tree::{KeyRef, KeyTree};
 use crate::model::commit::{StepResult, TxnResult};
 use crate::model::event::TreeChange;
@@ -250,6 +250,10 @@ impl Planner<'_> {
     }
 
     fn delete(&mut self, range: &KeyRange) -> Result<(), Refusal> {
+        // The count spares collecting millions of changes in vain.
+        if self.tree.format() >= LogFormat::BYTES && self.tree.count(range) > Command::MAX_CHANGES {
+            return Err(Refusal::TreeTooLarge(KeyPath::root()));
+        }
         let mut last = &b""[..];
         for KeyRef { key, value, deadline, .. } in keys_in(self.tree, range) {
             self.push(key, TreeChange::Delete { prev: value.clone(), deadline })?;
@@ -270,7 +274,7 @@ impl Planner<'_> {
             // Overlapping deletions take time, too.
             self.emptied += 1;
         }
-        if self.changes.len() + self.emptied > Txn::MAX_CHANGES {
+        if self.changes.len() + self.emptied > max_changes(self.tree, Txn::MAX_CHANGES) {
             return Err(Refusal::TreeTooLarge(key.clone()));
         }
         Ok(())

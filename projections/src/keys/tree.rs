@@ -155,9 +155,9 @@ impl KeyTree {
 
     /// Returns whether a directory exists, and has no children. The root always stays.
     pub(crate) fn is_removable(&self, directory: &KeyPath) -> bool {
-        !directory.is_root()
-            && self.is_directory(directory)
-            && self.entries_in(directory).next().is_none()
+        let found = self.directories.find(directory).filter(|_| !directory.is_root());
+        found.is_some_and(|number| self.directories.children(number).next().is_none())
+            && self.files_below(directory).next().is_none()
     }
 
     /// Returns the counter of revisions.

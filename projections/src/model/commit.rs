@@ -47,6 +47,8 @@ pub enum Success {
     /// A transaction was executed, with any number of changes. Every write of a key by a client of
     /// etcd v3 is one.
     Txn(TxnResult),
+    /// A command kept changes for a later restore, and made none.
+    Staged,
     /// A key or a lease expired. That is the first change; the keys of a lease follow.
     Expired,
     /// The clock advanced without a command, and nothing expired.

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! An item is an event, a tick, or the result of a command that begins with no event: a refusal, a
-//! refresh, or a transaction, whose events follow.
+//! refresh, staged changes, or a transaction, whose events follow.
 //!
 //! Machines with the same digest at the same position have processed the same history, and have the
 //! same state. The hash detects bugs and damage. It is not cryptographic, and does not detect
@@ -34,6 +34,8 @@ pub(super) enum Item<'a> {
         succeeded: bool,
         revision: Revision,
     },
+    /// The number of staged changes. Their contents count when they are made.
+    Staged(usize),
     Tick,
 }
 
@@ -102,6 +104,10 @@ impl Layout<'_> {
             Item::Txn { succeeded, revision } => {
                 self.buffer.extend([2, 21, u8::from(succeeded)]);
                 self.number(revision.0);
+            }
+            Item::Staged(changes) => {
+                self.buffer.push(8);
+                self.number(changes as u64);
             }
             Item::Tick => self.buffer.push(3),
         }
@@ -246,6 +252,7 @@ impl Layout<'_> {
             Refusal::LeaseExists(id) => self.tagged_number(25, id.0),
             Refusal::LeaseFull(id) => self.tagged_number(26, id.0),
             Refusal::TooManyLeases => self.buffer.push(27),
+            Refusal::NotStaged(index) => self.tagged_number(28, index.0),
         }
     }
 

@@ -13,14 +13,15 @@ use std::sync::Arc;
 
 use etcd_log::{
     Command, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogTime, RestoreChange, SecretHash,
-    Txn, UserName, Value,
+    Stage, Txn, UserName, Value,
 };
 
 use super::State;
 use super::digest::Item;
 use crate::cluster::skipped::Skipped;
 use crate::decide::txn::TxnPlan;
-use crate::decide::{Decision, decide, decide_step};
+use crate::decide::{Decision, decide, decide_step, max_changes};
+use crate::keys::staged::StagedPart;
 use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::model::commit::{Commit, Success};
 use crate::model::event::{TreeChange, TreeEvent};
@@ -118,7 +119,12 @@ impl<'s> Fold<'s> {
         match &decision {
             Decision::Change(change) => state.quotas.permit(std::slice::from_ref(change))?,
             Decision::Changes(changes) => state.quotas.permit(changes)?,
-            Decision::Restore(steps) => state.quotas.permit_restore(&state.tree, steps)?,
+            Decision::Restore(steps) => state.quotas.permit_restore(&state.tree, steps.iter())?,
+            Decision::Stage(stage) => state.staged.permit(stage)?,
+            Decision::RestoreStaged(restore) => {
+                let parts = state.staged.ending_with(&restore.scope(), restore.after)?;
+                state.quotas.permit_restore(&state.tree, parts.changes())?;
+            }
             Decision::Txn(TxnPlan { changes, leases, .. }) => {
                 let taken =
                     leases.iter().filter(|(key, id)| state.tree.leases().of_key(key) != Some(**id));
@@ -145,7 +151,13 @@ impl<'s> Fold<'s> {
             Decision::Refresh { key, time, deadline } => {
                 return Ok(self.refresh(key, time, deadline));
             }
-            Decision::Restore(steps) => return self.restore(steps),
+            Decision::Restore(steps) => return self.restore(steps.iter(), self.time),
+            Decision::Stage(stage) => return Ok(self.stage(stage)),
+            Decision::RestoreStaged(restore) => {
+                let parts = self.state.staged.ending_with(&restore.scope(), restore.after)?;
+                self.restore(parts.changes(), self.time.plus_seconds(restore.lag))?;
+                self.state.staged.remove(&restore.scope());
+            }
             Decision::Txn(plan) => return Ok(self.txn(plan)),
         }
         Ok(Success::Changed)
@@ -161,9 +173,21 @@ impl<'s> Fold<'s> {
         Success::Refreshed(Refresh::new(event, undo))
     }
 
-    fn restore(&mut self, steps: &[RestoreChange]) -> Result<Success, Refusal> {
+    fn stage(&mut self, stage: &Stage) -> Success {
+        self.advance(Item::Staged(stage.changes.len()));
+        let Position { index, time, .. } = self.state.position;
+        self.state.staged.add(Arc::new(StagedPart { index, time, stage: stage.clone() }));
+        Success::Staged
+    }
+
+    /// Takes the steps of a restore, whose lifetimes start at a time.
+    fn restore<'c>(
+        &mut self,
+        steps: impl Iterator<Item = &'c RestoreChange>,
+        time: LogTime,
+    ) -> Result<Success, Refusal> {
         for step in steps {
-            if let Some(change) = decide_step(&self.state.tree, step, self.time) {
+            if let Some(change) = decide_step(&self.state.tree, step, time) {
                 self.change(change, None);
             }
         }
@@ -186,6 +210,7 @@ impl<'s> Fold<'s> {
         leases: &BTreeMap<KeyPath, LeaseId>,
     ) {
         let mut emptied: Vec<KeyPath> = Vec::new();
+        self.changes.reserve_exact(changes.len());
         for (key, change) in changes {
             if matches!(change, TreeChange::Delete { .. })
                 && let Some(directory) = key.parent()
@@ -197,7 +222,7 @@ impl<'s> Fold<'s> {
             self.change((key, change), lease);
         }
         // More would take too long, and remain as they do after deletions by the v1 API.
-        let max = self.changes.len() + Txn::MAX_CHANGES;
+        let max = self.changes.len() + max_changes(&self.state.tree, Txn::MAX_CHANGES);
         for directory in emptied {
             if self.changes.len() < max {
                 self.prune(directory);
@@ -308,6 +333,6 @@ impl<'s> Fold<'s> {
 
 /// Returns the request of a command with a request id.
 fn request(by: Option<&UserName>, asked: &IdempotentCommand) -> Arc<Requested> {
-    let at = if let Command::Restore(restore) = &*asked.command { Some(restore.at) } else { None };
+    let at = asked.command.restored();
     Arc::new(Requested { id: asked.id.clone(), hash: asked.hash, at, by: by.cloned() })
 }

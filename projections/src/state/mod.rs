@@ -18,6 +18,7 @@ use crate::accounts::quotas::Quotas;
 use crate::cluster::machines::Machines;
 use crate::compat::LastBatch;
 use crate::keys::expiry::ExpiryIndex;
+use crate::keys::staged::Staged;
 use crate::keys::tree::KeyTree;
 use crate::keys::watch_ring::WatchRing;
 use crate::model::cluster_value::ClusterValue;
@@ -80,6 +81,7 @@ pub struct State {
     machines: Machines,
     access: Access,
     quotas: Quotas,
+    staged: Staged,
     pub(crate) requests: Requests,
     digester: Digester,
     trail: Trail,
@@ -103,6 +105,7 @@ impl State {
             machines: Machines::default(),
             access: Access::default(),
             quotas: Quotas::default(),
+            staged: Staged::default(),
             requests: Requests::default(),
             digester: Digester::default(),
             trail: Trail::default(),
@@ -158,6 +161,11 @@ impl State {
     /// Returns the quotas and the current sizes.
     pub fn quotas(&self) -> &Quotas {
         &self.quotas
+    }
+
+    /// Returns the changes of large restores that wait for their last command.
+    pub fn staged(&self) -> &Staged {
+        &self.staged
     }
 
     /// Returns the request ids with the recorded results.
@@ -237,6 +245,7 @@ impl State {
 
     fn commit_batch(&mut self, batch: &Batch, sink: &mut dyn FnMut(Commit, Option<KeyTree>)) {
         let (time, before) = (batch.time.max(self.position.time), self.position.index);
+        self.staged.forget_abandoned(time);
         while let Some(commit) = Fold::new(self, time).expiry() {
             sink(commit, None);
         }

@@ -1,7 +1,7 @@
 //! Snapshots: the conversion of a state to a sequence of items, and back.
 //!
 //! A checkpoint consists of a [`SnapshotHeader`], all nodes of the tree, all events of the ring,
-//! all request ids, and the hashes of passwords and tokens. The other projections are computed from
+//! all request ids, the hashes of passwords and tokens, and staged changes. The other projections are computed from
 //! these: deadlines, machines and users from the nodes, and the digest is in the header.
 //!
 //! Not here: files and checksums. This module only defines how the items are serialized.
@@ -17,6 +17,7 @@ use crate::cluster::machines::Machines;
 use crate::compat::StoredRequest;
 use crate::keys::expiry::ExpiryIndex;
 use crate::keys::revisions::{RevisionCounter, has_revisions};
+use crate::keys::staged::{Staged, StagedPart};
 use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::keys::watch_ring::WatchRing;
 use crate::model::cluster_value::ClusterValue;
@@ -108,6 +109,8 @@ pub enum CheckpointItem {
     },
     /// The revision; absent before the first change in log format 7.
     Revision(RevisionCounter),
+    /// A part of a large restore.
+    Staged(Arc<StagedPart>),
 }
 
 /// The error of items that do not match their header.
@@ -167,7 +170,8 @@ impl State {
             hash: hash.clone(),
         };
         let secrets = self.access.secrets().map(secret);
-        counter.into_iter().chain(nodes).chain(events).chain(requests).chain(secrets)
+        let staged = self.staged.parts().cloned().map(CheckpointItem::Staged);
+        counter.into_iter().chain(nodes).chain(events).chain(requests).chain(secrets).chain(staged)
     }
 
     /// Drops the state, and calls `step` after every few hundred keys that no copy shares. The caller can
@@ -191,7 +195,7 @@ impl State {
         ring_capacity: usize,
     ) -> Result<Self, RestoreError> {
         let (mut events, mut requests, mut secrets) = (Vec::new(), Vec::new(), Vec::new());
-        let mut counter = RevisionCounter::default();
+        let (mut counter, mut staged) = (RevisionCounter::default(), Staged::default());
         let nodes = items.into_iter().filter_map(|item| match item {
             CheckpointItem::File { key, value, deadline, revisions } => {
                 Some((key, TreeEntry::File { value, deadline }, revisions))
@@ -213,6 +217,10 @@ impl State {
             }
             CheckpointItem::Revision(found) => {
                 counter = found;
+                None
+            }
+            CheckpointItem::Staged(part) => {
+                staged.add(part);
                 None
             }
         });
@@ -241,6 +249,7 @@ impl State {
             machines,
             access,
             requests,
+            staged,
             ..Self::new(ring_capacity)
         })
     }

@@ -9,6 +9,7 @@
 //! ```
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_log::{KeyPath, UserName, Value};
 use etcd_projections::{Refusal, TreeEvent, is_reserved};
@@ -26,8 +27,11 @@ use crate::api::transport::response::{Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 use crate::node::{
     Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RestoreQuery,
-    Restored, Unavailable,
+    RestoreTarget as _, Restored, Unavailable,
 };
+
+/// The default timeout of a restore, which is enough for a million keys.
+const RESTORE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The fields of a restore.
 const RESTORE: [&str; 7] = ["exact", "all", "at", "ttl", "if_index", "dry_run", "timeout"];
@@ -223,7 +227,13 @@ pub(super) async fn restore(
     let at = fields.point_in_time("at", "At")?.ok_or(Problem::invalid("Restore: At Required"))?;
     let (if_index, ttl) = (fields.if_index()?, fields.ttl_policy()?);
     let query = RestoreQuery { key: key.clone(), at, if_index, ttl };
-    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let timeout = if let Some(timeout) = fields.timeout()? {
+        timeout
+    } else {
+        // Without a majority, it fails as soon as any other request.
+        client.catch_up(REQUEST_TIMEOUT).await?;
+        RESTORE_TIMEOUT
+    };
     let problem = |error| {
         let problem_in = match error {
             PastError::NotReached { .. } | PastError::BeforeFirst { .. } => "At",

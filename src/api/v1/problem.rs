@@ -332,8 +332,15 @@ impl From<Refusal> for Problem {
             | Refusal::TooManyLeases => unreachable!("{refusal}"),
             Refusal::TreeTooLarge(key) => {
                 let (max, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
-                let text = format!("Delete: {key} Exceeds The Limit, {max} Keys Or {bytes} MiB");
-                (ErrorCode::TooMuch, format!("{text}; Delete The Directories In It First"))
+                let text = format!(
+                    "Delete: {key} Exceeds The Limit, {} Keys ({max} Keys Or {bytes} MiB Until All \
+                     Machines Are Upgraded); Delete The Directories In It First",
+                    etcd_log::Command::MAX_CHANGES
+                );
+                (ErrorCode::TooMuch, text)
+            }
+            Refusal::NotStaged(_) => {
+                (ErrorCode::Conflict, "Restore: Another Restore Of This Key Has Begun".to_owned())
             }
             _ => unknown_variant(&refusal),
         };

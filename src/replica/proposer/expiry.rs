@@ -36,6 +36,9 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     let seconds = lag.as_secs() + u64::from(lag.subsec_nanos() > 0);
     let extended = |ttl: Ttl| ttl.saturating_add(seconds);
     for command in commands.iter_mut().map(Command::inner_mut) {
+        if let Command::RestoreStaged(restore) = command {
+            restore.lag = seconds;
+        }
         if let Command::Restore(restore) = command {
             for change in &mut restore.changes {
                 if let RestoreChange::Set { ttl: Some(ttl), .. }

@@ -36,7 +36,7 @@ pub enum RecordKind {
     Change(KeyChange),
     /// A deadline was moved.
     Refresh(Refresh),
-    /// A command took its index: it was refused, or is a transaction, whose changes follow.
+    /// A command took its index: it was refused, has staged changes, or is a transaction, whose changes follow.
     Command,
     /// The log clock advanced, and nothing expired.
     Tick,
@@ -66,7 +66,7 @@ impl Record {
         let first = match &commit.result {
             Ok(Success::Refreshed(refresh)) => Some(RecordKind::Refresh(refresh.clone())),
             Ok(Success::Tick) => Some(RecordKind::Tick),
-            Ok(Success::Txn(_)) | Err(_) => Some(RecordKind::Command),
+            Ok(Success::Txn(_) | Success::Staged) | Err(_) => Some(RecordKind::Command),
             Ok(_) => None,
         };
         let first = first.map(|kind| {

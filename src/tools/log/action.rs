@@ -78,7 +78,7 @@ impl Action {
             Command::DeleteTree { .. } => Self::DeleteTree,
             Command::TestAndDelete { .. } => Self::TestAndDelete,
             Command::Refresh { .. } => Self::Refresh,
-            Command::Restore(_) => Self::Restore,
+            Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) => Self::Restore,
             Command::Txn(_) => Self::Txn,
             Command::Compact { .. } => Self::Compact,
             Command::Lease { .. } => Self::Lease,

@@ -6,8 +6,8 @@ use std::io::Write;
 use std::net::IpAddr;
 
 use etcd_log::{
-    Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, SetBytes,
-    TestAndSet, UserName,
+    Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, SetBytes, Stage,
+    StagedRestore, TestAndSet, UserName,
 };
 use etcd_projections::{
     Account, Commit, Position, Refusal, Success, TreeChange, TreeEvent, lease_key, machine_key,
@@ -296,6 +296,9 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::TestAndDelete { key, .. }
         | Command::Restore(Restore { key, .. })
         | Command::TestAndSet(TestAndSet { key, .. }) => Some(key.clone()),
+        Command::Stage(Stage { key, .. }) | Command::RestoreStaged(StagedRestore { key, .. }) => {
+            Some(key.clone().unwrap_or_else(KeyPath::root))
+        }
         Command::As(asked) => key_of_command(&asked.command),
         Command::Sync { .. } | Command::Upgrade { .. } => {
             KeyPath::clean(etcd_projections::CLUSTER_KEY).ok()

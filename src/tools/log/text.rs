@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use etcd_log::{
     AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, LeaseChange, LeaseId,
-    Machine, Restore, TestAndSet, Ttl,
+    Machine, Restore, Stage, StagedRestore, TestAndSet, Ttl,
 };
 use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
@@ -49,6 +49,9 @@ impl fmt::Display for CommandText<'_> {
             Some(ttl) => write!(f, " for {ttl} s"),
             None => Ok(()),
         };
+        let scope = |key: &Option<_>| {
+            key.as_ref().map_or("all keys".to_owned(), |it| Printable(it).to_string())
+        };
         match self.0 {
             Command::Set { key, value, ttl: seconds } => {
                 write!(f, "set {} = {value:?}", Printable(key))?;
@@ -70,6 +73,12 @@ impl fmt::Display for CommandText<'_> {
             }
             Command::Restore(Restore { key, at, changes, .. }) => {
                 write!(f, "restore {} to {at}, {} changes", Printable(key), changes.len())
+            }
+            Command::Stage(Stage { key, changes, .. }) => {
+                write!(f, "stage {} changes to restore {}", changes.len(), scope(key))
+            }
+            Command::RestoreStaged(StagedRestore { key, at, after, .. }) => {
+                write!(f, "restore {} to {at}, the changes staged up to {after}", scope(key))
             }
             Command::As(IdempotentCommand { id, command, .. }) => {
                 write!(f, "{}, request {id}", CommandText(command))

@@ -30,8 +30,18 @@ impl KeyTree {
         directory: &KeyPath,
         name: &[u8],
     ) -> impl Iterator<Item = KeyedEntry<'a>> + use<'a> {
+        self.with_files(self.subdirectories(directory, name), directory, name)
+    }
+
+    /// Merges directories with the files in the directory above them, from `name` on.
+    fn with_files<'a, D: Iterator<Item = KeyPath>>(
+        &'a self,
+        directories: D,
+        directory: &KeyPath,
+        name: &[u8],
+    ) -> impl Iterator<Item = KeyedEntry<'a>> + use<'a, D> {
         let (directory, prefix) = (directory.clone(), directory.before_children());
-        let mut directories = self.subdirectories(&directory, name).peekable();
+        let mut directories = directories.peekable();
         let mut files = self.files.iter_from(&[prefix.as_bytes(), name].concat()[..]).peekable();
         std::iter::from_fn(move || {
             while let Some(&(key, file)) = files.peek()
@@ -106,7 +116,8 @@ impl KeyTree {
         self.directories.in_order().flat_map(|(path, _)| {
             let own = if path.is_root() { self.entry(&path) } else { None };
             let own = own.filter(|own| own.value().is_some());
-            let children = self.entries_in(&path).filter(|(key, _)| !key.is_root());
+            let directories = self.subdirectories(&path, b"").filter(|key| !key.is_root());
+            let children = self.with_files(directories, &path, b"");
             own.map(|own| (path, own)).into_iter().chain(children)
         })
     }
