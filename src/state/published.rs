@@ -106,6 +106,13 @@ impl Publisher {
         StateGuard::new(&self.current.borrow())
     }
 
+    /// Waits until the event store has room for the commits of another entry.
+    pub async fn until_room(&self) {
+        if let Some(events) = &self.events {
+            events.until_room().await;
+        }
+    }
+
     /// Applies an entry with its batch, if it has one, and wakes the watches that may match its commits.
     /// New readers wait meanwhile, unless `takes_long`.
     pub fn apply(&self, entry: LogId, batch: Option<&Batch>, takes_long: bool) {

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! apply ─▶ EventWriter ─▶ pending, in memory ─▶ Recorder ─▶ files of blocks
-//!               never waits      └──────┬───────────────────────┘
+//!                                └──────┬───────────────────────┘
 //!                                   EventStore ─▶ EventReader, by position
 //! ```
 //!
