@@ -20,6 +20,7 @@ use crate::api::{Limits, Origin, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
 use crate::server::{Options, ServeError};
+use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::disk_space::Reserve;
 use crate::util::host_name::host_name;
 
@@ -138,11 +139,12 @@ pub(super) struct ServeArgs {
     ring_size: u32,
 
     /// Write a checkpoint after this much
-    /// log
+    /// log [default: 3/4 of the size of all keys
+    /// and values, at least 64MiB]
     #[arg(verbatim_doc_comment)]
-    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     #[arg(help_heading = "Storage")]
-    checkpoint_bytes: u64,
+    checkpoint_bytes: Option<u64>,
 
     /// Keep this much history: a size of sealed
     /// files (10GiB), an age (30d, 12h, 2w), or
@@ -317,7 +319,9 @@ impl ServeArgs {
             tls: self.tls.into_options(),
             join: self.join,
             ring_capacity: self.ring_size as usize,
-            checkpoint_bytes: usize::try_from(self.checkpoint_bytes).unwrap_or(usize::MAX),
+            checkpoint_distance: self
+                .checkpoint_bytes
+                .map_or(CheckpointDistance::growing(self.retain.policy), CheckpointDistance::Fixed),
             segment_bytes: self.segment_bytes,
             retain: self.retain.policy,
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),

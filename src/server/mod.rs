@@ -309,7 +309,7 @@ impl Server {
             stored: stored.clone(),
             start: StartPoint { checkpoint, file, starts_after },
             backfill: BackfillSource(Arc::new(move || Some(Box::new(filled.backfill()?)))),
-            checkpoint_bytes: options.checkpoint_bytes,
+            checkpoint_distance: options.checkpoint_distance,
             events,
             clock_file: Some(ClockFile::of(data_dir.path())),
             peer_auto_tls: security.own(),

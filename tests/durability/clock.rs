@@ -14,7 +14,7 @@ use etcd::node::{Freshness, Node};
 use etcd::peers::Sockets;
 use etcd::security::Principal;
 use etcd::storage::backfill::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::clock_file::ClockFile;
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::machine_storage::MachineStorage;
@@ -143,7 +143,7 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
-        checkpoint_bytes: 1 << 20,
+        checkpoint_distance: CheckpointDistance::Fixed(1 << 20),
         events: None,
         clock_file: Some(ClockFile::of(dir)),
         peer_auto_tls: None,

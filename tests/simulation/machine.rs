@@ -13,7 +13,7 @@ use etcd::peers;
 use etcd::security::Principal;
 use etcd::server::join::join;
 use etcd::storage::backfill::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore, leads_into};
+use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
 use etcd::storage::clock_file::ClockFile;
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::events::EventStore;
@@ -44,7 +44,7 @@ const PORT: u16 = 7001;
 const RING: usize = 20;
 
 /// The size of the batches after which a checkpoint is written: small, so that there are many.
-const CHECKPOINT_BYTES: usize = 20_000;
+const CHECKPOINT_BYTES: u64 = 20_000;
 
 /// Everything a machine has on disk, and its clock.
 #[derive(Debug)]
@@ -421,7 +421,7 @@ fn parts(
         start: StartPoint { starts_after: log.starts_after(checkpoint.applied), checkpoint, file },
         stored: Storage { log, checkpoints, disk: DiskSpace::default() },
         backfill: BackfillSource(Arc::new(move || filled.filler())),
-        checkpoint_bytes: CHECKPOINT_BYTES,
+        checkpoint_distance: CheckpointDistance::Fixed(CHECKPOINT_BYTES),
         events: Some(events),
         clock_file: Some(ClockFile::of(stored.clock.path())),
         peer_auto_tls: None,

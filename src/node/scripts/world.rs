@@ -30,7 +30,7 @@ use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::storage::backfill::BackfillSource;
-use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
+use crate::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
 use crate::storage::machine_storage::MachineStorage;
@@ -182,7 +182,7 @@ impl World {
                 starts_after: None,
             },
             backfill: BackfillSource(Arc::new(|| None)),
-            checkpoint_bytes: machine.checkpoint_bytes,
+            checkpoint_distance: CheckpointDistance::Fixed(machine.checkpoint_bytes as u64),
             events: Some(EventStore::open(&events, CLUSTER, Position::default()).unwrap()),
             clock_file: None,
             peer_auto_tls: None,

@@ -3,15 +3,20 @@
 //!
 //! A failed write is logged and not retried: checkpoints are a cache, and the next one follows.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use etcd_log::{IoError, LogStorage};
+use etcd_log::{Batch, IoError, LogStorage, RaftIndex};
+use etcd_projections::State;
 use tokio::sync::mpsc;
 
+use super::schedule::{CheckpointDistance, Schedule};
 use super::{Checkpoint, CheckpointError, CheckpointFile};
 use crate::storage::disk_space::DiskSpace;
+use crate::storage::events::EventWriter;
+use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
@@ -25,12 +30,17 @@ const STEPS: u32 = 8;
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// A handle to the writer's task, which ends when the handle is dropped.
-#[derive(Debug)]
 pub struct CheckpointWriter {
     queue: mpsc::Sender<Checkpoint>,
     disk: DiskSpace,
     /// The size of the last checkpoint; zero if there is none.
     last_bytes: Arc<AtomicU64>,
+    schedule: Schedule,
+    /// The first applied entry after the last checkpoint.
+    first_uncovered: Option<RaftIndex>,
+    log: LogSource,
+    allow_sealing: Box<dyn Fn(RaftIndex) + Send + Sync>,
+    events: Option<Arc<EventWriter>>,
 }
 
 impl CheckpointWriter {
@@ -41,14 +51,29 @@ impl CheckpointWriter {
     /// Outside a Tokio runtime.
     pub fn start<L: LogStorage>(
         stored: MachineStorage<L>,
+        distance: CheckpointDistance,
+        events: Option<Arc<EventWriter>>,
         written: impl Fn(&Checkpoint, &CheckpointFile) + Send + 'static,
     ) -> Self {
         let (queue, mut waiting) = mpsc::channel::<Checkpoint>(1);
         let last_bytes = Arc::new(AtomicU64::new(newest_bytes(&stored)));
-        let bytes = Arc::clone(&last_bytes);
-        let disk = stored.disk.clone();
+        let (bytes, log) = (Arc::clone(&last_bytes), stored.log.clone());
+        let writer = Self {
+            queue,
+            disk: stored.disk.clone(),
+            last_bytes,
+            schedule: Schedule::new(distance),
+            first_uncovered: None,
+            log: LogSource::new(log.clone()),
+            allow_sealing: Box::new(move |upto| log.allow_sealing(upto)),
+            events: events.clone(),
+        };
         task::spawn(async move {
             while let Some(checkpoint) = waiting.recv().await {
+                if let Some(events) = &events {
+                    // A start from this checkpoint does not record earlier events again.
+                    events.until_stored(checkpoint.state.position()).await;
+                }
                 let (stored, state) = (stored.clone(), checkpoint.clone());
                 match blocking(move || write(&stored, &state)).await {
                     Ok((file, length)) => {
@@ -65,7 +90,49 @@ impl CheckpointWriter {
                 blocking(move || free(checkpoint, pause)).await;
             }
         });
-        Self { queue, disk, last_bytes }
+        writer
+    }
+
+    /// Returns the distance between checkpoints.
+    pub fn distance(&self) -> CheckpointDistance {
+        self.schedule.distance()
+    }
+
+    /// Counts an applied batch.
+    pub fn add(&mut self, entry: RaftIndex, batch: &Batch) {
+        self.first_uncovered.get_or_insert(entry);
+        self.schedule.add(batch);
+    }
+
+    /// Notes that a checkpoint contains all applied entries.
+    pub fn note_covered(&mut self) {
+        self.first_uncovered = None;
+        self.schedule.reset();
+    }
+
+    /// Starts to write a checkpoint of the state after an entry, or lets the log be sealed, if that is due.
+    pub fn start_due(
+        &mut self,
+        applied: RaftIndex,
+        state: &State,
+        checkpoint: impl FnOnce() -> Checkpoint,
+    ) {
+        let is_due = self.schedule.is_due(state.quotas().total()) || self.is_replay_damaged();
+        if is_due && self.offer(checkpoint) {
+            self.note_covered();
+        } else if self.schedule.take_sealing() {
+            (self.allow_sealing)(applied);
+        } else {
+            return;
+        }
+        if let Some(events) = &self.events {
+            events.flush(self.log.oldest().1, state.checked().map(|checked| checked.index));
+        }
+    }
+
+    /// Returns whether the next start would need a sealed file that is damaged.
+    fn is_replay_damaged(&self) -> bool {
+        self.schedule.has_sealed() && self.first_uncovered < Some(self.log.intact_since().0)
     }
 
     /// Returns the disk space that the next checkpoint may need: twice the size of the last, plus a
@@ -76,7 +143,7 @@ impl CheckpointWriter {
 
     /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy or
     /// the disk space does not suffice; `checkpoint` is not called then.
-    pub fn offer(&self, checkpoint: impl FnOnce() -> Checkpoint) -> bool {
+    fn offer(&self, checkpoint: impl FnOnce() -> Checkpoint) -> bool {
         match self.queue.try_reserve() {
             Ok(_) if !self.disk.has_space_for_checkpoint(self.space_needed()) => false,
             Ok(permit) => {
@@ -85,6 +152,12 @@ impl CheckpointWriter {
             }
             Err(_) => false,
         }
+    }
+}
+
+impl fmt::Debug for CheckpointWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CheckpointWriter").field("schedule", &self.schedule).finish_non_exhaustive()
     }
 }
 
@@ -124,7 +197,6 @@ fn write(
 #[cfg(test)]
 mod tests {
     use etcd_log::MemoryLog;
-    use etcd_projections::State;
     use tempfile::TempDir;
 
     use super::*;
@@ -151,11 +223,12 @@ mod tests {
         let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10);
         let stored =
             MachineStorage { log: MemoryLog::new(), checkpoints, disk: DiskSpace::default() };
-        let none = CheckpointWriter::start(stored.clone(), |_, _| {});
-        assert_eq!(none.space_needed(), MARGIN);
+        let start = || {
+            CheckpointWriter::start(stored.clone(), CheckpointDistance::Fixed(1), None, |_, _| {})
+        };
+        assert_eq!(start().space_needed(), MARGIN);
         let file = stored.checkpoints.write(&Checkpoint::empty(State::new(10))).unwrap();
         let length = std::fs::metadata(file.path).unwrap().len();
-        let writer = CheckpointWriter::start(stored, |_, _| {});
-        assert_eq!(writer.space_needed(), 2 * length + MARGIN);
+        assert_eq!(start().space_needed(), 2 * length + MARGIN);
     }
 }
