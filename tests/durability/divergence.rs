@@ -34,13 +34,7 @@ fn remove_key(dir: &Path, lost: &str) {
 /// A checkpoint without one of its keys.
 pub(crate) fn without(checkpoint: Checkpoint, lost: &str) -> Checkpoint {
     let Checkpoint { applied, membership, state } = checkpoint;
-    let is_lost = |item: &CheckpointItem| match item {
-        CheckpointItem::File { key, .. } => key.as_str() == lost,
-        CheckpointItem::Directory { .. }
-        | CheckpointItem::Event(_)
-        | CheckpointItem::Request(_)
-        | CheckpointItem::Secret { .. } => false,
-    };
+    let is_lost = |item: &CheckpointItem| matches!(item, CheckpointItem::File { key, .. } if key.as_str() == lost);
     let pieces: Vec<CheckpointItem> =
         state.checkpoint_items().filter(|item| !is_lost(item)).collect();
     let mut summary = state.snapshot_header();
