@@ -95,6 +95,7 @@ pub use model::unknown::unknown_variant;
 pub use read_model::{FLUSH_COMMITS, FeedError, ModelError, ReadModel, feed};
 pub use replay::ReplayError;
 pub use requests::Requests;
+pub use state::partial::{PartialState, ValueStore};
 pub use state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
 pub use state::{Diverged, State};
 

@@ -51,8 +51,6 @@ pub struct NodeParts<L> {
     pub peer_auto_tls: Option<PeerAutoTls>,
     /// The backup of its log; `None` if the log is not on disk.
     pub backup_task: Option<BackupTask>,
-    /// The number of events in the ring.
-    pub ring_capacity: usize,
 }
 
 /// The state from which a machine starts.

@@ -93,7 +93,6 @@ impl Node {
             clock: log_clock.clone(),
             consensus: consensus.clone(),
             peers: peers.clone(),
-            ring_capacity: parts.ring_capacity,
             shutdown: closes.clone().into(),
         });
         let members = Members::start(MembersContext {

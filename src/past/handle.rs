@@ -50,8 +50,6 @@ pub struct PastOptions<L> {
     pub consensus: Consensus,
     /// The connections to the other machines.
     pub peers: Peers,
-    /// The number of events in the ring.
-    pub ring_capacity: usize,
     /// The signal that the machine is shutting down.
     pub shutdown: Shutdown,
 }
@@ -71,7 +69,6 @@ pub struct PastParts {
     pub(super) log: LogSource,
     pub(super) checkpoints: CheckpointStore,
     pub(super) wrong_checkpoints: WrongCheckpoints,
-    pub(super) ring_capacity: usize,
     pub(super) disk: DiskSpace,
     pub(super) published: StateReader,
     pub(super) views: Views,
@@ -99,7 +96,6 @@ impl Past {
             log: LogSource::new(log),
             checkpoints,
             wrong_checkpoints: WrongCheckpoints::default(),
-            ring_capacity: options.ring_capacity,
             disk,
             views: Views::new(published.clone(), options.clock),
             cached_views: ViewCache::default(),

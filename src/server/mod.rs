@@ -314,7 +314,6 @@ impl Server {
             clock_file: Some(ClockFile::of(data_dir.path())),
             peer_auto_tls: security.own(),
             backup_task: Some(backup),
-            ring_capacity: options.ring_capacity,
         })
         .await?;
         node.continue_founding(FoundingFile::of(data_dir.path())).map_err(DataDirError::from)?;

@@ -85,7 +85,6 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: RING,
     };
     assemble::start(parts).await.unwrap().0
 }

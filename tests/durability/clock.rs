@@ -148,7 +148,6 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
         clock_file: Some(ClockFile::of(dir)),
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: 10,
     }
 }
 

@@ -426,6 +426,5 @@ fn parts(
         clock_file: Some(ClockFile::of(stored.clock.path())),
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: RING,
     })
 }

@@ -47,12 +47,31 @@ pub struct Quotas {
     format: LogFormat,
     /// Sorted by key. Few quotas are expected.
     all: Arc<Vec<Quota>>,
+    /// The values that are empty in the tree of a partial state, while sizes may be counted from it.
+    pub(crate) evicted: Option<Arc<[(KeyPath, ValueSize)]>>,
+}
+
+/// The lengths of a value, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ValueSize {
+    raw: usize,
+    encoded: usize,
+}
+
+impl ValueSize {
+    pub(crate) fn of(value: &Value) -> Self {
+        Self { raw: value.len(), encoded: value.encoded_len() }
+    }
+
+    /// Returns the length that counts in a log format.
+    fn counted(self, format: LogFormat) -> u64 {
+        (if format >= LogFormat::BYTES { self.raw } else { self.encoded }) as u64
+    }
 }
 
 /// Returns the size of a key and its value, in bytes.
 fn size(format: LogFormat, key: &KeyPath, value: &Value) -> u64 {
-    let value = if format >= LogFormat::BYTES { value.len() } else { value.encoded_len() };
-    (key.as_bytes().len() + value) as u64
+    key.as_bytes().len() as u64 + ValueSize::of(value).counted(format)
 }
 
 /// Returns the size of a file in a tree, in bytes; 0 if it does not exist.
@@ -100,9 +119,18 @@ impl Quotas {
 
     /// Computes the sizes from a tree.
     pub(crate) fn restore(tree: &KeyTree) -> Self {
+        Self::restore_with(tree, None)
+    }
+
+    /// Computes the sizes from a tree, and the values that are evicted from it.
+    pub(crate) fn restore_with(
+        tree: &KeyTree,
+        evicted: Option<Arc<[(KeyPath, ValueSize)]>>,
+    ) -> Self {
         let (format, keys) = (tree.format(), tree.keys_in(&KeyRange::all()));
         let total = keys.map(|found| size(format, found.key, found.value)).sum();
-        let mut quotas = Self { total, format, ..Self::default() };
+        let mut quotas = Self { total, format, evicted, ..Self::default() };
+        quotas.total += quotas.evicted_below(None);
         for (key, node) in tree.system_files() {
             if let (Some(prefix), TreeEntry::File { value, .. }) = (quota_of(key), node) {
                 quotas.put(prefix, value, tree);
@@ -145,7 +173,7 @@ impl Quotas {
     /// Applies an event. `tree` must already include it.
     pub(crate) fn apply(&mut self, event: &TreeEvent, tree: &KeyTree) {
         if self.format != tree.format() {
-            *self = Self::restore(tree);
+            *self = Self::restore_with(tree, self.evicted.take());
             return;
         }
         let TreeEvent { key, change, .. } = event;
@@ -173,6 +201,13 @@ impl Quotas {
         }
     }
 
+    /// Returns the size of the evicted values at or below a key, or of all.
+    fn evicted_below(&self, prefix: Option<&KeyPath>) -> u64 {
+        let evicted = self.evicted.iter().flat_map(|evicted| evicted.iter());
+        let below = evicted.filter(|(key, _)| prefix.is_none_or(|prefix| prefix.covers(key)));
+        below.map(|(_, size)| size.counted(self.format)).sum()
+    }
+
     /// Sets a quota from the value of its key, and computes the current size.
     fn put(&mut self, prefix: KeyPath, value: &Value, tree: &KeyTree) {
         // Only the system can write the key.
@@ -181,7 +216,7 @@ impl Quotas {
             self.total
         } else {
             let below = tree.files_below(&prefix).map(|(key, _)| size_in(tree, key));
-            size_in(tree, &prefix) + below.sum::<u64>()
+            size_in(tree, &prefix) + below.sum::<u64>() + self.evicted_below(Some(&prefix))
         };
         let all = Arc::make_mut(&mut self.all);
         all.retain(|quota| quota.prefix != prefix);

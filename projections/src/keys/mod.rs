@@ -5,7 +5,7 @@ mod directories;
 pub(crate) mod expiry;
 pub(crate) mod leases;
 pub(crate) mod revisions;
-mod sorted_map;
+pub(crate) mod sorted_map;
 pub(crate) mod staged;
 pub(crate) mod tree;
 pub(crate) mod watch_ring;

@@ -143,6 +143,22 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         Some(value)
     }
 
+    /// Returns all entries in order, and drops each node when it gets there.
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = (K, V)> {
+        let mut nodes = vec![self.root];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                match nodes.pop()? {
+                    Node::Leaf(entries) => return Some(Arc::unwrap_or_clone(entries)),
+                    Node::Branch(children, _) => {
+                        nodes.extend(children.iter().rev().map(|(_, child)| child.clone()));
+                    }
+                }
+            }
+        });
+        leaves.flatten()
+    }
+
     /// Returns the entries in order, from a key on.
     pub(crate) fn iter_from<'a, Q: Ord + ?Sized>(&'a self, first: &Q) -> Entries<'a, K, V>
     where

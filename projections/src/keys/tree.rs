@@ -196,6 +196,21 @@ impl KeyTree {
         Self { attachments, format, ..tree }
     }
 
+    /// Removes all files, and returns them in byte order. The directories stay.
+    pub(crate) fn take_files(&mut self) -> impl Iterator<Item = (KeyPath, File)> + use<> {
+        std::mem::take(&mut self.files).into_entries().map(|(key, file)| (key.0, file))
+    }
+
+    /// Replaces the value of a file, without a revision.
+    pub(crate) fn swap_value(&mut self, key: &KeyPath, other: Value) {
+        self.lent.clear();
+        if let Some(File { node: TreeEntry::File { value, .. }, .. }) =
+            self.files.get_mut(key.as_bytes())
+        {
+            *value = other;
+        }
+    }
+
     /// Drops the tree, and calls `step` after every few hundred keys that no copy shares.
     pub(crate) fn drop_in_steps(self, mut step: impl FnMut()) {
         self.files.drop_in_steps(&mut step);

@@ -6,6 +6,7 @@
 mod digest;
 mod fold;
 mod leases;
+pub(crate) mod partial;
 pub(crate) mod snapshot;
 mod trail;
 

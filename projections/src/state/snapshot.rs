@@ -18,7 +18,7 @@ use crate::compat::StoredRequest;
 use crate::keys::expiry::ExpiryIndex;
 use crate::keys::revisions::{RevisionCounter, has_revisions};
 use crate::keys::staged::{Staged, StagedPart};
-use crate::keys::tree::{KeyTree, TreeEntry};
+use crate::keys::tree::{File, KeyTree, TreeEntry};
 use crate::keys::watch_ring::WatchRing;
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::TreeEvent;
@@ -153,12 +153,32 @@ impl State {
 
     /// Converts the state to items, in the order that [`Self::from_checkpoint`] requires.
     pub fn checkpoint_items(&self) -> impl Iterator<Item = CheckpointItem> {
+        self.items_with(self.tree.files().map(|(key, file)| (key.clone(), file.clone())))
+    }
+
+    /// Passes the [items](Self::checkpoint_items) to `sink`, and drops each key after its item. So a copy of
+    /// a changing state holds only the replaced values that it has not passed on yet.
+    ///
+    /// # Errors
+    ///
+    /// The first one of `sink`.
+    pub fn drain_checkpoint_items<E>(
+        mut self,
+        sink: impl FnMut(CheckpointItem) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let files = self.tree.take_files();
+        self.items_with(files).try_for_each(sink)
+    }
+
+    fn items_with(
+        &self,
+        files: impl Iterator<Item = (KeyPath, File)>,
+    ) -> impl Iterator<Item = CheckpointItem> {
         let counter = self.tree.revision_counter();
         let counter = (!counter.is_first()).then_some(CheckpointItem::Revision(counter));
         let directories = self.tree.directories().map(|key| CheckpointItem::Directory { key });
-        let files = self.tree.files().filter_map(|(key, file)| {
-            let (key, value) = (key.clone(), file.node.value()?.clone());
-            let (deadline, revisions) = (file.node.deadline(), file.revisions);
+        let files = files.filter_map(|(key, File { node, revisions })| {
+            let TreeEntry::File { value, deadline } = node else { return None };
             Some(CheckpointItem::File { key, value, deadline, revisions })
         });
         let nodes = directories.chain(files);
@@ -255,7 +275,7 @@ impl State {
     }
 }
 
-fn check(what: &'static str, found: usize, expected: usize) -> Result<(), RestoreError> {
+pub(super) fn check(what: &'static str, found: usize, expected: usize) -> Result<(), RestoreError> {
     if found == expected { Ok(()) } else { Err(RestoreError::Count { what, found, expected }) }
 }
 

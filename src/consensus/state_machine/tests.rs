@@ -25,7 +25,7 @@ fn open_events(dir: &Path, newest: Position) -> EventStore {
 fn start(
     dir: &Path,
     distance: u64,
-    written: impl Fn(&Checkpoint, &CheckpointFile) + Send + 'static,
+    written: impl Fn(&Checkpoint<Position>, &CheckpointFile) + Send + 'static,
 ) -> (StateMachine, EventStore) {
     let (start, disk) = (Checkpoint::empty(State::new(1)), DiskSpace::default());
     let events = open_events(dir, Position::default());
@@ -75,7 +75,7 @@ async fn events_are_in_files_before_their_checkpoint() {
     let (dir, (sender, mut found)) = (TempDir::new().unwrap(), mpsc::unbounded_channel());
     let path = dir.path().to_owned();
     let (mut machine, events) = start(dir.path(), 1, move |checkpoint, _| {
-        sender.send(open_events(&path, checkpoint.state.position()).ranges()).unwrap();
+        sender.send(open_events(&path, checkpoint.state).ranges()).unwrap();
     });
     machine.apply(entries(10, &[1, 1])).await.unwrap();
     assert_eq!(found.recv().await.unwrap(), [Position::default()..events.newest()]);

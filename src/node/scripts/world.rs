@@ -187,7 +187,6 @@ impl World {
             clock_file: None,
             peer_auto_tls: None,
             backup_task: None,
-            ring_capacity: machine.ring,
         };
         let running = self.run(assemble::start(parts)).unwrap();
         self.network.runs(name, running.0.clone());

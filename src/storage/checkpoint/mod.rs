@@ -9,7 +9,7 @@ mod store;
 mod thinning;
 mod writer;
 
-pub use file::{Checkpoint, CheckpointError, FIRST_FORMAT, FORMAT};
+pub use file::{Checkpoint, CheckpointError, Contents, FIRST_FORMAT, FORMAT};
 pub use name::CheckpointFile;
 pub use schedule::CheckpointDistance;
 pub use store::CheckpointStore;

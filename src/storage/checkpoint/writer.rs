@@ -6,10 +6,9 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use etcd_log::{Batch, IoError, LogStorage, RaftIndex};
-use etcd_projections::State;
+use etcd_projections::{Position, State};
 use tokio::sync::mpsc;
 
 use super::schedule::{CheckpointDistance, Schedule};
@@ -24,10 +23,6 @@ use crate::util::task;
 
 /// The disk space that must stay free in addition, in bytes.
 const MARGIN: u64 = 16 << 20;
-
-/// A checkpoint is freed with a pause after every so many steps: about 0.3 ms of work.
-const STEPS: u32 = 8;
-const PAUSE: Duration = Duration::from_millis(1);
 
 /// A handle to the writer's task, which ends when the handle is dropped.
 pub struct CheckpointWriter {
@@ -53,7 +48,7 @@ impl CheckpointWriter {
         stored: MachineStorage<L>,
         distance: CheckpointDistance,
         events: Option<Arc<EventWriter>>,
-        written: impl Fn(&Checkpoint, &CheckpointFile) + Send + 'static,
+        written: impl Fn(&Checkpoint<Position>, &CheckpointFile) + Send + 'static,
     ) -> Self {
         let (queue, mut waiting) = mpsc::channel::<Checkpoint>(1);
         let last_bytes = Arc::new(AtomicU64::new(newest_bytes(&stored)));
@@ -74,10 +69,11 @@ impl CheckpointWriter {
                     // A start from this checkpoint does not record earlier events again.
                     events.until_stored(checkpoint.state.position()).await;
                 }
-                let (stored, state) = (stored.clone(), checkpoint.clone());
-                match blocking(move || write(&stored, &state)).await {
+                let (stored, described) =
+                    (stored.clone(), checkpoint.with(checkpoint.state.position()));
+                match blocking(move || write(&stored, checkpoint)).await {
                     Ok((file, length)) => {
-                        written(&checkpoint, &file);
+                        written(&described, &file);
                         bytes.store(length, Ordering::Relaxed);
                         tracing::debug!("wrote a checkpoint at index {}", file.index);
                     }
@@ -85,9 +81,6 @@ impl CheckpointWriter {
                         tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
                     }
                 }
-                // The next checkpoint holds old values too, so it must not wait.
-                let pause = if waiting.is_empty() { PAUSE } else { Duration::ZERO };
-                blocking(move || free(checkpoint, pause)).await;
             }
         });
         writer
@@ -161,18 +154,6 @@ impl fmt::Debug for CheckpointWriter {
     }
 }
 
-/// Frees a written checkpoint, which has the old values of all keys that have changed meanwhile.
-/// At full speed, that would hold the allocator's lock, and so delay all requests.
-fn free(checkpoint: Checkpoint, pause: Duration) {
-    let mut steps = 0_u32;
-    checkpoint.state.drop_in_steps(|| {
-        steps += 1;
-        if steps.is_multiple_of(STEPS) {
-            std::thread::sleep(pause);
-        }
-    });
-}
-
 /// Returns the size of the newest existing checkpoint.
 fn newest_bytes<L>(stored: &MachineStorage<L>) -> u64 {
     let newest = stored.checkpoints.list().ok().and_then(|files| files.into_iter().next_back());
@@ -182,9 +163,9 @@ fn newest_bytes<L>(stored: &MachineStorage<L>) -> u64 {
 
 fn write(
     stored: &MachineStorage<impl LogStorage>,
-    checkpoint: &Checkpoint,
+    checkpoint: Checkpoint,
 ) -> Result<(CheckpointFile, u64), CheckpointError> {
-    let file = stored.checkpoints.write(checkpoint)?;
+    let file = stored.checkpoints.write_owned(checkpoint)?;
     if let Err(error) = stored.checkpoints.thin(stored.log.first()) {
         // Surplus files only cost disk space, but without the next call the log would stop sealing.
         tracing::warn!("cannot remove old checkpoints: {}", ErrorChain(&error));

@@ -283,7 +283,6 @@ fn parts(
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: RING,
     }
 }
 
