@@ -12,6 +12,7 @@
 //! A failed write to the log ends the process immediately: see `end_process`.
 
 mod admin_socket;
+mod allocator;
 mod auto_tls;
 mod bootstrap;
 mod early;
@@ -68,6 +69,7 @@ use recovery::{Recovery, open_log};
 use security::{Security, client_tls};
 use signals::{log_reloads, stop_signal};
 
+pub use allocator::use_one_arena;
 pub use error::ServeError;
 pub(crate) use error::end_process;
 pub use options::{Options, TlsOptions};
