@@ -5,7 +5,7 @@
 //! ETCD_REFERENCE=PROGRAM cargo bench --bench size -- 8GiB
 //! ```
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
-#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "it prints results and progress")]
 #![expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,

@@ -182,7 +182,7 @@ impl Client {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
-        stream::iter(0..count).for_each_concurrent(CONCURRENT, |number| put(number)).await;
+        stream::iter(0..count).for_each_concurrent(CONCURRENT, put).await;
     }
 
     pub(crate) async fn range(&self, query: Query) -> Result<Page, String> {

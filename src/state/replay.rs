@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use etcd_log::{Batch, Entry, IoError, LogError, RaftIndex};
-use etcd_projections::{Commit, Diverged, PartialState, RestoreError, State, ValueStore as _};
+use etcd_projections::{
+    Commit, Diverged, KeyChange, PartialState, RestoreError, State, ValueStore as _,
+};
 use tokio_stream::{Stream, StreamExt as _};
 
 use super::published::StateReader;
@@ -84,7 +86,7 @@ impl Replayed for SecondState {
     fn apply(&mut self, entry: RaftIndex, batch: Option<&Batch>) -> Result<Vec<Commit>, IoError> {
         let commits = self.partial.commit_entry(entry, batch)?;
         let live = self.live.now();
-        for event in commits.iter().flat_map(|commit| &commit.changes).map(|it| it.event()) {
+        for event in commits.iter().flat_map(|commit| &commit.changes).map(KeyChange::event) {
             if event.change.value().is_some_and(|value| value.len() < ValueFile::LONG_BYTES) {
                 self.partial.share(&event.key, live.state.tree());
             }
