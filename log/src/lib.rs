@@ -132,7 +132,7 @@ pub use types::{
     AddressedCommand, Alarm, AlarmKind, AuthenticatedCommand, Batch, Check, ClusterId, Command,
     Comparison, Condition, Digest, Entry, EventNumber, Grant, IdempotentCommand, Index,
     IndexedBatch, InvalidKey, InvalidName, InvalidRange, InvalidRequestId, InvalidRight, KeyPath,
-    KeyRange, LaterWord, LeaseChange, LeaseId, LogFormat, LogId, LogTime, Machine, Membership,
+    KeyRange, LaterWord, LeaseChange, LeaseId, LeaseShift, LogFormat, LogId, LogTime, Machine, Membership,
     NodeId, Payload, PutLease, RaftIndex, RequestHash, RequestId, Restore, RestoreChange, Revision,
     Right, RoleChange, RoleName, SecretHash, SetBytes, SetIf, Stage, StagedRestore, Target, Term,
     TestAndSet, TokenChange, TokenId, TokenOf, Ttl, Txn, TxnStep, UnpackError, UserChange,

@@ -73,6 +73,7 @@ pub use cluster::skipped::Skipped;
 pub use decide::txn::{compacted, holds};
 pub use etcd_log::Value;
 pub use keys::expiry::ExpiryIndex;
+pub use keys::lease_clock::LeaseClock;
 pub use keys::leases::{Lease, Leases};
 pub use keys::staged::{Staged, StagedPart};
 pub use keys::tree::{KeyRef, KeyTree, KeyedEntry, TreeEntry};

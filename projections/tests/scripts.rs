@@ -14,6 +14,7 @@
 //! may USER read|below|write KEY   may USER everything   the user `anonymous` is unauthenticated
 //! txn JSON  compact N        writes of etcd v3; the JSON is that of the log
 //! grant ID S  keepalive ID  revoke ID  extend SECOND      leases; the last is that of a new leader
+//! shift TO [from=S] [grace=S] [fast=true]                 shifts the leases, from and to a second
 //! attach ID KEY=VALUE…       a transaction that sets keys with a lease
 //! range START,END            the keys of a range with created, modified and version; revision
 //! tick                       a batch without commands
@@ -45,7 +46,7 @@ use std::sync::Arc;
 
 use etcd_log::{
     AuthenticatedCommand, Batch, ClusterId, Command, EventNumber, IdempotentCommand, Index,
-    InvalidKey, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime, Machine, NodeId, PutLease,
+    InvalidKey, KeyPath, LeaseChange, LeaseId, LeaseShift, LogFormat, LogTime, Machine, NodeId, PutLease,
     RequestHash, RequestId, Restore, RestoreChange, Revision, Stage, StagedRestore, TestAndSet,
     Ttl, Txn, TxnStep, UserName,
 };
@@ -247,6 +248,15 @@ enum Action {
     KeepAlive(u64),
     Revoke(u64),
     Extend(u64),
+    Shift {
+        to: u64,
+        #[arg(key, optional)]
+        from: Option<u64>,
+        #[arg(key, optional)]
+        grace: Option<u64>,
+        #[arg(key, optional)]
+        fast: Option<bool>,
+    },
     Attach {
         id: u64,
         pairs: Vec<(String, String)>,
@@ -355,6 +365,7 @@ impl Runner {
             | Action::KeepAlive(_)
             | Action::Revoke(_)
             | Action::Extend(_)
+            | Action::Shift { .. }
             | Action::Attach { .. } => vec![lease_command(action)?],
             Action::Tick => vec![],
             _ => return Ok(None),
@@ -369,6 +380,12 @@ fn lease_command(action: &Action) -> Result<Command, Box<dyn Error>> {
         Action::KeepAlive(id) => lease(*id, LeaseChange::KeepAlive),
         Action::Revoke(id) => lease(*id, LeaseChange::Revoke),
         Action::Extend(second) => Command::ExtendLeases { from: LogTime(second * 1_000_000_000) },
+        Action::Shift { to, from, grace, fast } => Command::ShiftLeases(LeaseShift {
+            from: LogTime(0).plus_seconds(from.unwrap_or(0)),
+            to: LogTime(0).plus_seconds(*to),
+            grace: grace.unwrap_or(0),
+            fast: fast.unwrap_or(false),
+        }),
         Action::Attach { id, pairs } => {
             let lease = PutLease::Lease(LeaseId(*id));
             let put = |(key, value): &(String, String)| {

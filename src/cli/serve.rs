@@ -13,8 +13,8 @@ use super::output::LineFormat;
 use super::retain_arg::RetainArg;
 use super::tls_args::TlsArgs;
 use super::values::{
-    parse_address, parse_election, parse_host, parse_host_and_port, parse_interval, parse_name,
-    parse_segment_size, parse_size, parse_wait,
+    parse_address, parse_data_limit, parse_election, parse_host, parse_host_and_port,
+    parse_interval, parse_name, parse_segment_size, parse_size, parse_wait,
 };
 use crate::api::{Limits, Origin, RequestIdUse};
 use crate::backup::BackupUrl;
@@ -202,6 +202,13 @@ pub(super) struct ServeArgs {
     #[arg(help_heading = "Cluster")]
     election: (Duration, Duration),
 
+    /// Refuse writes that add data once keys and
+    /// values take this much memory [default:
+    /// less than half of the memory]
+    #[arg(long, value_name = "SIZE", verbatim_doc_comment, value_parser = parse_data_limit)]
+    #[arg(help_heading = "Limits")]
+    data_limit: Option<u64>,
+
     /// Limit the client connections of each IP
     /// address [default: no limit]
     #[arg(long, value_name = "N", verbatim_doc_comment)]
@@ -327,6 +334,7 @@ impl ServeArgs {
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
             timing: Timing { heartbeat, election: self.election, seed: None },
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
+            data_limit: self.data_limit,
             log_format: LogFormat(self.plays_format),
             start_empty: self.ignore,
         })

@@ -51,6 +51,8 @@ pub struct NodeParts<L> {
     pub peer_auto_tls: Option<PeerAutoTls>,
     /// The backup of its log; `None` if the log is not on disk.
     pub backup_task: Option<BackupTask>,
+    /// The largest [footprint](State::footprint) that it has the memory for.
+    pub data_limit: u64,
 }
 
 /// The state from which a machine starts.

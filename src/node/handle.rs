@@ -19,6 +19,7 @@ use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
 use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
+use crate::replica::data_limit::DataLimits;
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::keep_alive::has_space;
 use crate::replica::proposed::Proposed;
@@ -51,6 +52,7 @@ pub(super) struct Inner {
     pub(super) published: StateReader,
     pub(super) log_clock: LogClock,
     pub(super) disk: DiskSpace,
+    pub(super) data_limits: DataLimits,
     pub(super) proposer: Proposer,
     pub(super) reads: Reads,
     pub(super) log: LogSource,
@@ -75,12 +77,16 @@ impl Node {
     ) -> Self {
         let Environment { hints, metrics, .. } = parts.environment;
         let (shutdown, closes) = latest::channel(false);
+        let data_limits = DataLimits::new(parts.data_limit, consensus.clone(), published.clone());
+        task::spawn(data_limits.clone().run(peers.clone(), closes.clone().into()));
         let context = ProposerContext {
             consensus: consensus.clone(),
             peers: peers.clone(),
             published: published.clone(),
             clock: log_clock.clone(),
             metrics: metrics.clone(),
+            disk: parts.stored.disk.clone(),
+            data_limits: data_limits.clone(),
         };
         let proposer = Proposer::start(context.clone());
         let reads = Reads::start(context);
@@ -112,6 +118,7 @@ impl Node {
             published,
             log_clock,
             disk,
+            data_limits,
             proposer,
             reads,
             log: LogSource::new(log),

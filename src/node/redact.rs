@@ -27,6 +27,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::DeleteDir { .. }
         | Command::Restore(_)
         | Command::Stage(_)

@@ -44,8 +44,6 @@ pub struct RaftStatus {
     pub applied: u64,
     /// Whether this machine has no vote.
     pub is_learner: bool,
-    /// The total size of all keys and values, in bytes.
-    pub bytes: u64,
 }
 
 /// An executed transaction: all that its response is made from.
@@ -111,7 +109,6 @@ impl Client {
             last: inner.consensus.last_entry().map_or(0, |id| id.index.0),
             applied: inner.published.applied().map_or(0, |id| id.index.0),
             is_learner: !self.node.has_vote(),
-            bytes: self.node.current().state.quotas().total(),
         }
     }
 

@@ -128,6 +128,8 @@ pub enum Request {
     Status,
     /// Ask for the receiver's details. Earlier versions refuse this request.
     Details,
+    /// Ask for the receiver's data limit. Earlier versions refuse this request.
+    DataLimit,
     /// Ask for a digest of the state after an entry. Earlier versions refuse this request.
     StateAfter {
         /// The entry.
@@ -208,6 +210,14 @@ pub enum Response {
     /// The commands are committed and applied, at this position in the log.
     #[serde(rename = "placed")]
     Applied(LogPosition),
+    /// Some of the commands were refused because of the data limit. Only a machine that reports a
+    /// data limit gets this response.
+    OverDataLimit {
+        /// The places of those commands in the request, from 0, in ascending order.
+        refused: Vec<usize>,
+        /// The position of the others, which are committed and applied; absent if there are none.
+        others: Option<LogPosition>,
+    },
     /// The entry to apply before a linearizable read.
     Barrier {
         /// The entry; absent if the log is empty.
@@ -241,6 +251,11 @@ pub enum Response {
     Status(Status),
     /// The responder's details.
     Details(Details),
+    /// The responder's data limit.
+    DataLimit {
+        /// The largest footprint that it has the memory for.
+        bytes: u64,
+    },
     /// The digest of the state after the entry.
     StateAfter {
         /// The digest; absent if the responder no longer has it.

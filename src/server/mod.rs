@@ -45,6 +45,7 @@ use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::peers::{Connect, PROTOCOL_VERSION};
+use crate::replica::data_limit;
 use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::clock_file::ClockFile;
@@ -316,6 +317,7 @@ impl Server {
             clock_file: Some(ClockFile::of(data_dir.path())),
             peer_auto_tls: security.own(),
             backup_task: Some(backup),
+            data_limit: data_limit::of_this_process(options.data_limit),
         })
         .await?;
         node.continue_founding(FoundingFile::of(data_dir.path())).map_err(DataDirError::from)?;

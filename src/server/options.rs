@@ -102,6 +102,8 @@ pub struct Options {
     pub timing: Timing,
     /// The disk space that is reserved.
     pub reserve: Reserve,
+    /// The data limit, in bytes; `None` to derive it from the memory.
+    pub data_limit: Option<u64>,
     /// The newest log format that the machine reads. An earlier one simulates an earlier version.
     pub log_format: LogFormat,
     /// Whether the existing data is moved aside.

@@ -85,6 +85,7 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
+        data_limit: u64::MAX,
     };
     assemble::start(parts).await.unwrap().0
 }

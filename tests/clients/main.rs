@@ -7,6 +7,7 @@ mod caller;
 mod calls;
 mod choices;
 mod connections;
+mod data_limit;
 mod differential;
 mod etcdctl;
 mod failover;

@@ -148,6 +148,7 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
         clock_file: Some(ClockFile::of(dir)),
         peer_auto_tls: None,
         backup_task: None,
+        data_limit: u64::MAX,
     }
 }
 

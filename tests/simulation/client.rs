@@ -186,6 +186,7 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
         Err(
             WriteError::Unavailable(_)
             | WriteError::DiskFull
+            | WriteError::DataLimit
             | WriteError::UpgradeNotFinished(_)
             | WriteError::Denied(_)
             | WriteError::OwnerOnly,

@@ -172,10 +172,7 @@ impl MachineStorage {
         let lost = (!there.is_empty()).then(|| dice.pick(&there).clone())?;
         let is_lost = |item: &CheckpointItem| match item {
             CheckpointItem::File { key, .. } => *key == lost,
-            CheckpointItem::Directory { .. }
-            | CheckpointItem::Event(_)
-            | CheckpointItem::Request(_)
-            | CheckpointItem::Secret { .. } => false,
+            _ => false,
         };
         let pieces: Vec<_> = state.checkpoint_items().filter(|item| !is_lost(item)).collect();
         let mut summary = state.snapshot_header();
@@ -426,5 +423,6 @@ fn parts(
         clock_file: Some(ClockFile::of(stored.clock.path())),
         peer_auto_tls: None,
         backup_task: None,
+        data_limit: u64::MAX,
     })
 }

@@ -317,6 +317,7 @@ impl TryFrom<Read> for AuthenticatedCommand {
             | Command::Skip {}
             | Command::Upgrade { .. }
             | Command::ExtendLeases { .. }
+            | Command::ShiftLeases(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { user, command }),
         }

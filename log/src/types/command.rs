@@ -28,7 +28,7 @@ use super::alarm::Alarm;
 use super::binary::SetBytes;
 use super::format::LogFormat;
 use super::key_path::KeyPath;
-use super::lease::LeaseChange;
+use super::lease::{LeaseChange, LeaseShift};
 use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
@@ -189,6 +189,8 @@ pub enum Command {
         /// The time from which the lifetimes count.
         from: LogTime,
     },
+    /// Moves the deadlines of all leases (format 9). Only leaders send it.
+    ShiftLeases(LeaseShift),
     /// Takes [`Command::SKIPPED`] indexes and event numbers instead of one (format 8), so that a restored
     /// cluster reuses none that the lost one has shown to its clients. Its event has the last of them.
     ///
@@ -292,6 +294,7 @@ impl Command {
             | Self::Lease { .. }
             | Self::ExtendLeases { .. } => LogFormat(7),
             Self::Skip {} | Self::Alarm { .. } => LogFormat(8),
+            Self::ShiftLeases(_) => LogFormat(9),
         }
     }
 

@@ -76,6 +76,7 @@ impl Command {
             | Self::Lease { .. }
             | Self::Skip {}
             | Self::Alarm { .. }
+            | Self::ShiftLeases(_)
             | Self::ExtendLeases { .. } => 0,
             Self::Restore(restore) => restore.sum(size),
             Self::Stage(stage) => {

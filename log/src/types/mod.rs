@@ -37,7 +37,7 @@ pub use format::LogFormat;
 pub use key_path::{InvalidKey, KeyPath, escape_key, unescape_key};
 pub use key_range::{InvalidRange, KeyRange};
 pub use later_word::{LaterWord, WRITTEN_LATER};
-pub use lease::{LeaseChange, PutLease};
+pub use lease::{LeaseChange, LeaseShift, PutLease};
 pub use numbers::{
     ClusterId, Digest, EventNumber, Index, LeaseId, LogTime, NodeId, RaftIndex, RequestHash,
     Revision, Term, TokenId,

@@ -170,6 +170,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::From(_)
         | Command::As(_)
         | Command::By(_)

@@ -167,6 +167,7 @@ impl Access {
             Command::Lease { .. } if by.is_none() => Some(Permission::Everything),
             Command::Lease { .. }
             | Command::ExtendLeases { .. }
+            | Command::ShiftLeases(_)
             | Command::Join(_)
             | Command::Sync { .. }
             | Command::Skip {}

@@ -43,6 +43,8 @@ impl Quota {
 #[derive(Clone, Debug, Default)]
 pub struct Quotas {
     total: u64,
+    /// The size of the system's keys and values, which no quota limits.
+    system: u64,
     /// The format by which the sizes are counted.
     format: LogFormat,
     /// Sorted by key. Few quotas are expected.
@@ -117,6 +119,11 @@ impl Quotas {
         self.total
     }
 
+    /// Returns the size of the system's keys and values, in bytes.
+    pub(crate) fn system(&self) -> u64 {
+        self.system
+    }
+
     /// Computes the sizes from a tree.
     pub(crate) fn restore(tree: &KeyTree) -> Self {
         Self::restore_with(tree, None)
@@ -132,6 +139,7 @@ impl Quotas {
         let mut quotas = Self { total, format, evicted, ..Self::default() };
         quotas.total += quotas.evicted_below(None);
         for (key, node) in tree.system_files() {
+            quotas.system += size_in(tree, key);
             if let (Some(prefix), TreeEntry::File { value, .. }) = (quota_of(key), node) {
                 quotas.put(prefix, value, tree);
             }
@@ -188,10 +196,11 @@ impl Quotas {
                 }
             }
         }
+        let difference = Difference::of(self.format, key, change);
         if is_reserved(key) {
+            self.system = difference.applied(self.system);
             return;
         }
-        let difference = Difference::of(self.format, key, change);
         self.total = difference.applied(self.total);
         if self.all.iter().any(|quota| quota.limits(key)) {
             let all = Arc::make_mut(&mut self.all).iter_mut();

@@ -30,7 +30,7 @@ use crate::model::refusal::Refusal;
 use crate::model::system_keys::{cluster_key, is_reserved, machine_key, quota_key};
 use crate::model::unknown::unknown_variant;
 use accounts::{AccountPlan, Before};
-use leases::{decide_lease, extend_leases};
+use leases::{decide_lease, extend_leases, shift_leases};
 use txn::{TxnPlan, compact, decide_txn};
 
 /// What an accepted command does.
@@ -113,6 +113,7 @@ pub(crate) fn decide<'c>(
             decide_lease(tree.leases(), *id, *change, from.map_or(time, |from| from.max(time)))?
         }
         Command::ExtendLeases { from } => Changes(extend_leases(tree.leases(), *from)?),
+        Command::ShiftLeases(shift) => Changes(shift_leases(tree, *shift, time)),
         Command::Compact { revision } => Change(compact(tree, *revision)?),
         Command::Alarm { alarm, raised } => Change(decide_alarm(tree, *alarm, *raised)?),
         // It only has an effect as a batch of its own.

@@ -42,12 +42,19 @@ pub(crate) struct Directories {
     by_name: OrdMap<(Number, SmolStr), Number>,
     /// The number of assigned numbers. None is reused.
     given: u64,
+    /// The length of all names.
+    bytes: u64,
 }
 
 impl Directories {
     /// Returns the number of directories, without the root.
     pub(crate) fn len(&self) -> usize {
         self.by_name.len()
+    }
+
+    /// Returns the length of all names, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Returns the number of a directory; `None` if it does not exist.
@@ -75,6 +82,7 @@ impl Directories {
         for name in path.levels() {
             above = self.below(above, name).unwrap_or_else(|| {
                 self.given += 1;
+                self.bytes += name.len() as u64;
                 made += 1;
                 let number = Number(ROOT.0 + self.given);
                 self.by_name.insert((above, SmolStr::from(name)), number);
@@ -96,7 +104,9 @@ impl Directories {
     pub(crate) fn remove(&mut self, path: &KeyPath) {
         if let Some(above) = self.find(&path.parent().unwrap_or_else(KeyPath::top)) {
             let name = path.levels().last().unwrap_or_default();
-            self.by_name.remove(&(above, SmolStr::from(name)));
+            if self.by_name.remove(&(above, SmolStr::from(name))).is_some() {
+                self.bytes -= name.len() as u64;
+            }
         }
     }
 

@@ -2,13 +2,16 @@
 //!
 //! A lease is a key of the system with a deadline, whose value is its lifetime. Each key that has the
 //! lease is recorded below it (`system_keys`). The digest covers the events of these keys, so this
-//! form is part of the log format.
+//! form is part of the log format. Between a grace and the next keep-alive, the value is `30 graced`.
 
-use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Ttl, Value};
+use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Ttl};
 
 use super::tree::{KeyTree, TreeEntry};
 use crate::model::event::TreeChange;
 use crate::model::system_keys::{attached_key, lease_key, leases_key};
+
+/// The end of the value of a lease that has had a grace since its last keep-alive.
+const GRACED: &str = " graced";
 
 /// A lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +40,9 @@ impl<'t> Leases<'t> {
     pub fn get(self, id: LeaseId) -> Option<Lease> {
         match self.tree.entry(&lease_key(id))? {
             TreeEntry::File { value, deadline: Some(deadline) } => {
-                Some(Lease { ttl: value.as_str()?.parse().ok()?, deadline: *deadline })
+                let text = value.as_str()?;
+                let ttl = text.strip_suffix(GRACED).unwrap_or(text).parse().ok()?;
+                Some(Lease { ttl, deadline: *deadline })
             }
             TreeEntry::File { deadline: None, .. } | TreeEntry::Directory => None,
         }
@@ -91,10 +96,22 @@ impl<'t> Leases<'t> {
 
     /// Returns the change that creates a lease, or starts its lifetime again, at a time.
     pub(crate) fn start(self, id: LeaseId, ttl: Ttl, time: LogTime) -> (KeyPath, TreeChange) {
-        let text = |ttl: Ttl| Value::from_encoded(ttl.to_string());
-        let prev = self.get(id).map(|lease| text(lease.ttl));
-        let deadline = Some(time.plus_seconds(ttl.get()));
-        (lease_key(id), TreeChange::Set { value: text(ttl), prev, deadline })
+        self.set(id, Lease { ttl, deadline: time.plus_seconds(ttl.get()) }, false)
+    }
+
+    /// Returns the change that creates or replaces a lease.
+    pub(crate) fn set(self, id: LeaseId, lease: Lease, is_graced: bool) -> (KeyPath, TreeChange) {
+        let value = format!("{}{}", lease.ttl, if is_graced { GRACED } else { "" });
+        let (key, mut change) = self.tree.overwriting(lease_key(id), value);
+        if let TreeChange::Set { deadline, .. } = &mut change {
+            *deadline = Some(lease.deadline);
+        }
+        (key, change)
+    }
+
+    /// Returns whether a lease has had a grace since its last keep-alive.
+    pub(crate) fn is_graced(self, id: LeaseId) -> bool {
+        self.tree.value(&lease_key(id)).is_some_and(|it| it.as_bytes().ends_with(GRACED.as_bytes()))
     }
 
     /// Returns the deletions of the keys of a lease, and of the lease itself if it exists.

@@ -14,6 +14,7 @@ use crate::model::refusal::Refusal;
 pub struct StagedPart {
     pub(crate) index: Index,
     pub(crate) time: LogTime,
+    pub(crate) bytes: u64,
     pub(crate) stage: Stage,
 }
 
@@ -35,6 +36,11 @@ impl Staged {
     /// Returns the changes that are staged for a directory, in order.
     pub fn changes(&self, scope: &KeyPath) -> impl Iterator<Item = &RestoreChange> {
         self.0.get(scope).into_iter().flatten().flat_map(|part| part.stage.changes.iter())
+    }
+
+    /// Returns the approximate size of the changes that are staged for a directory, in bytes.
+    pub fn bytes(&self, scope: &KeyPath) -> u64 {
+        self.0.get(scope).into_iter().flatten().map(|part| part.bytes).sum()
     }
 
     /// Returns the parts for a directory, if the last one has this index.

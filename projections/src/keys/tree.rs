@@ -170,6 +170,11 @@ impl KeyTree {
         self.files.len() + self.directories.len()
     }
 
+    /// Returns the length of the names of all directories, in bytes.
+    pub(crate) fn directory_bytes(&self) -> u64 {
+        self.directories.bytes()
+    }
+
     /// Returns whether the tree is empty except for the root.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

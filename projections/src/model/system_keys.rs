@@ -16,6 +16,7 @@
 //! │  ├─ node1            the machine `node1`
 //! │  └─ node2
 //! ├─ quotas/%2Fapp       the quota of the subtree `/app`
+//! ├─ shifted             the time up to which the leases are shifted
 //! └─ skipped             where numbers were last skipped, after a restore
 //! ```
 //!
@@ -37,6 +38,9 @@ pub const CLUSTER_KEY: &str = "/_etcd/cluster";
 
 /// The key with the first revision that clients of etcd v3 can read.
 const COMPACTED_KEY: &str = "/_etcd/compacted";
+
+/// The key that records the last shift of the leases.
+const SHIFTED_KEY: &str = "/_etcd/shifted";
 
 /// The key that records the last skip of numbers.
 pub(crate) const SKIPPED_KEY: &str = "/_etcd/skipped";
@@ -139,6 +143,11 @@ pub(crate) fn system_key() -> KeyPath {
 /// Returns the key with the identity of the cluster.
 pub(crate) fn cluster_key() -> KeyPath {
     KeyPath::clean(CLUSTER_KEY).expect("the system's keys are short")
+}
+
+/// Returns the key that records the last shift of the leases.
+pub(crate) fn shifted_key() -> KeyPath {
+    KeyPath::clean(SHIFTED_KEY).expect("the system's keys are short")
 }
 
 /// Returns the key that records the last skip of numbers.

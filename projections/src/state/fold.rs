@@ -176,7 +176,8 @@ impl<'s> Fold<'s> {
     fn stage(&mut self, stage: &Stage) -> Success {
         self.advance(Item::Staged(stage.changes.len()));
         let Position { index, time, .. } = self.state.position;
-        self.state.staged.add(Arc::new(StagedPart { index, time, stage: stage.clone() }));
+        let bytes = stage.changes.iter().map(|change| change.written_size() as u64).sum();
+        self.state.staged.add(Arc::new(StagedPart { index, time, bytes, stage: stage.clone() }));
         Success::Staged
     }
 

@@ -5,6 +5,7 @@
 
 mod digest;
 mod fold;
+mod footprint;
 mod leases;
 pub(crate) mod partial;
 pub(crate) mod snapshot;

@@ -235,6 +235,10 @@ fn keys_of_command(tree: &KeyTree, command: &Command, found: &mut dyn FnMut(&Key
             tree.files_below(key).for_each(|(key, _)| found(key));
         }
         Command::Restore(restore) => restore.changes.iter().for_each(|step| found(step.key())),
+        Command::RestoreStaged(restore) => {
+            found(&restore.scope());
+            tree.files_below(&restore.scope()).for_each(|(key, _)| found(key));
+        }
         Command::Txn(txn) => keys_of_txn(tree, txn, found),
         Command::Lease { id, change: LeaseChange::Revoke, .. } => {
             tree.leases().unsorted_keys(*id).for_each(|key| found(&key));
@@ -242,6 +246,8 @@ fn keys_of_command(tree: &KeyTree, command: &Command, found: &mut dyn FnMut(&Key
         Command::DeleteDir { .. }
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
+        | Command::Stage(_)
         | Command::Sync { .. }
         | Command::Upgrade { .. }
         | Command::Quota { .. }

@@ -397,6 +397,10 @@ impl From<WriteError> for Problem {
                 ErrorCode::DiskFull,
                 "Disk Nearly Full: Writes Are Refused Until There Is Room",
             ),
+            WriteError::DataLimit => Self::new(
+                ErrorCode::DataLimit,
+                "Data Limit Reached: Delete Keys, Or Give The Machines More Memory",
+            ),
             WriteError::UpgradeNotFinished(why) => {
                 Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))
             }

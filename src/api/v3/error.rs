@@ -131,7 +131,7 @@ impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Unavailable(unavailable) => unavailable.into(),
-            WriteError::DiskFull => NO_SPACE,
+            WriteError::DiskFull | WriteError::DataLimit => NO_SPACE,
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
             WriteError::Denied(denied) => denied.into(),
             WriteError::OwnerOnly => PERMISSION_DENIED,

@@ -33,6 +33,14 @@ messages! {
         "8" errors: repeated string,
         "9" db_size_in_use as "dbSizeInUse": int64,
         "10" is_learner as "isLearner": bool,
+        "11" storage_version as "storageVersion": string,
+        "12" db_size_quota as "dbSizeQuota": int64,
+        "13" downgrade_info as "downgradeInfo": DowngradeInfo,
+    }
+
+    DowngradeInfo {
+        "1" enabled: bool,
+        "2" target_version as "targetVersion": string,
     }
 
     AlarmRequest {
@@ -83,10 +91,11 @@ enumerations! {
 pub(super) fn status(client: &Client) -> Reply<StatusResponse> {
     let (status, revision) = (client.raft_status(), client.revision());
     let header = header(client, revision);
+    let (size, limit) = client.size_and_limit();
     // Tools divide by the size.
-    let bytes = signed(status.bytes.max(1));
-    let errors =
-        if status.leader.is_none() { vec!["etcdserver: no leader".to_owned()] } else { Vec::new() };
+    let bytes = signed(size.max(1));
+    let no_leader = status.leader.is_none().then(|| "etcdserver: no leader".to_owned());
+    let errors = no_leader.into_iter().chain(client.known_alarms().into_iter().map(alarm_text));
     StatusResponse {
         header,
         version: ETCD_VERSION.to_owned(),
@@ -95,9 +104,12 @@ pub(super) fn status(client: &Client) -> Reply<StatusResponse> {
         raft_index: status.last,
         raft_term: header.map_or(0, |header| header.raft_term),
         raft_applied_index: status.applied,
-        errors,
+        errors: errors.collect(),
         db_size_in_use: bytes,
         is_learner: status.is_learner,
+        storage_version: ETCD_VERSION.to_owned(),
+        db_size_quota: signed(limit),
+        downgrade_info: Some(DowngradeInfo::default()),
     }
     .into()
 }
@@ -122,11 +134,6 @@ pub(super) async fn alarm(
     let (mut alarms, mut revision) = (Vec::new(), None);
     if action == AlarmAction::Get {
         alarms = client.alarms(timeout).await?;
-        // A full disk needs no stored alarm: writes resume as soon as there is space.
-        let full = Alarm { machine: client.responder().machine, kind: AlarmKind::NoSpace };
-        if !client.has_room() && !alarms.contains(&full) {
-            alarms.push(full);
-        }
         alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
     } else if let Some(kind) = kind {
         let alarm = Alarm { machine: NodeId(request.member_id), kind };
@@ -143,6 +150,16 @@ pub(super) async fn alarm(
     }
     let header = header(client, revision.unwrap_or_else(|| client.revision()));
     Ok(AlarmResponse { header, alarms: alarms.into_iter().map(alarm_member).collect() }.into())
+}
+
+/// Describes an alarm as etcd does in its status.
+fn alarm_text(Alarm { machine, kind }: Alarm) -> String {
+    let name = match kind {
+        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
+        kind => unknown_variant(&kind),
+    };
+    format!("memberID:{} alarm:{name}", machine.0)
 }
 
 fn alarm_member(Alarm { machine, kind }: Alarm) -> AlarmMember {

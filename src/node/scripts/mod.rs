@@ -61,6 +61,7 @@ use tokio::task::AbortHandle;
 
 use super::Node;
 use crate::past::{CommitStream, RangeWatch, Seen, Start, Watch};
+use crate::peers::Response;
 use crate::replica::authored;
 use crate::security::Principal;
 use crate::state::filter::{Actions, Filter};
@@ -300,8 +301,9 @@ impl Runner {
         let keys = pairs.iter().map(|(key, _)| &**key).collect::<Vec<_>>().join(" ");
         let request = self.another();
         self.world.spawn(async move {
-            let response = match node.inner.proposer.propose_group(commands).await {
-                Ok(placed) => format!("{keys}: in {}, after {}", placed.entry, placed.skip),
+            let response = match node.inner.proposer.propose_group(commands, true).await {
+                Ok(Response::Applied(at)) => format!("{keys}: in {}, after {}", at.entry, at.skip),
+                Ok(other) => format!("{keys}: {other:?}"),
                 Err(why) => format!("{keys}: {}", super::WriteError::from(why)),
             };
             output.add(request, response);

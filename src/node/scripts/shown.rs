@@ -105,6 +105,7 @@ fn command(command: &Command) -> String {
         Command::Compact { revision } => format!("compact {}", revision.0),
         Command::Lease { id, .. } => format!("lease {id}"),
         Command::ExtendLeases { .. } => "extend leases".to_owned(),
+        Command::ShiftLeases(_) => "shift leases".to_owned(),
         Command::Auth { enabled } => format!("auth {enabled}"),
         command => unknown_variant(command),
     }

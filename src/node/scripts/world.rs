@@ -148,7 +148,8 @@ impl World {
         let mut commands = vec![Command::Sync { cluster: CLUSTER, format: LogFormat::NEWEST }];
         commands.extend(self.machines.values().map(|machine| Command::Join(machine.described())));
         let node = self.machines["n1"].node().clone();
-        let placed = self.run(async move { node.inner.proposer.propose_group(commands).await });
+        let placed =
+            self.run(async move { node.inner.proposer.propose_group(commands, true).await });
         placed.expect("the first machine leads");
     }
 
@@ -187,6 +188,7 @@ impl World {
             clock_file: None,
             peer_auto_tls: None,
             backup_task: None,
+            data_limit: u64::MAX,
         };
         let running = self.run(assemble::start(parts)).unwrap();
         self.network.runs(name, running.0.clone());

@@ -59,7 +59,7 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     }
 }
 
-/// Waits until this machine leads, and a key or the extension of all leases is due.
+/// Waits until this machine leads, and a key or a batch for the leases is due.
 pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuard) {
     let ProposerContext { consensus, published, clock, .. } = context;
     let heartbeat = consensus.timing.heartbeat;
@@ -70,11 +70,10 @@ pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuar
         }
         let (applied, next) = {
             let now = published.now();
-            if leases.is_extension_due(consensus, now.state.tree()) {
-                return;
-            }
             let until = |(deadline, _)| clock.until(deadline, now.state.position().time);
-            (now.applied, now.state.expiry().next().map(until))
+            let (of_keys, of_leases) =
+                (now.state.expiry().next().map(until), leases.until_due(context, &now.state));
+            (now.applied, of_keys.into_iter().chain(of_leases).min())
         };
         // The first entry of a new leader has no commands, and ends this wait too.
         let changed = published.wait_for(|now| now.applied != applied);

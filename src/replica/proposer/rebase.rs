@@ -82,6 +82,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::Alarm { .. }
         | Command::Skip {}
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::Join(_)
         | Command::Leave { .. } => false,
         _ => unknown_variant(command),

@@ -24,9 +24,15 @@ use crate::util::task;
 /// The disk space that must stay free in addition, in bytes.
 const MARGIN: u64 = 16 << 20;
 
+/// A larger state does not wait for the writer. It would keep the values that are overwritten meanwhile,
+/// as the one being written does, and the data limit leaves memory for only one of them.
+const MAX_WAITING_BYTES: u64 = 8 << 20;
+
 /// A handle to the writer's task, which ends when the handle is dropped.
 pub struct CheckpointWriter {
     queue: mpsc::Sender<Checkpoint>,
+    /// How many checkpoints wait, or are being written.
+    held: Arc<AtomicU64>,
     disk: DiskSpace,
     /// The size of the last checkpoint; zero if there is none.
     last_bytes: Arc<AtomicU64>,
@@ -53,8 +59,10 @@ impl CheckpointWriter {
         let (queue, mut waiting) = mpsc::channel::<Checkpoint>(1);
         let last_bytes = Arc::new(AtomicU64::new(newest_bytes(&stored)));
         let (bytes, log) = (Arc::clone(&last_bytes), stored.log.clone());
+        let held = Arc::<AtomicU64>::default();
         let writer = Self {
             queue,
+            held: Arc::clone(&held),
             disk: stored.disk.clone(),
             last_bytes,
             schedule: Schedule::new(distance),
@@ -81,6 +89,7 @@ impl CheckpointWriter {
                         tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
                     }
                 }
+                held.fetch_sub(1, Ordering::Relaxed);
             }
         });
         writer
@@ -135,12 +144,17 @@ impl CheckpointWriter {
     }
 
     /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy or
-    /// the disk space does not suffice; `checkpoint` is not called then.
+    /// the disk space does not suffice.
     fn offer(&self, checkpoint: impl FnOnce() -> Checkpoint) -> bool {
         match self.queue.try_reserve() {
             Ok(_) if !self.disk.has_space_for_checkpoint(self.space_needed()) => false,
             Ok(permit) => {
-                permit.send(checkpoint());
+                let (checkpoint, is_busy) = (checkpoint(), self.held.load(Ordering::Relaxed) > 0);
+                if is_busy && checkpoint.state.footprint() > MAX_WAITING_BYTES {
+                    return false;
+                }
+                self.held.fetch_add(1, Ordering::Relaxed);
+                permit.send(checkpoint);
                 true
             }
             Err(_) => false,

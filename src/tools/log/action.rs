@@ -23,6 +23,7 @@ pub enum Action {
     Compact,
     Lease,
     ExtendLeases,
+    ShiftLeases,
     Expire,
     Sync,
     Join,
@@ -37,7 +38,7 @@ pub enum Action {
     Skip,
 }
 
-const NAMES: [(Action, &str); 25] = [
+const NAMES: [(Action, &str); 26] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -51,6 +52,7 @@ const NAMES: [(Action, &str); 25] = [
     (Action::Compact, "compact"),
     (Action::Lease, "lease"),
     (Action::ExtendLeases, "extendLeases"),
+    (Action::ShiftLeases, "shiftLeases"),
     (Action::Expire, "expire"),
     (Action::Sync, "sync"),
     (Action::Join, "join"),
@@ -83,6 +85,7 @@ impl Action {
             Command::Compact { .. } => Self::Compact,
             Command::Lease { .. } => Self::Lease,
             Command::ExtendLeases { .. } => Self::ExtendLeases,
+            Command::ShiftLeases(_) => Self::ShiftLeases,
             Command::Sync { .. } => Self::Sync,
             Command::Join(_) => Self::Join,
             Command::Leave { .. } => Self::Leave,

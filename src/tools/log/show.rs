@@ -314,6 +314,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         Command::Txn(_)
         | Command::Compact { .. }
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::Alarm { .. }
         | Command::Skip {} => None,
         Command::Lease { id, .. } => Some(lease_key(*id)),

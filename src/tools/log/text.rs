@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use etcd_log::{
     AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, LeaseChange, LeaseId,
-    Machine, Restore, Stage, StagedRestore, TestAndSet, Ttl,
+    LeaseShift, Machine, Restore, Stage, StagedRestore, TestAndSet, Ttl,
 };
 use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
@@ -91,6 +91,10 @@ impl fmt::Display for CommandText<'_> {
             Command::Compact { revision } => write!(f, "compact up to {revision}"),
             Command::Lease { id, change, .. } => LeaseText(*id, *change).fmt(f),
             Command::ExtendLeases { .. } => f.write_str("extend all leases"),
+            Command::ShiftLeases(LeaseShift { from, to, .. }) => {
+                let nanos = i128::from(to.0) - i128::from(from.0);
+                write!(f, "shift all leases by {} ms", nanos / 1_000_000)
+            }
             Command::Upgrade { format } => write!(f, "upgrade to log format {format}"),
             Command::Delete { key } => write!(f, "delete {}", Printable(key)),
             Command::DeleteTree { key } => {

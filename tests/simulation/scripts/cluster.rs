@@ -283,6 +283,7 @@ fn parts(
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
+        data_limit: u64::MAX,
     }
 }
 
