@@ -52,7 +52,11 @@ const FORMATS: [SupportedFormat; 7] = [
         reads: (checkpoint::FIRST_FORMAT, checkpoint::FORMAT),
         writes: checkpoint::FORMAT,
     },
-    SupportedFormat::only("events", events::FORMAT),
+    SupportedFormat {
+        what: "events",
+        reads: (events::FIRST_FORMAT, events::FORMAT),
+        writes: events::FORMAT,
+    },
     SupportedFormat::only("peer protocol", PROTOCOL_VERSION as u32),
 ];
 

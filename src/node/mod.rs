@@ -38,7 +38,7 @@ pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 pub use crate::members::{JoinError, LeaveError, MemberStatus};
 pub use crate::past::{
     CommitStream, CommitsError, Cursor, Diff, HistoryQuery, NetChange, PastError, PastEvents,
-    PointInTime, RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen, Start, TimelinePart,
+    PointInTime, RangeView, RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen, Start, TimelinePart,
     TtlPolicy, Watch, WatchError,
 };
 pub use crate::peers::Details;

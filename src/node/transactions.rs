@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::past::{CommitStream, CommitsError, PastError, RangeWatch};
+use crate::past::{CommitStream, CommitsError, PastError, RangeView, RangeWatch};
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::shutdown::Shutdown;
 use crate::replica::view::{ReadPermit, View};
@@ -156,18 +156,19 @@ impl Client {
         self.principal.permit(now.state.access(), &Permission::ReadRange(range.clone()))
     }
 
-    /// Returns the keys at and below a directory at an earlier revision.
+    /// Reads the keys of a range at an earlier revision. `read` may block, and may be called again.
     ///
     /// # Errors
     ///
-    /// If the revision is no longer kept, or the view is not ready within `timeout`.
-    pub async fn view_at_revision(
+    /// If the revision is no longer kept, or the keys are not read within `timeout`.
+    pub async fn read_at_revision<T>(
         &self,
         revision: Revision,
-        directory: &KeyPath,
+        range: &KeyRange,
         timeout: Duration,
-    ) -> Result<View, PastError> {
-        self.node.inner.past.view_at_revision(revision, directory, timeout).await
+        read: impl Fn(RangeView) -> Result<T, PastError>,
+    ) -> Result<T, PastError> {
+        self.node.inner.past.read_at_revision(revision, range, timeout, read).await
     }
 
     /// Watches a range from a revision on, or from the next change. `directory` must contain the range.

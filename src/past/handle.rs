@@ -107,7 +107,20 @@ impl Past {
         let past = Self { parts: Arc::new(parts) };
         task::spawn(past.clone().backfill(options.backfill));
         task::spawn(past.clone().fill_gaps());
+        task::spawn(past.clone().maintain_store());
         past
+    }
+
+    /// Does the background work of the event store until the machine shuts down.
+    async fn maintain_store(self) {
+        let Some(events) = &self.events else { return };
+        let (mut shutdown, stop) = (self.shutdown.clone(), self.shutdown.clone());
+        tokio::select! {
+            // Timers must not be polled while the runtime shuts down.
+            biased;
+            () = shutdown.begun() => {}
+            () = events.keep_up(self.disk.clone(), move || stop.has_begun()) => {}
+        }
     }
 
     /// Watches the events that a filter matches, for as long as that is permitted.

@@ -22,6 +22,7 @@ mod link;
 mod lock_command;
 mod locks;
 mod members;
+mod old_revisions;
 mod permissions;
 mod ports;
 mod probes;

@@ -67,6 +67,10 @@ pub(super) const NO_LEADER: Failure = Failure(IsUnavailable, "etcdserver: no lea
 const NOT_CAPABLE: Failure = Failure(FailedPrecondition, "etcdserver: not capable");
 const NOT_STORED: Failure =
     Failure(IsUnavailable, "etcdserver: history is still being read from the log");
+const NOT_INDEXED: Failure = Failure(
+    ResourceExhausted,
+    "etcdserver: too many changes since that revision are not indexed yet: read a smaller range, or retry later",
+);
 pub(super) const LATE: Failure = Failure(DeadlineExceeded, "context deadline exceeded");
 
 /// The Go client opens a watch again only after `Unavailable`, and with a text that it does not know.
@@ -175,7 +179,18 @@ impl From<PastError> for Failure {
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(unavailable) => unavailable.into(),
             PastError::Write(error) => error.into(),
+            PastError::TooMuch { .. } => NOT_INDEXED,
             _ => NOT_STORED,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_changes_are_no_timeout_and_no_gap() {
+        assert_eq!(Failure::from(PastError::TooMuch { max: 1 }), NOT_INDEXED);
     }
 }

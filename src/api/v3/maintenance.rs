@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use etcd_log::{Alarm, AlarmKind, Command, KeyPath, KeyRange, LogFormat, NodeId, Revision};
-use etcd_projections::{KeyRevisions, KeyTree, Refusal, compacted, unknown_variant};
+use etcd_log::{Alarm, AlarmKind, Command, KeyRange, LogFormat, NodeId, Revision};
+use etcd_projections::{KeyRevisions, Refusal, compacted, unknown_variant};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::kv::header;
@@ -13,7 +13,7 @@ use super::range::signed;
 use super::wire::{Empty, ResponseHeader};
 use super::{ETCD_VERSION, Reply};
 use crate::api::transport::grpc::{Code, Failure};
-use crate::node::{Client, Freshness};
+use crate::node::{Client, Freshness, PastError, RangeView};
 use crate::util::blocking::busy;
 
 const NOT_LEADER: Failure = Failure(Code::FailedPrecondition, "etcdserver: not leader");
@@ -202,32 +202,38 @@ pub(super) async fn hash(
     timeout: Duration,
 ) -> Result<Reply<HashResponse>, Failure> {
     client.require_root(Freshness::Stale, timeout).await?;
-    let mut view = client.lasting_range(&KeyRange::all(), timeout).await?;
+    let view = client.lasting_range(&KeyRange::all(), timeout).await?;
     let (current, compacted) = (view.tree.revision(), compacted(&view.tree));
     let revision =
         if request.revision > 0 { Revision(request.revision.cast_unsigned()) } else { current };
-    if revision != current {
+    let format = view.tree.format();
+    let hash = if revision == current {
+        busy(true, || hash_of(&RangeView::current(view, KeyRange::all()), format))?
+    } else {
         view.tree.check_readable(revision)?;
         // Calls that each hold a read permit and wait for another would block each other.
         drop(view);
-        view = client.view_at_revision(revision, &KeyPath::top(), timeout).await?;
-    }
+        client
+            .read_at_revision(revision, &KeyRange::all(), timeout, |view| hash_of(&view, format))
+            .await?
+    };
     let response = HashResponse {
         header: header(client, current),
-        hash: busy(true, || hash_of(&view.tree)),
+        hash,
         compact_revision: compacted.map_or(-1, |revision| signed(revision.0)),
         hash_revision: signed(revision.0),
     };
     Ok(response.into())
 }
 
-fn hash_of(tree: &KeyTree) -> u32 {
+fn hash_of(view: &RangeView, format: LogFormat) -> Result<u32, PastError> {
     let mut hasher = Xxh3::new();
-    for found in tree.keys_in(&KeyRange::all()) {
+    for found in view.keys(usize::MAX, true) {
+        let found = found?;
         let KeyRevisions { created, modified, version } = found.revisions;
         let (key, value) = (found.key.as_bytes(), &found.value);
         // Machines of earlier versions hash the text.
-        let text = (tree.format() < LogFormat::BYTES).then(|| value.encoded());
+        let text = (format < LogFormat::BYTES).then(|| value.encoded());
         let value = text.as_deref().map_or(value.as_bytes(), str::as_bytes);
         for number in [key.len() as u64, value.len() as u64, created.0, modified.0, version] {
             hasher.update(&number.to_le_bytes());
@@ -236,5 +242,5 @@ fn hash_of(tree: &KeyTree) -> u32 {
         hasher.update(value);
     }
     // Clients take 0 for a missing hash.
-    ((hasher.digest() >> 32) as u32).max(1)
+    Ok(((hasher.digest() >> 32) as u32).max(1))
 }

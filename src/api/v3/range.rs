@@ -1,16 +1,18 @@
-//! Ranges: which keys a request reads, and its response from a tree of keys.
+//! Ranges: which keys a request reads, and its response from a tree of keys or an old revision.
 //!
 //! Nothing here waits, so that the same code responds to a request of its own and a part of a
 //! transaction.
 
 use std::cmp::Ordering;
+use std::convert::Infallible;
 
 use etcd_log::{KeyPath, KeyRange, Revision};
-use etcd_projections::{self as projections, KeyState, KeyTree};
+use etcd_projections::{KeyState, KeyTree};
 
 use super::error;
 use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::api::transport::grpc::Failure;
+use crate::node::{PastError, RangeView};
 
 /// The keys from `key` up to `range_end`, as requests give them: without an end, only the key; with a
 /// zero byte as the end, all from the key on. Returns `None` if the range is empty.
@@ -29,7 +31,7 @@ pub(super) fn guarded_range(key: &[u8], range_end: &[u8]) -> KeyRange {
     range_of(key, range_end).or_else(only_key).expect("the range of one key is not empty")
 }
 
-/// Returns the lowest directory that contains a range. Reading the past there is cheaper than
+/// Returns the lowest directory that contains a range. Reading old events there is cheaper than
 /// everywhere.
 pub(super) fn directory_of(range: &KeyRange) -> KeyPath {
     if range.is_one_key() {
@@ -125,10 +127,10 @@ impl Query {
 
     /// Returns how many keys a stream has at most. As in etcd, it neither sorts nor filters them.
     pub(super) fn streamed_keys(&self) -> Result<usize, Failure> {
-        if (self.target, self.order) != (SortTarget::Key, SortOrder::Ascend) {
+        if !self.is_sorted() {
             return Err(error::STREAM_SORTS);
         }
-        if [self.modified, self.created].iter().any(|bounds| (bounds.0, bounds.1) != (0, 0)) {
+        if self.has_filter() {
             return Err(error::STREAM_FILTERS);
         }
         Ok(if self.count_only { 0 } else { self.limit })
@@ -141,41 +143,92 @@ impl Query {
         range: Option<&KeyRange>,
         limits: ResponseLimits,
     ) -> Option<RangeResponse> {
+        let count = range.map_or(0, |range| tree.count(range));
+        if count.min(self.visited_keys()) > limits.keys {
+            return None;
+        }
+        let keys = range.into_iter().flat_map(|range| tree.keys_in(range));
+        let keys = keys.take(self.visited_keys()).map(|found| Ok(KeyState::from(&found)));
+        let Ok(response) = self.select::<Infallible>(keys, count, limits.bytes);
+        response
+    }
+
+    /// Responds from a view of the range, without a header; with no keys if the requested range
+    /// `is_empty`. Returns `None` if the response is larger than `max_bytes`.
+    pub(super) fn respond_from(
+        &self,
+        view: &RangeView,
+        is_empty: bool,
+        max_bytes: usize,
+    ) -> Result<Option<RangeResponse>, PastError> {
+        if is_empty {
+            return Ok(Some(RangeResponse::default()));
+        }
+        let needs_values = !self.keys_only || self.target == SortTarget::Value;
+        self.select(view.keys(self.visited_keys(), needs_values), view.count()?, max_bytes)
+    }
+
+    fn is_sorted(&self) -> bool {
+        self.target == SortTarget::Key && self.order == SortOrder::Ascend
+    }
+
+    fn has_filter(&self) -> bool {
+        [self.modified, self.created].iter().any(|bounds| (bounds.0, bounds.1) != (0, 0))
+    }
+
+    /// Returns how many of the first keys decide the response at most.
+    fn visited_keys(&self) -> usize {
+        if self.count_only {
+            0
+        } else if !self.has_order || (self.is_sorted() && !self.has_filter()) {
+            self.limit.saturating_add(1)
+        } else {
+            usize::MAX
+        }
+    }
+
+    /// Makes the response from the first keys of a range that has `count` in all.
+    fn select<E>(
+        &self,
+        keys: impl Iterator<Item = Result<KeyState, E>>,
+        count: usize,
+        max_bytes: usize,
+    ) -> Result<Option<RangeResponse>, E> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        let is_sorted = self.target == SortTarget::Key && self.order == SortOrder::Ascend;
-        let keys = range.filter(|_| !self.count_only).into_iter().flat_map(|it| tree.keys_in(it));
-        for (next, visited) in keys.zip(1..) {
-            if (is_sorted || !self.has_order) && found.len() > self.limit {
+        for next in keys {
+            let next = next?;
+            let revisions = next.revisions;
+            if !self.modified.holds(revisions.modified) || !self.created.holds(revisions.created) {
+                continue;
+            }
+            bytes += response_size(&next, self.keys_only);
+            if bytes > max_bytes && found.len() < self.limit {
+                return Ok(None);
+            }
+            found.push(next);
+            if self.is_sorted() && found.len() > self.limit {
                 break;
             }
-            if visited > limits.keys {
-                return None;
-            }
-            let revisions = next.revisions;
-            if self.modified.holds(revisions.modified) && self.created.holds(revisions.created) {
-                bytes += response_size(&next, self.keys_only);
-                if bytes > limits.bytes && (is_sorted || found.len() < self.limit) {
-                    return None;
-                }
-                found.push(next);
+            if found.len() / 2 > self.limit {
+                // The values of an old revision are in memory only for this request.
+                self.sort(&mut found);
+                found.truncate(self.limit + 1);
             }
         }
-        if !is_sorted {
+        if !self.is_sorted() {
             self.sort(&mut found);
         }
         let more = found.len() > self.limit;
         found.truncate(self.limit);
         let bytes: usize = found.iter().map(|found| response_size(found, self.keys_only)).sum();
-        if bytes > limits.bytes {
-            return None;
-        }
-        let kvs = found.iter().map(|found| key_value(&found.into(), self.keys_only)).collect();
-        let count = range.map_or(0, |range| tree.count(range));
-        Some(RangeResponse { header: None, kvs, more, count: signed(count as u64) })
+        Ok((bytes <= max_bytes).then(|| {
+            let kvs = found.into_iter().map(|found| key_value(&found, self.keys_only)).collect();
+            RangeResponse { header: None, kvs, more, count: signed(count as u64) }
+        }))
     }
 
-    fn sort(&self, found: &mut [projections::KeyRef<'_>]) {
-        let compare = |left: &projections::KeyRef<'_>, right: &projections::KeyRef<'_>| {
+    fn sort(&self, found: &mut [KeyState]) {
+        let compare = |left: &KeyState, right: &KeyState| {
             let (one, other) = (left.revisions, right.revisions);
             match self.target {
                 SortTarget::Key => left.key.as_bytes().cmp(right.key.as_bytes()),
@@ -192,7 +245,7 @@ impl Query {
 }
 
 /// Returns about how large a key is in a response.
-pub(super) fn response_size(found: &projections::KeyRef<'_>, keys_only: bool) -> usize {
+pub(super) fn response_size(found: &KeyState, keys_only: bool) -> usize {
     32 + found.key.as_bytes().len() + if keys_only { 0 } else { found.value.len() }
 }
 

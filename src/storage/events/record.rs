@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, KeyPath, NodeId};
+use etcd_log::{Batch, KeyPath, KeyRange, NodeId, Value};
 use etcd_projections::{
     Commit, KeyChange, Position, Refresh, State, Success, TreeChange, TreeEvent,
 };
@@ -95,6 +95,15 @@ impl Record {
         }
     }
 
+    /// Returns the value that the record replaces or deletes.
+    pub(super) fn previous(&self) -> Option<&Value> {
+        match &self.change()?.event().change {
+            TreeChange::Set { prev, .. } => prev.as_ref(),
+            TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => Some(prev),
+            _ => None,
+        }
+    }
+
     /// Returns whether two records say the same. Origins and revisions are not compared: earlier
     /// versions did not store them.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
@@ -132,6 +141,13 @@ pub enum Interest {
     All,
     /// The changes and refreshes at or below a key.
     Below(KeyPath),
+    /// The changes and refreshes in a range.
+    Range {
+        /// The range.
+        range: KeyRange,
+        /// A directory that contains it, by which blocks are skipped.
+        directory: KeyPath,
+    },
 }
 
 impl Interest {
@@ -140,11 +156,20 @@ impl Interest {
         if key.is_top() { Self::All } else { Self::Below(key.clone()) }
     }
 
+    /// Returns the key at or below which all records of interest are, if there is one.
+    pub(super) fn directory(&self) -> Option<&KeyPath> {
+        match self {
+            Self::All => None,
+            Self::Below(directory) | Self::Range { directory, .. } => Some(directory),
+        }
+    }
+
     /// Returns whether a record is of interest.
     pub fn wants(&self, record: &Record) -> bool {
         match self {
             Self::All => true,
             Self::Below(key) => record.event().is_some_and(|event| key.covers(&event.key)),
+            Self::Range { range, .. } => record.event().is_some_and(|it| range.holds(&it.key)),
         }
     }
 }

@@ -3,7 +3,8 @@
 use etcd_log::{EventNumber, LeaseId, Revision};
 use etcd_projections::{EventRevisions, KeyChange, KeyRevisions, TreeChange};
 
-use super::encoding::{Malformed, ORIGIN, number};
+use super::decoding::Malformed;
+use super::encoding::{ORIGIN, number};
 
 /// Marks revisions, which have no length.
 pub(super) const REVISIONS: u8 = 4;
