@@ -190,3 +190,13 @@ fn keys_of_slashes_and_long_ones_with_a_lease_wait_for_the_upgrade() {
         assert!(run(&mut cluster(9), command).result.is_ok());
     }
 }
+
+#[test]
+fn file_keeps_its_lease_when_the_directory_with_its_key_is_removed() {
+    let (mut state, key) = (cluster(9), KeyPath::clean("/a").unwrap());
+    run(&mut state, put(b"/a", b"v", PutLease::Lease(LEASE)));
+    run(&mut state, put(b"/a/b", b"v", PutLease::None));
+    run(&mut state, Command::Delete { key: key.child("b") });
+    assert!(run(&mut state, Command::DeleteDir { key: key.clone() }).result.is_ok());
+    assert_eq!(state.tree().leases().keys(LEASE), [key]);
+}

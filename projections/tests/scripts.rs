@@ -46,9 +46,9 @@ use std::sync::Arc;
 
 use etcd_log::{
     AuthenticatedCommand, Batch, ClusterId, Command, EventNumber, IdempotentCommand, Index,
-    InvalidKey, KeyPath, LeaseChange, LeaseId, LeaseShift, LogFormat, LogTime, Machine, NodeId, PutLease,
-    RequestHash, RequestId, Restore, RestoreChange, Revision, Stage, StagedRestore, TestAndSet,
-    Ttl, Txn, TxnStep, UserName,
+    InvalidKey, KeyPath, LeaseChange, LeaseId, LeaseShift, LogFormat, LogTime, Machine, NodeId,
+    PutLease, RequestHash, RequestId, Restore, RestoreChange, Revision, Stage, StagedRestore,
+    TestAndSet, Ttl, Txn, TxnStep, UserName,
 };
 use etcd_projections::{
     CheckpointItem, Commit, KeyRevisions, RecordedResult, RequestRecord, State, Success,

@@ -178,7 +178,7 @@ fn note(changes: &mut Touched, bytes: &mut usize, event: &TreeEvent) {
 }
 
 fn length(value: Option<&Value>) -> usize {
-    value.map_or(0, |value| value.len())
+    value.map_or(0, Value::len)
 }
 
 #[cfg(test)]

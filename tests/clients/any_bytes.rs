@@ -112,7 +112,7 @@ async fn text_apis_show_and_take_the_escaped_form() {
         }
         assert_eq!(start, "");
     }
-    let events = Follower::new([&server.url]).events().map(|event| event.unwrap().key);
+    let events = Follower::new([&server.url]).events().map(|event| event.unwrap().key.clone());
     let events = events.filter(|key| !etcd_projections::is_reserved(key)).take(keys().len());
     assert_eq!(events.map(|key| key.as_bytes().to_vec()).collect::<Vec<_>>().await, keys());
 

@@ -1,4 +1,8 @@
 //! Diverged machines: one whose state contradicts the log stops, and the others continue.
+#![expect(
+    deprecated,
+    reason = "these items also lose the revisions, so that the next write diverges"
+)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -7,7 +11,7 @@ use std::sync::Arc;
 use etcd::peers::{CallError, HistoryRequest, PeerRefusal, Peers, Request, Response, Sockets};
 use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
 use etcd_log::{EventNumber, Index, KeyPath, NodeId};
-use etcd_projections::{CheckpointItem, State};
+use etcd_projections::{SnapshotItem, State};
 
 use crate::support::cluster::Cluster;
 use crate::support::{WAIT_TIMEOUT, eventually};
@@ -34,12 +38,11 @@ fn remove_key(dir: &Path, lost: &str) {
 /// A checkpoint without one of its keys.
 pub(crate) fn without(checkpoint: Checkpoint, lost: &str) -> Checkpoint {
     let Checkpoint { applied, membership, state } = checkpoint;
-    let is_lost = |item: &CheckpointItem| matches!(item, CheckpointItem::File { key, .. } if key.as_str() == lost);
-    let pieces: Vec<CheckpointItem> =
-        state.checkpoint_items().filter(|item| !is_lost(item)).collect();
+    let is_lost = |item: &SnapshotItem| matches!(item, SnapshotItem::File { key, .. } if key.as_str() == lost);
+    let pieces: Vec<SnapshotItem> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
     let mut summary = state.snapshot_header();
     summary.nodes -= 1;
-    let state = State::from_checkpoint(&summary, pieces, RING).unwrap();
+    let state = State::from_snapshot(&summary, pieces, RING).unwrap();
     Checkpoint { applied, membership, state }
 }
 

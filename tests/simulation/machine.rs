@@ -1,4 +1,8 @@
 //! A machine of the simulation: the product's own code on a simulated disk, network and clock.
+#![expect(
+    deprecated,
+    reason = "these items also lose the revisions, so that the next write diverges"
+)]
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
@@ -22,7 +26,7 @@ use etcd::util::clock::Clock;
 use etcd_log::{
     ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,
 };
-use etcd_projections::{CheckpointItem, State, TreeEntry};
+use etcd_projections::{SnapshotItem, State, TreeEntry};
 use tempfile::TempDir;
 use turmoil::net::TcpListener;
 
@@ -170,14 +174,14 @@ impl MachineStorage {
             |key: &KeyPath| matches!(state.tree().entry(key), Some(TreeEntry::File { .. }));
         let there: Vec<_> = keys.into_iter().filter(is_there).collect();
         let lost = (!there.is_empty()).then(|| dice.pick(&there).clone())?;
-        let is_lost = |item: &CheckpointItem| match item {
-            CheckpointItem::File { key, .. } => *key == lost,
+        let is_lost = |item: &SnapshotItem| match item {
+            SnapshotItem::File { key, .. } => *key == lost,
             _ => false,
         };
-        let pieces: Vec<_> = state.checkpoint_items().filter(|item| !is_lost(item)).collect();
+        let pieces: Vec<_> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
         let mut summary = state.snapshot_header();
         summary.nodes -= 1;
-        let state = State::from_checkpoint(&summary, pieces, RING).unwrap();
+        let state = State::from_snapshot(&summary, pieces, RING).unwrap();
         store.write(&Checkpoint { applied, membership, state }).unwrap();
         Some(lost)
     }

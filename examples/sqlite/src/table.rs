@@ -55,7 +55,7 @@ impl ReadModel for Table {
             if let Some(after) = change.after() {
                 let bytes = after.value.as_bytes();
                 let is_text = after.value.as_str().is_some();
-                let value = if is_text { ValueRef::Text(&bytes) } else { ValueRef::Blob(&bytes) };
+                let value = if is_text { ValueRef::Text(bytes) } else { ValueRef::Blob(bytes) };
                 let (value, command) =
                     (ToSqlOutput::Borrowed(value), commit.position.index.0.cast_signed());
                 let deadline = after.deadline.map(|deadline| deadline.to_string());

@@ -91,7 +91,7 @@ impl Command {
             Self::SetBytes(set) => *inner = set.to_text(),
             Self::Txn(txn) => txn.encode_values(),
             Self::Restore(restore) => {
-                restore.changes.iter_mut().for_each(RestoreChange::encode_value)
+                restore.changes.iter_mut().for_each(RestoreChange::encode_value);
             }
             _ => {}
         }

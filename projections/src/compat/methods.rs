@@ -119,7 +119,7 @@ impl KeyTree {
         lease: Option<LeaseId>,
         revision: Revision,
     ) {
-        self.replace(key, Some((&value).into()), lease, revision);
+        self.replace(key, Some(etcd_log::Value::from_encoded(value)), lease, revision);
     }
 
     /// Removes the keys of a range from a copy of the tree.

@@ -134,9 +134,8 @@ pub(crate) fn decide_step(
     let decided = match step {
         RestoreChange::Delete(key) => delete(tree, key),
         RestoreChange::DeleteDir(key) => delete_dir(tree, key),
-        _ => {
-            let (key, (value, ttl)) =
-                (step.key(), step.sets().unwrap_or_else(|| unknown_variant(step)));
+        RestoreChange::Set { .. } | RestoreChange::SetBytes { .. } => {
+            let (key, (value, ttl)) = (step.key(), step.sets()?);
             if tree.counts_revisions() && !is_reserved(key) && can_have_value(tree, key) {
                 // A key can be a file and a directory here.
                 let (prev, deadline) = (tree.value(key).cloned(), deadline(ttl, time));
@@ -145,6 +144,7 @@ pub(crate) fn decide_step(
                 set(tree, key, value, ttl, time)
             }
         }
+        _ => unknown_variant(step),
     };
     decided.ok()
 }
@@ -330,7 +330,6 @@ fn leave(tree: &KeyTree, name: &Arc<str>) -> Result<(KeyPath, TreeChange), Refus
 
 /// Returns the value and the deadline of a file, `None` if it does not exist. Rejects directories
 /// and reserved keys.
-#[expect(clippy::type_complexity, reason = "a value and its deadline, or nothing, or a reason")]
 fn look_up(tree: &KeyTree, key: &KeyPath) -> Result<Option<(Value, Option<LogTime>)>, Refusal> {
     if is_reserved(key) {
         return Err(Refusal::Reserved(key.clone()));

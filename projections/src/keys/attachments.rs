@@ -92,7 +92,7 @@ impl Attachments {
             TreeChange::Set { prev: None, .. } if is_undone => self.remove(&event.key),
             TreeChange::Set { prev: None, .. } => self.add(&event.key),
             TreeChange::Delete { .. } | TreeChange::Expire { .. } if is_undone => {
-                self.add(&event.key)
+                self.add(&event.key);
             }
             TreeChange::Delete { .. } | TreeChange::Expire { .. } => self.remove(&event.key),
         }

@@ -112,6 +112,7 @@ fn recorded_refusals_are_the_same_in_all_versions() {
         Refusal::LeaseExists(_) = Refusal::LeaseExists(LeaseId(1)) => false,
         Refusal::LeaseFull(_) = Refusal::LeaseFull(LeaseId(1)) => false,
         Refusal::TooManyLeases = Refusal::TooManyLeases => false,
+        Refusal::NotStaged(_) = Refusal::NotStaged(Index(1)) => false,
         Refusal::Reserved(_) = Refusal::Reserved(key()) => true,
         Refusal::InvalidMachine(_) = Refusal::InvalidMachine(text()) => true,
     }

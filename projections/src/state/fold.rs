@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use etcd_log::{
-    Command, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogTime, RestoreChange, SecretHash,
-    Stage, Txn, UserName, Value,
+    Command, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime, RestoreChange,
+    SecretHash, Stage, Txn, UserName, Value,
 };
 
 use super::State;
@@ -120,7 +120,7 @@ impl<'s> Fold<'s> {
             Decision::Change(change) => state.quotas.permit(std::slice::from_ref(change))?,
             Decision::Changes(changes) => state.quotas.permit(changes)?,
             Decision::Restore(steps) => state.quotas.permit_restore(&state.tree, steps.iter())?,
-            Decision::Stage(stage) => state.staged.permit(stage)?,
+            Decision::Stage(part) => state.staged.permit(part)?,
             Decision::RestoreStaged(restore) => {
                 let parts = state.staged.ending_with(&restore.scope(), restore.after)?;
                 state.quotas.permit_restore(&state.tree, parts.changes())?;
@@ -243,7 +243,9 @@ impl<'s> Fold<'s> {
 
     /// Applies a change, and records the lease that the key has afterwards.
     fn change(&mut self, (key, change): (KeyPath, TreeChange), lease: Option<LeaseId>) {
-        let released = self.state.tree.leases().of_key(&key);
+        // Before format 9, removing a directory takes the lease from a file with the same key.
+        let is_of_file = change != TreeChange::DeleteDir || self.state.format() < LogFormat::BYTES;
+        let released = self.state.tree.leases().of_key(&key).filter(|_| is_of_file);
         if released == lease {
             return self.apply_next((key, change), (released, lease));
         }

@@ -58,9 +58,9 @@ impl Growth {
             Command::Restore(restore) => restore.changes.iter().for_each(|it| writes.restore(it)),
             // Staged changes take memory before they count for the footprint, so each part is compared
             // together with those before it.
-            Command::Stage(stage) => {
-                let before = stage.after.map(|_| state.staged().bytes(&stage.scope()));
-                stage.changes.iter().for_each(|it| writes.restore(it));
+            Command::Stage(part) => {
+                let before = part.after.map(|_| state.staged().bytes(&part.scope()));
+                part.changes.iter().for_each(|it| writes.restore(it));
                 let growth = writes.growth();
                 let before = before.filter(|_| growth.bytes > 0).unwrap_or(0);
                 return Self { bytes: growth.bytes + before, ..growth };
@@ -81,7 +81,9 @@ impl Growth {
     fn of_txn(tree: &KeyTree, txn: &Txn) -> Self {
         let [one, other] = [&txn.then, &txn.otherwise].map(|steps| {
             let mut writes = Writes::to(tree);
-            steps.iter().for_each(|step| writes.step(step));
+            for step in steps {
+                writes.step(step);
+            }
             writes.growth()
         });
         Self { bytes: one.bytes.max(other.bytes), creates: one.creates || other.creates }
@@ -121,7 +123,7 @@ impl<'t> Writes<'t> {
     fn restore(&mut self, change: &RestoreChange) {
         match change.sets() {
             Some((value, ttl)) => {
-                self.set(change.key(), Some(&value), ttl.is_some(), PutLease::None)
+                self.set(change.key(), Some(&value), ttl.is_some(), PutLease::None);
             }
             None => self.deleted.push(KeyRange::of(change.key())),
         }

@@ -314,7 +314,9 @@ mod tests {
             revisions: KeyRevisions::default(),
         };
         let (items, mut bytes): (Vec<_>, _) = ((0..1500).map(file).collect(), Vec::new());
-        items.iter().for_each(|item| Encoding::Packed.write(&mut bytes, item).unwrap());
+        for item in &items {
+            Encoding::Packed.write(&mut bytes, item).unwrap();
+        }
         let all = |bytes| read(bytes, Encoding::Packed, |items| items.collect::<Vec<_>>());
         assert_eq!(all(&bytes[..]).unwrap(), items);
         assert!(matches!(all(&bytes[..bytes.len() - 1]), Err(ItemError::Io(_))));
