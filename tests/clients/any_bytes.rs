@@ -101,7 +101,7 @@ fn any_key_is_replicated_watched_leased_and_restored() {
 async fn text_apis_show_and_take_the_escaped_form() {
     timeout::begin();
     let dir = TempDir::new().unwrap();
-    let (server, caller) = with_keys(dir.path(), &[]);
+    let (server, caller) = with_keys(dir.path(), &["-c", "0", "-s", "0"]);
     let escaped = ["/b/␛E2␛90␛9BFF", "/b/␛FF", "/b/␛FF/c"];
     for route in ["/v1/keys/b?limit=1", "/v1/keys/b?limit=1&recursive=true"] {
         let mut start = String::new();
@@ -128,7 +128,7 @@ async fn text_apis_show_and_take_the_escaped_form() {
 #[test]
 fn any_key_survives_checkpoints_sealing_and_an_export() {
     let (dir, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let small = ["--segment-bytes", "4096", "--checkpoint-bytes", "8000"];
+    let small = ["-c", "0", "-s", "0", "--segment-bytes", "4096", "--checkpoint-bytes", "8000"];
     let (server, caller) = with_keys(dir.path(), &small);
     eventually("a sealed file", || {
         put(&caller, b"/", 0);
@@ -155,7 +155,8 @@ fn binary_values_of_both_apis_are_bytes_in_the_log_only_from_format_9_on() {
     let url = format!("data:;base64,{}", STANDARD.encode(VALUE));
     for (format, expected) in [("8", [0, 2]), ("9", [2, 0])] {
         let dir = TempDir::new().unwrap();
-        let server = Server::start_with(dir.path(), &["--plays-format", format]);
+        let server =
+            Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", format]);
         let caller = Caller::of(&server.url);
         put(&caller, b"/v3", 0);
         server.put("/v1/keys/v1", &[("value", &url)]);

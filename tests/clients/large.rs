@@ -58,7 +58,8 @@ fn restore_of_many_bytes_is_staged_through_a_follower_once_the_format_permits_it
         [(); 2].map(|()| server.ask("POST", &path, &[("idempotency-key", "once")]))
     };
     let dir = TempDir::new().unwrap();
-    let [refused, _] = restore(&Server::start_with(dir.path(), &["--plays-format", "8"]));
+    let [refused, _] =
+        restore(&Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", "8"]));
     assert!(refused.body.contains("Bytes Exceed The Limit"), "{}", refused.body);
 
     let cluster = Cluster::start(3, &[]);

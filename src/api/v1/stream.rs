@@ -213,7 +213,7 @@ pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String
         WatchError::Log(error) => {
             tracing::error!("cannot read the log for a stream: {}", ErrorChain(error));
             let place = match watch.seen() {
-                Seen::Upto(position) => format!("After TreeEvent {}", position.event.0),
+                Seen::Upto(position) => format!("After Event {}", position.event.0),
                 Seen::NothingBefore(index) => format!("From Index {}", index.0),
             };
             format!("The Log Cannot Be Read; Resume {place}")
@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn error_is_the_last_line_of_either_form() {
         let end_reason = history_expired(crate::node::Cursor::Number(EventNumber(3)), Index(17));
-        let line = r#"{"error":"Watch From TreeEvent: 3 Is No Longer Kept; The Oldest Is 17"}"#;
+        let line = r#"{"error":"Watch From Event: 3 Is No Longer Kept; The Oldest Is 17"}"#;
         assert_eq!(
             text(StreamFormat::Lines { bookmarks: false }.error(&end_reason)),
             format!("{line}\n")
