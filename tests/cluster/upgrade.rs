@@ -18,7 +18,7 @@ use crate::support::{
 const OLD: [&str; 2] = ["--plays-format", "1"];
 
 /// The log format of a new cluster.
-const NEWEST: u32 = 8;
+const NEWEST: u32 = 9;
 
 fn create(server: &Server, key: &str) -> Reply {
     server.post(&format!("/v1/keys/{key}"), &[("value", "me"), ("prevExist", "false")])
