@@ -9,7 +9,7 @@ use std::error::Error;
 use std::io::{self, BufRead, Write};
 
 use etcd_log::Recording;
-use etcd_projections::{State, TreeNode, WatchRing};
+use etcd_projections::{State, TreeEntry, WatchRing};
 
 fn main() -> Result<(), Box<dyn Error>> {
     replay(io::stdin().lock(), &mut io::stdout().lock())
@@ -23,13 +23,13 @@ pub(crate) fn replay(export: impl BufRead, out: &mut impl Write) -> Result<(), B
     for batch in &recording.batches {
         state.commit(batch);
     }
-    for (key, node) in state.tree().iter() {
+    for (key, node) in state.tree().entries() {
         match node {
-            TreeNode::File { value, deadline: None } => writeln!(out, "{key} = {value:?}")?,
-            TreeNode::File { value, deadline: Some(deadline) } => {
+            TreeEntry::File { value, deadline: None } => writeln!(out, "{key} = {value:?}")?,
+            TreeEntry::File { value, deadline: Some(deadline) } => {
                 writeln!(out, "{key} = {value:?} until {deadline}")?;
             }
-            TreeNode::Directory => writeln!(out, "{key}/")?,
+            TreeEntry::Directory => writeln!(out, "{key}/")?,
         }
     }
     writeln!(out, "{} commands, digest {}", state.position().index.0, state.digest())?;

@@ -178,6 +178,23 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdQuotaFull", alertstate="firing", instance="a", severity="ticket"}', value: 1}
 
+  - name: data grows to its limit, and is deleted
+    interval: 1m
+    input_series:
+      - {series: 'etcd_data_footprint_bytes{instance="a"}', values: '79x9 80x9 100x9 10x9'}
+      - {series: 'etcd_data_limit_bytes{instance="a"}', values: '100x40'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdDataLimitNear", alertstate="firing", instance="a", severity="ticket"}', value: 1}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 25m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdDataLimitReached", alertstate="firing", instance="a", severity="page"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 35m, exp_samples: []}
+
   - name: an old backup
     interval: 1m
     input_series:

@@ -75,6 +75,20 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the quota is used"
           todo: "Delete keys, or raise the quota: etcd quota set SIZE -d DIR, on a machine."
 
+      - alert: EtcdDataLimitNear
+        expr: etcd_data_footprint_bytes / etcd_data_limit_bytes >= 0.8 < 1
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the data limit is used on {{ $labels.instance }}"
+          todo: "Delete keys, or give more memory to the machine that etcd status names, and restart it."
+
+      - alert: EtcdDataLimitReached
+        expr: etcd_data_footprint_bytes >= etcd_data_limit_bytes
+        labels: {severity: page}
+        annotations:
+          summary: "the data limit is reached on {{ $labels.instance }}, and writes that add data are rejected"
+          todo: "Delete keys, or restart the machine that etcd status names with more memory or a higher --data-limit. Writes are accepted again automatically."
+
       - alert: EtcdCertificateEnds
         expr: etcd_tls_not_after_seconds - time() < 7 * 86400
         labels: {severity: ticket}

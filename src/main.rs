@@ -5,12 +5,13 @@ use std::process::ExitCode;
 use etcd::cli::Cli;
 
 fn main() -> ExitCode {
-    // Handle SIGHUP first: a service manager may request a reload right after the start.
-    if etcd::cli::runs_machine(std::env::args_os())
-        && let Err(error) = etcd::server::survive_hangup()
-    {
-        etcd::cli::print_error(&error);
-        return ExitCode::FAILURE;
+    if etcd::cli::runs_machine(std::env::args_os()) {
+        etcd::server::use_one_arena();
+        // Handle SIGHUP early: a service manager may request a reload right after the start.
+        if let Err(error) = etcd::server::survive_hangup() {
+            etcd::cli::print_error(&error);
+            return ExitCode::FAILURE;
+        }
     }
     stop_on_panic();
     match Cli::read().and_then(Cli::run) {

@@ -87,6 +87,8 @@ const FOLDERS_OF_PROJECTIONS: Order<'_> = &[
 
 /// What deprecated items need in the types that they belong to.
 const UPWARDS_IN_PROJECTIONS: &[(&str, &str)] = &[
+    ("keys/tree.rs", "compat/mod.rs"),
+    ("keys/watch_ring.rs", "compat/mod.rs"),
     ("replay.rs", "compat/replay.rs"),
     ("requests/mod.rs", "compat/mod.rs"),
     ("state/mod.rs", "compat/methods.rs"),

@@ -51,6 +51,8 @@ impl CountedMachine {
         assert!(is_installed(), "valgrind is missing; install it with apt-get install valgrind");
         let profile = dir.with_extension("callgrind");
         let mut valgrind = command("valgrind");
+        // Otherwise the program executes itself again, without valgrind.
+        valgrind.env("MALLOC_ARENA_MAX", "1");
         // Without fair scheduling, a thread that waits may be left out for long.
         valgrind.args(["--tool=callgrind", "--instr-atstart=no", "--fair-sched=try"]);
         valgrind.arg(format!("--callgrind-out-file={}", profile.display()));

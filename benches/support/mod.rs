@@ -44,6 +44,18 @@ pub fn cpu_time(pid: u32) -> Duration {
     Duration::from_millis(10 * ticks)
 }
 
+/// Returns a number of a process from a file like `status` or `io`.
+pub fn process_number(pid: u32, file: &str, name: &str) -> u64 {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
+    let line = text.lines().find(|line| line.starts_with(name)).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
+
+/// Resets the peak resident memory of a process.
+pub fn reset_peak(pid: u32) {
+    std::fs::write(format!("/proc/{pid}/clear_refs"), "5").unwrap();
+}
+
 /// A server process.
 pub struct Machine {
     child: Child,
@@ -97,12 +109,12 @@ impl Machine {
 
     /// The resident memory of the process, in KiB.
     pub fn resident_kib(&self) -> u64 {
-        self.memory("VmRSS:")
+        process_number(self.pid(), "status", "VmRSS:")
     }
 
     /// The peak resident memory since [`Self::reset_peak`], in KiB.
     pub fn peak_kib(&self) -> u64 {
-        self.memory("VmHWM:")
+        process_number(self.pid(), "status", "VmHWM:")
     }
 
     /// Waits for this duration, and returns the CPU time that the process used meanwhile.
@@ -119,7 +131,7 @@ impl Machine {
 
     /// Resets the value of [`Self::peak_kib`].
     pub fn reset_peak(&self) {
-        std::fs::write(format!("/proc/{}/clear_refs", self.child.id()), "5").unwrap();
+        reset_peak(self.pid());
     }
 
     /// Returns whether the machine is the leader.
@@ -136,12 +148,6 @@ impl Machine {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
         self.child.wait().unwrap();
-    }
-
-    fn memory(&self, name: &str) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
-        let line = status.lines().find(|line| line.starts_with(name)).unwrap();
-        line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
 }
 

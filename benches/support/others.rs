@@ -30,7 +30,7 @@ rm ./*.deb
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A process that ends with this value.
-pub(crate) struct Process(Child);
+pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
     pub(crate) fn pid(&self) -> u32 {

@@ -19,6 +19,7 @@ use crate::error::Fault;
 #[serde(rename_all = "camelCase")]
 struct Line {
     action: String,
+    #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     key: KeyPath,
     prev_value: Option<Arc<str>>,
     value: Option<Arc<str>>,

@@ -26,6 +26,7 @@ pub struct Listing {
 #[non_exhaustive]
 pub struct ListedKey {
     /// The key.
+    #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     pub key: KeyPath,
     /// The value.
     #[serde(default)]

@@ -55,9 +55,9 @@ impl Request {
     /// sent as `exact=`.
     pub fn for_key(method: Method, route: &str, key: &KeyPath) -> Self {
         if !key.is_clean() {
-            return Self::new(method, format!("{route}/")).query("exact", key.as_str());
+            return Self::new(method, format!("{route}/")).query("exact", key);
         }
-        Self::new(method, format!("{route}{}", percent_encode(key.as_str().as_bytes(), ENCODED)))
+        Self::new(method, format!("{route}{}", percent_encode(key.escaped().as_bytes(), ENCODED)))
     }
 
     /// Adds a field to the query.

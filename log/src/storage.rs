@@ -168,6 +168,10 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
     /// contains, may be deleted by retention.
     fn note_checkpoints(&self, newest: Option<RaftIndex>, all: Option<RaftIndex>);
 
+    /// Lets the entries up to `upto` be sealed before a checkpoint contains them. They must be applied. A
+    /// start then replays them from the sealed files.
+    fn allow_sealing(&self, _upto: RaftIndex) {}
+
     /// Records that entries are committed. This is stored with the next write, and may be lost
     /// before that.
     fn note_committed(&self, upto: LogId);

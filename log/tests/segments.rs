@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use etcd_log::{
-    Entry, LogError, LogReader, LogStorage as _, RaftIndex, Recovered, Wal, WalOptions, Write,
+    Batch, Command, Entry, KeyPath, LogError, LogReader, LogStorage as _, LogTime, Payload,
+    RaftIndex, Recovered, SetBytes, Value, Wal, WalOptions, Write,
 };
 use support::{options, timeout, write};
 use tempfile::TempDir;
@@ -119,4 +120,36 @@ fn torn_commit_before_a_segment_without_commits_is_cut_off() {
     append(&wal, next - 3..next + 3);
     wal.close().unwrap();
     assert!(open(dir.path()).unwrap().1.torn.is_none());
+}
+
+/// Binary values are in the segments as they are, and someone may store a copy of a segment.
+#[test]
+fn frames_in_the_value_of_a_torn_commit_are_not_taken_for_later_commits() {
+    let other = TempDir::new().unwrap();
+    let (wal, _) = open(other.path()).unwrap();
+    (0..20).for_each(|index| write(&wal, Write::Append(vec![support::entry(index, "v")])));
+    wal.close().unwrap();
+    let used = |dir: &TempDir| {
+        let mut bytes = fs::read(dir.path().join("wal/wal-1")).unwrap();
+        bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1);
+        bytes
+    };
+    let (key, value) = (KeyPath::clean("/copy").unwrap(), Value::binary(used(&other)));
+    let set = Command::SetBytes(SetBytes { key, value, ttl: None, condition: None });
+
+    for index in [0, 1] {
+        let dir = TempDir::new().unwrap();
+        let (wal, _) = open(dir.path()).unwrap();
+        append(&wal, 0..index);
+        let payload = Payload::Batch(Arc::new(Batch::new(LogTime(1), vec![set.clone()])));
+        write(&wal, Write::Append(vec![Arc::new(Entry { id: entry(index).id, payload })]));
+        wal.close().unwrap();
+        let bytes = used(&dir);
+        let value_end = bytes.windows(4).rposition(|it| it == br#""v"}"#).unwrap();
+        fs::write(dir.path().join("wal/wal-1"), &bytes[..value_end]).unwrap();
+        fs::remove_file(dir.path().join("wal/witness")).unwrap();
+        let (wal, recovered) = open(dir.path()).unwrap();
+        assert!(recovered.torn.is_some());
+        assert_eq!(wal.state().last.map(|id| id.index.0), index.checked_sub(1));
+    }
 }

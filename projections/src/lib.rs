@@ -26,12 +26,12 @@
 //! // Each command has one commit, with all of its changes.
 //! assert_eq!(commits[0].result, Ok(Success::Changed));
 //! let after = commits[0].changes[0].after().expect("the key has a value");
-//! assert_eq!(*after.value.to_bytes(), *b"mine");
+//! assert_eq!(after.value.as_bytes(), b"mine");
 //!
 //! // A batch without commands only advances the clock.
 //! let commits = state.commit(&Batch::new(LogTime(0).plus_seconds(5), Vec::new()));
 //! assert_eq!(commits[0].result, Ok(Success::Expired));
-//! assert_eq!(state.tree().get(&key), None);
+//! assert_eq!(state.tree().entry(&key), None);
 //! # Ok::<(), etcd_log::InvalidKey>(())
 //! ```
 //!
@@ -70,18 +70,20 @@ pub use accounts::values::{NoAccount, RoleValue, TokenValue, UserValue};
 pub use cluster::alarms::alarms;
 pub use cluster::machines::Machines;
 pub use cluster::skipped::Skipped;
-pub use decide::accounts::AccountChanges;
 pub use decide::txn::{compacted, holds};
+pub use etcd_log::Value;
 pub use keys::expiry::ExpiryIndex;
+pub use keys::lease_clock::LeaseClock;
 pub use keys::leases::{Lease, Leases};
-pub use keys::tree::{Child, KeyTree, KeyValue, TreeNode};
+pub use keys::staged::{Staged, StagedPart};
+pub use keys::tree::{KeyRef, KeyTree, KeyedEntry, TreeEntry};
 pub use keys::watch_ring::WatchRing;
 pub use model::cluster_value::ClusterValue;
 pub use model::commit::{Commit, StepResult, Success, TxnResult};
 pub use model::denied::{Denied, Permission};
-pub use model::event::{Change, Event};
+pub use model::event::{TreeChange, TreeEvent};
 pub use model::key_change::{KeyChange, Refresh, Undo};
-pub use model::key_value::{Key, KeyState, Value};
+pub use model::key_value::{Key, KeyState};
 pub use model::position::{Bookmark, InvalidBookmark, Position};
 pub use model::refusal::Refusal;
 pub use model::request::{RecordedResult, RequestRecord, Requested};
@@ -89,11 +91,13 @@ pub use model::revisions::{EventRevisions, KeyRevisions};
 pub use model::system_keys::{
     Account, CLUSTER_KEY, is_reserved, lease_key, machine_key, quota_key,
 };
+pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;
 pub use read_model::{FLUSH_COMMITS, FeedError, ModelError, ReadModel, feed};
 pub use replay::ReplayError;
 pub use requests::Requests;
-pub use state::snapshot::{RestoreError, SnapshotHeader, SnapshotItem, StateItem};
+pub use state::partial::{PartialState, ValueStore};
+pub use state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
 pub use state::{Diverged, State};
 
 // The former names of enums. Variants can be imported through these, but not through a deprecated
@@ -108,10 +112,12 @@ pub use model::denied::Permission as Wanted;
 pub use compat::{
     BatchRevisions,
     functions::{
-        Decided, check_readable, decide, decide_step, evaluate, keys_of_lease, later, lease,
-        lease_count, leases,
+        AccountChanges, Decided, check_readable, decide, decide_step, evaluate, keys_of_lease,
+        later, lease, lease_count, leases,
     },
+    items::{SnapshotItem, StateItem},
     outcome::{Outcome, OutcomeKind, Projection, of_commands},
     rejection::{FirstAnswer, RecordedOutcome, Rejection},
     replay::{Resuming, replay, replay_with},
+    text::{Child, KeyValue, TreeNode},
 };

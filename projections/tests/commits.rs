@@ -11,7 +11,7 @@ use etcd_projections::{Commit, Key, KeyState, KeyTree, State, StepResult, Succes
 use proptest::prelude::*;
 
 fn keys(tree: &KeyTree) -> BTreeMap<Key, KeyState> {
-    let all = tree.range(&KeyRange::all()).map(|found| KeyState::from(&found));
+    let all = tree.keys_in(&KeyRange::all()).map(|found| KeyState::from(&found));
     all.map(|state| (state.key.clone(), state)).collect()
 }
 
@@ -64,7 +64,7 @@ proptest! {
                 if commit.result.is_err() {
                     prop_assert!(commit.changes.is_empty());
                     prop_assert_eq!(commit.revision, before.tree().revision());
-                    prop_assert!(state.tree().iter().eq(before.tree().iter()));
+                    prop_assert!(state.tree().entries().eq(before.tree().entries()));
                     prop_assert_eq!(keys(state.tree()), keys(before.tree()));
                 }
             }

@@ -10,7 +10,7 @@ use etcd_log::{
     AuthenticatedCommand, Batch, Command, Grant, KeyPath, KeyRange, LogTime, Right, RoleChange,
     SecretHash, TokenChange, TokenId, TokenOf, UserChange, UserName,
 };
-use etcd_projections::{Permission, Refusal, SnapshotItem, State};
+use etcd_projections::{CheckpointItem, Permission, Refusal, State};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -229,8 +229,8 @@ proptest! {
             let everything = state.access().permit(Some(&user), &Permission::Everything).is_ok();
             prop_assert_eq!(everything, model.is_root(user.as_str()));
         }
-        let items: Vec<SnapshotItem> = state.snapshot_items().collect();
-        let again = State::from_snapshot(&state.snapshot_header(), items, 10).unwrap();
+        let items: Vec<CheckpointItem> = state.checkpoint_items().collect();
+        let again = State::from_checkpoint(&state.snapshot_header(), items, 10).unwrap();
         prop_assert!(state.access().users().eq(again.access().users()));
         prop_assert!(ROLES.iter().all(|role| state.access().role(role) == again.access().role(role)));
     }

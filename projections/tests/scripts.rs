@@ -4,6 +4,7 @@
 //! set KEY=VALUE… [ttl=S]     testandset KEY FROM TO [ttl=S]      delete KEY      deletedir KEY
 //! create KEY VALUE [ttl=S]   testanddelete KEY FROM
 //! put_back KEY [base=N] STEP…  a restore; a step is `KEY=VALUE`, `KEY=` (delete) or `KEY/=`
+//! stage KEY [after=N] STEP…  put_back_staged KEY AFTER     a restore in several commands
 //! sync ID [format=N]   upgrade N   join NAME NODE [port=P]   leave NAME
 //! sleep S  at S              the next batch is S seconds later, or at second S
 //! request ID [since=N]       the next command has this request id; its first attempt was after
@@ -13,6 +14,7 @@
 //! may USER read|below|write KEY   may USER everything   the user `anonymous` is unauthenticated
 //! txn JSON  compact N        writes of etcd v3; the JSON is that of the log
 //! grant ID S  keepalive ID  revoke ID  extend SECOND      leases; the last is that of a new leader
+//! shift TO [from=S] [grace=S] [fast=true]                 shifts the leases, from and to a second
 //! attach ID KEY=VALUE…       a transaction that sets keys with a lease
 //! range START,END            the keys of a range with created, modified and version; revision
 //! tick                       a batch without commands
@@ -44,13 +46,13 @@ use std::sync::Arc;
 
 use etcd_log::{
     AuthenticatedCommand, Batch, ClusterId, Command, EventNumber, IdempotentCommand, Index,
-    InvalidKey, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime, Machine, NodeId, PutLease,
-    RequestHash, RequestId, Restore, RestoreChange, Revision, TestAndSet, Ttl, Txn, TxnStep,
-    UserName,
+    InvalidKey, KeyPath, LeaseChange, LeaseId, LeaseShift, LogFormat, LogTime, Machine, NodeId,
+    PutLease, RequestHash, RequestId, Restore, RestoreChange, Revision, Stage, StagedRestore,
+    TestAndSet, Ttl, Txn, TxnStep, UserName,
 };
 use etcd_projections::{
-    Change, Commit, Event, KeyRevisions, RecordedResult, RequestRecord, State, StateItem, Success,
-    TreeNode, unknown_variant,
+    CheckpointItem, Commit, KeyRevisions, RecordedResult, RequestRecord, State, Success,
+    TreeChange, TreeEntry, TreeEvent, unknown_variant,
 };
 use test_each_file::test_each_path;
 
@@ -103,18 +105,18 @@ impl Runner {
     fn query(&self, query: &Action) -> Result<String, Box<dyn Error>> {
         let state = &self.state;
         Ok(match query {
-            Action::Tree => {
-                lines(state.tree().iter().map(|(key, node)| format!("{key}{}", node_shown(node))))
-            }
+            Action::Tree => lines(
+                state.tree().entries().map(|(key, node)| format!("{key}{}", node_shown(node))),
+            ),
             Action::List(directory) => {
                 let directory = KeyPath::clean(directory)?;
-                let children = state.tree().children(&directory);
+                let children = state.tree().entries_in(&directory);
                 lines(children.map(|(key, node)| format!("{}{}", key.name(), node_shown(node))))
             }
-            Action::Ring => lines(state.ring().iter().map(|event| event_shown(event))),
-            Action::Since(number) if state.ring().holds_from(EventNumber(*number)) => {
-                lines(state.ring().since(EventNumber(*number)).map(|event| event_shown(event)))
-            }
+            Action::Ring => lines(state.ring().events().map(|event| event_shown(event))),
+            Action::Since(number) if state.ring().holds_from(EventNumber(*number)) => lines(
+                state.ring().events_since(EventNumber(*number)).map(|event| event_shown(event)),
+            ),
             Action::FromIndex(index) if state.ring().reaches_back_to(Index(*index)) => {
                 format!("{}\n", state.ring().first_at(Index(*index)))
             }
@@ -134,7 +136,7 @@ impl Runner {
                 format!("{} {} {}\n", position.index, position.event, seconds(position.time))
             }
             Action::Digest => format!("{}\n", state.digest()),
-            Action::Range(range) => lines(state.tree().range(&range.parse()?).map(|found| {
+            Action::Range(range) => lines(state.tree().keys_in(&range.parse()?).map(|found| {
                 let KeyRevisions { created, modified, version } = found.revisions;
                 let lease = found.lease.map(|id| format!(" lease {:x}", id.0)).unwrap_or_default();
                 let revisions = format!("{} {} {version}", created.0, modified.0);
@@ -179,6 +181,13 @@ enum Action {
         base: Option<u64>,
         steps: Vec<(String, String)>,
     },
+    Stage {
+        key: String,
+        #[arg(key, optional)]
+        after: Option<u64>,
+        steps: Vec<(String, String)>,
+    },
+    PutBackStaged(String, u64),
     Delete(String),
     #[command(name = "deletedir")]
     DeleteDir(String),
@@ -239,6 +248,15 @@ enum Action {
     KeepAlive(u64),
     Revoke(u64),
     Extend(u64),
+    Shift {
+        to: u64,
+        #[arg(key, optional)]
+        from: Option<u64>,
+        #[arg(key, optional)]
+        grace: Option<u64>,
+        #[arg(key, optional)]
+        fast: Option<bool>,
+    },
     Attach {
         id: u64,
         pairs: Vec<(String, String)>,
@@ -264,9 +282,9 @@ impl goldenscript::Runner for Runner {
             Action::Sleep(seconds) => self.now += seconds,
             Action::At(second) => self.now = *second,
             Action::Restore { ring } => {
-                let items: Vec<StateItem> = self.state.items().collect();
+                let items: Vec<CheckpointItem> = self.state.checkpoint_items().collect();
                 let header = self.state.snapshot_header();
-                self.state = State::from_items(&header, items, ring.unwrap_or(5))?;
+                self.state = State::from_checkpoint(&header, items, ring.unwrap_or(5))?;
             }
             action => {
                 return match self.commands(action)? {
@@ -316,6 +334,16 @@ impl Runner {
                 let changes = steps.iter().map(step).collect::<Result<_, _>>()?;
                 vec![Command::Restore(Restore { key, at: Index(1), base, changes })]
             }
+            Action::Stage { key, after, steps } => {
+                let (key, after) = (Some(KeyPath::clean(key)?), after.map(Index));
+                let changes = steps.iter().map(step).collect::<Result<_, _>>()?;
+                vec![Command::Stage(Stage { key, after, changes })]
+            }
+            Action::PutBackStaged(key, after) => {
+                let (key, base) = (Some(KeyPath::clean(key)?), self.state.position().index);
+                let (at, after) = (Index(1), Index(*after));
+                vec![Command::RestoreStaged(StagedRestore { key, at, base, after, lag: 0 })]
+            }
             Action::Sync { cluster, format } => {
                 let format = format.map_or(LogFormat::FIRST, LogFormat);
                 vec![Command::Sync { cluster: ClusterId(*cluster), format }]
@@ -337,6 +365,7 @@ impl Runner {
             | Action::KeepAlive(_)
             | Action::Revoke(_)
             | Action::Extend(_)
+            | Action::Shift { .. }
             | Action::Attach { .. } => vec![lease_command(action)?],
             Action::Tick => vec![],
             _ => return Ok(None),
@@ -351,6 +380,12 @@ fn lease_command(action: &Action) -> Result<Command, Box<dyn Error>> {
         Action::KeepAlive(id) => lease(*id, LeaseChange::KeepAlive),
         Action::Revoke(id) => lease(*id, LeaseChange::Revoke),
         Action::Extend(second) => Command::ExtendLeases { from: LogTime(second * 1_000_000_000) },
+        Action::Shift { to, from, grace, fast } => Command::ShiftLeases(LeaseShift {
+            from: LogTime(0).plus_seconds(from.unwrap_or(0)),
+            to: LogTime(0).plus_seconds(*to),
+            grace: grace.unwrap_or(0),
+            fast: fast.unwrap_or(false),
+        }),
         Action::Attach { id, pairs } => {
             let lease = PutLease::Lease(LeaseId(*id));
             let put = |(key, value): &(String, String)| {
@@ -407,6 +442,7 @@ fn lines(lines: impl Iterator<Item = String>) -> String {
 fn shown(commit: &Commit) -> impl Iterator<Item = String> {
     let index = commit.position.index;
     let first = match &commit.result {
+        Ok(Success::Staged) => Some(format!("{index} staged")),
         Ok(Success::Txn(txn)) => {
             let branch = if txn.succeeded { "then" } else { "else" };
             Some(format!("{index} {branch}, {}", commit.revision))
@@ -418,40 +454,40 @@ fn shown(commit: &Commit) -> impl Iterator<Item = String> {
     first.into_iter().chain(commit.events().map(|event| event_shown(event)))
 }
 
-fn event_shown(event: &Event) -> String {
-    let Event { number, index, key, change, by, .. } = event;
+fn event_shown(event: &TreeEvent) -> String {
+    let TreeEvent { number, index, key, change, by, .. } = event;
     let change = match change {
-        Change::Set { value, prev, deadline } => {
+        TreeChange::Set { value, prev, deadline } => {
             let prev = prev.as_ref().map_or("new".to_owned(), |prev| format!("was {prev}"));
             let until = deadline
                 .map(|deadline| format!(" until {}", seconds(deadline)))
                 .unwrap_or_default();
             format!("set {key}={value}{until}, {prev}")
         }
-        Change::Delete { prev, deadline } => {
+        TreeChange::Delete { prev, deadline } => {
             let until = deadline
                 .map(|deadline| format!(" until {}", seconds(deadline)))
                 .unwrap_or_default();
             format!("delete {key}, was {prev}{until}")
         }
-        Change::DeleteDir => format!("delete directory {key}"),
-        Change::Expire { prev, deadline } => {
+        TreeChange::DeleteDir => format!("delete directory {key}"),
+        TreeChange::Expire { prev, deadline } => {
             format!("expire {key}, was {prev} until {}", seconds(*deadline))
         }
-        Change::Refresh { deadline } => format!("refresh {key} until {}", seconds(*deadline)),
+        TreeChange::Refresh { deadline } => format!("refresh {key} until {}", seconds(*deadline)),
         change => unknown_variant(change),
     };
     let by = by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
     format!("{number} {index} {change}{by}")
 }
 
-fn node_shown(node: &TreeNode) -> String {
+fn node_shown(node: &TreeEntry) -> String {
     match node {
-        TreeNode::File { value, deadline: None } => format!("={value}"),
-        TreeNode::File { value, deadline: Some(deadline) } => {
+        TreeEntry::File { value, deadline: None } => format!("={value}"),
+        TreeEntry::File { value, deadline: Some(deadline) } => {
             format!("={value} until {}", seconds(*deadline))
         }
-        TreeNode::Directory => "/".to_owned(),
+        TreeEntry::Directory => "/".to_owned(),
     }
 }
 

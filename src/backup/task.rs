@@ -198,7 +198,7 @@ impl BackupTask {
         }
         let leads = |file: &CheckpointFile| leads_into(file, first);
         let found = self.checkpoints.list()?.into_iter().filter(leads);
-        let mut good = found.filter(|file| self.checkpoints.read(&file.path).is_ok());
+        let mut good = found.filter(|file| self.checkpoints.verify(&file.path).is_ok());
         let CheckpointFile { path, .. } = good.next().ok_or(BackupError::NoStart(first))?;
         destination.put(&format!("{folder}/checkpoints/{}", name_of(&path)), &path)
     }

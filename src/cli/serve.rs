@@ -13,13 +13,14 @@ use super::output::LineFormat;
 use super::retain_arg::RetainArg;
 use super::tls_args::TlsArgs;
 use super::values::{
-    parse_address, parse_election, parse_host, parse_host_and_port, parse_interval, parse_name,
-    parse_segment_size, parse_size, parse_wait,
+    parse_address, parse_data_limit, parse_election, parse_host, parse_host_and_port,
+    parse_interval, parse_name, parse_segment_size, parse_size, parse_wait,
 };
 use crate::api::{Limits, Origin, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
 use crate::server::{Options, ServeError};
+use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::disk_space::Reserve;
 use crate::util::host_name::host_name;
 
@@ -138,11 +139,12 @@ pub(super) struct ServeArgs {
     ring_size: u32,
 
     /// Write a checkpoint after this much
-    /// log
+    /// log [default: 3/4 of the size of all keys
+    /// and values, at least 64MiB]
     #[arg(verbatim_doc_comment)]
-    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     #[arg(help_heading = "Storage")]
-    checkpoint_bytes: u64,
+    checkpoint_bytes: Option<u64>,
 
     /// Keep this much history: a size of sealed
     /// files (10GiB), an age (30d, 12h, 2w), or
@@ -199,6 +201,13 @@ pub(super) struct ServeArgs {
           default_value = "600-1200", value_parser = parse_election)]
     #[arg(help_heading = "Cluster")]
     election: (Duration, Duration),
+
+    /// Refuse writes that add data once keys and
+    /// values take this much memory [default:
+    /// less than half of the memory]
+    #[arg(long, value_name = "SIZE", verbatim_doc_comment, value_parser = parse_data_limit)]
+    #[arg(help_heading = "Limits")]
+    data_limit: Option<u64>,
 
     /// Limit the client connections of each IP
     /// address [default: no limit]
@@ -317,12 +326,15 @@ impl ServeArgs {
             tls: self.tls.into_options(),
             join: self.join,
             ring_capacity: self.ring_size as usize,
-            checkpoint_bytes: usize::try_from(self.checkpoint_bytes).unwrap_or(usize::MAX),
+            checkpoint_distance: self
+                .checkpoint_bytes
+                .map_or(CheckpointDistance::growing(self.retain.policy), CheckpointDistance::Fixed),
             segment_bytes: self.segment_bytes,
             retain: self.retain.policy,
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
             timing: Timing { heartbeat, election: self.election, seed: None },
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
+            data_limit: self.data_limit,
             log_format: LogFormat(self.plays_format),
             start_empty: self.ignore,
         })

@@ -16,6 +16,12 @@ pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     size.map(|size| size.as_u64()).map_err(|_| "expected a size like 64MiB".to_owned())
 }
 
+/// Refuses 0, which could be taken for no limit.
+pub(super) fn parse_data_limit(text: &str) -> Result<u64, String> {
+    let size = Some(parse_size(text)?).filter(|size| *size > 0);
+    size.ok_or_else(|| "expected a size above 0, like 2GiB".to_owned())
+}
+
 pub(super) fn parse_segment_size(text: &str) -> Result<u32, String> {
     let size = u32::try_from(parse_size(text)?).ok();
     let fits = |size: &u32| (1 << 10..=256 << 20).contains(size);
@@ -124,7 +130,7 @@ pub(super) fn parse_limit(text: &str) -> Result<usize, String> {
 }
 
 pub(super) fn parse_key(text: &str) -> Result<KeyPath, String> {
-    KeyPath::clean(text).map_err(|error| error.to_string())
+    KeyPath::clean_escaped(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

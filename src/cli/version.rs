@@ -47,8 +47,16 @@ const FORMATS: [SupportedFormat; 7] = [
     },
     SupportedFormat::only("segments", SEGMENT_FORMAT),
     SupportedFormat::only("sealed files", SEALED_FILE_FORMAT),
-    SupportedFormat::only("checkpoints", checkpoint::FORMAT),
-    SupportedFormat::only("events", events::FORMAT),
+    SupportedFormat {
+        what: "checkpoints",
+        reads: (checkpoint::FIRST_FORMAT, checkpoint::FORMAT),
+        writes: checkpoint::FORMAT,
+    },
+    SupportedFormat {
+        what: "events",
+        reads: (events::FIRST_FORMAT, events::FORMAT),
+        writes: events::FORMAT,
+    },
     SupportedFormat::only("peer protocol", PROTOCOL_VERSION as u32),
 ];
 

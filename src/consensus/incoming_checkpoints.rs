@@ -26,6 +26,7 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 use super::send_checkpoint::{PIECE_BYTES, PIECE_TIMEOUT};
 use super::types::SnapshotData;
 use crate::peers::{FrameError, Incoming, PeerRefusal, ProgressTimeout};
+use crate::state::published::StateReader;
 use crate::storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore};
 use crate::storage::data_dir::DataDirError;
 use crate::storage::disk_space::DiskSpace;
@@ -192,15 +193,17 @@ impl IncomingCheckpoints {
         self.offered_again.notified().await;
     }
 
-    /// Reads and verifies the received file, and keeps it.
+    /// Reads and verifies the received file, and keeps it. Its state shares what is equal with the current one.
     pub(crate) async fn check(
         &self,
         mut pending: IncomingCheckpoint,
         applied: LogId,
+        current: StateReader,
     ) -> Result<SnapshotData, ReceiveError> {
         let (store, file) = (self.store(), pending.file.clone());
         let path = file.path.clone();
-        let checkpoint = blocking(move || store.read(&path)).await?;
+        let checkpoint =
+            blocking(move || store.read_mapped(&path, |item| current.share(item))).await?;
         let position = checkpoint.state.position();
         let found = (checkpoint.applied, position.index, position.event);
         if found != (Some(applied), file.index, file.event) {

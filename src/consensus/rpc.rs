@@ -210,7 +210,11 @@ impl Consensus {
         let pending = self.incoming_checkpoints.receive(incoming, vote.term, offer).await;
         let pending = pending.map_err(failed)?;
         let installing = async {
-            let data = self.incoming_checkpoints.check(pending, applied).await.map_err(failed)?;
+            let data = self
+                .incoming_checkpoints
+                .check(pending, applied, self.published.clone())
+                .await
+                .map_err(failed)?;
             let this = self.clone();
             run_to_completion(async move {
                 let _turn = this.validator.turn.lock().await;

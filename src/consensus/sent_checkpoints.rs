@@ -21,7 +21,7 @@ use crate::util::lock::lock;
 
 /// About how much log is kept. It does not depend on the distance between checkpoints: the smaller that
 /// is, the more of them are written during one transfer.
-const KEPT_BYTES: usize = 1 << 30;
+const KEPT_BYTES: u64 = 1 << 30;
 
 /// The minimum and maximum number of checkpoints whose log is kept. The latter bounds the memory of
 /// their list.
@@ -34,7 +34,7 @@ pub(super) struct SentCheckpoints {
 }
 
 /// The newest checkpoints of this machine, as many as their log may be kept.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct OwnCheckpoints {
     /// The last entry in each, oldest first.
     last_entries: VecDeque<RaftIndex>,
@@ -42,10 +42,10 @@ pub(super) struct OwnCheckpoints {
 }
 
 impl OwnCheckpoints {
-    /// Returns the empty list of a machine that writes a checkpoint after this many bytes of log.
-    pub(super) fn every(bytes: usize) -> Self {
+    /// Sets the current distance between checkpoints, in bytes of log.
+    pub(super) fn set_distance(&mut self, bytes: u64) {
         let (min, max) = KEPT_CHECKPOINTS;
-        Self { last_entries: VecDeque::new(), max: (KEPT_BYTES / bytes.max(1)).clamp(min, max) }
+        self.max = usize::try_from(KEPT_BYTES / bytes.max(1)).unwrap_or(max).clamp(min, max);
     }
 }
 
@@ -66,7 +66,7 @@ impl SentCheckpoints {
         let OwnCheckpoints { last_entries, max } = own;
         let previous = last_entries.back().copied();
         last_entries.push_back(newest);
-        let oldest = (last_entries.len() > *max).then(|| last_entries.pop_front()).flatten();
+        let oldest = last_entries.drain(..last_entries.len().saturating_sub(*max)).next_back();
         let previous = previous?;
         let mut last = lock(&self.last);
         last.retain(|node, upto| {
@@ -85,9 +85,15 @@ mod tests {
 
     const FOLLOWER: NodeId = NodeId(2);
 
+    fn every(bytes: u64) -> OwnCheckpoints {
+        let mut own = OwnCheckpoints::default();
+        own.set_distance(bytes);
+        own
+    }
+
     #[test]
     fn entries_after_a_sent_checkpoint_are_kept_until_the_follower_has_them() {
-        let (sent, mut own) = (SentCheckpoints::default(), OwnCheckpoints::every(64 << 20));
+        let (sent, mut own) = (SentCheckpoints::default(), every(64 << 20));
         let mut written = |newest, has| {
             let purgeable = sent.purgeable(&mut own, RaftIndex(newest), |_| Some(RaftIndex(has)));
             purgeable.map(|upto| upto.0)
@@ -106,7 +112,7 @@ mod tests {
     #[test]
     fn follower_that_does_not_catch_up_keeps_a_gigabyte_of_the_log() {
         for (bytes, max) in [(64 << 20, 16), (1 << 20, 1024)] {
-            let (sent, mut own) = (SentCheckpoints::default(), OwnCheckpoints::every(bytes));
+            let (sent, mut own) = (SentCheckpoints::default(), every(bytes));
             sent.note(FOLLOWER, RaftIndex(0));
             let mut written = |at| {
                 sent.purgeable(&mut own, RaftIndex(at), |_| Some(RaftIndex(0)))

@@ -64,7 +64,7 @@ impl Checkpoints {
     }
 
     /// Notes that a checkpoint has been written.
-    pub fn written(&self, checkpoint: &Checkpoint, file: &CheckpointFile) {
+    pub fn written<S>(&self, checkpoint: &Checkpoint<S>, file: &CheckpointFile) {
         self.set_current(meta_of(checkpoint), snapshot_data(checkpoint, file));
         self.is_unreported.store(true, Ordering::Release);
     }
@@ -89,13 +89,13 @@ impl Checkpoints {
     }
 }
 
-fn snapshot_data(checkpoint: &Checkpoint, file: &CheckpointFile) -> SnapshotData {
+fn snapshot_data<S>(checkpoint: &Checkpoint<S>, file: &CheckpointFile) -> SnapshotData {
     let applied = checkpoint.applied.unwrap_or_default();
     SnapshotData { file: file.clone(), applied, checkpoint: None }
 }
 
 /// Returns openraft's description of a checkpoint.
-pub(super) fn meta_of(checkpoint: &Checkpoint) -> Meta {
+pub(super) fn meta_of<S>(checkpoint: &Checkpoint<S>) -> Meta {
     let (at, membership) = &checkpoint.membership;
     let applied = checkpoint.applied;
     SnapshotMeta {

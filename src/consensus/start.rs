@@ -33,7 +33,7 @@ use super::unreadable::Unreadable;
 use super::unsynced::Unsynced;
 use crate::peers::Peers;
 use crate::state::published::StateReader;
-use crate::storage::checkpoint::CheckpointFile;
+use crate::storage::checkpoint::{CheckpointDistance, CheckpointFile};
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::task;
 
@@ -96,7 +96,7 @@ impl Consensus {
         let network = Network::new(peers.clone(), liveness.clone(), entries, clock.clone());
         let (config, sent_checkpoints) = (config(&timing), network.sent_checkpoints.clone());
         let connections = Connections(Arc::new(network));
-        let own = OwnCheckpoints::every(options.state_machine.checkpoint_bytes);
+        let distance = options.state_machine.writer.distance();
         let raft = Raft::new(me.0, config, connections, store, options.state_machine).await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
         let note_checkpoints = Box::new(move || stored.note_checkpoints(|_| true));
@@ -135,7 +135,7 @@ impl Consensus {
         consensus.learn_addresses().await?;
         consensus.check_no_duplicate(address).await?;
         let hints = Hints { address: address.into(), others: hints };
-        consensus.spawn_tasks(own, options.written, unreadable, hints);
+        consensus.spawn_tasks(distance, options.written, unreadable, hints);
         Ok(consensus)
     }
 
@@ -153,12 +153,12 @@ impl Consensus {
     /// Starts the background tasks, which end with the engine.
     fn spawn_tasks(
         &self,
-        own: OwnCheckpoints,
+        distance: CheckpointDistance,
         written: mpsc::UnboundedReceiver<CheckpointFile>,
         unreadable: Unreadable,
         hints: Hints,
     ) {
-        task::spawn(self.clone().purge_checkpointed(own, written));
+        task::spawn(self.clone().purge_checkpointed(distance, written));
         task::spawn(self.clone().replace_unreadable(unreadable));
         task::spawn(election::run(self.clone(), hints));
         task::spawn(heartbeat::run(self.clone()));
@@ -196,10 +196,12 @@ impl Consensus {
     /// it, and a checkpoint would replace that follower's log.
     async fn purge_checkpointed(
         self,
-        mut own: OwnCheckpoints,
+        distance: CheckpointDistance,
         mut written: mpsc::UnboundedReceiver<CheckpointFile>,
     ) {
+        let mut own = OwnCheckpoints::default();
         while let Some(file) = written.recv().await {
+            own.set_distance(distance.bytes(self.published.now().state.quotas().total()));
             // This fails only if openraft has failed, which `failure` reports.
             let _triggered = self.raft.trigger().snapshot().await;
             let known = self.raft.metrics().borrow().replication.clone().unwrap_or_default();

@@ -12,7 +12,7 @@ use super::permanent_failure::PermanentFailure;
 use super::snapshot::{CheckpointBuilder, Checkpoints, Meta};
 use super::types::{SnapshotData, TypeConfig, from_log_id, from_stored, to_log_id, to_membership};
 use super::unsynced::{Synced, Unsynced};
-use crate::state::published::Publisher;
+use crate::state::published::{Published, Publisher};
 use crate::storage::checkpoint::{Checkpoint, CheckpointWriter};
 use crate::storage::data_dir::DataDirError;
 use crate::storage::identity::{NewerLogFormat, reader_of};
@@ -51,23 +51,17 @@ pub struct StateMachine {
     /// Notes an entry that cannot be applied.
     pub(super) permanent_failure: PermanentFailure,
     checkpoints: Checkpoints,
-    /// The size of the batches applied since the last checkpoint.
-    uncovered_bytes: usize,
-    /// The size of applied batches at which the next checkpoint is due.
-    pub(super) checkpoint_bytes: usize,
-    writer: CheckpointWriter,
+    pub(super) writer: CheckpointWriter,
 }
 
 impl StateMachine {
-    /// Makes a state machine that continues from the publisher's state. It writes a checkpoint
-    /// after every `checkpoint_bytes` of batches.
+    /// Makes a state machine that continues from the publisher's state.
     pub fn new(
         membership: (Option<LogId>, Membership),
         publisher: Publisher,
         unsynced: Unsynced,
         checkpoints: Checkpoints,
         writer: CheckpointWriter,
-        checkpoint_bytes: usize,
     ) -> Self {
         Self {
             reads: LogFormat::NEWEST,
@@ -77,8 +71,6 @@ impl StateMachine {
             permanent_failure: PermanentFailure::default(),
             writer,
             checkpoints,
-            uncovered_bytes: 0,
-            checkpoint_bytes,
         }
     }
 
@@ -88,12 +80,11 @@ impl StateMachine {
         Self { reads, ..self }
     }
 
-    fn checkpoint(&self) -> Checkpoint {
+    /// Starts to write a checkpoint, if one is due.
+    fn checkpoint_if_due(&mut self) {
         let now = self.publisher.now();
-        Checkpoint {
-            applied: now.applied,
-            membership: self.membership.clone(),
-            state: now.state.clone(),
+        if let Some(applied) = now.applied {
+            self.writer.start_due(applied.index, &now.state, || checkpoint(&now, &self.membership));
         }
     }
 
@@ -133,13 +124,17 @@ impl StateMachine {
             }
             now.state.changes_of(batch, LONG) > LONG
         };
-        self.uncovered_bytes += batch.size();
+        self.writer.add(id.index, batch);
         // In a blocking section, so that a slow machine still responds to heartbeats.
         busy(takes_long, || {
             self.publisher.apply(id, Some(batch), takes_long);
         });
         Ok(())
     }
+}
+
+fn checkpoint(now: &Published, membership: &(Option<LogId>, Membership)) -> Checkpoint {
+    Checkpoint { applied: now.applied, membership: membership.clone(), state: now.state.clone() }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
@@ -160,6 +155,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut replies = Vec::new();
         for entry in entries {
+            self.publisher.until_room().await;
             let entry = self.unsynced.to_apply(&entry).await;
             if let EntryPayload::Normal(batch) = &entry.payload
                 && let Some(format) = batch.puts_in_force()
@@ -172,15 +168,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 StorageIOError::apply(entry.log_id, &self.permanent_failure.noted(error))
             })?);
         }
-        if self.uncovered_bytes >= self.checkpoint_bytes && self.writer.offer(|| self.checkpoint())
-        {
-            self.uncovered_bytes = 0;
-        }
+        self.checkpoint_if_due();
         Ok(replies)
     }
 
     async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
-        CheckpointBuilder { checkpoint: self.checkpoint(), checkpoints: self.checkpoints.clone() }
+        let checkpoint = checkpoint(&self.publisher.now(), &self.membership);
+        CheckpointBuilder { checkpoint, checkpoints: self.checkpoints.clone() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> StorageResult<Box<SnapshotData>> {
@@ -207,7 +201,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             StorageIOError::read_snapshot(Some(meta.signature()), &too_new)
         })?;
         self.membership = membership;
-        self.uncovered_bytes = 0;
+        self.writer.note_covered();
         self.publisher.install(state, applied);
         let mut data = SnapshotData { checkpoint: None, ..*snapshot };
         // The file gets this name once the log continues after it.
@@ -220,3 +214,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(self.checkpoints.current())
     }
 }
+
+#[cfg(test)]
+mod tests;

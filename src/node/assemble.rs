@@ -18,11 +18,12 @@ use crate::peers::Peers;
 use crate::state::log_clock::LogClock;
 use crate::state::published;
 use crate::storage::backfill::BackfillSource;
-use crate::storage::checkpoint::{Checkpoint, CheckpointFile, CheckpointWriter};
+use crate::storage::checkpoint::{
+    Checkpoint, CheckpointDistance, CheckpointFile, CheckpointWriter,
+};
 use crate::storage::clock_file::ClockFile;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::{EventStore, EventWriter};
-use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
@@ -40,8 +41,8 @@ pub struct NodeParts<L> {
     pub start: StartPoint,
     /// Restores history that is missing from the log.
     pub backfill: BackfillSource,
-    /// The size of the batches after which another checkpoint is written.
-    pub checkpoint_bytes: usize,
+    /// The amount of log between two checkpoints.
+    pub checkpoint_distance: CheckpointDistance,
     /// The event store, if there is one.
     pub events: Option<EventStore>,
     /// The file that keeps the difference between the clocks across restarts, if there is one.
@@ -50,8 +51,8 @@ pub struct NodeParts<L> {
     pub peer_auto_tls: Option<PeerAutoTls>,
     /// The backup of its log; `None` if the log is not on disk.
     pub backup_task: Option<BackupTask>,
-    /// The number of events in the ring.
-    pub ring_capacity: usize,
+    /// The largest [footprint](State::footprint) that it has the memory for.
+    pub data_limit: u64,
 }
 
 /// The state from which a machine starts.
@@ -90,26 +91,16 @@ pub async fn start<L: LogStorage>(
     let log_clock = LogClock::resumed(environment.clock.clone(), stored_clock);
     let unsynced = Unsynced::default();
     let (sender, written) = mpsc::unbounded_channel();
-    let (noted, kept) = (current.clone(), LogSource::new(stored.log.clone()));
-    let writer = CheckpointWriter::start(stored.clone(), move |checkpoint, file| {
-        noted.written(checkpoint, file);
-        if let Some(recording) = &recording {
-            // The next start begins at this checkpoint, so earlier events are not recorded again.
-            let checked = checkpoint.state.checked().map(|checked| checked.index);
-            recording.flush(kept.oldest().1, checked);
-        }
-        // The receiver is gone once the engine has stopped.
-        let _sent = sender.send(file.clone());
-    });
-    let state_machine = StateMachine::new(
-        checkpoint.membership,
-        publisher,
-        unsynced.clone(),
-        current,
-        writer,
-        parts.checkpoint_bytes,
-    )
-    .reading(identity.reads);
+    let (noted, distance) = (current.clone(), parts.checkpoint_distance);
+    let writer =
+        CheckpointWriter::start(stored.clone(), distance, recording, move |checkpoint, file| {
+            noted.written(checkpoint, file);
+            // The receiver is gone once the engine has stopped.
+            let _sent = sender.send(file.clone());
+        });
+    let state_machine =
+        StateMachine::new(checkpoint.membership, publisher, unsynced.clone(), current, writer)
+            .reading(identity.reads);
     // Boxed: the future is large, and would enlarge that of every caller.
     let consensus = Box::pin(Consensus::start(ConsensusOptions {
         identity: identity.clone(),

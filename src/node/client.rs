@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, LogTime, RequestId};
-use etcd_projections::{Denied, KeyTree, Permission, Position, TreeNode};
+use etcd_projections::{Denied, KeyTree, Permission, Position, TreeEntry};
 use tokio::time::Instant;
 
 use super::Node;
@@ -61,9 +61,9 @@ impl RestoreTarget for Client {
 
 /// Returns the permission to read a key and everything that is returned with it.
 fn reading(tree: &KeyTree, key: &KeyPath) -> Permission {
-    match tree.get(key) {
-        Some(TreeNode::Directory) => Permission::ReadBelow(key.clone()),
-        Some(TreeNode::File { .. }) | None => Permission::Read(key.clone()),
+    match tree.entry(key) {
+        Some(TreeEntry::Directory) => Permission::ReadBelow(key.clone()),
+        Some(TreeEntry::File { .. }) | None => Permission::Read(key.clone()),
     }
 }
 

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use etcd_log::NodeId;
 
 use super::Node;
 use crate::peers::{BackupAge, Details, Request, Response};
+use crate::replica::data_limit::Usage;
 
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +47,19 @@ impl Node {
             authentication: self.access().is_enabled(),
             backup,
             certificates: certificates.map(|(port, until)| (port, until.into())).collect(),
-            faults: faults.chain(damaged).collect(),
+            faults: faults.chain(damaged).chain(self.data_limit_fault()).collect(),
         }
+    }
+
+    /// Describes how full this machine is, if an operator has to act.
+    fn data_limit_fault(&self) -> Option<String> {
+        let (footprint, limit) = (self.current().state.footprint(), self.inner.data_limits.own());
+        let sizes = format!("{} of {} used", ByteSize(footprint), ByteSize(limit));
+        let fault = match Usage::of(footprint, limit) {
+            Usage::Normal => return None,
+            Usage::High => format!("data limit nearly reached: {sizes}"),
+            Usage::Full => format!("data limit reached: {sizes}, writes that add data are refused"),
+        };
+        Some(fault + "; delete keys, or add memory")
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{
-    ClusterId, Command, IdempotentCommand, LogStorage, LogTime, Machine, NodeId, RequestId,
+    ClusterId, Command, IdempotentCommand, LogFormat, LogStorage, LogTime, Machine, NodeId,
+    RequestId,
 };
 use tokio::sync::watch as latest;
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
 use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
+use crate::replica::data_limit::DataLimits;
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::keep_alive::has_space;
 use crate::replica::proposed::Proposed;
@@ -50,6 +52,7 @@ pub(super) struct Inner {
     pub(super) published: StateReader,
     pub(super) log_clock: LogClock,
     pub(super) disk: DiskSpace,
+    pub(super) data_limits: DataLimits,
     pub(super) proposer: Proposer,
     pub(super) reads: Reads,
     pub(super) log: LogSource,
@@ -74,12 +77,16 @@ impl Node {
     ) -> Self {
         let Environment { hints, metrics, .. } = parts.environment;
         let (shutdown, closes) = latest::channel(false);
+        let data_limits = DataLimits::new(parts.data_limit, consensus.clone(), published.clone());
+        task::spawn(data_limits.clone().run(peers.clone(), closes.clone().into()));
         let context = ProposerContext {
             consensus: consensus.clone(),
             peers: peers.clone(),
             published: published.clone(),
             clock: log_clock.clone(),
             metrics: metrics.clone(),
+            disk: parts.stored.disk.clone(),
+            data_limits: data_limits.clone(),
         };
         let proposer = Proposer::start(context.clone());
         let reads = Reads::start(context);
@@ -92,7 +99,6 @@ impl Node {
             clock: log_clock.clone(),
             consensus: consensus.clone(),
             peers: peers.clone(),
-            ring_capacity: parts.ring_capacity,
             shutdown: closes.clone().into(),
         });
         let members = Members::start(MembersContext {
@@ -112,6 +118,7 @@ impl Node {
             published,
             log_clock,
             disk,
+            data_limits,
             proposer,
             reads,
             log: LogSource::new(log),
@@ -145,7 +152,7 @@ impl Node {
     /// As [`Self::propose`], and notes when the command was proposed.
     pub(super) async fn propose_and_note(
         &self,
-        command: Command,
+        mut command: Command,
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
@@ -156,6 +163,11 @@ impl Node {
             return Err(Unavailable::NoMajority.into());
         }
         let begun = Instant::now();
+        if self.inner.published.format() >= LogFormat::BYTES {
+            command.decode_values();
+        } else {
+            command.encode_values();
+        }
         self.inner.members.wait_for_format(command.format(), begun + timeout).await?;
         self.inner.proposer.propose(command, (begun, timeout), at).await
     }

@@ -38,8 +38,8 @@ pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 pub use crate::members::{JoinError, LeaveError, MemberStatus};
 pub use crate::past::{
     CommitStream, CommitsError, Cursor, Diff, HistoryQuery, NetChange, PastError, PastEvents,
-    PointInTime, RangeWatch, RestoreQuery, Restored, Seen, Start, TimelinePart, TtlPolicy, Watch,
-    WatchError,
+    PointInTime, RangeView, RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen, Start,
+    TimelinePart, TtlPolicy, Watch, WatchError,
 };
 pub use crate::peers::Details;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};

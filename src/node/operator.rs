@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Alarm, KeyPath, Machine};
+use etcd_log::{Alarm, AlarmKind, KeyPath, Machine};
 use etcd_projections::{Denied, Permission, alarms};
 
 use super::certificate_authority::RotateError;
@@ -162,11 +162,41 @@ impl Client {
         self.node.inner.log.damaged_file()
     }
 
-    /// Returns the raised alarms, if the client is authenticated.
+    /// Returns whether writes that add data are refused. Requires no permission.
+    pub(crate) fn is_at_data_limit(&self) -> bool {
+        self.node.current().state.footprint() >= self.node.inner.data_limits.lowest().bytes
+    }
+
+    /// Returns the current alarms, if the client is authenticated.
     pub(crate) async fn alarms(&self, timeout: Duration) -> Result<Vec<Alarm>, ReadError> {
-        let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
+        drop(self.node.inner.reads.state(Freshness::Linearizable, timeout).await?);
         self.require_user()?;
-        Ok(alarms(now.state.tree()).collect())
+        Ok(self.known_alarms())
+    }
+
+    /// Returns the alarms that this machine knows of. Those for a full disk and for the data limit are
+    /// not stored: they end as soon as there is space. Requires no permission.
+    pub(crate) fn known_alarms(&self) -> Vec<Alarm> {
+        let (inner, now) = (&self.node.inner, self.node.current());
+        let reached = inner.data_limits.all().filter(|it| now.state.footprint() >= it.bytes);
+        let full_disk = inner.disk.is_low().then(|| inner.consensus.me());
+        let mut known: Vec<_> = alarms(now.state.tree()).collect();
+        for machine in reached.map(|limit| limit.machine).chain(full_disk) {
+            let alarm = Alarm { machine, kind: AlarmKind::NoSpace };
+            if !known.contains(&alarm) {
+                known.push(alarm);
+            }
+        }
+        known
+    }
+
+    /// Returns a size and its limit, in bytes: those of the quota of `/` if that is lower than the data
+    /// limit, and otherwise the footprint and the data limit. Requires no permission.
+    pub(crate) fn size_and_limit(&self) -> (u64, u64) {
+        let (now, limit) = (self.node.current(), self.node.inner.data_limits.lowest().bytes);
+        let mut quotas = now.state.quotas().iter();
+        let lower = quotas.find(|quota| quota.prefix.is_root() && quota.most < limit);
+        lower.map_or((now.state.footprint(), limit), |quota| (quota.used, quota.most))
     }
 
     /// Waits for a state that is fresh enough, and checks that the client is `root` in it.

@@ -73,6 +73,11 @@ impl Node {
             let help = "Quota for all keys and values, in bytes.";
             read.count("etcd_server_quota_backend_bytes", help, max);
         }
+        let help = "Estimated memory of all keys and values, in bytes.";
+        read.count("etcd_data_footprint_bytes", help, self.current().state.footprint());
+        let help =
+            "Footprint from which writes that add data are refused: the lowest of all voters.";
+        read.count("etcd_data_limit_bytes", help, inner.data_limits.lowest().bytes);
         let watches = inner.published.watches() as u64;
         read.count("etcd_debugging_mvcc_watcher_total", "Number of active watches.", watches);
         read.count("etcd_log_index", "Index of the last applied command.", index);

@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use etcd_log::{Command, KeyPath, TestAndSet};
+use etcd_log::{Command, KeyPath, SetBytes, TestAndSet};
 use etcd_projections::{
-    Change, Commit, Event, KeyChange, RecordedResult, Refusal, Value, unknown_variant,
+    Commit, KeyChange, RecordedResult, Refusal, TreeChange, TreeEvent, Value, unknown_variant,
 };
 
 /// Returns the key whose previous value the result of a command contains.
@@ -13,6 +13,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
     match command.inner() {
         Command::Set { key, .. }
         | Command::TestAndSet(TestAndSet { key, .. })
+        | Command::SetBytes(SetBytes { key, .. })
         | Command::Delete { key }
         | Command::DeleteTree { key }
         | Command::Refresh { key, .. }
@@ -26,8 +27,11 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::DeleteDir { .. }
         | Command::Restore(_)
+        | Command::Stage(_)
+        | Command::RestoreStaged(_)
         | Command::Sync { .. }
         | Command::Upgrade { .. }
         | Command::Join(_)
@@ -56,7 +60,7 @@ pub(super) fn redact(commit: &mut Commit) {
 
 fn redact_refusal(refusal: &mut Refusal) {
     match refusal {
-        Refusal::TestFailed { found, .. } => *found = Value::from_encoded(nothing()),
+        Refusal::TestFailed { found, .. } => *found = nothing(),
         Refusal::Repeated(first) => match &mut Arc::make_mut(first).result {
             RecordedResult::Succeeded(event) => *event = redacted_event(event),
             RecordedResult::Refused(refusal) => redact_refusal(refusal),
@@ -67,29 +71,29 @@ fn redact_refusal(refusal: &mut Refusal) {
 }
 
 /// Removes the previous value from an event.
-pub(super) fn redacted_event(event: &Event) -> Arc<Event> {
+pub(super) fn redacted_event(event: &TreeEvent) -> Arc<TreeEvent> {
     let change = match event.change.clone() {
-        Change::Set { value, prev, deadline } => {
-            Change::Set { value, prev: prev.map(|_| nothing()), deadline }
+        TreeChange::Set { value, prev, deadline } => {
+            TreeChange::Set { value, prev: prev.map(|_| nothing()), deadline }
         }
-        Change::Delete { deadline, .. } => Change::Delete { prev: nothing(), deadline },
-        Change::Expire { deadline, .. } => Change::Expire { prev: nothing(), deadline },
-        change @ (Change::DeleteDir | Change::Refresh { .. }) => change,
+        TreeChange::Delete { deadline, .. } => TreeChange::Delete { prev: nothing(), deadline },
+        TreeChange::Expire { deadline, .. } => TreeChange::Expire { prev: nothing(), deadline },
+        change @ (TreeChange::DeleteDir | TreeChange::Refresh { .. }) => change,
         change => unknown_variant(&change),
     };
-    Arc::new(Event { change, ..event.clone() })
+    Arc::new(TreeEvent { change, ..event.clone() })
 }
 
 /// The replacement for a value. It is recognised by its address, as a real value can be empty too.
-static REMOVED: LazyLock<Arc<str>> = LazyLock::new(|| Arc::from(""));
+static REMOVED: LazyLock<Value> = LazyLock::new(|| Value::from(""));
 
-fn nothing() -> Arc<str> {
-    Arc::clone(&REMOVED)
+fn nothing() -> Value {
+    REMOVED.clone()
 }
 
 /// Returns whether a value was removed because the client may not read it.
-pub(crate) fn is_removed(value: &Arc<str>) -> bool {
-    Arc::ptr_eq(value, &REMOVED)
+pub(crate) fn is_removed(value: &Value) -> bool {
+    value.is_text() && std::ptr::eq(value.as_bytes(), REMOVED.as_bytes())
 }
 
 #[cfg(test)]
@@ -134,6 +138,6 @@ mod tests {
 
     #[test]
     fn removed_value_differs_from_an_empty_one() {
-        assert!(is_removed(&nothing()) && !is_removed(&Arc::from("")));
+        assert!(is_removed(&nothing()) && !is_removed(&Value::from("")));
     }
 }

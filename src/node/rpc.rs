@@ -58,7 +58,7 @@ impl Handler for Node {
                 let offer = CheckpointHeader { applied, index, event, bytes };
                 consensus.install(&mut incoming, vote, offer).await
             }
-            Request::Propose { commands } => self.propose_for_another(commands).await,
+            Request::Propose { commands } => self.propose_for(incoming.from, commands).await,
             Request::Barrier => self.pass_barrier().await,
             Request::Join { machine, log_format } => members.handle_join(machine, log_format).await,
             // Others get the same refusal before the request is parsed.
@@ -81,6 +81,7 @@ impl Handler for Node {
             Request::LogClock => Ok(Response::LogTime(self.time(&self.current()))),
             Request::Status => Ok(Response::Status(members.own_status())),
             Request::Details => Ok(Response::Details(self.details())),
+            Request::DataLimit => Ok(Response::DataLimit { bytes: self.inner.data_limits.own() }),
             Request::StateAfter { entry } => {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })
             }
@@ -107,7 +108,11 @@ impl Node {
         }
     }
 
-    async fn propose_for_another(&self, commands: Vec<Command>) -> Result<Response, PeerRefusal> {
+    async fn propose_for(
+        &self,
+        from: NodeId,
+        commands: Vec<Command>,
+    ) -> Result<Response, PeerRefusal> {
         if !commands.iter().all(|command| has_space(&self.inner.disk, command)) {
             return Err(PeerRefusal::Proposal(ProposalError::DiskFull));
         }
@@ -115,7 +120,7 @@ impl Node {
             return Err(PeerRefusal::Proposal(ProposalError::NoMajority));
         }
         let is_for_leader = |command: &Command| {
-            use Command::{ExtendLeases, Join, Leave, Skip, Sync, Upgrade};
+            use Command::{ExtendLeases, Join, Leave, ShiftLeases, Skip, Sync, Upgrade};
             matches!(
                 command.inner(),
                 Sync { .. }
@@ -124,6 +129,7 @@ impl Node {
                     | Leave { .. }
                     | Upgrade { .. }
                     | ExtendLeases { .. }
+                    | ShiftLeases(_)
             )
         };
         if commands.iter().any(is_for_leader) {
@@ -139,8 +145,9 @@ impl Node {
         if proposer::is_too_large(&commands) {
             return Err(PeerRefusal::NotUnderstood("too many commands in one request".to_owned()));
         }
-        let placed = self.inner.proposer.propose_group(commands).await;
-        placed.map(Response::Applied).map_err(PeerRefusal::Proposal)
+        let knows_data_limit = self.inner.data_limits.is_reported_by(from);
+        let response = self.inner.proposer.propose_group(commands, knows_data_limit).await;
+        response.map_err(PeerRefusal::Proposal)
     }
 
     async fn pass_barrier(&self) -> Result<Response, PeerRefusal> {

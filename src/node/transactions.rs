@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::past::{CommitStream, CommitsError, PastError, RangeWatch};
+use crate::past::{CommitStream, CommitsError, PastError, RangeView, RangeWatch};
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::shutdown::Shutdown;
 use crate::replica::view::{ReadPermit, View};
@@ -44,8 +44,6 @@ pub struct RaftStatus {
     pub applied: u64,
     /// Whether this machine has no vote.
     pub is_learner: bool,
-    /// The total size of all keys and values, in bytes.
-    pub bytes: u64,
 }
 
 /// An executed transaction: all that its response is made from.
@@ -111,7 +109,6 @@ impl Client {
             last: inner.consensus.last_entry().map_or(0, |id| id.index.0),
             applied: inner.published.applied().map_or(0, |id| id.index.0),
             is_learner: !self.node.has_vote(),
-            bytes: self.node.current().state.quotas().total(),
         }
     }
 
@@ -159,18 +156,19 @@ impl Client {
         self.principal.permit(now.state.access(), &Permission::ReadRange(range.clone()))
     }
 
-    /// Returns the keys at and below a directory at an earlier revision.
+    /// Reads the keys of a range at an earlier revision. `read` may block, and may be called again.
     ///
     /// # Errors
     ///
-    /// If the revision is no longer kept, or the view is not ready within `timeout`.
-    pub async fn view_at_revision(
+    /// If the revision is no longer kept, or the keys are not read within `timeout`.
+    pub async fn read_at_revision<T>(
         &self,
         revision: Revision,
-        directory: &KeyPath,
+        range: &KeyRange,
         timeout: Duration,
-    ) -> Result<View, PastError> {
-        self.node.inner.past.view_at_revision(revision, directory, timeout).await
+        read: impl Fn(RangeView) -> Result<T, PastError>,
+    ) -> Result<T, PastError> {
+        self.node.inner.past.read_at_revision(revision, range, timeout, read).await
     }
 
     /// Watches a range from a revision on, or from the next change. `directory` must contain the range.
@@ -339,7 +337,8 @@ impl Client {
 fn collect_leases(txn: &Txn, leases: &mut BTreeSet<LeaseId>) {
     for step in txn.steps() {
         match step {
-            TxnStep::Put { lease: PutLease::Lease(id), .. } => drop(leases.insert(*id)),
+            TxnStep::Put { lease: PutLease::Lease(id), .. }
+            | TxnStep::PutBytes { lease: PutLease::Lease(id), .. } => drop(leases.insert(*id)),
             TxnStep::Txn(nested) => collect_leases(nested, leases),
             _ => {}
         }

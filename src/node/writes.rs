@@ -10,7 +10,7 @@ use etcd_log::{
     AddressedCommand, Command, KeyPath, LogFormat, RequestId, TokenChange, TokenId, TokenOf, Ttl,
     UserName,
 };
-use etcd_projections::{Denied, Event, Permission, RequestRecord, State};
+use etcd_projections::{Denied, Permission, RequestRecord, State, TreeEvent};
 use tokio::time::Instant;
 
 use super::client::Client;
@@ -140,9 +140,9 @@ impl Client {
         &self,
         first: &RequestRecord,
         timeout: Duration,
-    ) -> Result<Option<Arc<Event>>, PastError> {
+    ) -> Result<Option<Arc<TreeEvent>>, PastError> {
         let event = self.node.inner.past.event_of(first.index, timeout).await?;
-        let shown = |event: Arc<Event>| {
+        let shown = |event: Arc<TreeEvent>| {
             if self.may_read(&event.key) { event } else { redacted_event(&event) }
         };
         Ok(event.map(shown))

@@ -13,15 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::RaftIndex;
-use etcd_projections::{Bookmark, Commit, Denied, State};
+use etcd_projections::{Bookmark, Commit, Denied};
 use tokio::sync::mpsc;
 
-use super::fill::next_entry;
+use super::fill::{ReplayStart, next_entry};
 use super::handle::Past;
 use crate::replica::Permit;
 use crate::state::recent_commits::Ticket;
-use crate::state::replay::{Replay, ReplayError};
-use crate::storage::checkpoint::Checkpoint;
+use crate::state::replay::{Replay, ReplayError, Replayed as _};
 use crate::util::blocking::{blocking, spawn_busy};
 
 /// How long a replay waits for its client. Then it makes room for another one, and starts again when
@@ -89,8 +88,8 @@ impl Past {
     ) -> Result<(), CommitsError> {
         let _permit = self.limits.replays.acquire().await;
         let end = next_entry(self.published.applied());
-        let Checkpoint { applied, state, .. } = self.checkpoint_before(after).await?;
-        let mut has_resumed = state.bookmark() == after;
+        let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
+        let mut has_resumed = state.state().bookmark() == after;
         let mut replay = Replay::new(state, self.log.read(next_entry(applied)..end));
         while let Some(entry) = replay.next().await? {
             let mut commits = Vec::new();
@@ -114,25 +113,12 @@ impl Past {
     }
 
     /// Returns the newest state that is not after a bookmark, and from which the log can be replayed.
-    async fn checkpoint_before(&self, after: Bookmark) -> Result<Checkpoint, CommitsError> {
-        let (checkpoints, is_usable) = (self.checkpoints.clone(), self.usable_checkpoints());
-        let requested = (after.position.index, after.position.event);
-        // The name of a checkpoint has no time, so one with the same numbers may be after a tick.
-        let find = move || {
-            let newest = |is_equal_enough: bool| {
-                let fits = |at| at < requested || (is_equal_enough && at == requested);
-                let found =
-                    checkpoints.newest(|file| is_usable(file) && fits((file.index, file.event)));
-                found.ok().flatten().map(|(checkpoint, _)| checkpoint)
-            };
-            newest(true)
-                .filter(|it| it.state.position() <= after.position)
-                .or_else(|| newest(false))
-        };
-        match blocking(find).await {
-            Some(checkpoint) => Ok(checkpoint),
+    async fn checkpoint_before(&self, after: Bookmark) -> Result<ReplayStart, CommitsError> {
+        let this = self.clone();
+        match blocking(move || this.start_before(after.position)).await? {
+            Some(start) => Ok(start),
             None if self.log.missing().is_some() => Err(CommitsError::Fetching),
-            None if self.log.first() == RaftIndex(0) => Ok(Checkpoint::empty(State::new(1))),
+            None if self.log.first() == RaftIndex(0) => Ok(self.start_of_log()),
             None => Err(CommitsError::Gone(after)),
         }
     }

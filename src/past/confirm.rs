@@ -16,12 +16,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_log::{Digest, LogId, RaftIndex};
-use etcd_projections::{Position, State};
+use etcd_projections::Position;
 use tokio::time::Instant;
 
 use super::fill::ReplayThrottle;
 use super::handle::Past;
-use crate::state::replay::{Replay, ReplayError};
+use crate::state::replay::{Replay, ReplayError, Replayed as _, SecondState};
 
 /// How long a wrong checkpoint is ignored. Then it is tried again, as the state of this machine may
 /// have been wrong instead.
@@ -63,7 +63,7 @@ pub(super) enum Confirmed {
     /// The state leads to the right events up to this entry.
     Upto(RaftIndex),
     /// No event up to here is missing. Continue with this state and entry.
-    Passed(Box<State>, RaftIndex),
+    Passed(Box<SecondState>, RaftIndex),
     /// The state is wrong.
     Wrong,
     /// Not known: the log ends early because a checkpoint is being received, or the machine shuts
@@ -76,14 +76,14 @@ impl Past {
     /// not missing. `digest` is that of this machine's state at the end of the range.
     pub(super) async fn confirm(
         &self,
-        state: State,
+        state: SecondState,
         range: Range<RaftIndex>,
         digest: Digest,
         stored: Position,
         throttle: &mut ReplayThrottle,
     ) -> Result<Confirmed, ReplayError> {
         let Range { start, end } = range;
-        let first = state.position().index;
+        let first = state.state().position().index;
         let (mut replay, mut next) = (Replay::new(state, self.log.read(range)), start);
         let mut confirmed = None;
         while throttle.pause(&self.gaps).await {

@@ -2,14 +2,14 @@
 //!
 //! There are gaps if the log is older than the store, after a crash, or after a part of the store
 //! was damaged. Eventually the store covers the whole log. Each replay starts from a checkpoint and
-//! ends at the next one, at most some 5 million commands later.
+//! ends at the next one, at most some 5 million commands later. Its state holds no second copy of the values.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{LogError, LogId, RaftIndex};
-use etcd_projections::{Position, State};
+use etcd_projections::Position;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -17,8 +17,8 @@ use super::confirm::Confirmed;
 use super::gaps::{self, Gaps, MissingPart, Unfillable};
 use super::handle::Past;
 use crate::replica::Shutdown;
-use crate::state::replay::{Replay, ReplayError};
-use crate::storage::checkpoint::{self, Checkpoint, CheckpointFile};
+use crate::state::replay::{Replay, ReplayError, Replayed as _, SecondState};
+use crate::storage::checkpoint::{self, CheckpointFile};
 use crate::storage::events::{EventFiller, EventStore, Record};
 use crate::util::blocking::{blocking, spawn_busy};
 use crate::util::error_chain::ErrorChain;
@@ -66,7 +66,20 @@ struct Filling {
 }
 
 /// A state, and the next entry to apply to it.
-type Reached = (State, RaftIndex);
+type Reached = (SecondState, RaftIndex);
+
+/// The state from which a replay starts.
+pub(super) struct ReplayStart {
+    /// The last entry of its checkpoint; `None` for the start of the log.
+    pub(super) applied: Option<LogId>,
+    pub(super) state: SecondState,
+}
+
+impl ReplayStart {
+    pub(super) fn position(&self) -> Position {
+        self.state.state().position()
+    }
+}
 
 /// How far a part was filled.
 enum Filled {
@@ -116,7 +129,10 @@ impl Past {
                     }
                     Err(FillError::Replay(error)) => {
                         tracing::debug!("cannot restore events: {}", ErrorChain(&error));
-                        Unfillable::Log(Arc::new(error))
+                        match error {
+                            ReplayError::Values(_) => Unfillable::Store,
+                            error => Unfillable::Log(Arc::new(error)),
+                        }
                     }
                 };
                 self.gaps.note_stored();
@@ -154,10 +170,12 @@ impl Past {
         if !EventFiller::has_space(&self.disk) {
             return Ok(Filled::AsFarAsPossible);
         }
-        let Some(start) = self.start_of(&part).await else { return Ok(Filled::AsFarAsPossible) };
+        let (this, wanted) = (self.clone(), part.clone());
+        let start = blocking(move || this.start_of(&wanted)).await?;
+        let Some(start) = start else { return Ok(Filled::AsFarAsPossible) };
         // Later events are stored as they are applied.
         let end = part.range.end.min(events.newest());
-        let missing = part.gap.start.max(start.state.position())..end;
+        let missing = part.gap.start.max(start.position())..end;
         let filler = match events.fill(missing.start, self.disk.clone()) {
             Ok(filler) => filler,
             Err(error) => {
@@ -165,7 +183,7 @@ impl Past {
                 return Ok(Filled::AsFarAsPossible);
             }
         };
-        let Checkpoint { applied: began, state, .. } = start;
+        let ReplayStart { applied: began, state } = start;
         let throttle = ReplayThrottle { begun: Instant::now(), shutdown: self.shutdown.clone() };
         let mut replay = Filling { events: events.clone(), began, missing, filler, throttle };
         let (this, (sender, done)) = (self.clone(), oneshot::channel());
@@ -178,31 +196,53 @@ impl Past {
         done.await.unwrap_or(Ok(Filled::GivenUp))
     }
 
-    /// Returns the state from which to replay.
-    async fn start_of(&self, part: &MissingPart) -> Option<Checkpoint> {
-        let (checkpoints, leads) = (self.checkpoints.clone(), self.usable_checkpoints());
-        let (from, start) = (part.from.clone(), part.gap.start);
-        let is_whole = self.log.first() == RaftIndex(0);
-        let find = move || {
-            let newest = |fits: &dyn Fn(&CheckpointFile) -> bool| {
-                let newest = checkpoints.newest(|file| leads(file) && fits(file));
-                newest.ok().flatten().map(|(checkpoint, _)| checkpoint)
-            };
-            if let Some(from) = from {
-                return newest(&|file| file.raft_index <= from.raft_index);
-            }
-            let (at, begins) =
-                (|file: &CheckpointFile| (file.index, file.event), (start.index, start.event));
-            // A checkpoint's name has no time, so a tick may have put it after the start of the
-            // gap.
-            let nearest = || newest(&|file| at(file) <= begins);
-            nearest()
-                .filter(|nearest| nearest.state.position() <= start)
-                .or_else(|| newest(&|file| at(file) < begins))
-                .or_else(|| if is_whole { None } else { nearest() })
+    /// Returns the state from which to replay. Blocks.
+    fn start_of(&self, part: &MissingPart) -> Result<Option<ReplayStart>, ReplayError> {
+        let (start, is_whole) = (part.gap.start, self.log.first() == RaftIndex(0));
+        let mut found = match &part.from {
+            Some(from) => self.newest_start(|file| file.raft_index <= from.raft_index)?,
+            None => self.start_before(start)?,
         };
-        let empty = || Checkpoint::empty(State::new(self.ring_capacity));
-        blocking(find).await.or_else(|| is_whole.then(empty))
+        if found.is_none() && part.from.is_none() && !is_whole {
+            found =
+                self.newest_start(|file| (file.index, file.event) <= (start.index, start.event))?;
+        }
+        Ok(found.or_else(|| is_whole.then(|| self.start_of_log())))
+    }
+
+    /// Returns the state of the newest usable checkpoint that is not after a position. Blocks.
+    pub(super) fn start_before(
+        &self,
+        position: Position,
+    ) -> Result<Option<ReplayStart>, ReplayError> {
+        let numbers = (position.index, position.event);
+        // The name of a checkpoint has no time, so one with the same numbers may be after a tick.
+        match self.newest_start(|file| (file.index, file.event) <= numbers)? {
+            Some(start) if start.position() > position => drop(start),
+            found => return Ok(found),
+        }
+        self.newest_start(|file| (file.index, file.event) < numbers)
+    }
+
+    fn newest_start(
+        &self,
+        fits: impl Fn(&CheckpointFile) -> bool,
+    ) -> Result<Option<ReplayStart>, ReplayError> {
+        let is_usable = self.usable_checkpoints();
+        let newest = self.checkpoints.newest_as(
+            |file| is_usable(file) && fits(file),
+            |contents| {
+                SecondState::restore(contents, self.checkpoints.value_file(), &self.published)
+            },
+        );
+        let Ok(Some(newest)) = newest else { return Ok(None) };
+        Ok(Some(ReplayStart { applied: newest.applied, state: newest.state? }))
+    }
+
+    /// Returns the state before the first entry.
+    pub(super) fn start_of_log(&self) -> ReplayStart {
+        let state = SecondState::new(self.checkpoints.value_file(), self.published.clone());
+        ReplayStart { applied: None, state }
     }
 
     /// Replays the log into a gap, part by part.
@@ -211,7 +251,7 @@ impl Past {
         filling: &mut Filling,
         mut reached: Reached,
     ) -> Result<Filled, FillError> {
-        while reached.0.position() < filling.missing.end {
+        while reached.0.state().position() < filling.missing.end {
             if self.gaps.is_more_urgent(&filling.events, &filling.missing) {
                 return Ok(Filled::GivenUp);
             }

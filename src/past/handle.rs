@@ -50,8 +50,6 @@ pub struct PastOptions<L> {
     pub consensus: Consensus,
     /// The connections to the other machines.
     pub peers: Peers,
-    /// The number of events in the ring.
-    pub ring_capacity: usize,
     /// The signal that the machine is shutting down.
     pub shutdown: Shutdown,
 }
@@ -71,7 +69,6 @@ pub struct PastParts {
     pub(super) log: LogSource,
     pub(super) checkpoints: CheckpointStore,
     pub(super) wrong_checkpoints: WrongCheckpoints,
-    pub(super) ring_capacity: usize,
     pub(super) disk: DiskSpace,
     pub(super) published: StateReader,
     pub(super) views: Views,
@@ -99,7 +96,6 @@ impl Past {
             log: LogSource::new(log),
             checkpoints,
             wrong_checkpoints: WrongCheckpoints::default(),
-            ring_capacity: options.ring_capacity,
             disk,
             views: Views::new(published.clone(), options.clock),
             cached_views: ViewCache::default(),
@@ -111,7 +107,20 @@ impl Past {
         let past = Self { parts: Arc::new(parts) };
         task::spawn(past.clone().backfill(options.backfill));
         task::spawn(past.clone().fill_gaps());
+        task::spawn(past.clone().maintain_store());
         past
+    }
+
+    /// Does the background work of the event store until the machine shuts down.
+    async fn maintain_store(self) {
+        let Some(events) = &self.events else { return };
+        let (mut shutdown, stop) = (self.shutdown.clone(), self.shutdown.clone());
+        tokio::select! {
+            // Timers must not be polled while the runtime shuts down.
+            biased;
+            () = shutdown.begun() => {}
+            () = events.keep_up(self.disk.clone(), move || stop.has_begun()) => {}
+        }
     }
 
     /// Watches the events that a filter matches, for as long as that is permitted.

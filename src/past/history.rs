@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogId, LogTime};
-use etcd_projections::{Change, Event, Permission, Position};
+use etcd_projections::{Permission, Position, TreeChange, TreeEvent};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -70,7 +70,7 @@ impl Past {
         &self,
         index: Index,
         timeout: Duration,
-    ) -> Result<Option<Arc<Event>>, PastError> {
+    ) -> Result<Option<Arc<TreeEvent>>, PastError> {
         let (key, at) = (KeyPath::top(), Some(PointInTime::Index(index)));
         let query = HistoryQuery { key, recursive: true, from: at, to: at, reverse: false };
         let events = self.past_events(query, LogTime(0), timeout).await?;
@@ -78,7 +78,7 @@ impl Past {
         while let Some(found) = events.next().await? {
             if let Some(first) = found.into_iter().next() {
                 // Expiries after the command have the same index.
-                let is_its = !matches!(first.change, Change::Expire { .. });
+                let is_its = !matches!(first.change, TreeChange::Expire { .. });
                 return Ok(is_its.then_some(first));
             }
         }
@@ -191,7 +191,7 @@ impl PastEvents {
     /// # Errors
     ///
     /// If the next events are not stored, or the client has lost its permission.
-    pub async fn next(&mut self) -> Result<Option<Vec<Arc<Event>>>, PastError> {
+    pub async fn next(&mut self) -> Result<Option<Vec<Arc<TreeEvent>>>, PastError> {
         let events = self.next_with_origins().await?;
         Ok(events.map(|events| events.into_iter().map(|(event, _)| event).collect()))
     }
@@ -203,7 +203,7 @@ impl PastEvents {
     /// As there.
     pub async fn next_with_origins(
         &mut self,
-    ) -> Result<Option<Vec<(Arc<Event>, Origin)>>, PastError> {
+    ) -> Result<Option<Vec<(Arc<TreeEvent>, Origin)>>, PastError> {
         if let (Some(permit), Some((past, _))) = (&mut self.permit, &self.source) {
             permit.check(&past.published)?;
         }
@@ -231,7 +231,7 @@ impl PastEvents {
         if self.query.reverse { reached <= self.end } else { reached >= self.end }
     }
 
-    fn select(&self, stored: Record) -> Option<(Arc<Event>, Origin)> {
+    fn select(&self, stored: Record) -> Option<(Arc<TreeEvent>, Origin)> {
         let is_within = if self.query.reverse {
             stored.position > self.end
         } else {

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Batch, Command, Index, KeyPath, LogTime};
-use etcd_projections::{Change, Event, KeyTree, Position, State, TreeNode, unknown_variant};
+use etcd_log::{Batch, Command, Index, KeyPath, LogTime, Value};
+use etcd_projections::{
+    KeyTree, Position, State, TreeChange, TreeEntry, TreeEvent, unknown_variant,
+};
 use proptest::prelude::*;
 use proptest::sample::Index as Any;
 use tempfile::TempDir;
@@ -100,42 +102,42 @@ fn in_time() -> Deadline {
     Deadline::after(Duration::from_hours(1))
 }
 
-type Held = BTreeMap<KeyPath, TreeNode>;
+type Held = BTreeMap<KeyPath, TreeEntry>;
 
 /// Returns everything at and below a key, read one by one.
 fn shown(tree: &KeyTree, top: &KeyPath) -> Held {
     let mut found = Held::new();
     let mut waiting: Vec<_> =
-        tree.get(top).map(|node| (top.clone(), node.clone())).into_iter().collect();
+        tree.entry(top).map(|node| (top.clone(), node.clone())).into_iter().collect();
     while let Some((key, node)) = waiting.pop() {
-        waiting.extend(tree.children(&key).map(|(key, node)| (key, node.clone())));
+        waiting.extend(tree.entries_in(&key).map(|(key, node)| (key, node.clone())));
         found.insert(key, node);
     }
-    let below = tree.subtree(top, "").map(|(key, node)| (key.clone(), node.clone()));
+    let below = tree.files_below(top).map(|(key, node)| (key.clone(), node.clone()));
     let below: Held = below.collect();
     let mut files = found.clone();
-    files.retain(|key, node| key != top && matches!(node, TreeNode::File { .. }));
+    files.retain(|key, node| key != top && matches!(node, TreeEntry::File { .. }));
     assert_eq!(below, files, "one by one, and all at once");
     found
 }
 
-fn values(held: &Held) -> BTreeMap<KeyPath, Arc<str>> {
+fn values(held: &Held) -> BTreeMap<KeyPath, Value> {
     let files = held.iter().filter_map(|(key, node)| match node {
-        TreeNode::File { value, .. } => Some((key.clone(), Arc::clone(value))),
-        TreeNode::Directory => None,
+        TreeEntry::File { value, .. } => Some((key.clone(), value.clone())),
+        TreeEntry::Directory => None,
     });
     files.collect()
 }
 
 fn directories(held: &Held) -> Vec<&KeyPath> {
-    let directories = held.iter().filter(|(_, node)| **node == TreeNode::Directory);
+    let directories = held.iter().filter(|(_, node)| **node == TreeEntry::Directory);
     directories.map(|(key, _)| key).collect()
 }
 
-fn deadline(node: &TreeNode) -> Option<LogTime> {
+fn deadline(node: &TreeEntry) -> Option<LogTime> {
     match node {
-        TreeNode::File { deadline, .. } => *deadline,
-        TreeNode::Directory => None,
+        TreeEntry::File { deadline, .. } => *deadline,
+        TreeEntry::Directory => None,
     }
 }
 
@@ -147,12 +149,12 @@ fn restores() -> impl Strategy<Value = Vec<Restoring>> {
     proptest::collection::vec((any::<Any>(), prefix(), any::<Any>(), ttl_policy()), 0..4)
 }
 
-fn collected(mut events: PastEvents) -> Vec<Arc<Event>> {
+fn collected(mut events: PastEvents) -> Vec<Arc<TreeEvent>> {
     read(&mut events, usize::MAX)
 }
 
 /// Reads at most this many chunks.
-fn read(events: &mut PastEvents, chunks: usize) -> Vec<Arc<Event>> {
+fn read(events: &mut PastEvents, chunks: usize) -> Vec<Arc<TreeEvent>> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         let mut found = Vec::new();
@@ -226,9 +228,9 @@ proptest! {
             let is_within = from.0.event < event.number && event.number <= to.0.event;
             prop_assert!(is_within, "{}", event.number);
             match &event.change {
-                Change::Set { value, .. } => drop(held.insert(event.key.clone(), Arc::clone(value))),
-                Change::Delete { .. } | Change::Expire { .. } => drop(held.remove(&event.key)),
-                Change::DeleteDir => {}
+                TreeChange::Set { value, .. } => drop(held.insert(event.key.clone(), value.clone())),
+                TreeChange::Delete { .. } | TreeChange::Expire { .. } => drop(held.remove(&event.key)),
+                TreeChange::DeleteDir => {}
                 change => unknown_variant(change),
             }
         }
@@ -301,7 +303,7 @@ proptest! {
         let at = at.index(world.states.len());
         let (base, (then, tree)) = (world.state.position(), world.states[at].clone());
         let (then_held, before) = (shown(&tree, &key), shown(world.state.tree(), &key));
-        let Plan { command, diff } = match world.plan(&key, at, ttl) {
+        let Plan { command, diff, .. } = match world.plan(&key, at, ttl) {
             Ok(plan) => plan,
             Err(error) => {
                 let above = world.state.tree().file_above(&key);
@@ -329,9 +331,9 @@ proptest! {
             unchanged_before.remove(key);
             changed += 1;
         }
-        unchanged_before.retain(|_, node| *node != TreeNode::Directory);
+        unchanged_before.retain(|_, node| *node != TreeEntry::Directory);
         let unchanged_after = after.iter().filter(|(key, node)| {
-            **node != TreeNode::Directory && diff.iter().all(|change| change.key != **key)
+            **node != TreeEntry::Directory && diff.iter().all(|change| change.key != **key)
         });
         let unchanged_after: Held =
             unchanged_after.map(|(key, node)| (key.clone(), node.clone())).collect();
@@ -346,7 +348,7 @@ proptest! {
         prop_assert_eq!(values(&after), values(&expected));
         let is_left = net(&world.store, (then, position), &key, in_time()).unwrap();
         prop_assert!(ttl == TtlPolicy::Keep || is_left.is_empty(), "{is_left:?}");
-        for (key, node) in after.iter().filter(|(_, node)| **node != TreeNode::Directory) {
+        for (key, node) in after.iter().filter(|(_, node)| **node != TreeEntry::Directory) {
             let (was, is) = (deadline(&then_held[key]), deadline(node));
             let rest = |was: LogTime, since: LogTime| {
                 base.time.plus_seconds((was.0 - since.0).div_ceil(1_000_000_000))
@@ -364,7 +366,7 @@ proptest! {
         prop_assert!(is.iter().all(|directory| was.contains(directory)), "{was:?} {is:?}");
         let holds = |directory: &&&KeyPath| {
             expected.iter().any(|(key, node)| {
-                directory.covers(key) && *node != TreeNode::Directory
+                directory.covers(key) && *node != TreeEntry::Directory
             })
         };
         prop_assert!(was.iter().filter(holds).all(|directory| is.contains(directory)));

@@ -6,6 +6,7 @@
 //! log ─▶ event store ─┬─▶ watch     events from any index on, then the ring, then new ones
 //!                     ├─▶ history   events between two points in time
 //!                     ├─▶ view      the current keys, with the events since then undone
+//!                     ├─▶ range     the keys at a revision, found through the key index
 //!                     ├─▶ diff      the first and the last value of each key
 //!                     └─▶ restore   the difference from now to then, as one command
 //! ```
@@ -38,9 +39,12 @@ mod moment;
 mod net;
 mod old_events;
 mod other_machines;
+mod range_view;
 mod range_watch;
 mod restore;
 mod restore_plan;
+mod restore_stages;
+mod revision;
 mod serve;
 mod throttle;
 mod timeline;
@@ -54,6 +58,7 @@ pub use handle::{Past, PastOptions};
 pub use history::{HistoryQuery, PastEvents};
 pub use moment::PointInTime;
 pub use net::{Diff, NetChange};
+pub use range_view::RangeView;
 pub use range_watch::RangeWatch;
 pub use restore::{RestoreQuery, RestoreTarget, Restored, TtlPolicy};
 pub use timeline::TimelinePart;

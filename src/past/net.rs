@@ -9,11 +9,10 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{KeyPath, LogId, LogTime};
-use etcd_projections::{Change, Event, Position, unknown_variant};
+use etcd_log::{KeyPath, LogId, LogTime, Value};
+use etcd_projections::{Position, TreeChange, TreeEvent, unknown_variant};
 
 use super::deadline::Deadline;
 use super::error::PastError;
@@ -34,15 +33,15 @@ pub struct NetChange {
     /// The key.
     pub key: KeyPath,
     /// The first value; `None` if the key did not exist.
-    pub from: Option<Arc<str>>,
+    pub from: Option<Value>,
     /// The last value; `None` if the key does not exist.
-    pub to: Option<Arc<str>>,
+    pub to: Option<Value>,
 }
 
 /// The changes between two points in time.
 #[derive(Debug)]
 pub struct Diff {
-    /// The changed keys, in the order of their text.
+    /// The changed keys, in the order of their bytes.
     pub changes: Vec<NetChange>,
     /// The second position; for a restore, that of the state that it would change.
     pub position: Position,
@@ -113,7 +112,7 @@ pub(super) fn net(
         (from != to).then_some(NetChange { key, from, to })
     });
     let mut changes: Vec<_> = changes.collect();
-    changes.sort_by(|left, right| left.key.as_str().cmp(right.key.as_str()));
+    changes.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
     Ok(changes)
 }
 
@@ -149,15 +148,17 @@ pub(super) fn touched(
 pub(super) type Touched = HashMap<KeyPath, Option<FromTo>>;
 
 /// The first and the last value of a key.
-type FromTo = (Option<Arc<str>>, Option<Arc<str>>);
+type FromTo = (Option<Value>, Option<Value>);
 
 /// Adds an event, and updates the approximate size of all changes.
-fn note(changes: &mut Touched, bytes: &mut usize, event: &Event) {
+fn note(changes: &mut Touched, bytes: &mut usize, event: &TreeEvent) {
     let (from, to) = match &event.change {
-        Change::Set { value, prev, .. } => (prev.clone(), Some(Arc::clone(value))),
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => (Some(Arc::clone(prev)), None),
-        Change::DeleteDir => return,
-        Change::Refresh { .. } => {
+        TreeChange::Set { value, prev, .. } => (prev.clone(), Some(value.clone())),
+        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => {
+            (Some(prev.clone()), None)
+        }
+        TreeChange::DeleteDir => return,
+        TreeChange::Refresh { .. } => {
             if let Entry::Vacant(new) = changes.entry(event.key.clone()) {
                 new.insert(None);
                 *bytes += event.size();
@@ -176,8 +177,8 @@ fn note(changes: &mut Touched, bytes: &mut usize, event: &Event) {
     }
 }
 
-fn length(value: Option<&Arc<str>>) -> usize {
-    value.map_or(0, |value| value.len())
+fn length(value: Option<&Value>) -> usize {
+    value.map_or(0, Value::len)
 }
 
 #[cfg(test)]

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath};
-use etcd_projections::{Event, KeyChange, Position};
+use etcd_log::{Index, KeyPath, KeyRange};
+use etcd_projections::{KeyChange, Position, TreeEvent};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::cursor::{Cursor, WatchError};
 use super::gaps::Unfillable;
 use super::handle::Past;
-use super::throttle::Throttle;
+use super::throttle::{Throttle, with_cpu_time};
 use crate::storage::events::{EventStore, Interest, RecordKind};
 use crate::util::blocking::blocking;
 use crate::util::task;
@@ -115,7 +115,7 @@ impl ReadLimits {
 /// Consecutive events below a prefix: as the v1 API has them, or as complete changes.
 #[derive(Debug)]
 pub(super) struct Part {
-    pub(super) events: Vec<Arc<Event>>,
+    pub(super) events: Vec<Arc<TreeEvent>>,
     pub(super) changes: Vec<KeyChange>,
     /// The position up to which there are no others. Index and time are 0 if they are not known.
     pub(super) reached: Position,
@@ -123,7 +123,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub(super) fn new(events: Vec<Arc<Event>>, reached: Position, limits: &ReadLimits) -> Self {
+    pub(super) fn new(events: Vec<Arc<TreeEvent>>, reached: Position, limits: &ReadLimits) -> Self {
         let bytes = events.iter().map(|event| event.size()).sum();
         Self { events, changes: Vec::new(), reached, _size: limits.count(bytes) }
     }
@@ -183,26 +183,19 @@ pub(super) struct EventSource {
     free_at: Option<Instant>,
     /// Whether refreshes are wanted too. Only this machine's own store has them.
     has_refreshes: bool,
-    /// Whether complete changes are wanted instead of events. Only this machine's own store has them.
-    has_revisions: bool,
+    /// The range whose complete changes are wanted instead of events. Only this machine's own store has
+    /// them.
+    range: Option<KeyRange>,
 }
 
 impl EventSource {
     pub(super) fn new(past: Past, prefix: KeyPath, from: Index) -> Self {
-        Self {
-            past,
-            prefix,
-            from,
-            reached: None,
-            free_at: None,
-            has_refreshes: false,
-            has_revisions: false,
-        }
+        Self { past, prefix, from, reached: None, free_at: None, has_refreshes: false, range: None }
     }
 
-    /// Returns complete changes instead of events.
-    pub(super) fn of_changes(self) -> Self {
-        Self { has_revisions: true, ..self }
+    /// Returns the complete changes of a range below the prefix instead of events.
+    pub(super) fn of_changes(self, range: KeyRange) -> Self {
+        Self { range: Some(range), ..self }
     }
 
     /// Also returns refreshes, and starts after a position, or at the cursor without one.
@@ -219,7 +212,7 @@ impl EventSource {
             if let Some(oldest) = self.past.oldest_if_gone(cursor) {
                 return Err(WatchError::Gone { cursor, oldest });
             }
-            if self.has_refreshes || self.has_revisions {
+            if self.has_refreshes || self.range.is_some() {
                 self.until_stored_here(cursor).await?;
                 continue;
             }
@@ -254,6 +247,13 @@ impl EventSource {
         Ok(())
     }
 
+    fn interest(&self) -> Interest {
+        match self.range.clone() {
+            Some(range) => Interest::Range { range, directory: self.prefix.clone() },
+            None => Interest::below(&self.prefix),
+        }
+    }
+
     /// Returns the next part from this machine's store; `None` if it is not there.
     pub(super) async fn next_stored(&mut self, cursor: Cursor) -> Option<Part> {
         let (past, events) = (&self.past, self.past.events.clone()?);
@@ -268,15 +268,21 @@ impl EventSource {
         // A cursor does not tell which refreshes were read.
         let after = if self.has_refreshes { self.reached } else { self.reached.take() };
         let oldest = past.log.oldest().1;
-        let (interest, begun) = (Interest::below(&self.prefix), Instant::now());
+        let (interest, begun) = (self.interest(), Instant::now());
+        let is_range = self.range.is_some();
         let reading = move || {
             let after = after.or_else(|| position_before(&events, cursor))?;
             let is_kept = is_all_kept || after.index >= oldest;
-            events.after(after, interest).next(max_bytes).ok().flatten().filter(|_| is_kept)
+            let mut reader = events.after(after, interest);
+            // The first event may be all that a watch of the v1 API waits for.
+            let chunk = if is_range { reader.next_many(max_bytes) } else { reader.next(max_bytes) };
+            chunk.ok().flatten().filter(|_| is_kept)
         };
-        let chunk = blocking(reading).await?;
-        let newest = past.published.index();
-        let rest = past.limits.throttle.rest_after(begun.elapsed(), chunk.stored.len(), newest);
+        let (chunk, work) = blocking(|| with_cpu_time(reading)).await;
+        let (chunk, newest) = (chunk?, past.published.index());
+        // Simulated time does not pass during the work, so a simulation stays deterministic.
+        let work = work.min(begun.elapsed());
+        let rest = past.limits.throttle.rest_after(work, chunk.stored.len(), newest);
         self.free_at = (!rest.is_zero()).then(|| Instant::now() + rest);
         self.reached = Some(chunk.reached);
         // The store has events shortly before the state that they lead to is published.
@@ -285,7 +291,7 @@ impl EventSource {
         let (mut events, mut changes) = (Vec::new(), Vec::new());
         for record in chunk.stored {
             match record.kind {
-                RecordKind::Change(change) if self.has_revisions => changes.push(change),
+                RecordKind::Change(change) if self.range.is_some() => changes.push(change),
                 RecordKind::Change(change) => events.push(Arc::clone(change.event())),
                 RecordKind::Refresh(it) if self.has_refreshes => {
                     events.push(Arc::clone(it.event()));

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, KeyPath, NodeId};
-use etcd_projections::{Event, Position};
+use etcd_projections::{Position, TreeEvent};
 use tokio::sync::Semaphore;
 
 use super::cursor::{Cursor, WatchError};
@@ -53,7 +53,7 @@ pub(super) struct OtherMachines {
 }
 
 /// Received events, and the number up to which there are no others.
-type Received = (Vec<Arc<Event>>, EventNumber);
+type Received = (Vec<Arc<TreeEvent>>, EventNumber);
 
 /// A response with events.
 struct Receiving<'r> {
@@ -67,7 +67,7 @@ struct Receiving<'r> {
 /// An item of a response.
 #[derive(Debug)]
 enum Item {
-    Event(Arc<Event>),
+    Event(Arc<TreeEvent>),
     /// There are no further events up to this one.
     End(EventNumber),
 }
@@ -124,7 +124,7 @@ impl Past {
             gaps.into_iter().find(|gap| cursor.is_within(gap))?.end.event
         } else {
             let now = self.published.now();
-            let first = now.state.ring().iter().next().map(|event| event.number);
+            let first = now.state.ring().events().next().map(|event| event.number);
             first.map_or(now.state.position().event, |first| EventNumber(first.0 - 1))
         };
         let is_before = matches!(cursor, Cursor::Number(number) if last < number);
@@ -256,8 +256,8 @@ impl Receiving<'_> {
     /// # Errors
     ///
     /// If it is not a requested event; with a description.
-    fn valid_event(&self, text: &[u8]) -> Result<Arc<Event>, String> {
-        let event: Arc<Event> =
+    fn valid_event(&self, text: &[u8]) -> Result<Arc<TreeEvent>, String> {
+        let event: Arc<TreeEvent> =
             serde_json::from_slice(text).map_err(|error| format!("not an event ({error})"))?;
         let (number, request) = (event.number, self.request);
         if number > request.upto || self.last.is_some_and(|last| number <= last) {
@@ -279,7 +279,7 @@ impl Receiving<'_> {
 #[cfg(test)]
 mod tests {
     use etcd_log::LogTime;
-    use etcd_projections::{Change, State};
+    use etcd_projections::{State, TreeChange};
 
     use super::*;
     use crate::peers::Incoming;
@@ -291,7 +291,7 @@ mod tests {
     /// continues to search.
     #[derive(Clone, Debug)]
     struct Sender {
-        events: Vec<Event>,
+        events: Vec<TreeEvent>,
         reached: Option<EventNumber>,
     }
 
@@ -315,10 +315,10 @@ mod tests {
     /// The last requested event. The first one is number 3, below `/a`.
     const UPTO: EventNumber = EventNumber(9);
 
-    fn event(number: u64, key: &str) -> Event {
+    fn event(number: u64, key: &str) -> TreeEvent {
         let (number, index) = (EventNumber(number), Index(number));
-        let change = Change::Set { value: Arc::from("v"), prev: None, deadline: None };
-        Event {
+        let change = TreeChange::Set { value: "v".into(), prev: None, deadline: None };
+        TreeEvent {
             number,
             index,
             time: LogTime(1),

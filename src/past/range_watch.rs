@@ -221,7 +221,7 @@ impl RangeWatch {
         cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
         let old_events = self.old_events.get_or_insert_with(|| {
             let source = EventSource::new(self.past.clone(), self.directory.clone(), Index(0));
-            Box::new(OldEvents::new(source.of_changes()))
+            Box::new(OldEvents::new(source.of_changes(self.range.clone())))
         });
         let part = old_events.next(cursor).await?;
         for change in &part.changes {

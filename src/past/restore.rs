@@ -14,6 +14,9 @@
 //! the point in time are not read. A refresh does not conflict with a restore: the key keeps the
 //! deadline that was renewed meanwhile.
 //!
+//! The changes of a large restore are written first, in several commands (`restore_stages`). The last
+//! command then takes the place of the single one.
+//!
 //! With a request id, a restore is idempotent. An earlier result is looked up before the
 //! computation, and again if that fails: the current state says nothing about the earlier result.
 //!
@@ -28,7 +31,7 @@ use std::time::Duration;
 
 use etcd_log::{
     Command, IdempotentCommand, Index, KeyPath, LogId, LogTime, RequestHash, RequestId, Restore,
-    UserName,
+    StagedRestore, UserName,
 };
 use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
 use serde::{Deserialize, Serialize};
@@ -39,9 +42,11 @@ use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached};
 use super::net::{Diff, touched};
 use super::restore_plan::{Plan, examined, plan};
+use super::restore_stages::stage;
 use crate::replica::{Unavailable, View, WriteError, authored, concerns};
 use crate::state::recent_commits::Receipt;
 use crate::storage::events::{EventStore, Interest, Record};
+use crate::util::blocking::busy;
 
 /// The approximate size of the events to read at once.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -125,9 +130,8 @@ impl RestoreQuery {
     }
 }
 
-/// Makes the command of a restore.
-fn command_of(restore: Restore, once: Option<&Once>) -> Command {
-    let restore = Command::Restore(restore);
+/// Adds the request id to a restore, if it has one.
+fn command_of(restore: Command, once: Option<&Once>) -> Command {
     let Some(Once { id, hash, since, .. }) = once else { return restore };
     let (id, hash, since) = (id.clone(), *hash, *since);
     Command::As(IdempotentCommand { id, hash, since, command: Box::new(restore) })
@@ -135,7 +139,7 @@ fn command_of(restore: Restore, once: Option<&Once>) -> Command {
 
 /// The computed changes of a restore.
 struct ComputedRestore {
-    command: Restore,
+    command: Command,
     /// The number of keys that change.
     changed: usize,
     /// Whether no event has affected the keys since the computation began.
@@ -212,7 +216,7 @@ impl Past {
                 }
             }
             let ComputedRestore { command, changed, is_current } =
-                match self.compute_restore(&query, now, deadline).await {
+                match self.compute_restore(target, (&query, now), by.as_ref(), deadline).await {
                     Ok(computed) => computed,
                     // The restore may have succeeded meanwhile, which may have caused the error.
                     Err(error) => {
@@ -223,8 +227,8 @@ impl Past {
                         return self.done_before(once)?.ok_or(error);
                     }
                 };
-            let at = command.at;
-            if command.changes.is_empty() && once.is_none() {
+            let at = command.restored().unwrap_or_default();
+            if matches!(&command, Command::Restore(it) if it.changes.is_empty()) && once.is_none() {
                 return Ok(Restored { at, changed: 0, index: None, is_repeated: false });
             }
             if !is_current && tried < TRIES {
@@ -241,7 +245,7 @@ impl Past {
                 Err(Refusal::Repeated(first)) => {
                     return Ok(Restored::again(first));
                 }
-                Err(Refusal::Overtaken { .. }) if tried < TRIES => {}
+                Err(Refusal::Overtaken { .. } | Refusal::NotStaged(_)) if tried < TRIES => {}
                 Err(Refusal::NothingToDo) => {
                     return Ok(Restored { at, changed: 0, index, is_repeated: false });
                 }
@@ -270,28 +274,40 @@ impl Past {
         Some(Restored::again(first).changed)
     }
 
-    /// Computes the command of a restore for the current state.
+    /// Computes the command of a restore for the current state, and stages its changes if they are many.
     async fn compute_restore(
         &self,
-        query: &RestoreQuery,
-        now: LogTime,
+        target: &impl RestoreTarget,
+        (query, now): (&RestoreQuery, LogTime),
+        by: Option<&UserName>,
         deadline: Deadline,
     ) -> Result<ComputedRestore, PastError> {
-        let Planned { plan: Plan { mut command, diff }, base, view, .. } =
+        let Planned { plan: Plan { command, fits, diff }, base, view, .. } =
             self.plan(query, now, deadline).await?;
-        drop(view);
+        let changed = diff.len();
+        busy(!fits, || drop((view, diff)));
         if command.changes.is_empty() {
+            let command = Command::Restore(command);
             return Ok(ComputedRestore { command, changed: 0, is_current: true });
         }
+        let mut command = if fits {
+            Command::Restore(command)
+        } else {
+            let staged = stage(target, (&query.key, command), by, deadline).await?;
+            Command::RestoreStaged(staged)
+        };
         let events = self.events.clone().ok_or(PastError::NoStore)?;
         let (newest, key) = (self.published.position(), query.key.clone());
         let looking =
             deadline.within(move || is_untouched(&events, (base, newest), &key, deadline));
         let is_current = looking.await?;
-        if is_current {
-            command.base = newest.index;
+        if let Command::Restore(Restore { base, .. })
+        | Command::RestoreStaged(StagedRestore { base, .. }) = &mut command
+            && is_current
+        {
+            *base = newest.index;
         }
-        Ok(ComputedRestore { command, changed: diff.len(), is_current })
+        Ok(ComputedRestore { command, changed, is_current })
     }
 
     /// Computes a restore for the current state, once the events since then are stored.

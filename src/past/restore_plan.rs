@@ -1,10 +1,9 @@
 //! The changes of a restore: computed from the current and the past keys, without reading anything.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use etcd_log::{Command, KeyPath, LogTime, Restore, RestoreChange, Ttl};
-use etcd_projections::{KeyTree, Position, Refusal, TreeNode, is_reserved};
+use etcd_log::{Command, KeyPath, LogFormat, LogTime, Restore, RestoreChange, Ttl, Value};
+use etcd_projections::{KeyTree, Position, Refusal, TreeEntry, is_reserved};
 
 use super::error::PastError;
 use super::net::{NetChange, Touched};
@@ -13,6 +12,8 @@ use super::restore::{RestoreQuery, TtlPolicy};
 /// The command of a restore, and its net changes.
 pub(super) struct Plan {
     pub(super) command: Restore,
+    /// Whether the log can hold it as it is, and not only in stages.
+    pub(super) fits: bool,
     pub(super) diff: Vec<NetChange>,
 }
 
@@ -30,7 +31,7 @@ pub(super) fn plan(
     (base, now): (Position, &KeyTree),
 ) -> Result<Plan, PastError> {
     let mut keys: Vec<_> = touched.keys().filter(|key| !is_reserved(key)).collect();
-    keys.sort_by(|left, right| left.as_str().cmp(right.as_str()));
+    keys.sort_by(|left, right| left.as_bytes().cmp(right.as_bytes()));
     let planner = Planner { now, then: tree, ttl: query.ttl, times: (then.time, base.time) };
     let targets: Vec<_> = keys.iter().filter_map(|key| planner.target(key)).collect();
     let is_restored = |target: &Target<'_>| target.set.is_some();
@@ -44,24 +45,29 @@ pub(super) fn plan(
     let changes = planner.changes(&keys, &targets, &query.key);
     let key = if query.key.is_top() { KeyPath::root() } else { query.key.clone() };
     let command = Restore { key, at: then.index, base: base.index, changes };
-    check_size(&command)?;
-    Ok(Plan { command, diff: targets.into_iter().map(Target::net).collect() })
+    let fits = fits(&command, now.format())?;
+    Ok(Plan { command, fits, diff: targets.into_iter().map(Target::net).collect() })
 }
 
-fn check_size(restore: &Restore) -> Result<(), PastError> {
-    let (changes, bytes) =
-        (restore.changes.len(), Command::Restore(restore.clone()).written_size());
-    if changes > Restore::MAX_CHANGES {
-        return Err(PastError::TooLarge {
-            what: "Changes",
-            found: changes,
-            max: Restore::MAX_CHANGES,
-        });
+/// Returns whether a restore fits into one command. From log format 9 on, a larger one is staged.
+fn fits(restore: &Restore, format: LogFormat) -> Result<bool, PastError> {
+    let (changes, can_stage) = (restore.changes.len(), format >= LogFormat::BYTES);
+    let max = if can_stage { Command::MAX_CHANGES } else { Restore::MAX_CHANGES };
+    if changes > max {
+        return Err(PastError::TooLarge { what: "Changes", found: changes, max });
     }
-    if bytes > Restore::MAX_BYTES {
+    if changes > Restore::MAX_CHANGES {
+        return Ok(false);
+    }
+    let mut command = Command::Restore(restore.clone());
+    if !can_stage {
+        command.encode_values();
+    }
+    let bytes = command.written_size();
+    if bytes > Restore::MAX_BYTES && !can_stage {
         return Err(PastError::TooLarge { what: "Bytes", found: bytes, max: Restore::MAX_BYTES });
     }
-    Ok(())
+    Ok(bytes <= Restore::MAX_BYTES)
 }
 
 /// The input of the computation.
@@ -77,23 +83,23 @@ struct Planner<'a> {
 struct Target<'a> {
     key: &'a KeyPath,
     /// The current value; `None` if the key does not exist.
-    now: Option<&'a Arc<str>>,
+    now: Option<&'a Value>,
     /// The new value and time to live; `None` to delete the key.
-    set: Option<(&'a Arc<str>, Option<Ttl>)>,
+    set: Option<(&'a Value, Option<Ttl>)>,
 }
 
 impl Target<'_> {
     fn change(&self) -> RestoreChange {
         let key = self.key.clone();
         match self.set {
-            Some((value, ttl)) => RestoreChange::Set { key, value: Arc::clone(value), ttl },
+            Some((value, ttl)) => RestoreChange::set(key, value.clone(), ttl),
             None => RestoreChange::Delete(key),
         }
     }
 
     /// Returns the change from the current value to the restored one.
     fn net(self) -> NetChange {
-        let to = self.set.map(|(value, _)| Arc::clone(value));
+        let to = self.set.map(|(value, _)| value.clone());
         NetChange { key: self.key.clone(), from: self.now.cloned(), to }
     }
 }
@@ -176,14 +182,17 @@ impl<'a> Planner<'a> {
 /// Returns whether a key is named after its own lease, as those of locks and elections are. It would
 /// come back without the lease, and hold its lock for ever.
 fn is_place_in_queue(tree: &KeyTree, key: &KeyPath) -> bool {
-    let lease = tree.key_value(key).and_then(|found| found.lease);
-    lease.is_some_and(|lease| key.name() == format!("{:x}", lease.0))
+    let lease = tree.key_ref(key).and_then(|found| found.lease);
+    lease.is_some_and(|lease| {
+        key.as_bytes().rsplit(|byte| *byte == b'/').next()
+            == Some(format!("{:x}", lease.0).as_bytes())
+    })
 }
 
 /// Returns the value and the deadline of a file, if it exists.
-fn file<'a>(tree: &'a KeyTree, key: &KeyPath) -> Option<(&'a Arc<str>, Option<LogTime>)> {
-    match tree.get(key) {
-        Some(TreeNode::File { value, deadline }) => Some((value, *deadline)),
-        Some(TreeNode::Directory) | None => None,
+fn file<'a>(tree: &'a KeyTree, key: &KeyPath) -> Option<(&'a Value, Option<LogTime>)> {
+    match tree.entry(key) {
+        Some(TreeEntry::File { value, deadline }) => Some((value, *deadline)),
+        Some(TreeEntry::Directory) | None => None,
     }
 }

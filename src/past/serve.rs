@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Entry, EventNumber, Index, LogError, RaftIndex};
-use etcd_projections::Event;
+use etcd_projections::TreeEvent;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -50,7 +50,7 @@ impl Past {
                     PeerRefusal::NoLongerKept { oldest }
                 }));
             };
-            let is_match = |event: &&Arc<Event>| event.index >= index && event.number <= upto;
+            let is_match = |event: &&Arc<TreeEvent>| event.index >= index && event.number <= upto;
             for event in part.events.iter().filter(is_match) {
                 let text = serde_json::to_vec(&**event).expect("an event is plain data");
                 incoming.send_piece(&text).await.map_err(|_| PeerRefusal::NotReady)?;

@@ -9,13 +9,13 @@
 
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, LogTime, Revision};
-use etcd_projections::{Change, Event, KeyTree, Position, unknown_variant};
+use etcd_log::{KeyPath, LogTime, Value};
+use etcd_projections::{KeyTree, Position, TreeEvent};
 
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
-use super::moment::{PointInTime, Reached, last_missing};
+use super::moment::{PointInTime, Reached};
 use crate::replica::View;
 use crate::storage::events::{EventStore, Interest, RecordKind};
 
@@ -45,85 +45,6 @@ impl Past {
     ) -> Result<View, PastError> {
         let deadline = Deadline::after(timeout);
         self.once_stored(deadline, || self.view_stored(moment, key.clone(), now, deadline)).await
-    }
-
-    /// Returns the keys at a revision, from this machine's applied state. The view is valid at and
-    /// below a directory.
-    ///
-    /// # Errors
-    ///
-    /// If the revision is no longer kept, or the view is not ready within `timeout`.
-    pub(crate) async fn view_at_revision(
-        &self,
-        revision: Revision,
-        directory: &KeyPath,
-        timeout: Duration,
-    ) -> Result<View, PastError> {
-        let deadline = Deadline::after(timeout);
-        let view = || async move {
-            let Present { events, view } = self.present(deadline).await?;
-            let (past, directory) = (self.clone(), directory.clone());
-            let looking = deadline.within(move || {
-                let then = past.position_at_revision(&events, revision, &view)?;
-                past.take_back(&events, view, then, &directory, deadline)
-            });
-            looking.await
-        };
-        self.once_stored(deadline, view).await
-    }
-
-    /// Returns the position after the last event up to a revision, if the state there is kept.
-    fn position_at_revision(
-        &self,
-        events: &EventStore,
-        revision: Revision,
-        view: &View,
-    ) -> Result<Position, PastError> {
-        self.last_event_of(events, revision, view, |_| false)
-    }
-
-    /// Returns the position before the first event of a revision, if that event is kept.
-    pub(super) fn position_before_revision(
-        &self,
-        events: &EventStore,
-        revision: Revision,
-        view: &View,
-    ) -> Result<Position, PastError> {
-        let before = Revision(revision.0.saturating_sub(1));
-        self.last_event_of(events, before, view, |oldest| {
-            // An event of the system has the revision of an earlier change, which may not be kept.
-            events.first_revision_from(oldest.event.next()).is_some_and(|first| first <= revision)
-        })
-    }
-
-    /// Returns the position after the last event up to a revision. If that is before all kept commands,
-    /// `is_enough` decides whether the position before those will do.
-    fn last_event_of(
-        &self,
-        events: &EventStore,
-        revision: Revision,
-        view: &View,
-        is_enough: impl Fn(Position) -> bool,
-    ) -> Result<Position, PastError> {
-        let newest = (view.position.event, view.tree.revision());
-        if revision >= newest.1 {
-            return Ok(view.position);
-        }
-        // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
-        let may_arrive = self.log.missing().is_some();
-        let oldest = self.position_before_all(events)?;
-        let is_kept = |found: Position| oldest.index == Index(0) || found.index > oldest.index;
-        match events.position_at_revision(revision, oldest, newest) {
-            Some(found) if is_kept(found) || is_enough(found) => Ok(found),
-            Some(found) if !may_arrive => Err(PastError::Gone {
-                moment: PointInTime::Index(found.index),
-                oldest: oldest.index.next(),
-            }),
-            Some(_) | None => {
-                let at = last_missing(events).unwrap_or(oldest.index.next());
-                Err(PastError::NotStored { at: Position { index: at, ..view.position } })
-            }
-        }
     }
 
     async fn view_stored(
@@ -201,14 +122,9 @@ pub(super) fn take_back(
 }
 
 /// Returns the approximate growth of a tree in bytes when an event is undone.
-fn growth(event: &Event) -> i64 {
-    let (more, less) = match &event.change {
-        Change::Set { value, prev, .. } => (prev.as_deref(), Some(&**value)),
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => (Some(&**prev), None),
-        Change::DeleteDir | Change::Refresh { .. } => (None, None),
-        change => unknown_variant(change),
-    };
-    let size = |value: Option<&str>| {
+fn growth(event: &TreeEvent) -> i64 {
+    let (more, less) = (event.change.prev(), event.change.value());
+    let size = |value: Option<&Value>| {
         value.map_or(0, |value| 128 + i64::try_from(value.len()).unwrap_or(i64::MAX))
     };
     size(more) - size(less)

@@ -21,7 +21,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, Index};
-use etcd_projections::{Change, Event, Position, Skipped, WatchRing};
+use etcd_projections::{Position, Skipped, TreeChange, TreeEvent, WatchRing};
 use tokio::sync::futures::Notified;
 
 use super::cursor::{Cursor, WatchError};
@@ -76,7 +76,7 @@ pub struct Watch {
 struct Behind {
     old_events: OldEvents,
     /// Matching events that were read, and not returned yet.
-    waiting: VecDeque<Arc<Event>>,
+    waiting: VecDeque<Arc<TreeEvent>>,
     /// What was read last, which counts towards the memory of all watches while events wait.
     part: Option<Part>,
     /// The position up to which a watch that asks for refreshes has read; `None` for all others.
@@ -167,7 +167,7 @@ impl Watch {
     ///
     /// If the machine shuts down, the event is no longer kept, or the client has lost its
     /// permission to read the events.
-    pub async fn next(&mut self) -> Result<Arc<Event>, WatchError> {
+    pub async fn next(&mut self) -> Result<Arc<TreeEvent>, WatchError> {
         loop {
             let signal = self.listener.signal();
             let mut notified = pin!(signal.notified());
@@ -212,7 +212,7 @@ impl Watch {
         // The ring has what was read from the store and not returned yet.
         self.behind = None;
         let ring = now.state.ring();
-        if let Some(event) = ring.since(number).find(|event| self.wants(event)) {
+        if let Some(event) = ring.events_since(number).find(|event| self.wants(event)) {
             self.cursor = Cursor::Number(event.number);
             self.seen.index = upto(event.index).index;
             return RingLookup::Found(Arc::clone(event));
@@ -244,7 +244,7 @@ impl Watch {
     async fn next_old(
         &mut self,
         notified: Pin<&mut Notified<'_>>,
-    ) -> Result<Option<Arc<Event>>, WatchError> {
+    ) -> Result<Option<Arc<TreeEvent>>, WatchError> {
         // The ring begins after skipped numbers, so each watch from before them gets here.
         self.cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
         let now = self.past.published.position();
@@ -262,7 +262,7 @@ impl Watch {
                 () = self.shutdown.begun() => return Err(WatchError::Shutdown),
             };
             let events = std::mem::take(&mut part.events).into_iter();
-            let is_selected = |event: &Arc<Event>| {
+            let is_selected = |event: &Arc<TreeEvent>| {
                 is_next(event, cursor)
                     && event.index >= self.from_index
                     && self.filter.passes(event)
@@ -299,9 +299,9 @@ impl Watch {
     }
 
     /// Updates the position for an event that is returned, if the client may still read it.
-    fn take(&mut self, found: Arc<Event>) -> Result<Arc<Event>, WatchError> {
+    fn take(&mut self, found: Arc<TreeEvent>) -> Result<Arc<TreeEvent>, WatchError> {
         self.permit.check(&self.past.published)?;
-        let Event { index, number, time, .. } = *found;
+        let TreeEvent { index, number, time, .. } = *found;
         self.cursor = Cursor::Number(number.next());
         self.has_begun = true;
         // More events may have the same index.
@@ -309,14 +309,14 @@ impl Watch {
         Ok(found)
     }
 
-    fn wants(&self, event: &Event) -> bool {
+    fn wants(&self, event: &TreeEvent) -> bool {
         event.index >= self.from_index && self.filter.passes(event)
     }
 }
 
 /// Returns whether an event is not before a cursor. A refresh has the number of the last event.
-fn is_next(event: &Event, cursor: Cursor) -> bool {
-    let is_refresh = matches!(event.change, Change::Refresh { .. });
+fn is_next(event: &TreeEvent, cursor: Cursor) -> bool {
+    let is_refresh = matches!(event.change, TreeChange::Refresh { .. });
     match cursor {
         Cursor::Number(number) if is_refresh => event.number.next() >= number,
         Cursor::Number(number) => event.number >= number,
@@ -330,7 +330,7 @@ fn upto(index: Index) -> Position {
 }
 
 enum RingLookup {
-    Found(Arc<Event>),
+    Found(Arc<TreeEvent>),
     /// The ring does not reach back that far.
     Behind,
     Nothing,

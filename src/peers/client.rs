@@ -157,7 +157,7 @@ impl Peers {
         payload: &[u8],
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        let body = busy(request.is_long(), || encoding::encode(request, payload));
+        let body = busy(request.is_long(), || encoding::encode_request(request, payload));
         let begun = Instant::now();
         let response = self.ask_in_bytes(node, request, &body, timeout).await;
         let metrics = &self.inner.metrics;
@@ -283,7 +283,7 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(NodeId, Response), CallError> {
         let to = Arc::<str>::from(address);
-        let body = encoding::encode(request, &[]);
+        let body = encoding::encode_request(request, &[]);
         let asking = async {
             let stream = self.connect(node, &to).await?;
             let mut conversation = self.conversation(node, &to, stream);
@@ -333,7 +333,7 @@ impl Peers {
         let stream = self.connect(node, &to).await?;
         let mut conversation = self.conversation(node, &to, stream);
         conversation.timeout = timeout;
-        conversation.send(FrameKind::Request, &encoding::encode(request, &[])).await?;
+        conversation.send(FrameKind::Request, &encoding::encode_request(request, &[])).await?;
         Ok(conversation)
     }
 

@@ -1,25 +1,40 @@
 //! The encoding of messages in the body of a frame.
 //!
-//! A message is JSON. The entries of an append follow it in the binary format of the log, so they
+//! A message is JSON, or packed if it proposes commands of log format 9. The entries of an append follow it in the binary format of the log, so they
 //! are stored exactly as the leader wrote them:
 //!
 //! ```text
-//!  │ length of the JSON │ JSON … │ length │ entry … │ length │ entry … │
+//!  │ length │ message … │ length │ entry … │ length │ entry … │
 //! ```
 
 use std::sync::Arc;
 
-use etcd_log::{Entry, LaterWord, WRITE_ENTRIES};
+use etcd_log::{Entry, LaterWord, WRITE_ENTRIES, is_packed, pack, unpack};
 use serde::{Deserialize, Serialize};
+
+use super::message::Request;
 
 /// The initial capacity of the buffer for a message, sufficient for most.
 const FIRST_BYTES: usize = 512;
 
 /// Encodes a message, followed by `payload`.
 pub(super) fn encode(message: &impl Serialize, payload: &[u8]) -> Vec<u8> {
+    body(payload, |out| serde_json::to_writer(out, message).expect("messages are plain data"))
+}
+
+/// Encodes a request, followed by `payload`.
+pub(super) fn encode_request(request: &Request, payload: &[u8]) -> Vec<u8> {
+    if request.has_bytes() {
+        body(payload, |out| pack(out, request))
+    } else {
+        encode(request, payload)
+    }
+}
+
+fn body(payload: &[u8], message: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut body = Vec::with_capacity(FIRST_BYTES + payload.len());
     body.extend([0; 4]);
-    serde_json::to_writer(&mut body, message).expect("messages are plain data");
+    message(&mut body);
     let length = u32::try_from(body.len() - 4).expect("messages are bounded");
     body[..4].copy_from_slice(&length.to_le_bytes());
     body.extend_from_slice(payload);
@@ -29,10 +44,14 @@ pub(super) fn encode(message: &impl Serialize, payload: &[u8]) -> Vec<u8> {
 /// Decodes a message, and returns the payload after it.
 pub(super) fn decode<'b, T: Deserialize<'b>>(body: &'b [u8]) -> Result<(T, &'b [u8]), String> {
     let (length, rest) = split_length(body)?;
-    let (json, payload) = rest.split_at(length);
-    let message = serde_json::from_slice(json).map_err(|error| {
-        LaterWord::of(json, &error).map_or_else(|| error.to_string(), |word| word.to_string())
-    })?;
+    let (bytes, payload) = rest.split_at(length);
+    let message = if is_packed(bytes) {
+        unpack(bytes).map_err(|error| (LaterWord::of_packed(bytes, &error), error.to_string()))
+    } else {
+        serde_json::from_slice(bytes)
+            .map_err(|error| (LaterWord::of(bytes, &error), error.to_string()))
+    };
+    let message = message.map_err(|(word, error)| word.map_or(error, |word| word.to_string()))?;
     Ok((message, payload))
 }
 
@@ -99,7 +118,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::peers::{PeerRefusal, Request, Response};
+    use crate::peers::{PeerRefusal, Response};
     use crate::util::fuzz::fuzz;
 
     fn entry(index: u64) -> Arc<Entry> {
@@ -121,6 +140,22 @@ mod tests {
         let request = Request::Leave { name: Arc::from("node1"), by: None };
         let body = encode(&request, b"payload");
         assert_eq!(decode(&body), Ok((request, &b"payload"[..])));
+    }
+
+    #[test]
+    fn binary_values_are_proposed_as_bytes() {
+        let text = etcd_log::encode_value(&[0xff; 3000]).into();
+        let mut command =
+            Command::Set { key: KeyPath::clean("/k").unwrap(), value: text, ttl: None };
+        let bytes = |command: &Command| {
+            let request = Request::Propose { commands: vec![command.clone()] };
+            let body = encode_request(&request, &[]);
+            assert_eq!(decode(&body), Ok((request, &[][..])));
+            body.len() / 1000
+        };
+        assert_eq!(bytes(&command), 4);
+        command.decode_values();
+        assert_eq!(bytes(&command), 3);
     }
 
     #[test]

@@ -128,6 +128,8 @@ pub enum Request {
     Status,
     /// Ask for the receiver's details. Earlier versions refuse this request.
     Details,
+    /// Ask for the receiver's data limit. Earlier versions refuse this request.
+    DataLimit,
     /// Ask for a digest of the state after an entry. Earlier versions refuse this request.
     StateAfter {
         /// The entry.
@@ -166,9 +168,9 @@ pub struct HistoryRequest {
 
 /// Reads a key, or the empty text of the directory that contains all keys.
 fn key_or_top<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<KeyPath, D::Error> {
-    match String::deserialize(deserializer)?.as_str() {
-        "" => Ok(KeyPath::top()),
-        text => KeyPath::exact(text).map_err(serde::de::Error::custom),
+    match serde_json::Value::deserialize(deserializer)? {
+        top if top == "" => Ok(KeyPath::top()),
+        key => KeyPath::deserialize(key).map_err(serde::de::Error::custom),
     }
 }
 
@@ -208,6 +210,14 @@ pub enum Response {
     /// The commands are committed and applied, at this position in the log.
     #[serde(rename = "placed")]
     Applied(LogPosition),
+    /// Some of the commands were refused because of the data limit. Only a machine that reports a
+    /// data limit gets this response.
+    OverDataLimit {
+        /// The places of those commands in the request, from 0, in ascending order.
+        refused: Vec<usize>,
+        /// The position of the others, which are committed and applied; absent if there are none.
+        others: Option<LogPosition>,
+    },
     /// The entry to apply before a linearizable read.
     Barrier {
         /// The entry; absent if the log is empty.
@@ -241,6 +251,11 @@ pub enum Response {
     Status(Status),
     /// The responder's details.
     Details(Details),
+    /// The responder's data limit.
+    DataLimit {
+        /// The largest footprint that it has the memory for.
+        bytes: u64,
+    },
     /// The digest of the state after the entry.
     StateAfter {
         /// The digest; absent if the responder no longer has it.
@@ -334,6 +349,12 @@ pub struct Status {
 }
 
 impl Request {
+    /// Returns whether it has commands of log format 9, which the receiver then reads.
+    pub(super) fn has_bytes(&self) -> bool {
+        matches!(self, Self::Propose { commands }
+            if commands.iter().any(|command| command.format() >= LogFormat::BYTES))
+    }
+
     /// Returns whether the request is so large that encoding it would block the event loop.
     pub(super) fn is_long(&self) -> bool {
         matches!(self, Self::Propose { commands }

@@ -53,6 +53,9 @@ pub enum WriteError {
     /// The disk is nearly full. It was not proposed, and will not be.
     #[error("the disk is nearly full")]
     DiskFull,
+    /// It adds data, and a voter has no memory for more. It was not proposed, and will not be.
+    #[error("the data limit is reached")]
+    DataLimit,
     /// Not all machines can read such a command yet. It was not proposed, and will not be.
     #[error("upgrade not finished: {0}")]
     UpgradeNotFinished(Arc<str>),

@@ -1,6 +1,7 @@
 //! This machine's access to the replicated state: proposing commands, the read barrier, views of the
 //! keys, and their errors. It knows neither members nor the past, which both build on it.
 
+pub(crate) mod data_limit;
 pub(crate) mod error;
 pub(crate) mod keep_alive;
 pub(crate) mod permit;

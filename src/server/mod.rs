@@ -12,6 +12,7 @@
 //! A failed write to the log ends the process immediately: see `end_process`.
 
 mod admin_socket;
+mod allocator;
 mod auto_tls;
 mod bootstrap;
 mod early;
@@ -44,6 +45,7 @@ use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::peers::{Connect, PROTOCOL_VERSION};
+use crate::replica::data_limit;
 use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::clock_file::ClockFile;
@@ -68,6 +70,7 @@ use recovery::{Recovery, open_log};
 use security::{Security, client_tls};
 use signals::{log_reloads, stop_signal};
 
+pub use allocator::use_one_arena;
 pub use error::ServeError;
 pub(crate) use error::end_process;
 pub use options::{Options, TlsOptions};
@@ -309,12 +312,12 @@ impl Server {
             stored: stored.clone(),
             start: StartPoint { checkpoint, file, starts_after },
             backfill: BackfillSource(Arc::new(move || Some(Box::new(filled.backfill()?)))),
-            checkpoint_bytes: options.checkpoint_bytes,
+            checkpoint_distance: options.checkpoint_distance,
             events,
             clock_file: Some(ClockFile::of(data_dir.path())),
             peer_auto_tls: security.own(),
             backup_task: Some(backup),
-            ring_capacity: options.ring_capacity,
+            data_limit: data_limit::of_this_process(options.data_limit),
         })
         .await?;
         node.continue_founding(FoundingFile::of(data_dir.path())).map_err(DataDirError::from)?;

@@ -12,6 +12,7 @@ use crate::api::{Limits, Origin, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
 use crate::security::JoinToken;
+use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
 use crate::tls::{ClusterSecret, TlsFiles, TlsVersion};
@@ -89,9 +90,8 @@ pub struct Options {
     pub join: Vec<String>,
     /// The number of events in the watch ring.
     pub ring_capacity: usize,
-    /// The size of the batches after which a checkpoint is written. It limits the replay at a
-    /// start.
-    pub checkpoint_bytes: usize,
+    /// The amount of log between two checkpoints. It limits the replay at a start.
+    pub checkpoint_distance: CheckpointDistance,
     /// The allocated size of a segment of the log.
     pub segment_bytes: u32,
     /// How much history is kept.
@@ -102,6 +102,8 @@ pub struct Options {
     pub timing: Timing,
     /// The disk space that is reserved.
     pub reserve: Reserve,
+    /// The data limit, in bytes; `None` to derive it from the memory.
+    pub data_limit: Option<u64>,
     /// The newest log format that the machine reads. An earlier one simulates an earlier version.
     pub log_format: LogFormat,
     /// Whether the existing data is moved aside.

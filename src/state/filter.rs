@@ -3,7 +3,7 @@
 //! The position from which a watch reads is not part of the filter, but of its cursor.
 
 use etcd_log::KeyPath;
-use etcd_projections::{Change, Event, unknown_variant};
+use etcd_projections::{TreeChange, TreeEvent, unknown_variant};
 
 /// Which events a watch matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Filter {
     }
 
     /// Returns whether an event matches.
-    pub fn passes(&self, event: &Event) -> bool {
+    pub fn passes(&self, event: &TreeEvent) -> bool {
         self.covers(&event.key) && self.actions.include(&event.change)
     }
 
@@ -65,12 +65,12 @@ impl Actions {
         }
     }
 
-    fn include(self, change: &Change) -> bool {
+    fn include(self, change: &TreeChange) -> bool {
         match change {
-            Change::Set { .. } => self.set,
-            Change::Delete { .. } | Change::DeleteDir => self.delete,
-            Change::Expire { .. } => self.expire,
-            Change::Refresh { .. } => self.refresh,
+            TreeChange::Set { .. } => self.set,
+            TreeChange::Delete { .. } | TreeChange::DeleteDir => self.delete,
+            TreeChange::Expire { .. } => self.expire,
+            TreeChange::Refresh { .. } => self.refresh,
             _ => unknown_variant(change),
         }
     }

@@ -22,7 +22,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use etcd_log::{Batch, Check, EventNumber, Index, LogFormat, LogId, LogTime};
-use etcd_projections::{Access, Diverged, Machines, Position, State};
+use etcd_projections::{Access, CheckpointItem, Diverged, Machines, Position, State};
 use tokio::sync::watch;
 
 use super::filter::Filter;
@@ -104,6 +104,13 @@ impl Publisher {
     /// Returns the current state.
     pub fn now(&self) -> StateGuard {
         StateGuard::new(&self.current.borrow())
+    }
+
+    /// Waits until the event store has room for the commits of another entry.
+    pub async fn until_room(&self) {
+        if let Some(events) = &self.events {
+            events.until_room().await;
+        }
     }
 
     /// Applies an entry with its batch, if it has one, and wakes the watches that may match its commits.
@@ -216,6 +223,19 @@ impl StateReader {
         self.current.borrow().state.machines().clone()
     }
 
+    /// Returns an equal item that shares its key and its value with the current state, as far as possible.
+    pub fn share(&self, mut item: CheckpointItem) -> CheckpointItem {
+        if let CheckpointItem::File { key, value, .. } = &mut item
+            && let Some(current) = self.now().state.tree().key_ref(key)
+        {
+            key.clone_from(current.key);
+            if value == current.value {
+                value.clone_from(current.value);
+            }
+        }
+        item
+    }
+
     /// Begins to keep the commits of the entries that are applied from here on.
     pub fn take_ticket(&self) -> Ticket {
         self.commits.take_ticket()
@@ -251,7 +271,8 @@ impl StateReader {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{ClusterId, Command, LogTime};
+    use etcd_log::{ClusterId, Command, KeyPath, LogTime};
+    use etcd_projections::KeyRevisions;
 
     use super::*;
 
@@ -269,6 +290,22 @@ mod tests {
         let before = Arc::as_ptr(&reader.now().published);
         found(&publisher);
         assert_eq!(Arc::as_ptr(&reader.now().published), before);
+    }
+
+    #[test]
+    fn item_shares_only_an_equal_value() {
+        let (publisher, reader) = channel(State::new(10), None);
+        let key = KeyPath::clean("/key").unwrap();
+        let set = Command::Set { key: key.clone(), value: "current".into(), ttl: None };
+        publisher.apply(LogId::default(), Some(&Batch::new(LogTime(1), vec![set])), false);
+        let current = reader.now().state.tree().value(&key).unwrap().as_bytes().as_ptr();
+        for (text, is_shared) in [("current", true), ("earlier", false)] {
+            let (key, revisions) = (key.clone(), KeyRevisions::default());
+            let item = CheckpointItem::File { key, value: text.into(), deadline: None, revisions };
+            let shared = reader.share(item.clone());
+            let CheckpointItem::File { value, .. } = &shared else { panic!("{shared:?}") };
+            assert_eq!((&shared, value.as_bytes().as_ptr() == current), (&item, is_shared));
+        }
     }
 
     #[test]

@@ -35,7 +35,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use etcd_log::{Batch, Check, Command, Index, InvalidKey, KeyPath, LogId, LogTime, RaftIndex, Ttl};
-use etcd_projections::{Change, Commit, Event, Position, State, unknown_variant};
+use etcd_projections::{Commit, Position, State, TreeChange, TreeEvent, unknown_variant};
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::AbortHandle;
@@ -358,13 +358,13 @@ fn commit_shown(commit: &Commit) -> String {
         (Ok(_), Some(event)) if event.size() > 1000 => return "an event of many bytes".to_owned(),
         (Ok(_), Some(event)) => event,
     };
-    let Event { number, index, key, change, .. } = &**event;
+    let TreeEvent { number, index, key, change, .. } = &**event;
     let change = match change {
-        Change::Set { value, .. } => format!("set {key}={value}"),
-        Change::Delete { .. } => format!("delete {key}"),
-        Change::DeleteDir => format!("delete directory {key}"),
-        Change::Expire { .. } => format!("expire {key}"),
-        Change::Refresh { .. } => format!("refresh {key}"),
+        TreeChange::Set { value, .. } => format!("set {key}={value}"),
+        TreeChange::Delete { .. } => format!("delete {key}"),
+        TreeChange::DeleteDir => format!("delete directory {key}"),
+        TreeChange::Expire { .. } => format!("expire {key}"),
+        TreeChange::Refresh { .. } => format!("refresh {key}"),
         change => unknown_variant(change),
     };
     format!("{number} {index} {change}")

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use etcd_log::{EventNumber, KeyRange};
-use etcd_projections::{Change, Commit, Event, is_reserved};
+use etcd_projections::{Commit, TreeChange, TreeEvent, is_reserved};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, watch};
 
@@ -46,13 +46,13 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Prefixes {
     /// Watches of a key and everything below it.
-    below: HashMap<Arc<str>, PrefixListeners>,
+    below: HashMap<Arc<[u8]>, PrefixListeners>,
     /// Watches of direct children only.
-    children: HashMap<Arc<str>, PrefixListeners>,
+    children: HashMap<Arc<[u8]>, PrefixListeners>,
     /// Watches that also ask for refreshes.
-    refreshes: HashMap<Arc<str>, PrefixListeners>,
+    refreshes: HashMap<Arc<[u8]>, PrefixListeners>,
     /// Watches of ranges, by the text with which all their keys begin.
-    ranges: HashMap<Arc<str>, PrefixListeners>,
+    ranges: HashMap<Arc<[u8]>, PrefixListeners>,
     /// The number of these watches for each length of that text. An event looks up only these lengths.
     range_lengths: BTreeMap<usize, usize>,
 }
@@ -113,7 +113,7 @@ impl WatchHub {
     /// Returns a listener for the events that a filter matches. `newest` must return the last
     /// published event; it is called after the listener is registered.
     pub(crate) fn listen(&self, filter: &Filter, newest: impl FnOnce() -> EventNumber) -> Listener {
-        self.register(Kind::of(filter), filter.prefix.as_str(), newest)
+        self.register(Kind::of(filter), filter.prefix.as_bytes(), newest)
     }
 
     /// As [`Self::listen`], for the events of a range. Those of a few keys beside it may wake it too.
@@ -122,10 +122,15 @@ impl WatchHub {
         range: &KeyRange,
         newest: impl FnOnce() -> EventNumber,
     ) -> Listener {
-        self.register(Kind::Range, shared_text(range), newest)
+        self.register(Kind::Range, shared_prefix(range), newest)
     }
 
-    fn register(&self, kind: Kind, prefix: &str, newest: impl FnOnce() -> EventNumber) -> Listener {
+    fn register(
+        &self,
+        kind: Kind,
+        prefix: &[u8],
+        newest: impl FnOnce() -> EventNumber,
+    ) -> Listener {
         let mut prefixes = lock(&self.inner.prefixes);
         if matches!(kind, Kind::Range) {
             *prefixes.range_lengths.entry(prefix.len()).or_default() += 1;
@@ -156,11 +161,11 @@ impl WatchHub {
         self.wake_for(commits.flat_map(Commit::events).map(|event| &**event));
     }
 
-    fn wake_for<'e>(&self, events: impl IntoIterator<Item = &'e Event>) {
+    fn wake_for<'e>(&self, events: impl IntoIterator<Item = &'e TreeEvent>) {
         let (prefixes, mut last) = (lock(&self.inner.prefixes), None);
         for event in events {
             notify_above(&prefixes.refreshes, event);
-            if !matches!(event.change, Change::Refresh { .. }) {
+            if !matches!(event.change, TreeChange::Refresh { .. }) {
                 prefixes.notify(event);
                 last = Some(event.number);
                 if is_reserved(&event.key) {
@@ -189,7 +194,7 @@ impl WatchHub {
 }
 
 impl Prefixes {
-    fn of(&mut self, kind: Kind) -> &mut HashMap<Arc<str>, PrefixListeners> {
+    fn of(&mut self, kind: Kind) -> &mut HashMap<Arc<[u8]>, PrefixListeners> {
         match kind {
             Kind::Below => &mut self.below,
             Kind::Children => &mut self.children,
@@ -198,13 +203,13 @@ impl Prefixes {
         }
     }
 
-    fn all(&self) -> impl Iterator<Item = (&Arc<str>, &PrefixListeners)> {
+    fn all(&self) -> impl Iterator<Item = (&Arc<[u8]>, &PrefixListeners)> {
         self.below.iter().chain(&self.children).chain(&self.refreshes).chain(&self.ranges)
     }
 
-    fn notify(&self, event: &Event) {
+    fn notify(&self, event: &TreeEvent) {
         notify_above(&self.below, event);
-        let key = event.key.as_str();
+        let key = event.key.as_bytes();
         let beginnings =
             self.range_lengths.range(..=key.len()).filter_map(|(length, _)| key.get(..*length));
         for entry in beginnings.filter_map(|beginning| self.ranges.get(beginning)) {
@@ -212,29 +217,31 @@ impl Prefixes {
         }
         if !self.children.is_empty()
             // A key without a slash is a child of the top, whose path is empty.
-            && let directory = event.key.ancestors().nth(1).unwrap_or_default()
-            && let Some(entry) = self.children.get(directory)
+            && let directory = event.key.directories().next().unwrap_or_default()
+            && let Some(entry) = self.children.get(directory.as_bytes())
         {
             entry.signal.notify(event.number);
         }
     }
 }
 
-/// Returns the longest text with which all keys of a range begin.
-fn shared_text(range: &KeyRange) -> &str {
+/// Returns the longest prefix with which all keys of a range begin.
+fn shared_prefix(range: &KeyRange) -> &[u8] {
     let (start, end) = (range.start(), range.end().unwrap_or_default());
     let shared = start.iter().zip(end).take_while(|(start, end)| start == end).count();
     // The keys that begin with `/a-` end before `/a.`.
     let next = start.get(shared).and_then(|byte| byte.checked_add(1));
     let is_prefix = next.is_some_and(|next| end[shared..] == [next]);
-    start[..shared + usize::from(is_prefix)].utf8_chunks().next().map_or("", |text| text.valid())
+    &start[..shared + usize::from(is_prefix)]
 }
 
 /// Notifies the watches at a key and above it.
-fn notify_above(prefixes: &HashMap<Arc<str>, PrefixListeners>, event: &Event) {
+fn notify_above(prefixes: &HashMap<Arc<[u8]>, PrefixListeners>, event: &TreeEvent) {
     if !prefixes.is_empty() {
         // The top, above every first part, is the last one.
-        let above = event.key.ancestors().chain([""]).filter_map(|path| prefixes.get(path));
+        let above = event.key.directories().chain([""]).map(str::as_bytes);
+        let above =
+            [event.key.as_bytes()].into_iter().chain(above).filter_map(|it| prefixes.get(it));
         above.for_each(|entry| entry.signal.notify(event.number));
     }
 }
@@ -279,7 +286,7 @@ impl PrefixSignal {
 #[derive(Debug)]
 pub struct Listener {
     hub: WatchHub,
-    prefix: Arc<str>,
+    prefix: Arc<[u8]>,
     kind: Kind,
     signal: Arc<PrefixSignal>,
 }
@@ -336,7 +343,7 @@ mod tests {
     fn publish_event(hub: &WatchHub, number: u64, key: &str) {
         let (number, index, time) = (EventNumber(number), Index(number), LogTime(1));
         let key = KeyPath::clean(key).unwrap();
-        let event = Event { number, index, time, key, change: Change::DeleteDir, by: None };
+        let event = TreeEvent { number, index, time, key, change: TreeChange::DeleteDir, by: None };
         hub.wake_for([&event]);
     }
 
@@ -401,11 +408,11 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn every_key_of_a_range_begins_with_its_shared_text(
+        fn every_key_of_a_range_begins_with_its_shared_prefix(
             start in "[/0aäå]{0,3}", end in "[/0aäå]{0,3}", key in "[/0aäå]{0,4}",
         ) {
             if let Ok(range) = KeyRange::new(start.as_bytes(), Some(end.as_bytes())) {
-                assert!(!range.holds_text(&key) || key.starts_with(shared_text(&range)));
+                assert!(!range.holds_text(&key) || key.as_bytes().starts_with(shared_prefix(&range)));
             }
         }
     }
@@ -425,8 +432,8 @@ mod tests {
         }
         let (number, index, time) = (EventNumber(0), Index(1), LogTime(1));
         let (key, change) =
-            (KeyPath::clean("/a/x").unwrap(), Change::Refresh { deadline: LogTime(2) });
-        hub.wake_for([&Event { number, index, time, key, change, by: None }]);
+            (KeyPath::clean("/a/x").unwrap(), TreeChange::Refresh { deadline: LogTime(2) });
+        hub.wake_for([&TreeEvent { number, index, time, key, change, by: None }]);
         assert_eq!(woken.map(|woken| woken.now_or_never().is_some()), [true, false, false]);
     }
 

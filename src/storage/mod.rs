@@ -14,3 +14,4 @@ pub mod log_stream;
 pub mod machine_storage;
 pub mod other_etcd;
 pub(crate) mod recovery;
+pub mod value_file;

@@ -34,16 +34,18 @@ impl KeyName {
     ///
     /// # Errors
     ///
-    /// If it is too long or too deep, or exact and empty.
+    /// If it is a path that is too long or too deep, or exact and empty.
     pub fn new(text: &str, is_exact: bool) -> Result<Self, InvalidKey> {
         if is_exact {
-            return Ok(Self { key: KeyPath::exact(text)?, literals: Vec::new() });
+            let key = KeyPath::from_escaped(text).ok_or_else(|| InvalidKey(text.to_owned()))?;
+            return Ok(Self { key, literals: Vec::new() });
         }
         // Listings show a directory with a slash at its end.
         let texts = [Some(text), text.strip_suffix('/')].into_iter().flatten();
-        let literals = texts.filter_map(|text| KeyPath::exact(text).ok());
-        let literals = literals.filter(|key| !key.is_clean()).collect();
-        Ok(Self { key: KeyPath::clean(text)?, literals })
+        let literals = texts.filter_map(KeyPath::from_escaped);
+        let key = KeyPath::clean_escaped(text)?;
+        let literals = literals.filter(|literal| !literal.is_clean() && *literal != key).collect();
+        Ok(Self { key, literals })
     }
 
     /// Returns the key that the name means by default.

@@ -3,22 +3,59 @@
 use std::fs;
 use std::path::Path;
 
+use rustix::process::{Resource, getrlimit};
+
 /// The assumed limit if the system does not report one.
 const UNKNOWN: u64 = 1 << 30;
 
-/// Returns the memory limit of this process, in bytes: the lower of that of its control group, as
-/// in a container, and the memory of the computer.
+/// The address space that the allocator of glibc reserves for each of its arenas.
+const ARENA_BYTES: u64 = 64 << 20;
+
+/// The arenas for each core, at most.
+const ARENAS_PER_CORE: u64 = 8;
+
+/// The threads of a busy machine besides one for each core. A thread uses one arena.
+const OTHER_THREADS: u64 = 16;
+
+/// Returns the memory limit of this process, in bytes: the lowest of the memory of the computer, the
+/// limits of its control group and the groups above it, `ulimit -d`, and what `ulimit -v` leaves.
 pub(crate) fn limit() -> u64 {
-    let text = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    let own = text(Path::new("/proc/self/cgroup"));
-    // Inside a container's cgroup namespace, the group is at the root.
-    let groups = own.lines().filter_map(|line| line.strip_prefix("0::/")).chain([""]);
-    let of_group = groups.filter_map(|group| {
-        text(&Path::new("/sys/fs/cgroup").join(group).join("memory.max")).trim().parse().ok()
+    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    let of_system = of_system(|path| fs::read_to_string(path).unwrap_or_default());
+    let of_data = getrlimit(Resource::Data).current;
+    let of_addresses = getrlimit(Resource::As).current.map(|bytes| usable(bytes, cores));
+    [of_data, of_addresses].into_iter().flatten().fold(of_system.unwrap_or(UNKNOWN), u64::min)
+}
+
+/// Returns how much of an address space can hold data. Arenas take addresses that they may never use.
+fn usable(addresses: u64, cores: u64) -> u64 {
+    let arenas = (ARENAS_PER_CORE * cores).min(cores + OTHER_THREADS);
+    addresses.saturating_sub(arenas * ARENA_BYTES).max(addresses / 8)
+}
+
+/// Returns the lowest limit of the computer and the control groups. `read` returns the text of a file,
+/// which is empty if there is none.
+fn of_system(read: impl Fn(&Path) -> String) -> Option<u64> {
+    let memberships = read(Path::new("/proc/self/cgroup"));
+    let group = |controller: &str| {
+        memberships.lines().find_map(|line| {
+            let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+            controllers.split(',').any(|name| name == controller).then_some(group)
+        })
+    };
+    // Version 2 names no controller. Above `memory.high`, the kernel all but stops a process.
+    let files = [
+        ("/sys/fs/cgroup", group(""), "memory.max"),
+        ("/sys/fs/cgroup", group(""), "memory.high"),
+        ("/sys/fs/cgroup/memory", group("memory"), "memory.limit_in_bytes"),
+    ];
+    // The last ancestor is the root, at which a container has its own group.
+    let paths = files.into_iter().flat_map(|(mount, group, file)| {
+        let groups = Path::new(group.unwrap_or_default()).ancestors();
+        groups.map(move |group| Path::new(mount).join(group).join(file))
     });
-    let of_cgroup_v1 = text(Path::new("/sys/fs/cgroup/memory/memory.limit_in_bytes"));
-    let of_computer = total(&text(Path::new("/proc/meminfo")));
-    of_group.chain(of_cgroup_v1.trim().parse()).chain(of_computer).min().unwrap_or(UNKNOWN)
+    let of_groups = paths.filter_map(|path| read(&path).trim().parse().ok());
+    of_groups.chain(total(&read(Path::new("/proc/meminfo")))).min()
 }
 
 /// Parses the total memory from `/proc/meminfo`, in bytes.
@@ -32,12 +69,43 @@ fn total(meminfo: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
+    /// Returns the limit on a computer with 1 MiB, and with these files in `/sys/fs/cgroup`.
+    fn limit_with(memberships: &str, files: &[(&str, &str)]) -> Option<u64> {
+        of_system(|path| match path.to_str().unwrap() {
+            "/proc/self/cgroup" => memberships.to_owned(),
+            "/proc/meminfo" => "MemFree:  1 kB\nMemTotal:    1024 kB\n".to_owned(),
+            path => {
+                let name = path.strip_prefix("/sys/fs/cgroup/").unwrap();
+                let found = files.iter().find(|(file, _)| *file == name);
+                found.map_or_else(String::new, |(_, text)| format!("{text}\n"))
+            }
+        })
+    }
+
     #[test]
-    fn memory_is_parsed_from_meminfo() {
-        let meminfo =
-            "MemFree:         1024 kB\nMemTotal:       24689764 kB\nMemAvailable:   1 kB\n";
-        assert_eq!(total(meminfo), Some(24_689_764 << 10));
-        assert_eq!(total(""), None);
+    fn computer_is_the_limit_without_a_lower_one() {
+        assert_eq!(limit_with("0::/a\n", &[("a/memory.max", "max")]), Some(1 << 20));
+        assert_eq!(limit_with("0::/a\n", &[("a/memory.max", "9999999")]), Some(1 << 20));
+        assert_eq!(of_system(|_| String::new()), None);
         assert!(limit() > 1 << 20);
+    }
+
+    #[test]
+    fn every_group_above_the_process_limits_it() {
+        for group in ["", "a/", "a/b/"] {
+            for file in ["memory.max", "memory.high"] {
+                let files = [(&*format!("{group}{file}"), "500"), ("a/c/memory.max", "1")];
+                assert_eq!(limit_with("0::/a/b\n", &files), Some(500), "{group}{file}");
+            }
+            let files = [(&*format!("memory/{group}memory.limit_in_bytes"), "600")];
+            assert_eq!(limit_with("5:cpu:/c\n4:blkio,memory:/a/b\n0::/\n", &files), Some(600));
+        }
+    }
+
+    #[test]
+    fn arenas_take_a_part_of_the_address_space() {
+        assert_eq!(usable(4 << 30, 2), 3 << 30);
+        assert_eq!(usable(16 << 30, 16), 14 << 30);
+        assert_eq!(usable(1 << 30, 2), 128 << 20);
     }
 }

@@ -17,7 +17,7 @@ use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers::Sockets;
 use etcd::storage::backfill::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::machine_storage::MachineStorage;
 use etcd::util::clock::Clock;
@@ -80,12 +80,12 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
-        checkpoint_bytes: 1 << 20,
+        checkpoint_distance: CheckpointDistance::Fixed(1 << 20),
         events: None,
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: RING,
+        data_limit: u64::MAX,
     };
     assemble::start(parts).await.unwrap().0
 }

@@ -179,7 +179,6 @@ fn invalid_requests_get_the_reason() {
     for (method, request, status, expected) in [
         ("kv/put", json!({"value": "eA=="}), 400, "etcdserver: key is not provided"),
         ("kv/put", json!({"key": "?"}), 400, "not Base64"),
-        ("kv/put", json!({"key": "/w=="}), 400, "must be UTF-8"),
         ("kv/put", json!({"key": "eA==", "lease": 9}), 404, "requested lease not found"),
         ("kv/put", json!({"key": "L19ldGNkL2E="}), 403, "permission denied"),
         ("kv/range", json!({"key": "eA==", "revision": 9}), 400, "future revision"),

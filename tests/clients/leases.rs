@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::caller::{Caller, bytes, number, revision};
 use crate::support::cluster::Cluster;
 use crate::support::users::{ALICE, enable_auth};
-use crate::support::{Server, StopOnDrop, eventually};
+use crate::support::{Server, StopOnDrop, etcd, eventually};
 
 /// A client that takes a later revision for that of its write sees writes in an impossible order.
 #[test]
@@ -83,6 +83,39 @@ fn new_leader_extends_the_leases_although_nothing_is_written() {
     cluster.kill(leader);
     let path = format!("/v1/history{}", lease_key(LeaseId(7)));
     eventually("the extension", || cluster.server(stays).get(&path).body.lines().count() > 1);
+}
+
+/// Each leader counts only two seconds of the lifetime. Up to log format 8, the lease would never end.
+#[test]
+fn abandoned_lease_ends_although_leaders_change_and_a_used_one_does_not() {
+    let mut cluster = Cluster::start(3, &[]);
+    let (abandoned, used) = (json!({"ID": 7, "TTL": 8}), json!({"ID": 8, "TTL": 8}));
+    let caller = Caller::of(&cluster.server(cluster.leader()).url);
+    caller.succeed("lease/grant", &abandoned);
+    caller.succeed("lease/grant", &used);
+    let mut left = Some(8);
+    for _ in 0..30 {
+        let (leader, mut first) = (cluster.leader(), None);
+        cluster.kill(leader);
+        cluster.launch(leader, &[]);
+        cluster.wait(leader);
+        let caller = Caller::of(&cluster.server(cluster.leader()).url);
+        eventually("the lease has less time left", || {
+            caller.first_line("lease/keepalive", &used);
+            let (200, found) = caller.call("lease/timetolive", &abandoned) else { return false };
+            left = (found["TTL"] != "-1").then(|| number(&found["TTL"]));
+            left.is_none_or(|left| left + 2 <= *first.get_or_insert(left))
+        });
+        if left.is_none() {
+            assert_eq!(caller.succeed("lease/timetolive", &used)["grantedTTL"], "8");
+            let shown = etcd(&["log", "show", "--action", "shiftLeases", "-d"])
+                .arg(cluster.dir(cluster.leader()))
+                .output();
+            let shown = String::from_utf8(shown.unwrap().stdout).unwrap();
+            return assert!(shown.contains("shift all leases by "), "{shown}");
+        }
+    }
+    panic!("the lease still has {left:?} s left");
 }
 
 /// A copy would keep them for ever otherwise. The user may not read the leases themselves.

@@ -1,13 +1,16 @@
-//! A rolling upgrade while clients of both APIs write, watch and hold a lease.
+//! A rolling upgrade while clients of both APIs write, watch and hold a lease. One of them writes binary
+//! values.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::caller::{bytes, number, text};
+use crate::caller::{bytes, number};
 use crate::failover::Failover;
 use crate::support::cluster::Cluster;
 use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually, last_release};
@@ -38,7 +41,8 @@ fn upgrade(mut cluster: Cluster) {
         (Failover::of(&cluster), AtomicUsize::new(0), AtomicBool::new(false));
     client.call("lease/grant", &json!({"ID": 7, "TTL": 600}));
     let put = |value: &str| {
-        client.call("kv/put", &json!({"key": bytes("/a"), "value": bytes(value), "lease": 7}))
+        let value = STANDARD.encode([b"\xff", value.as_bytes()].concat());
+        client.call("kv/put", &json!({"key": bytes("/a"), "value": value, "lease": 7}))
     };
     let set = |value: &str| {
         let set_at =
@@ -59,7 +63,13 @@ fn upgrade(mut cluster: Cluster) {
         scope.spawn(|| {
             client.watch(json!({"key": bytes("/a")}), 1, |events, _| {
                 for event in events {
-                    values.push(text(&event["kv"]["value"]));
+                    let value = STANDARD.decode(event["kv"]["value"].as_str().unwrap()).unwrap();
+                    let text = value.strip_prefix(b"\xff").unwrap_or(&value);
+                    let text = String::from_utf8(text.to_vec()).unwrap();
+                    let is_of_v3 =
+                        text.parse().is_ok_and(|it: usize| it.is_multiple_of(2)) || text == "end";
+                    assert_eq!(value[0] == 0xff, is_of_v3, "{text}");
+                    values.push(text);
                     assert_eq!(number(&event["kv"]["version"]), values.len() as u64);
                 }
                 values.last().is_none_or(|value| value != "end")
@@ -75,8 +85,11 @@ fn upgrade(mut cluster: Cluster) {
             cluster.wait(at);
         }
         eventually("the new format", || {
-            client.call("maintenance/alarm", &alarm()).get("error").is_none()
+            client.call("kv/put", &json!({"key": "/w=="})).get("error").is_none()
         });
+        assert_eq!(client.call("maintenance/alarm", &alarm()).get("error"), None);
+        let before = written.load(SeqCst);
+        eventually("writes in the new format", || written.load(SeqCst) > before + 50);
     });
     let missing = (0..written.into_inner()).find(|value| !values.contains(&value.to_string()));
     assert_eq!(missing, None);

@@ -51,7 +51,7 @@ fn undamaged_checkpoint_is_read_back() {
     let (read, expected) = (store.read(&path).unwrap(), checkpoint());
     assert_eq!((read.applied, &read.membership), (expected.applied, &expected.membership));
     assert_eq!(read.state.snapshot_header(), expected.state.snapshot_header());
-    assert!(read.state.snapshot_items().eq(expected.state.snapshot_items()));
+    assert!(read.state.checkpoint_items().eq(expected.state.checkpoint_items()));
 }
 
 #[test]

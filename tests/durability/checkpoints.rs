@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use etcd::storage::checkpoint::Checkpoint;
-use etcd_projections::{SnapshotItem, State};
+use etcd_projections::{CheckpointItem, State};
 use tempfile::TempDir;
 
 use crate::divergence::newest;
@@ -68,11 +68,11 @@ fn verify_finds_a_checkpoint_without_an_idempotency_key() {
     assert!(server.stop("-TERM").0.success());
     assert!(verify(dir.path()).0);
     let (store, Checkpoint { applied, membership, state }) = newest(dir.path()).unwrap();
-    let is_no_request = |item: &SnapshotItem| !matches!(item, SnapshotItem::Request(_));
-    let items: Vec<_> = state.snapshot_items().filter(is_no_request).collect();
+    let is_no_request = |item: &CheckpointItem| !matches!(item, CheckpointItem::Request(_));
+    let items: Vec<_> = state.checkpoint_items().filter(is_no_request).collect();
     let mut header = state.snapshot_header();
     assert_eq!(std::mem::take(&mut header.requests), 1);
-    let state = State::from_snapshot(&header, items, 1000).unwrap();
+    let state = State::from_checkpoint(&header, items, 1000).unwrap();
     store.write(&Checkpoint { applied, membership, state }).unwrap();
     let (good, text) = verify(dir.path());
     assert!(!good && text.contains("none") && text.contains("job-1 by #3"), "{text}");

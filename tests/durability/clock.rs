@@ -14,7 +14,7 @@ use etcd::node::{Freshness, Node};
 use etcd::peers::Sockets;
 use etcd::security::Principal;
 use etcd::storage::backfill::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::clock_file::ClockFile;
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::machine_storage::MachineStorage;
@@ -99,7 +99,7 @@ impl Running<'_> {
         self.set("/tick", 0);
         let (client, key) = (self.node.client(Principal::Owner), KeyPath::clean(key).unwrap());
         let read = client.read(&key, Freshness::Linearizable, WAIT_TIMEOUT);
-        self.runtime.block_on(read).unwrap().state.tree().get(&key).is_some()
+        self.runtime.block_on(read).unwrap().state.tree().entry(&key).is_some()
     }
 }
 
@@ -143,12 +143,12 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
-        checkpoint_bytes: 1 << 20,
+        checkpoint_distance: CheckpointDistance::Fixed(1 << 20),
         events: None,
         clock_file: Some(ClockFile::of(dir)),
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: 10,
+        data_limit: u64::MAX,
     }
 }
 

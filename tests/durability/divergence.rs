@@ -1,4 +1,8 @@
 //! Diverged machines: one whose state contradicts the log stops, and the others continue.
+#![expect(
+    deprecated,
+    reason = "these items also lose the revisions, so that the next write diverges"
+)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -34,13 +38,7 @@ fn remove_key(dir: &Path, lost: &str) {
 /// A checkpoint without one of its keys.
 pub(crate) fn without(checkpoint: Checkpoint, lost: &str) -> Checkpoint {
     let Checkpoint { applied, membership, state } = checkpoint;
-    let is_lost = |item: &SnapshotItem| match item {
-        SnapshotItem::File { key, .. } => key.as_str() == lost,
-        SnapshotItem::Directory { .. }
-        | SnapshotItem::Event(_)
-        | SnapshotItem::Request(_)
-        | SnapshotItem::Secret { .. } => false,
-    };
+    let is_lost = |item: &SnapshotItem| matches!(item, SnapshotItem::File { key, .. } if key.as_str() == lost);
     let pieces: Vec<SnapshotItem> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
     let mut summary = state.snapshot_header();
     summary.nodes -= 1;

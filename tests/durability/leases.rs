@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd::node::{Client, Node, assemble};
 use etcd::security::Principal;
 use etcd::util::clock::Clock;
-use etcd_log::{LeaseId, LogTime, Ttl};
+use etcd_log::{LeaseId, LogFormat, LogTime, Ttl};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -23,6 +23,9 @@ const LIFETIME: Duration = Duration::from_secs(40);
 /// during the lifetime; a day.
 const JUMPS: [u64; 4] = [2, 30, 62, 86_400];
 
+/// The last format that starts lifetimes again, and the newest, which shifts them.
+const FORMATS: [LogFormat; 2] = [LogFormat(8), LogFormat::NEWEST];
+
 struct Machine {
     node: Node,
     client: Client,
@@ -34,13 +37,18 @@ struct Machine {
 
 impl Machine {
     async fn start() -> Self {
+        Self::with_format(LogFormat::NEWEST).await
+    }
+
+    async fn with_format(format: LogFormat) -> Self {
         let (dir, ahead) = (TempDir::new().unwrap(), Arc::new(AtomicU64::new(0)));
         let (begun, jumped) = (Instant::now(), Arc::clone(&ahead));
         let clock = Clock::new(move || {
             let passed = LogTime(begun.elapsed().as_nanos().try_into().unwrap());
             passed.plus_seconds(1_373_500_000 + jumped.load(Ordering::Relaxed))
         });
-        let parts = parts(dir.path(), bootstrapped_log(), clock.clone());
+        let mut parts = parts(dir.path(), bootstrapped_log(), clock.clone());
+        parts.identity.reads = format;
         let (node, _) = assemble::start(parts).await.unwrap();
         node.introduce().await;
         Self { client: node.client(Principal::Owner), node, clock, ahead, _dir: dir }
@@ -77,8 +85,8 @@ impl Machine {
 #[tokio::test(start_paused = true)]
 async fn lease_granted_before_a_jump_keeps_its_lifetime() {
     timeout::begin();
-    for jump in JUMPS {
-        let machine = Machine::start().await;
+    for (format, jump) in FORMATS.into_iter().flat_map(|format| JUMPS.map(|jump| (format, jump))) {
+        let machine = Machine::with_format(format).await;
         let granted = machine.grant().await;
         machine.jump(jump).await;
         machine.lease_ends_in_time(granted, jump).await;
@@ -88,8 +96,8 @@ async fn lease_granted_before_a_jump_keeps_its_lifetime() {
 #[tokio::test(start_paused = true)]
 async fn lease_granted_after_a_jump_keeps_its_lifetime() {
     timeout::begin();
-    for jump in JUMPS {
-        let machine = Machine::start().await;
+    for (format, jump) in FORMATS.into_iter().flat_map(|format| JUMPS.map(|jump| (format, jump))) {
+        let machine = Machine::with_format(format).await;
         machine.jump(jump).await;
         let granted = machine.grant().await;
         sleep(LIFETIME / 4).await;
@@ -126,6 +134,29 @@ async fn jumps_on_an_idle_machine_do_not_double_a_lifetime() {
     tokio::select! {
         () = jumping => {}
         () = machine.lease_ends_in_time(granted, 1) => {}
+    }
+}
+
+/// Ever further ahead; ahead and back; the same by a day; and ahead by a day and then by two.
+#[tokio::test(start_paused = true)]
+async fn abandoned_lease_ends_on_a_busy_machine_whose_clock_keeps_stepping() {
+    timeout::begin();
+    let steps: [fn(u64) -> u64; 4] =
+        [|step| step * 5, |step| step % 2 * 30, |step| step % 2 * 86_400, |step| step % 3 * 86_400];
+    for ahead in steps {
+        let machine = Machine::start().await;
+        let granted = machine.grant().await;
+        let stepping = async {
+            for step in 1.. {
+                machine.jump(ahead(step)).await;
+                let (other, ttl) = (LeaseId(1 + step), Ttl::MIN);
+                machine.client.grant_lease(other, ttl, WAIT_TIMEOUT).await.unwrap();
+            }
+        };
+        tokio::select! {
+            () = stepping => {}
+            () = machine.lease_ends_in_time(granted, ahead(1)) => {}
+        }
     }
 }
 

@@ -14,6 +14,7 @@ mod divergence;
 mod events;
 mod full_disk;
 mod imported;
+mod large;
 mod leases;
 mod locks;
 mod recorded;

@@ -26,7 +26,7 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use etcd_log::{Batch, RecordedBatch};
-use etcd_projections::{State, TreeNode};
+use etcd_projections::{State, TreeEntry};
 use test_each_file::test_each_path;
 
 use crate::support::{scripts_are_tests, timeout};
@@ -89,8 +89,8 @@ fn replay_from_any_checkpoint_leads_to_the_same_state() {
         for at in 0..batches.len() {
             let mut state = State::new(RING);
             batches[..at].iter().for_each(|batch| drop(state.commit(batch)));
-            let items: Vec<_> = state.items().collect();
-            let mut state = State::from_items(&state.snapshot_header(), items, RING).unwrap();
+            let items: Vec<_> = state.checkpoint_items().collect();
+            let mut state = State::from_checkpoint(&state.snapshot_header(), items, RING).unwrap();
             batches[at..].iter().for_each(|batch| drop(state.commit(batch)));
             assert_eq!(describe(&state).unwrap(), whole, "checkpoint after batch {at}");
         }
@@ -137,13 +137,13 @@ impl goldenscript::Runner for Runner {
 
 fn describe(state: &State) -> Result<String, Box<dyn Error>> {
     let mut out = String::new();
-    for (key, node) in state.tree().iter() {
+    for (key, node) in state.tree().entries() {
         match node {
-            TreeNode::File { value, .. } => writeln!(out, "tree {key} = {value}")?,
-            TreeNode::Directory => writeln!(out, "tree {key}/")?,
+            TreeEntry::File { value, .. } => writeln!(out, "tree {key} = {value}")?,
+            TreeEntry::Directory => writeln!(out, "tree {key}/")?,
         }
     }
-    if let (Some(first), Some(last)) = (state.ring().first(), state.ring().last()) {
+    if let (Some(first), Some(last)) = (state.ring().oldest(), state.ring().newest()) {
         writeln!(out, "ring {} {} to {} {}", first.number, first.index, last.number, last.index)?;
     }
     for (deadline, key) in state.expiry().iter() {

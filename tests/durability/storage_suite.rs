@@ -9,7 +9,9 @@ use etcd::consensus::snapshot::Checkpoints;
 use etcd::consensus::state_machine::StateMachine;
 use etcd::consensus::types::TypeConfig;
 use etcd::state::published;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore, CheckpointWriter};
+use etcd::storage::checkpoint::{
+    Checkpoint, CheckpointDistance, CheckpointStore, CheckpointWriter,
+};
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::machine_storage::MachineStorage;
 use etcd_log::{LogStorage, MemoryLog, NodeId, Wal, WalOptions};
@@ -30,10 +32,11 @@ fn state_machine(dir: &TempDir, log: &impl LogStorage) -> StateMachine {
     let store = CheckpointStore::new(dir.path().join("checkpoints"), 10);
     let (log, disk) = (log.clone(), DiskSpace::default());
     let stored = MachineStorage { log, checkpoints: store.clone(), disk };
-    let writer = CheckpointWriter::start(stored, |_, _| {});
+    let writer =
+        CheckpointWriter::start(stored, CheckpointDistance::Fixed(u64::MAX), None, |_, _| {});
     let checkpoints = Checkpoints::new(store, &start, None);
     let unsynced = Unsynced::default();
-    StateMachine::new(start.membership, publisher, unsynced, checkpoints, writer, usize::MAX)
+    StateMachine::new(start.membership, publisher, unsynced, checkpoints, writer)
 }
 
 struct OnDisk;

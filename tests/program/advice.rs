@@ -292,6 +292,18 @@ fn alert_of_a_full_quota_raises_it() {
 }
 
 #[test]
+fn alert_of_the_data_limit_raises_it() {
+    let dir = TempDir::new().unwrap();
+    let flag = flags_after(remedy_of("EtcdDataLimitReached"), "a higher")[0].trim_end_matches('.');
+    assert!(failed_start(dir.path(), &[flag, "0"]).contains("expected a size above 0"));
+    for (size, status) in [("1KiB", 507), ("1MiB", 200)] {
+        let server = start(dir.path(), &[flag, size]);
+        assert_eq!(set(&server, "/a"), status);
+        server.kill();
+    }
+}
+
+#[test]
 fn alert_of_a_full_disk_frees_space() {
     let dir = TempDir::new().unwrap();
     let often = ["--segment-bytes", "4KiB", "--checkpoint-bytes", "2KiB"];

@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use etcd_log::{History, KeyPath, Recording};
-use etcd_projections::{State, TreeNode};
+use etcd_projections::{State, TreeEntry};
 use lock::Lock;
 use tempfile::TempDir;
 
@@ -81,12 +81,12 @@ fn keys_are_counted_by_directory() {
     for line in out.lines() {
         let (count, directory) = line.trim_start().split_once(' ').unwrap();
         let prefix = KeyPath::clean(directory).unwrap();
-        let children = state.tree().children(&prefix);
-        let files = children.filter(|(_, node)| matches!(node, TreeNode::File { .. })).count();
+        let children = state.tree().entries_in(&prefix);
+        let files = children.filter(|(_, node)| matches!(node, TreeEntry::File { .. })).count();
         assert_eq!(count, files.to_string(), "{directory}");
         counted += files;
     }
-    let files = state.tree().iter().filter(|(_, node)| matches!(node, TreeNode::File { .. }));
+    let files = state.tree().entries().filter(|(_, node)| matches!(node, TreeEntry::File { .. }));
     assert!(counted > 5, "{out}");
     assert_eq!(counted, files.count());
 }

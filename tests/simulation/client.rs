@@ -7,7 +7,7 @@ use etcd::node::{Client, Freshness, Start, WatchError, WriteError};
 use etcd::state::filter::Filter;
 use etcd::state::recent_commits::Receipt;
 use etcd_log::{Command, KeyPath, TestAndSet, Ttl};
-use etcd_projections::{Change, Commit, Event, RecordedResult, Refusal, TreeNode};
+use etcd_projections::{Commit, RecordedResult, Refusal, TreeChange, TreeEntry, TreeEvent};
 
 use super::linearizability::order::{self, IndexedResponse};
 use super::linearizability::{Call, Operation, Response};
@@ -186,6 +186,7 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
         Err(
             WriteError::Unavailable(_)
             | WriteError::DiskFull
+            | WriteError::DataLimit
             | WriteError::UpgradeNotFinished(_)
             | WriteError::Denied(_)
             | WriteError::OwnerOnly,
@@ -196,9 +197,9 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
 
 async fn get(node: &Client, key: &KeyPath) -> Option<(Response, Option<u64>)> {
     let published = node.read(key, Freshness::Linearizable, TIMEOUT).await.ok()?;
-    let response = match published.state.tree().get(key) {
-        Some(TreeNode::File { value, .. }) => Response::Value(value.to_string()),
-        Some(TreeNode::Directory) | None => Response::NotFound,
+    let response = match published.state.tree().entry(key) {
+        Some(TreeEntry::File { value, .. }) => Response::Value(value.to_string()),
+        Some(TreeEntry::Directory) | None => Response::NotFound,
     };
     Some((response, Some(published.state.position().index.0)))
 }
@@ -221,11 +222,11 @@ fn to_response(commit: &Commit) -> (Response, u64) {
     }
 }
 
-fn done(event: &Event) -> Response {
+fn done(event: &TreeEvent) -> Response {
     Response::Done(match &event.change {
-        Change::Set { prev, .. } => prev.as_ref().map(ToString::to_string),
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => Some(prev.to_string()),
-        Change::DeleteDir => None,
+        TreeChange::Set { prev, .. } => prev.as_ref().map(ToString::to_string),
+        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => Some(prev.to_string()),
+        TreeChange::DeleteDir => None,
         change => unreachable!("{change:?}"),
     })
 }

@@ -1,4 +1,8 @@
 //! A machine of the simulation: the product's own code on a simulated disk, network and clock.
+#![expect(
+    deprecated,
+    reason = "these items also lose the revisions, so that the next write diverges"
+)]
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
@@ -13,7 +17,7 @@ use etcd::peers;
 use etcd::security::Principal;
 use etcd::server::join::join;
 use etcd::storage::backfill::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore, leads_into};
+use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
 use etcd::storage::clock_file::ClockFile;
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::events::EventStore;
@@ -22,7 +26,7 @@ use etcd::util::clock::Clock;
 use etcd_log::{
     ClusterId, Index, KeyPath, LogFormat, LogStorage as _, LogTime, Machine, NodeId, RaftIndex,
 };
-use etcd_projections::{SnapshotItem, State, TreeNode};
+use etcd_projections::{SnapshotItem, State, TreeEntry};
 use tempfile::TempDir;
 use turmoil::net::TcpListener;
 
@@ -44,7 +48,7 @@ const PORT: u16 = 7001;
 const RING: usize = 20;
 
 /// The size of the batches after which a checkpoint is written: small, so that there are many.
-const CHECKPOINT_BYTES: usize = 20_000;
+const CHECKPOINT_BYTES: u64 = 20_000;
 
 /// Everything a machine has on disk, and its clock.
 #[derive(Debug)]
@@ -166,15 +170,13 @@ impl MachineStorage {
         let (checkpoint, _) = store.newest(|_| true).unwrap()?;
         let Checkpoint { applied, membership, state } = checkpoint;
         let keys = KEYS.map(|key| KeyPath::clean(key).unwrap());
-        let is_there = |key: &KeyPath| matches!(state.tree().get(key), Some(TreeNode::File { .. }));
+        let is_there =
+            |key: &KeyPath| matches!(state.tree().entry(key), Some(TreeEntry::File { .. }));
         let there: Vec<_> = keys.into_iter().filter(is_there).collect();
         let lost = (!there.is_empty()).then(|| dice.pick(&there).clone())?;
         let is_lost = |item: &SnapshotItem| match item {
             SnapshotItem::File { key, .. } => *key == lost,
-            SnapshotItem::Directory { .. }
-            | SnapshotItem::Event(_)
-            | SnapshotItem::Request(_)
-            | SnapshotItem::Secret { .. } => false,
+            _ => false,
         };
         let pieces: Vec<_> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
         let mut summary = state.snapshot_header();
@@ -420,11 +422,11 @@ fn parts(
         start: StartPoint { starts_after: log.starts_after(checkpoint.applied), checkpoint, file },
         stored: Storage { log, checkpoints, disk: DiskSpace::default() },
         backfill: BackfillSource(Arc::new(move || filled.filler())),
-        checkpoint_bytes: CHECKPOINT_BYTES,
+        checkpoint_distance: CheckpointDistance::Fixed(CHECKPOINT_BYTES),
         events: Some(events),
         clock_file: Some(ClockFile::of(stored.clock.path())),
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: RING,
+        data_limit: u64::MAX,
     })
 }

@@ -12,7 +12,7 @@ use etcd::node::{
 };
 use etcd::security::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
-use etcd_projections::{Event, KeyTree, State, TreeNode};
+use etcd_projections::{KeyTree, State, TreeEntry, TreeEvent};
 
 use super::world::World;
 
@@ -80,9 +80,9 @@ async fn write(node: &Client, commands: impl IntoIterator<Item = Command>) -> Op
 }
 
 fn files(tree: &KeyTree, top: &KeyPath) -> Files {
-    let files = tree.subtree(top, "").filter_map(|(key, node)| match node {
-        TreeNode::File { value, .. } => Some((key.as_str(), value)),
-        TreeNode::Directory => None,
+    let files = tree.files_below(top).filter_map(|(key, node)| match node {
+        TreeEntry::File { value, .. } => Some((key.as_str(), value)),
+        TreeEntry::Directory => None,
     });
     files.map(|(key, value)| (key[top.as_str().len()..].to_owned(), value.to_string())).collect()
 }
@@ -105,7 +105,7 @@ pub(crate) async fn compare(world: World, name: String, node: Node) {
     let some = (0..POINTS).map(|_| Index(world.dice().number() % (newest.index.0 + 1)));
     for (index, tree) in replayed(&log, &some.collect()) {
         let Some(was) = read_tree(&world, &name, &node, index).await else { return };
-        if !was.iter().eq(tree.iter()) {
+        if !was.entries().eq(tree.entries()) {
             return world.violation(format_args!("{name} returns a wrong state after {index}"));
         }
     }
@@ -175,7 +175,7 @@ async fn read_tree(world: &World, name: &str, node: &Client, index: Index) -> Op
 }
 
 /// Reads the whole event history from a machine. Retries while the log is being read.
-async fn history(world: &World, name: &str, node: &Client) -> Option<Vec<Arc<Event>>> {
+async fn history(world: &World, name: &str, node: &Client) -> Option<Vec<Arc<TreeEvent>>> {
     let key = KeyPath::root();
     let query = HistoryQuery { key, recursive: true, from: None, to: None, reverse: false };
     loop {
@@ -192,7 +192,10 @@ async fn history(world: &World, name: &str, node: &Client) -> Option<Vec<Arc<Eve
     }
 }
 
-async fn history_once(node: &Client, query: HistoryQuery) -> Result<Vec<Arc<Event>>, PastError> {
+async fn history_once(
+    node: &Client,
+    query: HistoryQuery,
+) -> Result<Vec<Arc<TreeEvent>>, PastError> {
     let (mut found, mut events) =
         (Vec::new(), node.history(query, Freshness::Stale, TIMEOUT).await?);
     while let Some(chunk) = events.next().await? {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use etcd::node::{Client, Freshness};
 use etcd_log::{Index, KeyPath};
-use etcd_projections::TreeNode;
+use etcd_projections::TreeEntry;
 
 use super::client::KEYS;
 use super::linearizability::order::{self, IndexedResponse, What};
@@ -44,9 +44,9 @@ pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
         };
         let path = KeyPath::clean(key).unwrap();
         if let Ok(published) = node.read(&path, asked, TIMEOUT).await {
-            let value = match published.state.tree().get(&path) {
-                Some(TreeNode::File { value, .. }) => Some(value.to_string()),
-                Some(TreeNode::Directory) | None => None,
+            let value = match published.state.tree().entry(&path) {
+                Some(TreeEntry::File { value, .. }) => Some(value.to_string()),
+                Some(TreeEntry::Directory) | None => None,
             };
             let what = What::Read { key: key.to_owned(), value, freshness };
             let is_held = world.elapsed() < started + HOLD;

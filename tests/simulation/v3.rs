@@ -16,7 +16,7 @@ use etcd_log::{
     Comparison, Condition, KeyPath, KeyRange, LeaseId, PutLease, Revision, Target, Ttl, Txn,
     TxnStep,
 };
-use etcd_projections::{Change, KeyChange};
+use etcd_projections::{KeyChange, TreeChange};
 
 use super::world::World;
 
@@ -97,8 +97,11 @@ async fn count(world: World, client: Client) {
         };
         note(known, read.revision);
         let (number, modified) =
-            read.keys_before.unwrap().key_value(&keys[0]).map_or((1, 0), |found| {
-                (found.value.parse::<u64>().unwrap() + 1, found.revisions.modified.0.cast_signed())
+            read.keys_before.unwrap().key_ref(&keys[0]).map_or((1, 0), |found| {
+                (
+                    found.value.encoded().parse::<u64>().unwrap() + 1,
+                    found.revisions.modified.0.cast_signed(),
+                )
             });
         let (range, target) = (KeyRange::of(&keys[0]), Target::Modified(modified));
         let conditions = vec![Condition { range, target, result: Comparison::Equal }];
@@ -180,9 +183,9 @@ impl Observed {
         let mut is_next = revisions.revision > last;
         if COUNTER.contains(&event.key.name()) {
             number += 1;
-            let counts = |change: &KeyChange| matches!(&change.event().change, Change::Set { value, .. } if **value == number.to_string());
+            let counts = |change: &KeyChange| matches!(&change.event().change, TreeChange::Set { value, .. } if value.encoded() == number.to_string());
             is_next &= changes.len() == COUNTER.len() && changes.iter().all(counts);
-        } else if !matches!(event.change, Change::Set { .. }) {
+        } else if !matches!(event.change, TreeChange::Set { .. }) {
             self.deleted.entry(event.key.clone()).or_insert(now);
         }
         if is_next {

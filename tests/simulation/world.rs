@@ -13,7 +13,7 @@ use std::time::Duration;
 use etcd::consensus::Consensus;
 use etcd::node::{LeaveError, Node, WriteError};
 use etcd_log::{Digest, EventNumber, KeyPath, LogId, RaftIndex, Term, Vote};
-use etcd_projections::{Event, Position};
+use etcd_projections::{Position, TreeEvent};
 use tokio::runtime::Handle;
 
 use super::dice::Dice;
@@ -88,7 +88,7 @@ struct Inner {
     /// The last events of watches that currently run on no machine.
     watches: Vec<EventNumber>,
     /// The events, as first seen by any watch.
-    events: BTreeMap<EventNumber, Event>,
+    events: BTreeMap<EventNumber, TreeEvent>,
     /// The leader of each term, and since when. openraft may elect several in a term, one after the
     /// other, in the order of their ids.
     leaders: BTreeMap<(u64, u64), (String, Duration)>,
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// Records an event that a machine reports, which must equal that of all other machines.
-    pub(crate) fn happened(&self, name: &str, event: &Event) {
+    pub(crate) fn happened(&self, name: &str, event: &TreeEvent) {
         let mut inner = self.lock();
         let known = inner.events.entry(event.number).or_insert_with(|| event.clone()).clone();
         drop(inner);
@@ -246,7 +246,7 @@ impl World {
     /// Whether all machines that are up have a key.
     pub(crate) fn all_have(&self, key: &str) -> bool {
         let key = KeyPath::clean(key).unwrap();
-        self.machines_up().iter().all(|(_, node, _)| node.now().state.tree().get(&key).is_some())
+        self.machines_up().iter().all(|(_, node, _)| node.now().state.tree().entry(&key).is_some())
     }
 
     /// Whether any machine still lists this one as a member.

@@ -10,7 +10,7 @@ use ureq::tls::TlsConfig;
 use super::port::Port;
 use super::proxy::{Cut, Network};
 use super::users;
-use super::{Credentials, Server, etcd, eventually, program};
+use super::{Credentials, Server, etcd, etcd_with_memory, eventually, program};
 
 /// A cluster, created by its first machine.
 pub struct Cluster {
@@ -34,6 +34,8 @@ pub struct Cluster {
     network: Option<Network>,
     /// The programs of machines that run another release.
     released: BTreeMap<usize, PathBuf>,
+    /// The MiB of memory of the machines that have a limit from their next start on.
+    pub memory: BTreeMap<usize, u64>,
 }
 
 impl Cluster {
@@ -80,6 +82,7 @@ impl Cluster {
             credentials: None,
             network,
             released,
+            memory: BTreeMap::new(),
         }
     }
 
@@ -151,9 +154,10 @@ impl Cluster {
         let (clients, peers) = &self.ports[at];
         let (clients, peers) = (clients.number(), peers.number());
         let args_of_ports = ["-c", &clients, "-s", &peers];
-        let mut command = match self.released.get(&at) {
-            Some(released) => program(released, &args_of_ports),
-            None => etcd(&args_of_ports),
+        let mut command = match (self.released.get(&at), self.memory.get(&at)) {
+            (Some(released), _) => program(released, &args_of_ports),
+            (None, Some(mebibytes)) => etcd_with_memory(*mebibytes, &args_of_ports),
+            (None, None) => etcd(&args_of_ports),
         };
         command.arg("-d").arg(self.dir(at)).args(&self.args).args((self.own_args)(at)).args(args);
         if let Some(network) = &self.network {

@@ -78,6 +78,12 @@ pub fn etcd(args: &[&str]) -> Command {
     program(Path::new(env!("CARGO_BIN_EXE_etcd")), args)
 }
 
+/// The current program with these arguments, and so many MiB for its data (`ulimit -d`).
+pub fn etcd_with_memory(mebibytes: u64, args: &[&str]) -> Command {
+    let script = format!(r#"ulimit -d {} && exec "$0" "$@""#, mebibytes << 10);
+    program(Path::new("sh"), &[&["-c", &script, env!("CARGO_BIN_EXE_etcd")], args].concat())
+}
+
 /// Another program with these arguments.
 pub fn program(program: &Path, args: &[&str]) -> Command {
     timeout::begin();

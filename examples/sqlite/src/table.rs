@@ -53,9 +53,9 @@ impl ReadModel for Table {
         for change in &commit.changes {
             let key = change.key().to_string();
             if let Some(after) = change.after() {
-                let bytes = after.value.to_bytes();
-                let is_text = after.value.to_text().is_some();
-                let value = if is_text { ValueRef::Text(&bytes) } else { ValueRef::Blob(&bytes) };
+                let bytes = after.value.as_bytes();
+                let is_text = after.value.as_str().is_some();
+                let value = if is_text { ValueRef::Text(bytes) } else { ValueRef::Blob(bytes) };
                 let (value, command) =
                     (ToSqlOutput::Borrowed(value), commit.position.index.0.cast_signed());
                 let deadline = after.deadline.map(|deadline| deadline.to_string());

@@ -1,6 +1,6 @@
 //! Damaged files: the sealed files that cannot be read back as they were written.
 //!
-//! Damage does not stop the machine, because its state does not depend on the archive. Other
+//! Damage does not stop the machine, because its next checkpoint replaces these entries. Other
 //! machines learn where the intact part of history begins, and request nothing before it.
 
 use std::collections::BTreeMap;

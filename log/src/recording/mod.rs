@@ -75,8 +75,19 @@
 //! | `skip` | none. As the only command of its batch, it takes 1,000,000,000 indexes and event numbers |
 //! | `alarm` | `alarm`, with `machine` and `kind`; `raised` |
 //!
+//! Format 9 adds these commands. Binary values are data URLs here as before, and bytes in the log itself:
+//!
+//! | command | fields |
+//! |---|---|
+//! | `setBytes` | `key`, `value`, `ttl`, and optionally `if`: `"absent"`, or `{"value":…}` |
+//! | `txn` | the step `putBytes` and the target `bytes`, like `put` and `value` |
+//! | `restore` | the change `setBytes`, like `set` |
+//! | `stage`, `restoreStaged` | a restore in several commands: see `log/src/types/staged.rs` |
+//! | `shiftLeases` | `from`, `to`: a time that does not count for leases; optionally `grace` in seconds, and `fast`: see [`LeaseShift`](crate::LeaseShift) |
+//!
 //! Keys are clean paths: one slash before each part, and none at the end. Since format 7 they can be
-//! any text. Identities have 16 hexadecimal digits, digests 32.
+//! any text of up to 4096 bytes and 128 slashes. Since format 9, any other key is an object with its
+//! [escaped form](crate::escape_key): `{"escaped":"/a/␛FF"}`. Identities have 16 hexadecimal digits, digests 32.
 //!
 //! # Guarantees
 //!

@@ -261,7 +261,8 @@ impl SegmentScan<'_> {
     fn stop(&mut self, at: usize, commit: u64, what: String) -> Result<(), LogError> {
         let rest = &self.bytes[at..];
         let rest = &rest[..segment::length_without_zeros(rest)];
-        let survey = segment::survey(rest, commit);
+        let salt = (at > segment::FILE_HEADER).then_some(self.scanned.salt);
+        let survey = segment::survey(rest, commit, salt);
         if let Some((distance, header)) = survey.next_commit {
             let (other, place) = (header.commit, at + distance);
             let what = format!("{what}; a frame of commit {other} follows at byte {place}");
@@ -304,8 +305,7 @@ impl SegmentScan<'_> {
         let Some(torn) = &self.scanned.recovered.torn else { return Ok(()) };
         let after_header = self.bytes.get(segment::FILE_HEADER..).unwrap_or_default();
         let commit = self.segment.first_commit;
-        let begins = |header: &Header| header.commit >= commit;
-        if segment::find_frame(after_header, begins).is_none() {
+        if segment::find_frames(after_header, None).all(|(_, header)| header.commit < commit) {
             return Ok(());
         }
         let what = format!("{}; the log continues in {}", torn.what, self.segment.path.display());

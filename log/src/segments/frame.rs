@@ -9,17 +9,17 @@
 //! * `sequence` numbers the frames, and `previous` is the CRC of the frame before. They form a
 //!   **chain** over all segments, which detects missing, duplicated and moved frames.
 //! * `salt` is random and equal in all frames of a segment. It distinguishes them from frames of an
-//!   earlier use of the same file. Client data cannot look like a frame, because a header contains
-//!   zero bytes and JSON does not.
+//!   earlier use of the same file. Client data cannot look like a frame, because no client learns
+//!   the salt.
 //! * `commit` numbers the fsyncs, and `left` is the number of frames that follow in the same
 //!   commit. A commit is acknowledged as a whole or not at all.
 //!
-//! The payload is JSON. In an entry, 28 bytes precede it, so that a scan can verify entries without
-//! parsing JSON:
+//! The payload is JSON, or [packed](crate::pack) in an entry that needs log format 9. In an entry, 28
+//! bytes precede it, so that a scan can verify entries without parsing them:
 //!
 //! ```text
 //!  0      8      16      24         28
-//!  │ term │ node │ index │ commands │ JSON …
+//!  │ term │ node │ index │ commands │ JSON or packed …
 //! ```
 //!
 //! All numbers are little-endian.
@@ -29,11 +29,12 @@
 
 use std::path::Path;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Damage, LogError};
 use crate::types::{
-    Entry, Index, LaterWord, LogFormat, LogId, NodeId, Payload, RaftIndex, Term, Vote,
+    Entry, Index, LaterWord, LogFormat, LogId, NodeId, RaftIndex, Term, Vote, is_packed, unpack,
 };
 
 /// The length of a frame without its payload, in bytes.
@@ -390,10 +391,7 @@ impl Entry {
 pub(crate) fn decode_entry(payload: &[u8]) -> Result<Entry, Undecodable> {
     let header = EntryHeader::read(payload).map_err(Undecodable::Damaged)?;
     let id = header.id;
-    let json = &payload[ENTRY_HEADER..];
-    let payload = serde_json::from_slice::<Payload>(json)
-        .map_err(|error| Undecodable::json(&format!("entry {id}"), json, &error))?;
-    let entry = Entry { id, payload };
+    let entry = Entry { id, payload: decode_body(id, payload)? };
     if EntryHeader::of(&entry) != header {
         let (found, expected) = (entry.commands(), header.commands);
         let what = format!("entry {id} has {found} commands, expected {expected}");
@@ -402,9 +400,24 @@ pub(crate) fn decode_entry(payload: &[u8]) -> Result<Entry, Undecodable> {
     Ok(entry)
 }
 
-/// Returns the JSON in the payload of an entry's frame.
-pub(crate) fn json_of_entry(payload: &[u8]) -> &[u8] {
-    payload.get(ENTRY_HEADER..).unwrap_or_default()
+/// Parses what follows the header in the payload of an entry's frame.
+///
+/// # Errors
+///
+/// If it is invalid, or a later version wrote it.
+pub(crate) fn decode_body<T: DeserializeOwned>(
+    id: LogId,
+    payload: &[u8],
+) -> Result<T, Undecodable> {
+    let body = payload.get(ENTRY_HEADER..).unwrap_or_default();
+    if is_packed(body) {
+        return unpack(body).map_err(|error| match LaterWord::of_packed(body, &error) {
+            Some(word) => Undecodable::TooNew(word),
+            None => Undecodable::Damaged(format!("cannot read entry {id}: {error}")),
+        });
+    }
+    serde_json::from_slice(body)
+        .map_err(|error| Undecodable::json(&format!("entry {id}"), body, &error))
 }
 
 /// Returns the field `format` of a record in JSON, even if a later version wrote the other fields.

@@ -1,9 +1,9 @@
 //! The full segments, and when they can be released.
 //!
 //! ```text
-//! writer: segment 7 is full ─▶ full segments ◀─ server: a checkpoint covers entry 900
+//! writer: segment 7 is full ─▶ full segments ◀─ server: entry 900 may be sealed
 //!                                    │
-//!            archiver: seals committed and covered entries, and releases the segment
+//!            archiver: seals such entries once committed, and releases the segment
 //!                                    │
 //!            okaywal's thread ◀──────┘ waits for the release, then reuses the file
 //! ```
@@ -42,6 +42,8 @@ pub(crate) struct FullSegments {
 struct State {
     full: VecDeque<FullSegment>,
     covered: Covered,
+    /// The last entry that may be sealed without a checkpoint.
+    allowed: Option<RaftIndex>,
     /// The last commit in a released segment.
     released: u64,
     /// Whether anything has changed since the archiver last checked.
@@ -70,6 +72,17 @@ impl FullSegments {
     /// Records which entries the checkpoints contain.
     pub(crate) fn cover(&self, covered: Covered) {
         self.change(|state| state.covered = covered);
+    }
+
+    /// Lets the entries up to one be sealed without a checkpoint.
+    pub(crate) fn allow_sealing(&self, upto: RaftIndex) {
+        self.change(|state| state.allowed = Some(upto));
+    }
+
+    /// Returns the last entry that may be sealed once it is committed.
+    pub(crate) fn sealable(&self) -> Option<RaftIndex> {
+        let state = self.lock();
+        state.covered.newest.max(state.allowed)
     }
 
     /// Returns the full segments, oldest first.

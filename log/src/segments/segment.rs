@@ -167,18 +167,25 @@ pub(crate) fn read_commit(bytes: &[u8], at: usize, number: u64) -> Result<Commit
     Ok(Commit { frames: at + frames.start..at + frames.end, end: at + end })
 }
 
-/// Searches `bytes` for a valid frame that matches. A match shows that an invalid commit before it
-/// is not just an interrupted write at the end of the log.
-pub(crate) fn find_frame(
+/// Returns the valid frames in `bytes`, each with its offset. One that is too new shows that an invalid
+/// commit before it is not just an interrupted write at the end of the log.
+///
+/// A binary value can contain frames. So the search skips the payloads that it finds, and takes only
+/// frames with the salt of the segment, if that is known.
+pub(crate) fn find_frames(
     bytes: &[u8],
-    matches: impl Fn(&frame::Header) -> bool,
-) -> Option<(usize, frame::Header)> {
-    (0..bytes.len()).find_map(|at| {
-        let rest = &bytes[at..];
-        if !frame::is_plausible(rest) {
-            return None;
-        }
-        frame::check(rest).ok().filter(&matches).map(|header| (at, header))
+    salt: Option<u64>,
+) -> impl Iterator<Item = (usize, frame::Header)> {
+    let mut from = 0;
+    std::iter::from_fn(move || {
+        let (at, header) = (from..bytes.len()).find_map(|at| {
+            let rest = &bytes[at..];
+            let is_ours = || salt.is_none_or(|salt| rest.starts_with(&salt.to_le_bytes()));
+            (frame::is_plausible(rest) && is_ours())
+                .then(|| Some((at, frame::check(rest).ok()?)))?
+        })?;
+        from = at + frame::HEADER + header.length;
+        Some((at, header))
     })
 }
 
@@ -199,16 +206,18 @@ pub(crate) struct Survey {
 /// The commit is partly there if its first bytes are, or if one of its frames is found later. All
 /// other data is from an earlier use of the segment: frames of lower commits, and the rest of an
 /// overwritten one.
-pub(crate) fn survey(rest: &[u8], commit: u64) -> Survey {
-    let (mut at, mut torn) = (0, begun_length(rest, commit));
-    while let Some((distance, header)) = find_frame(&rest[at..], |_| true) {
-        let begins = at + distance;
+///
+/// `salt` is that of the segment's valid commits, if it has any.
+pub(crate) fn survey(rest: &[u8], commit: u64, salt: Option<u64>) -> Survey {
+    let first = || frame::check(rest.get(BEFORE_FRAMES..)?).ok().filter(|it| it.commit == commit);
+    let salt = salt.or_else(|| first().map(|header| header.salt));
+    let mut torn = begun_length(rest, commit);
+    for (at, header) in find_frames(rest, salt) {
         if header.commit > commit {
-            return Survey { next_commit: Some((begins, header)), torn: 0 };
+            return Survey { next_commit: Some((at, header)), torn: 0 };
         }
-        at = begins + frame::HEADER + header.length;
         if header.commit == commit {
-            torn = torn.max(at);
+            torn = torn.max(at + frame::HEADER + header.length);
         }
     }
     Survey { next_commit: None, torn }

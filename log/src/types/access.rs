@@ -238,12 +238,20 @@ pub enum RoleChange {
 impl RoleChange {
     /// Returns the approximate encoded size, in bytes.
     pub(super) fn size(&self) -> usize {
-        let ranges = match self {
-            Self::Add | Self::Remove => return 0,
+        self.ranges().iter().map(KeyRange::encoded_size).sum()
+    }
+
+    /// Returns whether a range needs log format 9.
+    pub(super) fn has_long_range(&self) -> bool {
+        self.ranges().iter().any(KeyRange::is_long)
+    }
+
+    fn ranges(&self) -> &[KeyRange] {
+        match self {
+            Self::Add | Self::Remove => &[],
             Self::Grant(grant) => &grant.ranges,
             Self::Revoke(ranges) => ranges,
-        };
-        ranges.iter().map(KeyRange::encoded_size).sum()
+        }
     }
 }
 
@@ -309,6 +317,7 @@ impl TryFrom<Read> for AuthenticatedCommand {
             | Command::Skip {}
             | Command::Upgrade { .. }
             | Command::ExtendLeases { .. }
+            | Command::ShiftLeases(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { user, command }),
         }

@@ -43,6 +43,7 @@ impl TryFrom<Read> for AddressedCommand {
             | Command::Skip {}
             | Command::Upgrade { .. }
             | Command::ExtendLeases { .. }
+            | Command::ShiftLeases(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { address, command }),
         }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Values may be empty since format 6. Since format 7, keys may be other texts than clean paths, and
-//! numbers called revisions count the changes.
+//! numbers called revisions count the changes. Since format 9, keys and values may be any bytes.
 //!
 //! The JSON is part of the log format. A command never changes its meaning, so that an old log
 //! always replays to the same state: another meaning needs a new command. Unknown fields are
@@ -25,19 +25,20 @@ use super::access::{
 };
 use super::addressed::AddressedCommand;
 use super::alarm::Alarm;
+use super::binary::SetBytes;
 use super::format::LogFormat;
-use super::json_text::written;
 use super::key_path::KeyPath;
-use super::lease::LeaseChange;
-use super::numbers::{ClusterId, LeaseId, LogTime, NodeId, Revision, TokenId};
+use super::lease::{LeaseChange, LeaseShift};
+use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
+use super::staged::{Stage, StagedRestore};
 use super::txn::Txn;
 
 /// The lifetime of a key or token, in whole seconds, at least 1.
 pub type Ttl = NonZeroU64;
 
-/// A requested change. It takes an [`Index`](super::Index) whether it succeeds or is rejected.
+/// A requested change. It takes an [`Index`] whether it succeeds or is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
@@ -66,6 +67,8 @@ pub enum Command {
     },
     /// Sets a key if it has the expected value.
     TestAndSet(TestAndSet),
+    /// Sets a key to a binary value, as one of the three commands before does (format 9).
+    SetBytes(SetBytes),
     /// Deletes a key.
     Delete {
         /// The key.
@@ -115,6 +118,10 @@ pub enum Command {
     As(IdempotentCommand),
     /// Applies many changes below a directory at once, to restore an earlier state (format 2).
     Restore(Restore),
+    /// Keeps changes for a later [`Self::RestoreStaged`], and changes no key (format 9).
+    Stage(Stage),
+    /// Applies the staged changes of a directory at once (format 9).
+    RestoreStaged(StagedRestore),
     /// Activates a newer log format, which all members can read (format 2).
     Upgrade {
         /// The format.
@@ -182,6 +189,8 @@ pub enum Command {
         /// The time from which the lifetimes count.
         from: LogTime,
     },
+    /// Moves the deadlines of all leases (format 9). Only leaders send it.
+    ShiftLeases(LeaseShift),
     /// Takes [`Command::SKIPPED`] indexes and event numbers instead of one (format 8), so that a restored
     /// cluster reuses none that the lost one has shown to its clients. Its event has the last of them.
     ///
@@ -243,15 +252,23 @@ impl Command {
     /// How many numbers [`Self::Skip`] takes: more than a lost cluster has used after its last backup.
     pub const SKIPPED: u64 = 1_000_000_000;
 
+    /// The maximum number of keys and directories that a deletion or a restore changes, from format 9 on.
+    /// A million keys fit with three directories each. It is part of the log format.
+    pub const MAX_CHANGES: usize = 1 << 22;
+
     /// Returns the oldest log format that supports the command.
     pub fn format(&self) -> LogFormat {
-        if self.has_unclean_key() {
-            return LogFormat(7);
-        }
-        if self.has_empty_value() {
-            return LogFormat(6);
-        }
+        let of_values = if self.has_empty_value() { LogFormat(6) } else { LogFormat::FIRST };
+        self.format_of_kind().max(self.format_of_keys()).max(of_values)
+    }
+
+    /// Returns the oldest log format that has this kind of command, and all its parts.
+    fn format_of_kind(&self) -> LogFormat {
         match self {
+            Self::SetBytes(_) | Self::Stage(_) | Self::RestoreStaged(_) => LogFormat::BYTES,
+            Self::Txn(txn) if txn.needs_bytes() => LogFormat::BYTES,
+            Self::Restore(restore) if restore.has_bytes() => LogFormat::BYTES,
+            Self::Role { change, .. } if change.has_long_range() => LogFormat::BYTES,
             Self::Set { .. }
             | Self::TestAndSet(_)
             | Self::Delete { .. }
@@ -277,12 +294,17 @@ impl Command {
             | Self::Lease { .. }
             | Self::ExtendLeases { .. } => LogFormat(7),
             Self::Skip {} | Self::Alarm { .. } => LogFormat(8),
+            Self::ShiftLeases(_) => LogFormat(9),
         }
     }
 
-    /// Returns whether the command has a key that is not a clean path, which earlier formats do not
-    /// have.
-    fn has_unclean_key(&self) -> bool {
+    /// Returns the oldest log format that has the keys of the command.
+    fn format_of_keys(&self) -> LogFormat {
+        let of = |key: &KeyPath| match key {
+            _ if key.is_clean() => LogFormat::FIRST,
+            _ if key.is_path() => LogFormat(7),
+            _ => LogFormat::BYTES,
+        };
         match self {
             Self::Set { key, .. }
             | Self::Create { key, .. }
@@ -292,12 +314,11 @@ impl Command {
             | Self::DeleteDir { key }
             | Self::DeleteTree { key }
             | Self::Refresh { key, .. }
-            | Self::Quota { prefix: key, .. } => !key.is_clean(),
+            | Self::Quota { prefix: key, .. } => of(key),
             Self::Restore(restore) => {
-                let mut keys = restore.changes.iter().map(RestoreChange::key);
-                !restore.key.is_clean() || keys.any(|key| !key.is_clean())
+                restore.changes.iter().map(|it| of(it.key())).fold(of(&restore.key), Ord::max)
             }
-            _ => false,
+            _ => LogFormat::FIRST,
         }
     }
 
@@ -339,6 +360,16 @@ impl Command {
             Self::By(authored) => (Some(&authored.user), &authored.command),
             Self::From(addressed) => (None, &addressed.command),
             _ => (None, self),
+        }
+    }
+
+    /// Returns the index whose state the command restores, if it is a restore.
+    pub fn restored(&self) -> Option<Index> {
+        match self.inner() {
+            Self::Restore(Restore { at, .. }) | Self::RestoreStaged(StagedRestore { at, .. }) => {
+                Some(*at)
+            }
+            _ => None,
         }
     }
 
@@ -391,66 +422,10 @@ impl Command {
     pub(super) fn changes(&self) -> usize {
         match self.inner() {
             Self::Restore(restore) => restore.changes.len(),
-            Self::DeleteTree { .. } => Restore::MAX_CHANGES,
+            Self::DeleteTree { .. } | Self::RestoreStaged(_) => Self::MAX_CHANGES,
             Self::Txn(txn) => txn.changes(),
             _ => 1,
         }
-    }
-
-    /// Returns the approximate size of the command in memory, in bytes.
-    pub fn size(&self) -> usize {
-        64 + self.sum(str::len)
-    }
-
-    /// Returns the approximate encoded size of the command, in bytes. It is rarely too low.
-    ///
-    /// Reads every byte of the texts, because JSON needs six bytes for a control character.
-    pub fn written_size(&self) -> usize {
-        64 + self.sum(written)
-    }
-
-    /// Sums up the sizes of all texts whose length is not bounded by a small constant.
-    fn sum(&self, size: impl Fn(&str) -> usize) -> usize {
-        let texts: [&str; 3] = match self {
-            Self::Set { key, value, .. } | Self::Create { key, value, .. } => {
-                [key.as_str(), value, ""]
-            }
-            Self::TestAndSet(TestAndSet { key, prev_value, value, .. }) => {
-                [key.as_str(), prev_value, value]
-            }
-            Self::Delete { key }
-            | Self::DeleteDir { key }
-            | Self::DeleteTree { key }
-            | Self::Quota { prefix: key, .. } => [key.as_str(), "", ""],
-            Self::Refresh { key, prev_value, .. } => {
-                [key.as_str(), prev_value.as_deref().unwrap_or_default(), ""]
-            }
-            Self::TestAndDelete { key, prev_value } => [key.as_str(), prev_value, ""],
-            Self::Sync { .. }
-            | Self::Upgrade { .. }
-            | Self::Compact { .. }
-            | Self::Lease { .. }
-            | Self::Skip {}
-            | Self::Alarm { .. }
-            | Self::ExtendLeases { .. } => [""; 3],
-            Self::Restore(restore) => return restore.sum(size),
-            Self::Txn(txn) => return txn.sum(&size),
-            Self::As(asked) => {
-                let id = size(asked.id.as_str());
-                return 128 + id + asked.command.sum(size);
-            }
-            Self::By(authored) => {
-                let user = size(authored.user.as_str());
-                return 32 + user + authored.command.sum(size);
-            }
-            // As text, an address has at most 45 characters.
-            Self::From(addressed) => return 80 + addressed.command.sum(size),
-            Self::User { .. } | Self::Token { .. } | Self::Auth { .. } => return 512,
-            Self::Role { change, .. } => return 128 + change.size(),
-            Self::Join(machine) => [&*machine.name, &machine.peer_url, &machine.client_url],
-            Self::Leave { name } => [&**name, "", ""],
-        };
-        texts.into_iter().filter(|text| !text.is_empty()).map(size).sum()
     }
 }
 

@@ -1,4 +1,5 @@
-//! Writes the JSON of a payload, without serde for frequent commands.
+//! Writes a payload: packed if it needs log format 9, or else as JSON, without serde for frequent
+//! commands.
 //!
 //! ```text
 //! {"batch":{"time":"…","commands":[{"from":{"address":"10.0.0.7","do":{"set":{"key":"/a","value":"b"}}}}]}}
@@ -18,13 +19,18 @@ use super::addressed::AddressedCommand;
 use super::batch::Batch;
 use super::command::Command;
 use super::entry::Payload;
+use super::format::LogFormat;
 use super::json_text::needs_no_escape;
+use super::packed::pack;
 use super::request::IdempotentCommand;
 
 impl Payload {
-    /// Appends the payload as JSON.
+    /// Appends the payload.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let Self::Batch(batch) = self else { return write_json(out, self) };
+        if batch.format() >= LogFormat::BYTES {
+            return pack(out, self);
+        }
         let Batch { time, commands, check } = &**batch;
         out.extend_from_slice(br#"{"batch":{"time":"#);
         write_json(out, time);

@@ -9,6 +9,7 @@
 //! format 6   deleteTree, refresh; from: a command with its client's address; empty values
 //! format 7   txn, compact, lease, extendLeases; keys that are not clean paths
 //! format 8   skip, alarm
+//! format 9   setBytes, putBytes: binary values; keys of any bytes; stage, restoreStaged; shiftLeases
 //! ```
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format
@@ -35,14 +36,17 @@ impl LogFormat {
     pub const FIRST: Self = Self(1);
 
     /// The newest format that this version of the program reads.
-    pub const NEWEST: Self = Self(8);
+    pub const NEWEST: Self = Self(9);
+
+    /// The first format in which keys and values are any bytes.
+    pub const BYTES: Self = Self(9);
 
     /// Returns the first version of the program that reads this format; `None` if that is newer
     /// than this one.
     pub fn read_since(self) -> Option<&'static str> {
         // Several builds are called 0.1.0. The earliest ones read format 1 only.
         const SINCE: [&str; LogFormat::NEWEST.0 as usize] =
-            ["0.1.0", "0.2.0", "0.2.0", "0.2.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+            ["0.1.0", "0.2.0", "0.2.0", "0.2.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
         let at = usize::try_from(self.0).ok()?.checked_sub(1)?;
         SINCE.get(at).copied()
     }

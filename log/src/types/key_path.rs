@@ -1,4 +1,4 @@
-//! Keys: texts that slashes divide into directories and a name, ordered by directory.
+//! Keys: bytes that slashes divide into directories and a name, ordered by directory.
 //!
 //! Keys are ordered by their directory first and their name second:
 //!
@@ -10,9 +10,6 @@
 //! /a-b/x      directory /a-b   name x
 //! ```
 //!
-//! So the children of a directory are adjacent in any ordered map of keys, sorted by name, without
-//! grandchildren in between. A listing is a single range scan.
-//!
 //! The v1 API reads and writes *clean* keys: absolute paths as in the table, from `/a` on. Clients of
 //! etcd v3 choose any text, and also use keys like `x`, `/a/` and `/a//b` (log format 7). Their
 //! directories can have an empty name, so the prefix of their children identifies them:
@@ -21,32 +18,47 @@
 //! directory     /     /a     /a/     //     the top, above the root
 //! its children  /…    /a/…   /a//…   //…    all keys
 //! ```
+//!
+//! All of these are *paths*: UTF-8, within [`KeyPath::MAX_BYTES`] and [`KeyPath::MAX_PARTS`]. Since log
+//! format 9, a key can be any other bytes, too. Only paths are directories, so such a key lies in the
+//! longest path that it begins with, and its name is the rest, with any slashes.
 
+mod content;
+mod escape;
+mod serialization;
+
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
+
+use content::Content;
+pub use escape::{escape_key, unescape_key};
 
 /// A key, or a directory of keys.
 ///
 /// It is *clean* if each part has one slash before it, no part is empty, `.` or `..`, and no slash
 /// ends it. The root is `/`.
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "SmolStr", into = "SmolStr")]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct KeyPath {
-    /// Short texts are stored inline, which saves comparisons a pointer access.
-    text: SmolStr,
-    /// The position of the last slash, which separates the directory from the name, or
-    /// [`NO_SLASH`]; with [`UNCLEAN`] unless the key is clean.
+    content: Content,
+    /// The position of the slash that separates the directory from the name, or [`NO_SLASH`]; with
+    /// [`UNCLEAN`] and [`NO_PATH`] if they apply.
     slash: u32,
 }
 
+// Keys are most of the memory of a store with short values.
+const _: () = assert!(size_of::<KeyPath>() <= 32);
+
 /// The position of the last slash in a text without one.
-const NO_SLASH: u32 = u32::MAX >> 1;
+const NO_SLASH: u32 = u32::MAX >> 2;
 
 /// Marks a key that is not clean. Like the position, it follows from the text.
 const UNCLEAN: u32 = 1 << 31;
+
+/// Marks a key that is not a path.
+const NO_PATH: u32 = 1 << 30;
 
 /// The error of a text that is empty, or longer or deeper than allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,21 +66,25 @@ const UNCLEAN: u32 = 1 << 31;
 pub struct InvalidKey(pub String);
 
 impl KeyPath {
-    /// The maximum length, in bytes. Setting a key creates its parent directories, so the limit
+    /// The maximum length of a path, in bytes. Setting a key creates its parent directories, so the limit
     /// also bounds how many of them a single request creates.
     pub const MAX_BYTES: usize = 4096;
 
-    /// The maximum depth, in parts.
+    /// The maximum depth of a path, in parts.
     pub const MAX_PARTS: usize = 128;
+
+    /// The maximum length of any key, in bytes. It is more than a request can contain, also after the
+    /// encoding in the key that records its lease.
+    pub const MAX_RAW_BYTES: usize = 8 << 20;
 
     /// Returns the root directory, `/`.
     pub fn root() -> Self {
-        Self { text: SmolStr::new_static("/"), slash: 0 }
+        Self { content: Content::Text(SmolStr::new_static("/")), slash: 0 }
     }
 
     /// Returns the directory above the root, which contains all keys. It is not a key.
     pub fn top() -> Self {
-        Self { text: SmolStr::default(), slash: NO_SLASH | UNCLEAN }
+        Self { content: Content::Text(SmolStr::default()), slash: NO_SLASH | UNCLEAN }
     }
 
     /// Normalizes a path from a client: empty and `.` parts are removed, and `..` removes the part
@@ -96,7 +112,7 @@ impl KeyPath {
         Ok(Self::from_clean(SmolStr::from(text)))
     }
 
-    /// Takes a text as it is.
+    /// Takes a path as it is.
     ///
     /// # Errors
     ///
@@ -105,16 +121,54 @@ impl KeyPath {
         Self::try_from(SmolStr::from(text))
     }
 
+    /// Takes any bytes as they are; `None` if there are none, or more than [`Self::MAX_RAW_BYTES`].
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        (1..=Self::MAX_RAW_BYTES).contains(&bytes.len()).then(|| match str::from_utf8(bytes) {
+            Ok(text) => Self::from_text(SmolStr::from(text)),
+            Err(_) => Self::without_path(Content::binary(bytes)),
+        })
+    }
+
+    /// Returns the key that [`Self::escaped`] shows as this text; `None` as for [`Self::from_bytes`].
+    pub fn from_escaped(text: &str) -> Option<Self> {
+        Self::from_bytes(&unescape_key(text))
+    }
+
+    /// Normalizes a path as [`Self::clean`] does, and reads its escapes as [`Self::from_escaped`] does.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::clean`].
+    pub fn clean_escaped(path: &str) -> Result<Self, InvalidKey> {
+        let key = Self::clean(path)?;
+        Ok(if path.is_ascii() { key } else { Self::from_escaped(key.as_str()).unwrap_or(key) })
+    }
+
+    /// Creates a key that is not a path.
+    fn without_path(content: Content) -> Self {
+        let bytes = content.as_bytes();
+        let first = &bytes[..bytes.len().min(Self::MAX_BYTES + 1)];
+        let text = first.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        // The last slash follows the directory, unless that has only slashes.
+        let has_name = text.bytes().take(Self::MAX_PARTS + 1).any(|byte| byte != b'/');
+        let slashes = text.match_indices('/').take(Self::MAX_PARTS + usize::from(has_name));
+        let slash = slashes.last().map_or(NO_SLASH, |(at, _)| to_u32(at));
+        Self { content, slash: slash | UNCLEAN | NO_PATH }
+    }
+
     /// Creates a key from a text that is known to be clean.
     fn from_clean(text: SmolStr) -> Self {
         let slash = last_slash(&text).expect("a clean path has a slash");
-        Self { slash: to_u32(slash), text }
+        Self { slash: to_u32(slash), content: Content::Text(text) }
     }
 
-    /// Creates a key from any text within the limits.
+    /// Creates a key from any text.
     fn from_text(text: SmolStr) -> Self {
         if is_clean(&text) {
             return Self::from_clean(text);
+        }
+        if !is_within_limits(&text) {
+            return Self::without_path(Content::Text(text));
         }
         let slash = match last_slash(&text) {
             // `//` is the directory without a name in the root, and not a child of itself.
@@ -122,7 +176,7 @@ impl KeyPath {
             Some(slash) => to_u32(slash),
             None => NO_SLASH,
         };
-        Self { text, slash: slash | UNCLEAN }
+        Self { content: Content::Text(text), slash: slash | UNCLEAN }
     }
 
     /// Returns the directory whose children begin with this text and a slash: the root for an empty
@@ -142,19 +196,56 @@ impl KeyPath {
         self.slash & UNCLEAN == 0
     }
 
-    /// Returns whether this is the directory above the root.
-    pub fn is_top(&self) -> bool {
-        self.text.is_empty()
+    /// Returns whether this is a path: UTF-8, within [`Self::MAX_BYTES`] and [`Self::MAX_PARTS`].
+    pub fn is_path(&self) -> bool {
+        self.slash & NO_PATH == 0
     }
 
-    /// Returns the path as text.
+    /// Returns whether this is the directory above the root.
+    pub fn is_top(&self) -> bool {
+        self.as_bytes().is_empty()
+    }
+
+    /// Returns the bytes of the key.
+    #[inline]
+    pub fn as_bytes(&self) -> &[u8] {
+        self.content.as_bytes()
+    }
+
+    /// Returns the key as text; `None` if it is not UTF-8.
+    pub fn as_text(&self) -> Option<&str> {
+        self.content.as_text()
+    }
+
+    /// Returns the key as text, with bytes that are not UTF-8 escaped. The key then keeps that text,
+    /// and it may be that of another key: [`Self::escaped`] has neither drawback.
+    #[inline]
     pub fn as_str(&self) -> &str {
-        &self.text
+        self.content.as_str()
+    }
+
+    /// Returns the key as text APIs show it, and as it displays: see [`escape_key`].
+    pub fn escaped(&self) -> Cow<'_, str> {
+        self.as_text().map_or_else(|| escape_key(self.as_bytes()), escape::escape_text)
     }
 
     /// Returns the last part; empty for the root.
     pub fn name(&self) -> &str {
-        self.split().map_or(&self.text, |slash| &self.text[slash + 1..])
+        &self.as_str()[self.name_start()..]
+    }
+
+    /// Returns the bytes of [`Self::name`].
+    pub fn name_bytes(&self) -> &[u8] {
+        &self.as_bytes()[self.name_start()..]
+    }
+
+    fn name_start(&self) -> usize {
+        self.split().map_or(0, |slash| slash + 1)
+    }
+
+    /// Returns the key up to its name, which is always text.
+    fn before_name(&self) -> &str {
+        self.content.text_before(self.name_start())
     }
 
     /// Returns the parent directory; `None` for the root, and for keys without a slash.
@@ -162,8 +253,10 @@ impl KeyPath {
         match self.split()? {
             _ if self.is_root() => None,
             0 => Some(Self::root()),
-            slash if self.is_clean() => Some(Self::from_clean(SmolStr::from(&self.text[..slash]))),
-            slash => Some(Self::of_prefix(&self.text[..=slash])),
+            slash if self.is_clean() => {
+                Some(Self::from_clean(SmolStr::from(&self.as_str()[..slash])))
+            }
+            _ => Some(Self::of_prefix(self.before_name())),
         }
     }
 
@@ -171,10 +264,6 @@ impl KeyPath {
     pub fn child(&self, name: &str) -> Self {
         let (directory, slash) = self.prefix();
         let text = format!("{directory}{slash}{name}");
-        if self.is_clean() && !matches!(name, "" | "." | "..") {
-            let slash = to_u32(directory.len() + slash.len() - 1);
-            return Self { text: SmolStr::from(text), slash };
-        }
         // The directory without a name in the root has another text than the root.
         let text = if is_slashes(&text) { text + "/" } else { text };
         Self::from_text(SmolStr::from(text))
@@ -182,48 +271,54 @@ impl KeyPath {
 
     /// Returns the prefix of the children of this directory, in two parts.
     fn prefix(&self) -> (&str, &str) {
-        (&self.text, if is_slashes(&self.text) { "" } else { "/" })
+        (self.as_str(), if is_slashes(self.as_str()) { "" } else { "/" })
     }
 
     /// Returns the parts in order, without empty ones; none for the root.
     pub fn parts(&self) -> impl Iterator<Item = &str> {
-        self.text.split('/').filter(|part| !part.is_empty())
+        self.as_str().split('/').filter(|part| !part.is_empty())
     }
 
     /// Returns the names of the directories from the top down to this one: an empty one for the root,
     /// then those below it.
     pub fn levels(&self) -> impl Iterator<Item = &str> {
-        let count = if is_slashes(&self.text) { self.text.len() } else { usize::MAX };
-        self.text.split('/').take(count)
+        let text = self.as_str();
+        text.split('/').take(if is_slashes(text) { text.len() } else { usize::MAX })
     }
 
     /// Returns the ancestor whose path has this length in bytes, which must be the end of a part.
     pub fn first_bytes(&self, length: usize) -> Self {
-        Self::from_text(SmolStr::from(&self.text[..length]))
+        Self::from_text(SmolStr::from(&self.as_str()[..length]))
     }
 
     /// Returns whether this is the root.
     pub fn is_root(&self) -> bool {
-        self.text.len() == 1 && self.slash == 0
+        self.slash == 0 && self.as_bytes().len() == 1
     }
 
     /// Returns whether `key` is this key or lies below it: `/foo` covers `/foo` and `/foo/x`, not
     /// `/foobar`.
     pub fn covers(&self, key: &Self) -> bool {
-        match key.text.strip_prefix(&*self.text) {
-            Some(rest) => rest.is_empty() || rest.starts_with('/') || is_slashes(&self.text),
+        match key.as_bytes().strip_prefix(self.as_bytes()) {
+            Some([]) => true,
+            Some([next, ..]) => self.is_path() && (*next == b'/' || is_slashes(self.as_str())),
             None => false,
         }
     }
 
     /// Returns the paths of this key and of all its ancestors, up to the root.
     pub fn ancestors(&self) -> impl Iterator<Item = &str> {
-        let mut next = Some(&*self.text);
-        std::iter::from_fn(move || {
-            let path = next?;
-            next = above(path);
-            Some(path)
-        })
+        std::iter::once(self.as_str()).chain(self.directories())
+    }
+
+    /// Returns the paths of the directories that contain this key, up to the root.
+    pub fn directories(&self) -> impl Iterator<Item = &str> {
+        let parent = match self.before_name() {
+            _ if self.is_path() => above(self.as_str()),
+            "" => None,
+            prefix => Some(if is_slashes(prefix) { prefix } else { &prefix[..prefix.len() - 1] }),
+        };
+        std::iter::successors(parent, |path| above(path))
     }
 
     /// Returns a lower bound for range scans over the children of this directory. It sorts directly
@@ -238,29 +333,30 @@ impl KeyPath {
         let (directory, slash) = self.prefix();
         let at = (directory.len() + slash.len()).checked_sub(1);
         let text = SmolStr::from(format!("{directory}{slash}{name}"));
-        Self { text, slash: at.map_or(NO_SLASH, to_u32) }
+        Self { content: Content::Text(text), slash: at.map_or(NO_SLASH, to_u32) }
     }
 
     /// Returns whether `key` is a direct child of this directory.
     pub fn is_parent_of(&self, key: &Self) -> bool {
         let (directory, slash) = self.prefix();
-        let length = key.split().map_or(0, |slash| slash + 1);
-        !key.is_root() && length == directory.len() + slash.len() && key.text.starts_with(directory)
+        !key.is_root()
+            && key.name_start() == directory.len() + slash.len()
+            && key.as_bytes().starts_with(directory.as_bytes())
     }
 
-    /// Returns the text before the last slash; `None` without a slash. It is empty for the root.
-    fn directory(&self) -> Option<&str> {
-        self.split().map(|slash| &self.text[..slash])
+    /// Returns the bytes before the slash; `None` without one. They are none for the root.
+    fn directory(&self) -> Option<&[u8]> {
+        self.split().map(|slash| &self.as_bytes()[..slash])
     }
 
     /// Compares the directories, then the names. Not inlined, so that the usual comparison is short.
     #[inline(never)]
     fn cmp_parts(&self, other: &Self) -> Ordering {
-        (self.directory(), self.name()).cmp(&(other.directory(), other.name()))
+        (self.directory(), self.name_bytes()).cmp(&(other.directory(), other.name_bytes()))
     }
 
     fn split(&self) -> Option<usize> {
-        let slash = self.slash & !UNCLEAN;
+        let slash = self.slash & NO_SLASH;
         (slash != NO_SLASH).then_some(slash as usize)
     }
 }
@@ -287,6 +383,11 @@ fn is_clean(path: &str) -> bool {
     path == "/" || (clean && path.len() <= KeyPath::MAX_BYTES && parts <= KeyPath::MAX_PARTS)
 }
 
+fn is_within_limits(text: &str) -> bool {
+    text.len() <= KeyPath::MAX_BYTES
+        && text.bytes().filter(|byte| *byte == b'/').count() <= KeyPath::MAX_PARTS
+}
+
 /// Returns whether a text has only slashes, or nothing.
 fn is_slashes(text: &str) -> bool {
     text.bytes().all(|byte| byte == b'/')
@@ -308,17 +409,16 @@ fn last_slash(path: &str) -> Option<usize> {
 }
 
 fn to_u32(length: usize) -> u32 {
-    u32::try_from(length).expect("a key is at most 4 KiB long")
+    u32::try_from(length).expect("a directory is at most 4 KiB long")
 }
 
 impl Ord for KeyPath {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         // If both names begin at the same position, so do the slashes before them, and byte order
-        // is key order. Most compared keys share a directory, and lookups spend most of their time
-        // here.
+        // is key order. Most compared keys share a directory.
         if self.slash == other.slash {
-            return self.text.as_bytes().cmp(other.text.as_bytes());
+            return self.as_bytes().cmp(other.as_bytes());
         }
         self.cmp_parts(other)
     }
@@ -335,33 +435,33 @@ impl TryFrom<SmolStr> for KeyPath {
 
     /// Takes the text as it is.
     fn try_from(text: SmolStr) -> Result<Self, Self::Error> {
-        if is_clean(&text) {
-            return Ok(Self::from_clean(text));
-        }
-        let parts = text.bytes().filter(|byte| *byte == b'/').count();
-        if (1..=Self::MAX_BYTES).contains(&text.len()) && parts <= Self::MAX_PARTS {
-            Ok(Self::from_text(text))
+        let key = Self::from_text(text);
+        if key.is_path() && !key.is_top() {
+            Ok(key)
         } else {
-            Err(InvalidKey(text.to_string()))
+            Err(InvalidKey(key.as_str().to_owned()))
         }
     }
 }
 
 impl From<KeyPath> for SmolStr {
     fn from(key: KeyPath) -> Self {
-        key.text
+        match key.content {
+            Content::Text(text) => text,
+            Content::Binary(_) => key.as_str().into(),
+        }
     }
 }
 
 impl fmt::Display for KeyPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        f.write_str(&self.escaped())
     }
 }
 
 impl fmt::Debug for KeyPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        f.write_str(&self.escaped())
     }
 }
 

@@ -32,9 +32,9 @@ impl KeyRange {
     ///
     /// # Errors
     ///
-    /// If the range would be empty, or a bound is longer than [`KeyPath::MAX_BYTES`] plus one.
+    /// If the range would be empty, or a bound is longer than [`KeyPath::MAX_RAW_BYTES`] plus one.
     pub fn new(start: &[u8], end: Option<&[u8]>) -> Result<Self, InvalidRange> {
-        let fits = |bytes: &[u8]| bytes.len() <= KeyPath::MAX_BYTES + 1;
+        let fits = |bytes: &[u8]| bytes.len() <= KeyPath::MAX_RAW_BYTES + 1;
         let is_range = end.is_none_or(|end| start < end && fits(end)) && fits(start);
         let range = || Self { start: Arc::from(start), end: end.map(Arc::from) };
         is_range.then(range).ok_or(InvalidRange)
@@ -47,7 +47,7 @@ impl KeyRange {
 
     /// Returns the range that contains this key only.
     pub fn of(key: &KeyPath) -> Self {
-        let text = key.as_str().as_bytes();
+        let text = key.as_bytes();
         Self { start: Arc::from(text), end: Some([text, b"\0"].concat().into()) }
     }
 
@@ -57,11 +57,11 @@ impl KeyRange {
             return Self::all();
         }
         // The children of the root, and of `//`, follow without a further slash.
-        let text = key.as_str();
-        let text = if key.parts().next().is_none() { &text[1..] } else { text };
+        let text = key.as_bytes();
+        let text = if text.iter().all(|byte| *byte == b'/') { &text[1..] } else { text };
         // `0` is the character after `/` in ASCII.
-        let bound = |last: &str| Arc::from([text, last].concat().into_bytes());
-        Self { start: bound("/"), end: Some(bound("0")) }
+        let bound = |last: &[u8]| Arc::from([text, last].concat());
+        Self { start: bound(b"/"), end: Some(bound(b"0")) }
     }
 
     /// Returns the ranges that together hold a key and all keys below it.
@@ -75,12 +75,22 @@ impl KeyRange {
 
     /// Returns whether the range contains `key`.
     pub fn holds(&self, key: &KeyPath) -> bool {
-        self.holds_text(key.as_str())
+        self.holds_bytes(key.as_bytes())
     }
 
     /// Returns whether the range contains the key with this text.
     pub fn holds_text(&self, key: &str) -> bool {
-        *self.start <= *key.as_bytes() && self.end().is_none_or(|end| key.as_bytes() < end)
+        self.holds_bytes(key.as_bytes())
+    }
+
+    /// Returns whether the range contains the key with these bytes.
+    pub fn holds_bytes(&self, key: &[u8]) -> bool {
+        *self.start <= *key && self.end().is_none_or(|end| key < end)
+    }
+
+    /// Returns whether a bound is longer than log formats before 9 permit.
+    pub(super) fn is_long(&self) -> bool {
+        self.start.len().max(self.end().map_or(0, <[u8]>::len)) > KeyPath::MAX_BYTES + 1
     }
 
     /// Returns whether the range contains the key at its start, and no other.
@@ -150,7 +160,7 @@ mod tests {
             assert_eq!(range.to_string(), text);
             assert_eq!(text.parse(), Ok(range));
         }
-        let long = format!("/{},", "x".repeat(KeyPath::MAX_BYTES + 1));
+        let long = format!("/{},", "x".repeat(KeyPath::MAX_RAW_BYTES + 1));
         for bad in ["", "/a", "/b,/a", "/a,/a", &long] {
             assert_eq!(bad.parse::<KeyRange>(), Err(InvalidRange), "{bad:?}");
         }

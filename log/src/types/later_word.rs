@@ -1,10 +1,12 @@
 //! Unknown words: tells data of a later version from damaged data.
 //!
-//! Commands and fields that this version does not know are rejected, never skipped. If the JSON
-//! around them is well-formed, a later version has written them.
+//! Commands and fields that this version does not know are rejected, never skipped. If the
+//! encoding around them is well-formed, a later version has written them.
 
 use serde::de::IgnoredAny;
 use serde_json::error::Category;
+
+use super::packed::{UnpackError, unpack};
 
 /// The phrase in the text of every error that a later version's data causes.
 pub const WRITTEN_LATER: &str = "written by a later version";
@@ -28,8 +30,16 @@ impl LaterWord {
         if error.classify() != Category::Data || !is_whole() {
             return None;
         }
-        // serde offers the word only as part of its message. A test checks these prefixes.
-        let text = error.to_string();
+        Self::named_in(&error.to_string())
+    }
+
+    /// As [`Self::of`], for the packed encoding.
+    pub fn of_packed(bytes: &[u8], error: &UnpackError) -> Option<Self> {
+        Self::named_in(&error.to_string()).filter(|_| unpack::<IgnoredAny>(bytes).is_ok())
+    }
+
+    /// serde offers the word only as part of its message. A test checks these prefixes.
+    fn named_in(text: &str) -> Option<Self> {
         [("unknown variant `", "word"), ("unknown field `", "field")].into_iter().find_map(
             |(begins, kind)| {
                 let (word, _) = text.strip_prefix(begins)?.split_once('`')?;
@@ -47,7 +57,13 @@ mod tests {
     fn word_in(commands: &str) -> Option<String> {
         let text = format!(r#"{{"time":"2013-07-11T20:31:12Z","commands":[{commands}]}}"#);
         let error = serde_json::from_str::<Batch>(&text).unwrap_err();
-        LaterWord::of(text.as_bytes(), &error).map(|word| word.to_string())
+        let word = LaterWord::of(text.as_bytes(), &error);
+        if let Ok(object) = serde_json::from_str::<serde_json::Value>(&text) {
+            let mut packed = Vec::new();
+            crate::types::pack(&mut packed, &object);
+            assert_eq!(LaterWord::of_packed(&packed, &unpack::<Batch>(&packed).unwrap_err()), word);
+        }
+        word.map(|word| word.to_string())
     }
 
     #[test]

@@ -6,10 +6,12 @@
 //! {"lease":{"id":"00000000000000e1","change":"keepAlive","from":"2026-11-22T10:00:00.000000000Z"}}
 //! {"lease":{"id":"00000000000000e1","change":"revoke"}}
 //! {"extendLeases":{"from":"2026-11-22T10:00:00.000000000Z"}}
+//! {"shiftLeases":{"from":"2026-11-22T10:00:00.000000000Z","to":"2026-11-22T10:00:07.000000000Z","grace":5}}
 //! ```
 //!
 //! When a lease ends, so do its keys. While no leader was there, no client could extend a lease. So a
-//! new leader first gives every lease its whole lifetime again.
+//! new leader first shifts every deadline by that time. Up to format 8, it gives every lease its whole
+//! lifetime again.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +19,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::command::Ttl;
-use super::numbers::{LeaseId, serialize_as_text};
+use super::numbers::{LeaseId, LogTime, serialize_as_text};
 
 /// A change of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +32,24 @@ pub enum LeaseChange {
     KeepAlive,
     /// Delete it, with its keys.
     Revoke,
+}
+
+/// A time that does not count for leases, such as an outage: each has as much left at its end as at its
+/// start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LeaseShift {
+    /// The start. The time of the batch, or the end of the last shift, counts instead if it is later.
+    pub from: LogTime,
+    /// The end, which is before the start if a clock was set back. The time of the batch counts instead if it is later.
+    pub to: LogTime,
+    /// The seconds that a lease has left at least, up to its lifetime. It gets such a grace only once
+    /// between two keep-alives.
+    #[serde(default)]
+    pub grace: u64,
+    /// Whether logged time runs a tenth faster than real time from the end on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fast: bool,
 }
 
 /// The lease of a key that is set.

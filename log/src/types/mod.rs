@@ -4,7 +4,9 @@ mod access;
 mod addressed;
 mod alarm;
 mod batch;
+mod binary;
 mod command;
+mod command_size;
 mod encode;
 mod entry;
 mod format;
@@ -14,8 +16,10 @@ mod key_range;
 mod later_word;
 mod lease;
 mod numbers;
+mod packed;
 mod request;
 mod restore;
+mod staged;
 mod txn;
 mod value;
 
@@ -26,18 +30,21 @@ pub use access::{
 pub use addressed::AddressedCommand;
 pub use alarm::{Alarm, AlarmKind};
 pub use batch::{Batch, Check};
+pub use binary::{SetBytes, SetIf};
 pub use command::{Command, Machine, TestAndSet, Ttl};
 pub use entry::{Entry, IndexedBatch, LogId, Membership, Payload, Vote};
 pub use format::LogFormat;
-pub use key_path::{InvalidKey, KeyPath};
+pub use key_path::{InvalidKey, KeyPath, escape_key, unescape_key};
 pub use key_range::{InvalidRange, KeyRange};
 pub use later_word::{LaterWord, WRITTEN_LATER};
-pub use lease::{LeaseChange, PutLease};
+pub use lease::{LeaseChange, LeaseShift, PutLease};
 pub use numbers::{
     ClusterId, Digest, EventNumber, Index, LeaseId, LogTime, NodeId, RaftIndex, RequestHash,
     Revision, Term, TokenId,
 };
+pub use packed::{UnpackError, is_packed, pack, unpack};
 pub use request::{IdempotentCommand, InvalidRequestId, RequestId};
 pub use restore::{Restore, RestoreChange};
+pub use staged::{Stage, StagedRestore};
 pub use txn::{Comparison, Condition, Target, Txn, TxnStep};
-pub use value::{decode_value, encode_value};
+pub use value::{Value, decode_value, encode_value};

@@ -115,7 +115,10 @@ impl TryFrom<Read> for IdempotentCommand {
 
     fn try_from(read: Read) -> Result<Self, Self::Error> {
         let Read { id, hash, since, command } = read;
-        let is_clients = matches!(*command, Command::Restore(_)) || said(&command).is_some();
+        let is_clients = matches!(
+            *command,
+            Command::Restore(_) | Command::RestoreStaged(_) | Command::SetBytes(_)
+        ) || said(&command).is_some();
         if !is_clients {
             return Err("this command cannot have a request id");
         }
@@ -145,6 +148,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         Command::TestAndSet(TestAndSet { key, prev_value, value, ttl }) => {
             ("testAndSet", [key.as_str(), value, prev_value], *ttl)
         }
+        Command::SetBytes(set) => return said(&set.to_text()),
         Command::Delete { key } => ("delete", [key.as_str(), "", ""], None),
         Command::DeleteDir { key } => ("deleteDir", [key.as_str(), "", ""], None),
         Command::TestAndDelete { key, prev_value } => {
@@ -158,12 +162,15 @@ fn said(command: &Command) -> Option<RequestHash> {
             ("testAndRefresh", [key.as_str(), "", prev_value], Some(*ttl))
         }
         Command::Restore(_)
+        | Command::Stage(_)
+        | Command::RestoreStaged(_)
         | Command::Txn(_)
         | Command::Compact { .. }
         | Command::Alarm { .. }
         | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::From(_)
         | Command::As(_)
         | Command::By(_)

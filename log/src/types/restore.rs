@@ -9,9 +9,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::command::Ttl;
-use super::json_text::written;
+use super::command_size::Measure;
 use super::key_path::KeyPath;
 use super::numbers::Index;
+use super::value::Value;
 
 /// Restores a key and all keys below it to an earlier state, under one index.
 ///
@@ -52,13 +53,23 @@ pub enum RestoreChange {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ttl: Option<Ttl>,
     },
+    /// Sets a key to a binary value (format 9).
+    SetBytes {
+        /// The key.
+        key: KeyPath,
+        /// The value.
+        value: Value,
+        /// The lifetime in seconds; absent if the key does not expire.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ttl: Option<Ttl>,
+    },
 }
 
 impl Restore {
     /// The maximum number of changes of one command. Applying them takes a tenth of a second.
     ///
-    /// [`Command::DeleteTree`](super::Command::DeleteTree) has the same limits, so that a restore
-    /// can undo it. They are part of the log format.
+    /// [`Command::DeleteTree`](super::Command::DeleteTree) has the same limits before format 9, so
+    /// that a restore can undo it. They are part of the log format.
     pub const MAX_CHANGES: usize = 20_000;
 
     /// The former name of [`Self::MAX_CHANGES`].
@@ -79,18 +90,43 @@ impl Restore {
         if is_within { self.key.clone() } else { KeyPath::top() }
     }
 
-    /// Sums up the sizes of all texts, and a constant for each change.
-    pub(super) fn sum(&self, size: impl Fn(&str) -> usize) -> usize {
-        let changes = self.changes.iter().flat_map(RestoreChange::texts);
-        size(self.key.as_str()) + 64 * self.changes.len() + changes.map(size).sum::<usize>()
+    /// Returns whether it sets a binary value.
+    pub(super) fn has_bytes(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, RestoreChange::SetBytes { .. }))
+    }
+
+    /// Sums up the sizes of its key and its changes.
+    pub(super) fn sum(&self, size: Measure) -> usize {
+        size.key(&self.key) + self.changes.iter().map(|change| change.sum(size)).sum::<usize>()
     }
 }
 
 impl RestoreChange {
+    /// Returns the change that sets a key to any value.
+    pub fn set(key: KeyPath, value: Value, ttl: Option<Ttl>) -> Self {
+        if value.is_text() {
+            Self::Set { key, value: (&value).into(), ttl }
+        } else {
+            Self::SetBytes { key, value, ttl }
+        }
+    }
+
+    /// Returns the value that it sets, and its lifetime; `None` if it deletes.
+    pub fn sets(&self) -> Option<(Value, Option<Ttl>)> {
+        match self {
+            Self::Delete(_) | Self::DeleteDir(_) => None,
+            Self::Set { value, ttl, .. } => Some((value.into(), *ttl)),
+            Self::SetBytes { value, ttl, .. } => Some((value.clone(), *ttl)),
+        }
+    }
+
     /// Returns the key that it changes.
     pub fn key(&self) -> &KeyPath {
         match self {
-            Self::Delete(key) | Self::DeleteDir(key) | Self::Set { key, .. } => key,
+            Self::Delete(key)
+            | Self::DeleteDir(key)
+            | Self::Set { key, .. }
+            | Self::SetBytes { key, .. } => key,
         }
     }
 
@@ -98,17 +134,20 @@ impl RestoreChange {
     ///
     /// It decides which directories a recursive delete accepts, so it is part of the log format.
     pub fn written_size(&self) -> usize {
-        64 + self.texts().into_iter().map(written).sum::<usize>()
+        self.sum(Measure::Written)
     }
 
     pub(super) fn sets_empty_value(&self) -> bool {
         matches!(self, Self::Set { value, .. } if value.is_empty())
     }
 
-    fn texts(&self) -> [&str; 2] {
-        match self {
-            Self::Delete(key) | Self::DeleteDir(key) => [key.as_str(), ""],
-            Self::Set { key, value, .. } => [key.as_str(), value],
-        }
+    /// Sums up the sizes of its key and its value, and a constant.
+    pub(super) fn sum(&self, size: Measure) -> usize {
+        let value = match self {
+            Self::Delete(_) | Self::DeleteDir(_) => 0,
+            Self::Set { value, .. } => size.text(value),
+            Self::SetBytes { value, .. } => size.value(value),
+        };
+        64 + size.key(self.key()) + value
     }
 }

@@ -17,10 +17,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::command::Command;
+use super::command_size::Measure;
 use super::key_path::KeyPath;
 use super::key_range::KeyRange;
 use super::lease::PutLease;
 use super::numbers::Revision;
+use super::value::Value;
 
 /// Conditions, and the steps that depend on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +68,15 @@ pub enum Target {
     Lease(i64),
     /// The value of the key.
     Value(Arc<str>),
+    /// The value of the key, compared with a binary one (format 9).
+    Bytes(Value),
+}
+
+impl Target {
+    /// Returns the target that compares the value of a key with this one.
+    pub fn value(value: Value) -> Self {
+        if value.is_text() { Self::Value((&value).into()) } else { Self::Bytes(value) }
+    }
 }
 
 /// The result of comparing a key with a given value.
@@ -97,6 +109,16 @@ pub enum TxnStep {
         #[serde(default, skip_serializing_if = "PutLease::is_none")]
         lease: PutLease,
     },
+    /// Sets a key to a binary value, whether it exists or not (format 9).
+    PutBytes {
+        /// The key.
+        key: KeyPath,
+        /// The value.
+        value: Value,
+        /// The lease; absent for none.
+        #[serde(default, skip_serializing_if = "PutLease::is_none")]
+        lease: PutLease,
+    },
     /// Deletes the keys of a range.
     Delete(KeyRange),
     /// Marks that the response contains keys of the current revision.
@@ -108,8 +130,8 @@ pub enum TxnStep {
 }
 
 impl Txn {
-    /// The maximum number of keys that one transaction changes. Applying them takes half a second.
-    /// It is part of the log format.
+    /// The maximum number of keys that one transaction compares, and before format 9, changes. Applying
+    /// them takes half a second. It is part of the log format.
     pub const MAX_CHANGES: usize = 100_000;
 
     /// The former name of [`Self::MAX_CHANGES`].
@@ -130,21 +152,41 @@ impl Txn {
     pub(super) fn changes(&self) -> usize {
         let of = |steps: &[TxnStep]| {
             let changes = steps.iter().map(TxnStep::changes);
-            changes.fold(0, usize::saturating_add).min(Self::MAX_CHANGES)
+            changes.fold(0, usize::saturating_add).min(Command::MAX_CHANGES)
         };
         of(&self.then).max(of(&self.otherwise))
     }
 
-    /// Sums up the sizes of all texts, and a constant for each condition and step.
-    pub(super) fn sum(&self, size: &dyn Fn(&str) -> usize) -> usize {
+    /// Returns whether a key, a range or a value needs log format 9.
+    pub(super) fn needs_bytes(&self) -> bool {
+        let compares = |it: &Condition| it.range.is_long() || matches!(it.target, Target::Bytes(_));
+        self.conditions.iter().any(compares)
+            || self.steps().any(|step| match step {
+                TxnStep::Put { key, .. } => !key.is_path(),
+                TxnStep::PutBytes { .. } => true,
+                TxnStep::Delete(range) => range.is_long(),
+                TxnStep::Read | TxnStep::ReadAt(_) => false,
+                TxnStep::Txn(txn) => txn.needs_bytes(),
+            })
+    }
+
+    /// Sums up the sizes of all keys and values, and a constant for each condition and step.
+    pub(super) fn sum(&self, size: Measure) -> usize {
         let conditions = self.conditions.iter().map(|condition| {
-            let value = if let Target::Value(value) = &condition.target { size(value) } else { 0 };
+            let value = match &condition.target {
+                Target::Value(text) => size.text(text),
+                Target::Bytes(value) => size.value(value),
+                _ => 0,
+            };
             128 + condition.range.encoded_size() + value
         });
         let steps = self.steps().map(|step| {
             32 + match step {
                 TxnStep::Put { key, value, lease: _ } => {
-                    size(key.as_str()) + value.as_ref().map_or(0, |value| size(value))
+                    size.key(key) + value.as_ref().map_or(0, |value| size.text(value))
+                }
+                TxnStep::PutBytes { key, value, lease: _ } => {
+                    32 + size.key(key) + size.value(value)
                 }
                 TxnStep::Delete(range) => range.encoded_size(),
                 TxnStep::Read | TxnStep::ReadAt(_) => 0,
@@ -156,11 +198,19 @@ impl Txn {
 }
 
 impl TxnStep {
+    /// Returns the step that sets a key to any value, or keeps its value.
+    pub fn put(key: KeyPath, value: Option<Value>, lease: PutLease) -> Self {
+        match value {
+            Some(value) if !value.is_text() => Self::PutBytes { key, value, lease },
+            text => Self::Put { key, value: text.as_ref().map(Arc::from), lease },
+        }
+    }
+
     fn changes(&self) -> usize {
         match self {
-            Self::Put { .. } => 1,
+            Self::Put { .. } | Self::PutBytes { .. } => 1,
             Self::Delete(range) if range.is_one_key() => 1,
-            Self::Delete(_) => Txn::MAX_CHANGES,
+            Self::Delete(_) => Command::MAX_CHANGES,
             Self::Read | Self::ReadAt(_) => 0,
             Self::Txn(txn) => txn.changes(),
         }

@@ -1,46 +1,226 @@
-//! Values: any bytes, stored as text.
+//! Values: any bytes, and the text that stands for them.
 //!
 //! ```text
-//! bytes                    text in the log
+//! bytes                    text
 //! hello                    hello
 //! 00 ff                    data:;base64,AP8=
 //! data:;base64,AP8=        data:;base64,ZGF0YTo7YmFzZTY0LEFQOD0=
 //! ```
 //!
-//! Commands, events and responses hold a value as text. Bytes that are not UTF-8 become a data URL
-//! (RFC 2397) without a media type. So does text that looks like one, since it would be decoded
-//! otherwise. Every byte string is read back as it was written.
+//! JSON and the v1 API have only text. Bytes that are not UTF-8 become a data URL (RFC 2397) without a
+//! media type there. So does text that looks like one, since it would be decoded otherwise.
 //!
-//! Clients can also write the text itself. So a text with this prefix may be no valid data URL, and
-//! then counts as what it is.
+//! Clients can also write the text itself. A valid data URL is stored as its bytes, and reads back as
+//! that URL, even if the bytes are UTF-8. Any other text is stored as it is. So every byte string and
+//! every text is read back as it was written.
 
 use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The beginning of an encoded value.
 const PREFIX: &str = "data:;base64,";
 
-/// Returns the text that stores a value.
-pub fn encode_value(bytes: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) if !text.starts_with(PREFIX) => Cow::Borrowed(text),
-        _ => {
-            let length = PREFIX.len() + bytes.len().div_ceil(3) * 4;
-            let mut text = String::with_capacity(length);
-            text.push_str(PREFIX);
-            STANDARD.encode_string(bytes, &mut text);
-            Cow::Owned(text)
+/// The value of a key. Clones share its bytes. It displays as its [text](Self::encoded), and values are
+/// equal if their texts are.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Value(Content);
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Content {
+    /// Text that is no valid data URL.
+    Text(Arc<str>),
+    /// With a thin pointer, a value takes two words, as text alone does.
+    Binary(Arc<Box<[u8]>>),
+}
+
+// Each key holds a value.
+const _: () = assert!(size_of::<Value>() == size_of::<Arc<str>>());
+
+impl Value {
+    /// Returns the value with these bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Self {
+        plain_text(bytes)
+            .map_or_else(|| Self::binary(bytes), |text| Self(Content::Text(text.into())))
+    }
+
+    /// Returns the value with these bytes whose text is a data URL, even if they are UTF-8.
+    pub fn binary(bytes: impl Into<Box<[u8]>>) -> Self {
+        Self(Content::Binary(Arc::new(bytes.into())))
+    }
+
+    /// Returns the value that a text of the log or of the v1 API stands for.
+    pub fn from_encoded(text: impl AsRef<str> + Into<Arc<str>>) -> Self {
+        decode_url(text.as_ref()).map_or_else(|| Self(Content::Text(text.into())), Self::binary)
+    }
+
+    /// Returns the bytes of the value.
+    pub fn as_bytes(&self) -> &[u8] {
+        match &self.0 {
+            Content::Text(text) => text.as_bytes(),
+            Content::Binary(bytes) => bytes,
+        }
+    }
+
+    /// Returns the bytes of the value as text; `None` if they are not UTF-8.
+    pub fn as_str(&self) -> Option<&str> {
+        match &self.0 {
+            Content::Text(text) => Some(text),
+            Content::Binary(bytes) => str::from_utf8(bytes).ok(),
+        }
+    }
+
+    /// Returns whether the value is its own text, and not a data URL.
+    pub fn is_text(&self) -> bool {
+        matches!(self.0, Content::Text(_))
+    }
+
+    /// Returns the number of bytes.
+    pub fn len(&self) -> usize {
+        self.as_bytes().len()
+    }
+
+    /// Returns whether the value has no bytes.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the text that stands for the value in JSON and in the v1 API.
+    pub fn encoded(&self) -> Cow<'_, str> {
+        match &self.0 {
+            Content::Text(text) => Cow::Borrowed(text),
+            Content::Binary(bytes) => Cow::Owned(encode_url(bytes)),
+        }
+    }
+
+    /// Returns the length of [`Self::encoded`], without making it.
+    pub fn encoded_len(&self) -> usize {
+        if self.is_text() { self.len() } else { url_len(self.len()) }
+    }
+}
+
+/// Takes a text as [`Value::from_encoded`] does.
+impl From<&str> for Value {
+    fn from(text: &str) -> Self {
+        Self::from_encoded(text)
+    }
+}
+
+/// Takes a text as [`Value::from_encoded`] does.
+impl From<String> for Value {
+    fn from(text: String) -> Self {
+        Self::from_encoded(text)
+    }
+}
+
+/// Takes a text as [`Value::from_encoded`] does, and shares it if it is no data URL.
+impl From<&Arc<str>> for Value {
+    fn from(text: &Arc<str>) -> Self {
+        Self::from_encoded(Arc::clone(text))
+    }
+}
+
+/// Returns the [text](Value::encoded) of a value.
+impl From<&Value> for Arc<str> {
+    fn from(value: &Value) -> Self {
+        match &value.0 {
+            Content::Text(text) => Arc::clone(text),
+            Content::Binary(bytes) => encode_url(bytes).into(),
         }
     }
 }
 
-/// Returns the value that a text stores.
+impl AsRef<[u8]> for Value {
+    fn as_ref(&self) -> &[u8] {
+        self.as_bytes()
+    }
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.encoded())
+    }
+}
+
+impl fmt::Debug for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.encoded(), f)
+    }
+}
+
+/// Formats for people get the text; the others get binary values as bytes.
+impl Serialize for Value {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.is_text() || serializer.is_human_readable() {
+            serializer.serialize_str(&self.encoded())
+        } else {
+            serializer.serialize_bytes(self.as_bytes())
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Value {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(ValueVisitor)
+    }
+}
+
+struct ValueVisitor;
+
+impl de::Visitor<'_> for ValueVisitor {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(Value::from_encoded(text))
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Value, E> {
+        Ok(Value::binary(bytes))
+    }
+}
+
+/// Returns the text that stands for the bytes of a value.
+pub fn encode_value(bytes: &[u8]) -> Cow<'_, str> {
+    plain_text(bytes).map_or_else(|| Cow::Owned(encode_url(bytes)), Cow::Borrowed)
+}
+
+/// Returns the bytes of the value that a text stands for.
 pub fn decode_value(text: &str) -> Cow<'_, [u8]> {
-    let encoded = text.strip_prefix(PREFIX);
-    let decoded = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
-    decoded.map_or(Cow::Borrowed(text.as_bytes()), Cow::Owned)
+    decode_url(text).map_or(Cow::Borrowed(text.as_bytes()), Cow::Owned)
+}
+
+/// Returns the value that a text stands for, if the text is a data URL.
+pub(super) fn binary_value(text: &str) -> Option<Value> {
+    decode_url(text).map(Value::binary)
+}
+
+/// Returns bytes as text, if they can stand for themselves.
+fn plain_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|text| !text.starts_with(PREFIX))
+}
+
+fn url_len(bytes: usize) -> usize {
+    PREFIX.len() + bytes.div_ceil(3) * 4
+}
+
+fn encode_url(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(url_len(bytes.len()));
+    text.push_str(PREFIX);
+    STANDARD.encode_string(bytes, &mut text);
+    text
+}
+
+/// Accepts only what [`encode_url`] returns, so that the text can be made again.
+fn decode_url(text: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(text.strip_prefix(PREFIX)?).ok()
 }
 
 #[cfg(test)]
@@ -58,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_stored_as_a_data_url() {
+    fn text_of_other_bytes_is_a_data_url() {
         for (bytes, text) in [
             (&b"\0\xff"[..], "data:;base64,AP8="),
             (b"data:;base64,AP8=", "data:;base64,ZGF0YTo7YmFzZTY0LEFQOD0="),
@@ -94,6 +274,17 @@ mod tests {
         fn every_value_survives(value in values()) {
             let text = encode_value(&value);
             prop_assert_eq!(decode_value(&text), &value[..]);
+            let stored = Value::from_bytes(&value);
+            prop_assert_eq!((stored.as_bytes(), stored.encoded()), (&value[..], text));
+        }
+
+        #[test]
+        fn every_text_survives(text in "(data:;base64,)?([aQ=]{4}){0,3}[aQ=\n]?") {
+            let stored = Value::from_encoded(&*text);
+            prop_assert_eq!((&*stored.encoded(), stored.encoded_len()), (&*text, text.len()));
+            prop_assert_eq!(stored.as_bytes(), &*decode_value(&text));
+            prop_assert_eq!(&serde_json::from_slice::<Value>(&serde_json::to_vec(&stored)?)?, &stored);
+            prop_assert_eq!(rmp_serde::from_slice::<Value>(&rmp_serde::to_vec(&stored)?)?, stored);
         }
 
         /// An encoded value is encoded again when a client writes its text as bytes.

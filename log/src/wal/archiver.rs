@@ -2,7 +2,7 @@
 //! deletes the oldest files.
 //!
 //! ```text
-//! full segment: committed, and in a checkpoint ─▶ durable sealed file ─▶ the tail drops the entries
+//! full segment: committed, and may be sealed   ─▶ durable sealed file ─▶ the tail drops the entries
 //!                                                                        │
 //!                                          okaywal may reuse the segment ◀─┘
 //! ```
@@ -126,7 +126,7 @@ impl Archiver {
     /// Returns the next entries to seal. Releases segments that contain no entries to seal.
     fn next_settled(&self) -> Option<Settled> {
         let committed = self.reader.state().committed?.index;
-        let settled = committed.min(self.full_segments.covered().newest?);
+        let settled = committed.min(self.full_segments.sealable()?);
         if !self.reader.continues_archive() {
             return None;
         }
@@ -260,6 +260,15 @@ mod tests {
         wal.note_committed(entry(19, 1, "").id);
         assert_eq!(sealed(&wal), None);
         wal.note_checkpoints(Some(RaftIndex(11)), None);
+        let last = sealed(&wal).unwrap();
+        assert!((RaftIndex(3)..=RaftIndex(11)).contains(&last), "{last}");
+    }
+
+    #[test]
+    fn allowed_entries_are_sealed_without_a_checkpoint() {
+        let (_dir, wal) = filled(20);
+        wal.note_committed(entry(19, 1, "").id);
+        wal.allow_sealing(RaftIndex(11));
         let last = sealed(&wal).unwrap();
         assert!((RaftIndex(3)..=RaftIndex(11)).contains(&last), "{last}");
     }

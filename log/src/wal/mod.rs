@@ -270,6 +270,10 @@ impl LogStorage for Wal {
         self.full_segments.cover(Covered { newest, all });
     }
 
+    fn allow_sealing(&self, upto: RaftIndex) {
+        self.full_segments.allow_sealing(upto);
+    }
+
     fn note_committed(&self, upto: LogId) {
         self.reader.tail().set_committed(upto);
     }

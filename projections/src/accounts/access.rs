@@ -21,13 +21,13 @@
 
 use etcd_log::{
     Command, EventNumber, KeyPath, KeyRange, LogTime, Restore, Right, RoleName, SecretHash,
-    TestAndSet, TokenChange, TokenId, TokenOf, Txn, TxnStep, UserChange, UserName,
+    SetBytes, TestAndSet, TokenChange, TokenId, TokenOf, Txn, TxnStep, UserChange, UserName,
 };
 use imbl::OrdMap;
 
 use crate::accounts::values::{RoleValue, TokenValue, UserValue};
 use crate::model::denied::{Denied, Permission};
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
 use crate::model::system_keys::{Account, account_of};
 use crate::model::unknown::unknown_variant;
@@ -151,6 +151,7 @@ impl Access {
             Command::Set { key, .. }
             | Command::Create { key, .. }
             | Command::TestAndSet(TestAndSet { key, .. })
+            | Command::SetBytes(SetBytes { key, .. })
             | Command::Delete { key }
             | Command::TestAndDelete { key, .. }
             | Command::Refresh { key, .. }
@@ -166,6 +167,7 @@ impl Access {
             Command::Lease { .. } if by.is_none() => Some(Permission::Everything),
             Command::Lease { .. }
             | Command::ExtendLeases { .. }
+            | Command::ShiftLeases(_)
             | Command::Join(_)
             | Command::Sync { .. }
             | Command::Skip {}
@@ -174,6 +176,8 @@ impl Access {
             Command::User { name, change: UserChange::Password(_) } if by == Some(name) => None,
             Command::Token { id, change } if by.is_some() && self.owner(*id, change) == by => None,
             Command::Restore(Restore { .. })
+            | Command::Stage(_)
+            | Command::RestoreStaged(_)
             | Command::User { .. }
             | Command::Role { .. }
             | Command::Token { .. }
@@ -194,7 +198,9 @@ impl Access {
         }
         for step in txn.steps() {
             match step {
-                TxnStep::Put { key, .. } => self.permit(by, &Permission::Write(key.clone()))?,
+                TxnStep::Put { key, .. } | TxnStep::PutBytes { key, .. } => {
+                    self.permit(by, &Permission::Write(key.clone()))?;
+                }
                 TxnStep::Delete(range) => {
                     self.permit(by, &Permission::WriteRange(range.clone()))?;
                 }
@@ -321,21 +327,21 @@ impl Access {
     }
 
     /// Applies an event, with the hash of the password or token that it concerns.
-    pub(crate) fn apply(&mut self, event: &Event, secret: Option<&SecretHash>) {
+    pub(crate) fn apply(&mut self, event: &TreeEvent, secret: Option<&SecretHash>) {
         let Some(account) = account_of(&event.key) else { return };
         self.changed = event.number;
         match &event.change {
-            Change::Set { value, deadline, .. } => {
-                let noted = self.set(&event.key, value, *deadline, secret.cloned());
+            TreeChange::Set { value, deadline, .. } => {
+                let noted = self.set(&event.key, &value.encoded(), *deadline, secret.cloned());
                 noted.unwrap_or_else(|| panic!("{} cannot be {value}", event.key));
             }
-            Change::Delete { .. } | Change::Expire { .. } => match account {
+            TreeChange::Delete { .. } | TreeChange::Expire { .. } => match account {
                 Account::Enabled => self.enabled = false,
                 Account::User(name) => drop(self.users.remove(&name)),
                 Account::Role(name) => drop(self.roles.remove(&name)),
                 Account::Token(id) => drop(self.tokens.remove(&id)),
             },
-            Change::DeleteDir | Change::Refresh { .. } => {
+            TreeChange::DeleteDir | TreeChange::Refresh { .. } => {
                 unreachable!("{} is an account's", event.key)
             }
         }

@@ -6,20 +6,20 @@
 //! #9 delete /a/c=…                              shrinks: accepted, and #8 can be retried
 //! ```
 //!
-//! The size is the length of all keys and values, without the system's keys. The quota of the root
+//! The size is the length of all keys and values, without the system's keys. Before log format 9, a
+//! binary value has the length of its data URL. The quota of the root
 //! also limits keys that do not begin with a slash. Only commands that increase the size are rejected,
 //! so a full quota never prevents deletions. Quotas are enforced when the
 //! log is applied: all machines reject the same commands.
 
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, RestoreChange};
+use etcd_log::{KeyPath, KeyRange, LogFormat, RestoreChange, Value};
 
-use crate::keys::tree::{KeyTree, TreeNode};
-use crate::model::event::{Change, Event};
+use crate::keys::tree::{KeyTree, TreeEntry};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::refusal::Refusal;
 use crate::model::system_keys::{is_reserved, quota_of};
-use crate::model::unknown::unknown_variant;
 
 /// A limit for the size of a subtree.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,21 +43,42 @@ impl Quota {
 #[derive(Clone, Debug, Default)]
 pub struct Quotas {
     total: u64,
+    /// The size of the system's keys and values, which no quota limits.
+    system: u64,
+    /// The format by which the sizes are counted.
+    format: LogFormat,
     /// Sorted by key. Few quotas are expected.
     all: Arc<Vec<Quota>>,
+    /// The values that are empty in the tree of a partial state, while sizes may be counted from it.
+    pub(crate) evicted: Option<Arc<[(KeyPath, ValueSize)]>>,
+}
+
+/// The lengths of a value, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ValueSize {
+    raw: usize,
+    encoded: usize,
+}
+
+impl ValueSize {
+    pub(crate) fn of(value: &Value) -> Self {
+        Self { raw: value.len(), encoded: value.encoded_len() }
+    }
+
+    /// Returns the length that counts in a log format.
+    fn counted(self, format: LogFormat) -> u64 {
+        (if format >= LogFormat::BYTES { self.raw } else { self.encoded }) as u64
+    }
 }
 
 /// Returns the size of a key and its value, in bytes.
-fn size(key: &KeyPath, value: &str) -> u64 {
-    (key.as_str().len() + value.len()) as u64
+fn size(format: LogFormat, key: &KeyPath, value: &Value) -> u64 {
+    key.as_bytes().len() as u64 + ValueSize::of(value).counted(format)
 }
 
 /// Returns the size of a file in a tree, in bytes; 0 if it does not exist.
 fn size_in(tree: &KeyTree, key: &KeyPath) -> u64 {
-    match tree.get(key) {
-        Some(TreeNode::File { value, .. }) => size(key, value),
-        Some(TreeNode::Directory) | None => 0,
-    }
+    tree.value(key).map_or(0, |value| size(tree.format(), key, value))
 }
 
 /// The size before and after a change, in bytes.
@@ -68,27 +89,14 @@ struct Difference {
 }
 
 impl Difference {
-    fn of(key: &KeyPath, change: &Change) -> Self {
-        match change {
-            Change::Set { value, prev, .. } => {
-                let before = prev.as_ref().map_or(0, |prev| size(key, prev));
-                Self { after: size(key, value), before }
-            }
-            Change::Delete { prev, .. } | Change::Expire { prev, .. } => {
-                Self { after: 0, before: size(key, prev) }
-            }
-            Change::DeleteDir | Change::Refresh { .. } => Self::default(),
-        }
+    fn of(format: LogFormat, key: &KeyPath, change: &TreeChange) -> Self {
+        let size = |value: Option<&Value>| value.map_or(0, |value| size(format, key, value));
+        Self { after: size(change.value()), before: size(change.prev()) }
     }
 
     fn of_step(tree: &KeyTree, step: &RestoreChange) -> Self {
-        let before = size_in(tree, step.key());
-        let after = match step {
-            RestoreChange::Set { key, value, .. } => size(key, value),
-            RestoreChange::Delete(_) | RestoreChange::DeleteDir(_) => 0,
-            _ => unknown_variant(step),
-        };
-        Self { after, before }
+        let after = step.sets().map_or(0, |(value, _)| size(tree.format(), step.key(), &value));
+        Self { after, before: size_in(tree, step.key()) }
     }
 
     fn and(self, other: Self) -> Self {
@@ -111,15 +119,28 @@ impl Quotas {
         self.total
     }
 
+    /// Returns the size of the system's keys and values, in bytes.
+    pub(crate) fn system(&self) -> u64 {
+        self.system
+    }
+
     /// Computes the sizes from a tree.
     pub(crate) fn restore(tree: &KeyTree) -> Self {
-        let counted = |(key, node): (&KeyPath, &TreeNode)| match node {
-            TreeNode::File { value, .. } if !is_reserved(key) => size(key, value),
-            TreeNode::File { .. } | TreeNode::Directory => 0,
-        };
-        let mut quotas = Self { total: tree.files().map(counted).sum(), ..Self::default() };
+        Self::restore_with(tree, None)
+    }
+
+    /// Computes the sizes from a tree, and the values that are evicted from it.
+    pub(crate) fn restore_with(
+        tree: &KeyTree,
+        evicted: Option<Arc<[(KeyPath, ValueSize)]>>,
+    ) -> Self {
+        let (format, keys) = (tree.format(), tree.keys_in(&KeyRange::all()));
+        let total = keys.map(|found| size(format, found.key, found.value)).sum();
+        let mut quotas = Self { total, format, evicted, ..Self::default() };
+        quotas.total += quotas.evicted_below(None);
         for (key, node) in tree.system_files() {
-            if let (Some(prefix), TreeNode::File { value, .. }) = (quota_of(key), node) {
+            quotas.system += size_in(tree, key);
+            if let (Some(prefix), TreeEntry::File { value, .. }) = (quota_of(key), node) {
                 quotas.put(prefix, value, tree);
             }
         }
@@ -127,17 +148,19 @@ impl Quotas {
     }
 
     /// Refuses the changes of a command if they would exceed a quota.
-    pub(crate) fn permit(&self, changes: &[(KeyPath, Change)]) -> Result<(), Refusal> {
-        self.permit_all(&changes.iter().map(|(key, change)| (key, Difference::of(key, change))))
+    pub(crate) fn permit(&self, changes: &[(KeyPath, TreeChange)]) -> Result<(), Refusal> {
+        self.permit_all(
+            &changes.iter().map(|(key, change)| (key, Difference::of(self.format, key, change))),
+        )
     }
 
     /// Refuses the steps of a restore if they would exceed a quota.
-    pub(crate) fn permit_restore(
+    pub(crate) fn permit_restore<'s>(
         &self,
         tree: &KeyTree,
-        steps: &[RestoreChange],
+        steps: impl Iterator<Item = &'s RestoreChange> + Clone,
     ) -> Result<(), Refusal> {
-        self.permit_all(&steps.iter().map(|step| (step.key(), Difference::of_step(tree, step))))
+        self.permit_all(&steps.map(|step| (step.key(), Difference::of_step(tree, step))))
     }
 
     fn permit_all<'k>(
@@ -156,23 +179,28 @@ impl Quotas {
     }
 
     /// Applies an event. `tree` must already include it.
-    pub(crate) fn apply(&mut self, event: &Event, tree: &KeyTree) {
-        let Event { key, change, .. } = event;
+    pub(crate) fn apply(&mut self, event: &TreeEvent, tree: &KeyTree) {
+        if self.format != tree.format() {
+            *self = Self::restore_with(tree, self.evicted.take());
+            return;
+        }
+        let TreeEvent { key, change, .. } = event;
         if let Some(prefix) = quota_of(key) {
             match change {
-                Change::Set { value, .. } => self.put(prefix, value, tree),
-                Change::Delete { .. }
-                | Change::Expire { .. }
-                | Change::DeleteDir
-                | Change::Refresh { .. } => {
+                TreeChange::Set { value, .. } => self.put(prefix, value, tree),
+                TreeChange::Delete { .. }
+                | TreeChange::Expire { .. }
+                | TreeChange::DeleteDir
+                | TreeChange::Refresh { .. } => {
                     Arc::make_mut(&mut self.all).retain(|quota| quota.prefix != prefix);
                 }
             }
         }
+        let difference = Difference::of(self.format, key, change);
         if is_reserved(key) {
+            self.system = difference.applied(self.system);
             return;
         }
-        let difference = Difference::of(key, change);
         self.total = difference.applied(self.total);
         if self.all.iter().any(|quota| quota.limits(key)) {
             let all = Arc::make_mut(&mut self.all).iter_mut();
@@ -182,15 +210,22 @@ impl Quotas {
         }
     }
 
+    /// Returns the size of the evicted values at or below a key, or of all.
+    fn evicted_below(&self, prefix: Option<&KeyPath>) -> u64 {
+        let evicted = self.evicted.iter().flat_map(|evicted| evicted.iter());
+        let below = evicted.filter(|(key, _)| prefix.is_none_or(|prefix| prefix.covers(key)));
+        below.map(|(_, size)| size.counted(self.format)).sum()
+    }
+
     /// Sets a quota from the value of its key, and computes the current size.
-    fn put(&mut self, prefix: KeyPath, value: &str, tree: &KeyTree) {
+    fn put(&mut self, prefix: KeyPath, value: &Value, tree: &KeyTree) {
         // Only the system can write the key.
-        let most = value.parse().expect("the value is a number of bytes");
+        let most = value.encoded().parse().expect("the value is a number of bytes");
         let used = if prefix.is_root() {
             self.total
         } else {
-            let below = tree.subtree(&prefix, "").map(|(key, _)| size_in(tree, key));
-            size_in(tree, &prefix) + below.sum::<u64>()
+            let below = tree.files_below(&prefix).map(|(key, _)| size_in(tree, key));
+            size_in(tree, &prefix) + below.sum::<u64>() + self.evicted_below(Some(&prefix))
         };
         let all = Arc::make_mut(&mut self.all);
         all.retain(|quota| quota.prefix != prefix);

@@ -1,11 +1,9 @@
 //! Alarms: a key of the system for each one that is raised.
 
-use std::sync::Arc;
-
 use etcd_log::{Alarm, KeyPath};
 
 use crate::keys::tree::KeyTree;
-use crate::model::event::Change;
+use crate::model::event::TreeChange;
 use crate::model::refusal::Refusal;
 use crate::model::system_keys::alarms_key;
 
@@ -13,7 +11,7 @@ const RAISED: &str = "raised";
 
 /// Returns the raised alarms, sorted by machine.
 pub fn alarms(tree: &KeyTree) -> impl Iterator<Item = Alarm> {
-    tree.children(&alarms_key()).filter_map(|(key, _)| Alarm::parse(key.name()))
+    tree.entries_in(&alarms_key()).filter_map(|(key, _)| Alarm::parse(key.name()))
 }
 
 /// Decides to raise or clear an alarm.
@@ -21,11 +19,11 @@ pub(crate) fn decide_alarm(
     tree: &KeyTree,
     alarm: Alarm,
     raised: bool,
-) -> Result<(KeyPath, Change), Refusal> {
+) -> Result<(KeyPath, TreeChange), Refusal> {
     let key = alarms_key().child(&alarm.to_string());
-    match (tree.get(&key).is_some(), raised) {
+    match (tree.entry(&key).is_some(), raised) {
         (false, true) => Ok(tree.overwriting(key, RAISED.to_owned())),
-        (true, false) => Ok((key, Change::Delete { prev: Arc::from(RAISED), deadline: None })),
+        (true, false) => Ok((key, TreeChange::Delete { prev: RAISED.into(), deadline: None })),
         (false, false) | (true, true) => Err(Refusal::NothingToDo),
     }
 }

@@ -1,44 +1,19 @@
 //! The identity of the cluster and its active log format, as a state has them.
 
-use etcd_log::LogFormat;
-
-use crate::keys::tree::{KeyTree, TreeNode};
+use crate::keys::tree::KeyTree;
 use crate::model::cluster_value::ClusterValue;
-use crate::model::event::{Change, Event};
-use crate::model::system_keys::{CLUSTER_KEY, cluster_key};
+use crate::model::system_keys::cluster_key;
 
 impl ClusterValue {
     /// Returns the value in a tree; `None` if the key does not exist.
     pub(crate) fn of(tree: &KeyTree) -> Option<Self> {
-        match tree.get(&cluster_key())? {
-            TreeNode::File { value, .. } => Some(Self::read(value)),
-            TreeNode::Directory => None,
-        }
-    }
-}
-
-/// The active log format.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ActiveFormat(pub(crate) LogFormat);
-
-impl ActiveFormat {
-    /// Restores the format from the tree.
-    pub(crate) fn restore(tree: &KeyTree) -> Self {
-        Self(ClusterValue::of(tree).map_or(LogFormat::FIRST, |value| value.format))
-    }
-
-    pub(crate) fn apply(&mut self, event: &Event) {
-        if let Change::Set { value, .. } = &event.change
-            && event.key.as_str() == CLUSTER_KEY
-        {
-            self.0 = ClusterValue::read(value).format;
-        }
+        tree.value(&cluster_key()).map(|value| Self::read(&value.encoded()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{Batch, ClusterId, Command, LogTime};
+    use etcd_log::{Batch, ClusterId, Command, LogFormat, LogTime, Value};
 
     use super::*;
     use crate::state::State;
@@ -65,10 +40,7 @@ mod tests {
             let text = format!("{command:?}");
             apply(&mut state, command);
             assert_eq!(state.format(), LogFormat(format), "{text}");
-            let found = match state.tree().get(&cluster_key()) {
-                Some(TreeNode::File { value, .. }) => Some(&**value),
-                Some(TreeNode::Directory) | None => None,
-            };
+            let found = state.tree().value(&cluster_key()).and_then(Value::as_str);
             assert_eq!(found, value, "{text}");
             assert_eq!(state.cluster(), value.map(|_| ClusterId(0xc1)), "{text}");
         }
@@ -89,8 +61,8 @@ mod tests {
     fn format_is_the_same_from_a_checkpoint() {
         let mut state = State::new(10);
         apply(&mut state, Command::Sync { cluster: ClusterId(0xc1), format: LogFormat(2) });
-        let items: Vec<_> = state.snapshot_items().collect();
-        let restored = State::from_snapshot(&state.snapshot_header(), items, 10).unwrap();
+        let items: Vec<_> = state.checkpoint_items().collect();
+        let restored = State::from_checkpoint(&state.snapshot_header(), items, 10).unwrap();
         assert_eq!(restored.format(), LogFormat(2));
     }
 }

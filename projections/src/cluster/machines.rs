@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use etcd_log::{KeyPath, Machine};
 
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
 use crate::model::system_keys::is_machine;
 
@@ -46,20 +46,20 @@ impl Machines {
         Self { position, by_name: Arc::new(machines.collect()) }
     }
 
-    pub(crate) fn apply(&mut self, event: &Event) {
+    pub(crate) fn apply(&mut self, event: &TreeEvent) {
         if !is_machine(&event.key) {
             return;
         }
         let by_name = Arc::make_mut(&mut self.by_name);
         match &event.change {
-            Change::Set { value, .. } => {
-                let machine = decode(event.key.name(), value);
+            TreeChange::Set { value, .. } => {
+                let machine = decode(event.key.name(), &value.encoded());
                 by_name.insert(Arc::clone(&machine.name), machine);
             }
-            Change::Delete { .. } | Change::Expire { .. } => {
+            TreeChange::Delete { .. } | TreeChange::Expire { .. } => {
                 by_name.remove(event.key.name());
             }
-            Change::DeleteDir | Change::Refresh { .. } => {
+            TreeChange::DeleteDir | TreeChange::Refresh { .. } => {
                 unreachable!("{} is a machine's", event.key)
             }
         }

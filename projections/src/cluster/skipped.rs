@@ -11,7 +11,7 @@ use std::fmt;
 
 use etcd_log::{Command, EventNumber, Index};
 
-use crate::keys::tree::{KeyTree, TreeNode};
+use crate::keys::tree::KeyTree;
 use crate::model::system_keys::skipped_key;
 
 /// The skips of a history. The default is that of a history without any.
@@ -28,10 +28,9 @@ pub struct Skipped {
 impl Skipped {
     /// Returns the skips up to a state.
     pub fn of(tree: &KeyTree) -> Self {
-        match tree.get(&skipped_key()) {
-            Some(TreeNode::File { value, .. }) => Self::parse(value).unwrap_or_default(),
-            Some(TreeNode::Directory) | None => Self::default(),
-        }
+        tree.value(&skipped_key())
+            .and_then(|value| Self::parse(&value.encoded()))
+            .unwrap_or_default()
     }
 
     /// Returns by how much the last index exceeds the number of commands. The same holds for events.

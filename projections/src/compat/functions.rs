@@ -2,16 +2,39 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Command, Index, KeyPath, LeaseId, LogTime, RestoreChange, Revision, Txn};
+use etcd_log::{
+    Command, Index, KeyPath, LeaseId, LogTime, RestoreChange, Revision, SecretHash, Txn,
+};
 
 use super::rejection::Rejection;
 use crate::accounts::access::Access;
 use crate::decide::Decision;
-use crate::decide::accounts::AccountChanges;
+use crate::decide::accounts::AccountPlan;
 use crate::decide::txn::TxnPlan;
 use crate::keys::leases::Lease;
 use crate::keys::tree::KeyTree;
-use crate::model::event::{Change, Event};
+use crate::model::event::TreeChange;
+use crate::model::text_event::{Change, Event};
+
+/// The effect of a command for accounts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[deprecated(note = "use `State::commit` on a clone of the state")]
+pub struct AccountChanges {
+    /// The changes, each of another key. There is at least one.
+    pub changes: Vec<(KeyPath, Change)>,
+    /// The hash of the password or token that the first change concerns.
+    pub secret: Option<SecretHash>,
+}
+
+impl From<(KeyPath, Change)> for AccountChanges {
+    fn from(change: (KeyPath, Change)) -> Self {
+        Self { changes: vec![change], secret: None }
+    }
+}
+
+fn to_text((key, change): (KeyPath, TreeChange)) -> (KeyPath, Change) {
+    (key, (&change).into())
+}
 
 /// The effect of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,14 +58,19 @@ pub fn decide<'c>(
     last: Index,
 ) -> Result<Decided<'c>, Rejection> {
     Ok(match crate::decide::decide((tree, access), command, time, last)? {
-        Decision::Change((key, change)) => Decided::Change(key, change),
+        Decision::Change((key, change)) => Decided::Change(key, (&change).into()),
+        Decision::Stage(_) | Decision::RestoreStaged(_) => Decided::Steps(&[]),
         Decision::Restore(steps) => Decided::Steps(steps),
-        Decision::Accounts(accounts) => Decided::Accounts(accounts),
+        Decision::Accounts(AccountPlan { changes, secret }) => Decided::Accounts(AccountChanges {
+            changes: changes.into_iter().map(to_text).collect(),
+            secret,
+        }),
         Decision::Changes(changes)
         | Decision::EndLease(changes)
-        | Decision::Txn(TxnPlan { changes, .. }) => {
-            Decided::Accounts(AccountChanges { changes, secret: None })
-        }
+        | Decision::Txn(TxnPlan { changes, .. }) => Decided::Accounts(AccountChanges {
+            changes: changes.into_iter().map(to_text).collect(),
+            secret: None,
+        }),
         Decision::Refresh { key, time, deadline } => {
             let (number, index) = (tree.position.event, tree.position.index.next());
             let event =
@@ -59,7 +87,7 @@ pub fn decide_step(
     step: &RestoreChange,
     time: LogTime,
 ) -> Option<(KeyPath, Change)> {
-    crate::decide::decide_step(tree, step, time)
+    crate::decide::decide_step(tree, step, time).map(to_text)
 }
 
 /// Returns whether the conditions of a transaction hold, if it can be executed.

@@ -7,6 +7,7 @@ use etcd_log::{
     RequestId, Revision, UserName,
 };
 
+use super::from_text;
 use super::outcome::{Outcome, OutcomeKind, Projection};
 use super::rejection::FirstAnswer;
 use crate::accounts::access::Access;
@@ -118,13 +119,13 @@ impl KeyTree {
         lease: Option<LeaseId>,
         revision: Revision,
     ) {
-        self.replace(key, Some(value), lease, revision);
+        self.replace(key, Some(etcd_log::Value::from_encoded(value)), lease, revision);
     }
 
     /// Removes the keys of a range from a copy of the tree.
     #[deprecated(note = "use `KeyTree::redo`")]
     pub fn remove_range(&mut self, range: Option<&KeyRange>) {
-        let found = range.into_iter().flat_map(|range| self.range(range));
+        let found = range.into_iter().flat_map(|range| self.keys_in(range));
         for key in found.map(|found| found.key.clone()).collect::<Vec<_>>() {
             self.replace(&key, None, None, self.revision());
         }
@@ -191,30 +192,30 @@ macro_rules! projections {
 
 projections! {
     KeyTree => |tree, outcome| {
-        if let Some(event) = outcome.effect() { tree.apply(event); }
+        if let Some(event) = outcome.effect() { tree.apply(&from_text(event)); }
     }
     ExpiryIndex => |index, outcome| {
-        if let Some(event) = outcome.effect() { index.apply(event); }
+        if let Some(event) = outcome.effect() { index.apply(&from_text(event)); }
     }
     WatchRing => |ring, outcome| {
-        if let OutcomeKind::Event(event) = &outcome.what { ring.apply_event(Arc::clone(event)); }
+        if let OutcomeKind::Event(event) = &outcome.what { ring.apply_event(from_text(event)); }
     }
     Machines => |machines, outcome| {
-        if let OutcomeKind::Event(event) = &outcome.what { machines.apply(event); }
+        if let OutcomeKind::Event(event) = &outcome.what { machines.apply(&from_text(event)); }
     }
     Access => |access, outcome| {
         if let OutcomeKind::Event(event) = &outcome.what {
-            access.apply(event, outcome.secret.as_ref());
+            access.apply(&from_text(event), outcome.secret.as_ref());
         }
     }
     Requests => |requests, outcome| {
         requests.position = outcome.position;
         match (&outcome.requested, outcome.effect(), &outcome.what) {
-            (Some(request), Some(event), _) => requests.record(request, Ok(event)),
+            (Some(request), Some(event), _) => requests.record(request, Ok(&from_text(event))),
             (Some(request), None, OutcomeKind::Rejection(rejection)) => {
                 if let Some(refusal) = rejection.refusal() { requests.record(request, Err(&refusal)); }
             }
-            (None, Some(event), _) => requests.count(event),
+            (None, Some(event), _) => requests.count(&from_text(event)),
             (_, None, _) => {}
         }
         requests.evict();

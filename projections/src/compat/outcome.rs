@@ -5,20 +5,22 @@ use std::sync::Arc;
 use etcd_log::{Index, SecretHash};
 
 use super::rejection::Rejection;
+use super::to_text;
 use crate::model::commit::{Commit, Success};
-use crate::model::event::Event;
 use crate::model::key_change::{Refresh, Undo};
 use crate::model::position::Position;
 use crate::model::request::Requested;
+use crate::model::text_event::Event;
 
 impl Commit {
     /// Returns the outcomes of the commit. The first one has its request id and its secret.
     pub(super) fn outcomes(&self) -> impl Iterator<Item = Outcome> {
         let first = match &self.result {
             Ok(Success::Changed | Success::Expired) => None,
+            Ok(Success::Staged) => Some(OutcomeKind::Rejection(Rejection::NothingToDo)),
             Ok(Success::Tick) => Some(OutcomeKind::Tick),
             Ok(Success::Refreshed(refresh)) => {
-                Some(OutcomeKind::Rejection(Rejection::Refreshed(Arc::clone(refresh.event()))))
+                Some(OutcomeKind::Rejection(Rejection::Refreshed(to_text(refresh.event()))))
             }
             Ok(Success::Txn(txn)) => {
                 let (succeeded, revision) = (txn.succeeded, self.revision);
@@ -33,7 +35,7 @@ impl Commit {
             Outcome { undo, ..Outcome::new(position, what) }
         });
         let events = self.changes.iter().map(|change| {
-            let what = OutcomeKind::Event(Arc::clone(change.event()));
+            let what = OutcomeKind::Event(to_text(change.event()));
             Outcome { undo: change.undo(), ..Outcome::new(change.event().position(), what) }
         });
         let (mut requested, mut secret) = (self.request.clone(), self.secret.clone());

@@ -3,14 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-use etcd_log::{Index, KeyPath, LeaseId, LogTime, Revision, UserName};
+use etcd_log::{Index, KeyPath, LeaseId, LogTime, Revision, UserName, Value};
 use serde::{Deserialize, Serialize};
 
+use super::{from_text, to_text};
 use crate::model::denied::Denied;
-use crate::model::event::{Change, Event};
-use crate::model::key_value::Value;
+use crate::model::event::TreeChange;
 use crate::model::refusal::Refusal;
 use crate::model::request::{RecordedResult, RequestRecord, Requested};
+use crate::model::text_event::Event;
 
 /// The reason why a command made no event. It is deterministic, like an event: every machine rejects
 /// the same commands for the same reasons.
@@ -46,6 +47,9 @@ pub enum Rejection {
     },
     /// No change of the restore was necessary.
     NothingToDo,
+    /// As [`Refusal::NotStaged`].
+    #[serde(skip)]
+    NotStaged(Index),
     /// The command is a retry. The client gets the first outcome as its response.
     #[serde(skip)]
     Repeated(Arc<FirstAnswer>),
@@ -129,7 +133,7 @@ macro_rules! conversions {
                         Self::$variant $(($field))? $({ $named })?
                     })*
                     Refusal::TestFailed { found, expected } => {
-                        Self::TestFailed { found: found.encoded(), expected: expected.encoded() }
+                        Self::TestFailed { found: (&found).into(), expected: (&expected).into() }
                     }
                     Refusal::Repeated(first) => Self::Repeated(Arc::new((&*first).into())),
                     Refusal::OverQuota { prefix, max } => Self::OverQuota { prefix, most: max },
@@ -159,7 +163,7 @@ macro_rules! conversions {
 
 conversions! {
     KeyNotFound, NotAFile(key), NotADirectory(key), NotEmpty(key),
-    KeyExists(key), Overtaken { base }, NothingToDo, RequestIdUsed,
+    KeyExists(key), Overtaken { base }, NothingToDo, NotStaged(index), RequestIdUsed,
     RequestForgotten, Denied(denied), AccountNotFound(key), RootNeeded,
     TooManyTokens(user), Compacted(first), FutureRevision(revision), LeaseNotFound(id),
     LeaseExists(id), LeaseFull(id), TooManyLeases, TreeTooLarge(key),
@@ -226,10 +230,12 @@ impl From<&RequestRecord> for FirstAnswer {
     fn from(record: &RequestRecord) -> Self {
         let RequestRecord { request, index, time, result, changed } = record.clone();
         let came = match result {
-            RecordedResult::Succeeded(event) if matches!(event.change, Change::Refresh { .. }) => {
-                RecordedOutcome::Refused(Rejection::Refreshed(event))
+            RecordedResult::Succeeded(event)
+                if matches!(event.change, TreeChange::Refresh { .. }) =>
+            {
+                RecordedOutcome::Refused(Rejection::Refreshed(to_text(&event)))
             }
-            RecordedResult::Succeeded(event) => RecordedOutcome::Event(event),
+            RecordedResult::Succeeded(event) => RecordedOutcome::Event(to_text(&event)),
             RecordedResult::Refused(refusal) => RecordedOutcome::Refused(refusal.into()),
             RecordedResult::Evicted => RecordedOutcome::LetGo,
         };
@@ -243,7 +249,7 @@ impl From<&FirstAnswer> for RequestRecord {
         let result = match came {
             RecordedOutcome::Event(event)
             | RecordedOutcome::Refused(Rejection::Refreshed(event)) => {
-                RecordedResult::Succeeded(event)
+                RecordedResult::Succeeded(from_text(&event))
             }
             RecordedOutcome::Refused(rejection) => {
                 rejection.refusal().map_or(RecordedResult::Evicted, RecordedResult::Refused)

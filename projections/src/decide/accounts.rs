@@ -3,17 +3,15 @@
 //! One command may change several keys: deleting a role withdraws it from all users, and deleting a
 //! user deletes its tokens.
 
-use std::sync::Arc;
-
 use etcd_log::{
     Grant, KeyPath, KeyRange, LogTime, RoleChange, RoleName, SecretHash, TokenChange, TokenId,
-    TokenOf, Ttl, UserChange, UserName,
+    TokenOf, Ttl, UserChange, UserName, Value,
 };
 
 use crate::accounts::access::{Access, User};
 use crate::accounts::values::{RoleValue, TokenValue, UserValue};
 use crate::keys::tree::KeyTree;
-use crate::model::event::{Change, deadline};
+use crate::model::event::{TreeChange, deadline};
 use crate::model::refusal::Refusal;
 use crate::model::system_keys::Account;
 use crate::model::unknown::unknown_variant;
@@ -24,15 +22,15 @@ const MAX_TOKENS: usize = 100;
 
 /// The effect of a command for accounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccountChanges {
+pub(crate) struct AccountPlan {
     /// The changes, each of another key. There is at least one.
-    pub changes: Vec<(KeyPath, Change)>,
+    pub(crate) changes: Vec<(KeyPath, TreeChange)>,
     /// The hash of the password or token that the first change concerns.
-    pub secret: Option<SecretHash>,
+    pub(crate) secret: Option<SecretHash>,
 }
 
-impl From<(KeyPath, Change)> for AccountChanges {
-    fn from(change: (KeyPath, Change)) -> Self {
+impl From<(KeyPath, TreeChange)> for AccountPlan {
+    fn from(change: (KeyPath, TreeChange)) -> Self {
         Self { changes: vec![change], secret: None }
     }
 }
@@ -48,18 +46,14 @@ pub(crate) struct Before<'s> {
 impl Before<'_> {
     /// Enables or disables authentication. Enabling requires a `root` user with a password, so that
     /// an administrator can authenticate.
-    pub(crate) fn auth(self, enabled: bool) -> Result<AccountChanges, Refusal> {
+    pub(crate) fn auth(self, enabled: bool) -> Result<AccountPlan, Refusal> {
         if enabled && !self.access.has_root() {
             return Err(Refusal::RootNeeded);
         }
         Ok(self.put(&Account::Enabled, enabled.to_string()).into())
     }
 
-    pub(crate) fn user(
-        self,
-        name: &UserName,
-        change: &UserChange,
-    ) -> Result<AccountChanges, Refusal> {
+    pub(crate) fn user(self, name: &UserName, change: &UserChange) -> Result<AccountPlan, Refusal> {
         let key = Account::User(name.clone()).key();
         let known = self.access.user(name.as_str());
         if let (UserChange::Add { password }, None) = (change, known) {
@@ -92,11 +86,7 @@ impl Before<'_> {
         Ok(self.put_user(name, &UserValue { has_password, roles }, secret))
     }
 
-    pub(crate) fn role(
-        self,
-        name: &RoleName,
-        change: &RoleChange,
-    ) -> Result<AccountChanges, Refusal> {
+    pub(crate) fn role(self, name: &RoleName, change: &RoleChange) -> Result<AccountPlan, Refusal> {
         let account = Account::Role(name.clone());
         // This role always exists and permits everything.
         let is_root = name.as_str() == UserName::ROOT;
@@ -116,11 +106,7 @@ impl Before<'_> {
         Ok(self.put(&account, value.to_string()).into())
     }
 
-    pub(crate) fn token(
-        self,
-        id: TokenId,
-        change: &TokenChange,
-    ) -> Result<AccountChanges, Refusal> {
+    pub(crate) fn token(self, id: TokenId, change: &TokenChange) -> Result<AccountPlan, Refusal> {
         let account = Account::Token(id);
         match change {
             TokenChange::Remove => {
@@ -135,7 +121,7 @@ impl Before<'_> {
                     self.require_token_capacity(user)?;
                 }
                 let change = self.put_until(&account, TokenValue(of.clone()).to_string(), *ttl);
-                Ok(AccountChanges { changes: vec![change], secret: Some(secret.clone()) })
+                Ok(AccountPlan { changes: vec![change], secret: Some(secret.clone()) })
             }
             _ => unknown_variant(change),
         }
@@ -151,18 +137,18 @@ impl Before<'_> {
     }
 
     /// Deletes a user and its tokens.
-    fn remove_user(self, name: &UserName) -> Result<AccountChanges, Refusal> {
+    fn remove_user(self, name: &UserName) -> Result<AccountPlan, Refusal> {
         if self.access.is_enabled() && name.as_str() == UserName::ROOT {
             return Err(Refusal::RootNeeded);
         }
         let tokens = self.access.tokens_of(name).map(Account::Token);
         let gone = std::iter::once(Account::User(name.clone())).chain(tokens);
         let changes = gone.filter_map(|account| self.delete(&account)).collect();
-        Ok(AccountChanges { changes, secret: None })
+        Ok(AccountPlan { changes, secret: None })
     }
 
     /// Deletes a role, and withdraws it from all users.
-    fn remove_role(self, name: &RoleName) -> AccountChanges {
+    fn remove_role(self, name: &RoleName) -> AccountPlan {
         let mut changes: Vec<_> = self.delete(&Account::Role(name.clone())).into_iter().collect();
         let holders = self.access.users().filter(|(_, user)| user.has(name.as_str()));
         changes.extend(holders.map(|(user, User { roles, password })| {
@@ -170,7 +156,7 @@ impl Before<'_> {
             let value = UserValue { has_password: password.is_some(), roles };
             self.put(&Account::User(user.clone()), value.to_string())
         }));
-        AccountChanges { changes, secret: None }
+        AccountPlan { changes, secret: None }
     }
 
     fn require_role(self, role: &RoleName) -> Result<(), Refusal> {
@@ -183,22 +169,27 @@ impl Before<'_> {
         name: &UserName,
         value: &UserValue,
         secret: Option<SecretHash>,
-    ) -> AccountChanges {
+    ) -> AccountPlan {
         let change = self.put(&Account::User(name.clone()), value.to_string());
-        AccountChanges { changes: vec![change], secret }
+        AccountPlan { changes: vec![change], secret }
     }
 
-    fn put(self, account: &Account, value: String) -> (KeyPath, Change) {
+    fn put(self, account: &Account, value: String) -> (KeyPath, TreeChange) {
         self.tree.overwriting(account.key(), value)
     }
 
     /// Returns the change that sets an account's key with a lifetime.
-    fn put_until(self, account: &Account, value: String, ttl: Option<Ttl>) -> (KeyPath, Change) {
-        let (value, deadline) = (Arc::from(value), deadline(ttl, self.time));
-        (account.key(), Change::Set { value, prev: None, deadline })
+    fn put_until(
+        self,
+        account: &Account,
+        value: String,
+        ttl: Option<Ttl>,
+    ) -> (KeyPath, TreeChange) {
+        let (value, deadline) = (Value::from_encoded(value), deadline(ttl, self.time));
+        (account.key(), TreeChange::Set { value, prev: None, deadline })
     }
 
-    fn delete(self, account: &Account) -> Option<(KeyPath, Change)> {
+    fn delete(self, account: &Account) -> Option<(KeyPath, TreeChange)> {
         self.tree.deleting(account.key())
     }
 }

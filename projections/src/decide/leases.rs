@@ -1,12 +1,14 @@
 //! Decisions about leases.
 
-use etcd_log::{KeyPath, LeaseChange, LeaseId, LogTime};
+use etcd_log::{KeyPath, LeaseChange, LeaseId, LeaseShift, LogTime};
 
 use super::Decision;
+use crate::keys::lease_clock::LeaseClock;
 use crate::keys::leases::{Lease, Leases};
-use crate::model::event::Change;
+use crate::keys::tree::KeyTree;
+use crate::model::event::TreeChange;
 use crate::model::refusal::Refusal;
-use crate::model::system_keys::lease_key;
+use crate::model::system_keys::{lease_key, shifted_key};
 use crate::model::unknown::unknown_variant;
 
 /// The maximum number of leases. A new leader extends all of them with one command.
@@ -27,6 +29,9 @@ pub(super) fn decide_lease(
         (LeaseChange::KeepAlive, Some(lease)) => {
             // The time of a batch can be behind the clock, and that of an earlier extension was not.
             let deadline = lease.deadline.max(time.plus_seconds(lease.ttl.get()));
+            if leases.is_graced(id) {
+                return Ok(Decision::Change(leases.set(id, Lease { deadline, ..lease }, false)));
+            }
             Ok(Decision::Refresh { key: lease_key(id), time, deadline })
         }
         (LeaseChange::Revoke, Some(_)) => Ok(Decision::EndLease(leases.end(id))),
@@ -38,7 +43,7 @@ pub(super) fn decide_lease(
 pub(super) fn extend_leases(
     leases: Leases<'_>,
     from: LogTime,
-) -> Result<Vec<(KeyPath, Change)>, Refusal> {
+) -> Result<Vec<(KeyPath, TreeChange)>, Refusal> {
     // Their ends differ, so that they need not all end with one batch.
     let extended = leases.ids().zip(from.0..).filter_map(|(id, from)| {
         let (from, Lease { ttl, deadline }) = (LogTime(from), leases.get(id)?);
@@ -46,4 +51,35 @@ pub(super) fn extend_leases(
     });
     let changes: Vec<_> = extended.collect();
     if changes.is_empty() { Err(Refusal::NothingToDo) } else { Ok(changes) }
+}
+
+/// Returns the changes of a shift in a batch with this time.
+pub(super) fn shift_leases(
+    tree: &KeyTree,
+    shift: LeaseShift,
+    time: LogTime,
+) -> Vec<(KeyPath, TreeChange)> {
+    let (leases, before) = (tree.leases(), LeaseClock::of(tree));
+    let after = LeaseClock { shifted_to: shift.to.max(time), is_fast: shift.fast };
+    let from = shift.from.max(time).max(before.shifted_to);
+    // The deadline of a lease that has so many nanoseconds left, on a clock with this pace.
+    let deadline_in = |nanos: u128, pace: u64| {
+        let left = (nanos * u128::from(after.pace())).div_ceil(pace.into());
+        let deadline = u64::try_from(u128::from(after.shifted_to.0) + left);
+        deadline.map_or(LogTime::MAX, LogTime).min(LogTime::MAX)
+    };
+    let shifted = leases.ids().zip(0_u128..).filter_map(|(id, place)| {
+        let (lease, was_graced) = (leases.get(id)?, leases.is_graced(id));
+        // Their ends differ, so that they need not all end with one batch.
+        let in_seconds =
+            |seconds: u64| deadline_in(u128::from(seconds) * 1_000_000_000 + place, 10);
+        let left = lease.deadline.0.saturating_sub(from.0);
+        let moved = deadline_in(left.into(), before.pace()).min(in_seconds(lease.ttl.get()));
+        let graced = in_seconds(shift.grace.min(lease.ttl.get()));
+        let gets_grace = shift.grace > 0 && !was_graced && graced > moved;
+        let deadline = if gets_grace { graced } else { moved };
+        (gets_grace || deadline != lease.deadline)
+            .then(|| leases.set(id, Lease { deadline, ..lease }, gets_grace || was_graced))
+    });
+    [tree.overwriting(shifted_key(), after.to_string())].into_iter().chain(shifted).collect()
 }

@@ -16,44 +16,48 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use etcd_log::{
-    Command, Index, KeyPath, LogTime, Machine, Restore, RestoreChange, TestAndSet, Ttl,
+    Command, Index, KeyPath, LogFormat, LogTime, Machine, Restore, RestoreChange, SetBytes, SetIf,
+    Stage, StagedRestore, TestAndSet, Ttl, Value,
 };
 
 use crate::accounts::access::Access;
 use crate::cluster::alarms::decide_alarm;
 use crate::cluster::machines;
-use crate::keys::tree::{KeyTree, TreeNode};
+use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::model::cluster_value::ClusterValue;
-use crate::model::event::{Change, deadline};
-use crate::model::key_value::Value;
+use crate::model::event::{TreeChange, deadline};
 use crate::model::refusal::Refusal;
 use crate::model::system_keys::{cluster_key, is_reserved, machine_key, quota_key};
 use crate::model::unknown::unknown_variant;
-use accounts::{AccountChanges, Before};
-use leases::{decide_lease, extend_leases};
+use accounts::{AccountPlan, Before};
+use leases::{decide_lease, extend_leases, shift_leases};
 use txn::{TxnPlan, compact, decide_txn};
 
 /// What an accepted command does.
 #[derive(Debug)]
 pub(crate) enum Decision<'c> {
     /// It changes one key.
-    Change((KeyPath, Change)),
+    Change((KeyPath, TreeChange)),
     /// It changes one or more keys.
-    Changes(Vec<(KeyPath, Change)>),
+    Changes(Vec<(KeyPath, TreeChange)>),
     /// It changes users, roles or tokens.
-    Accounts(AccountChanges),
+    Accounts(AccountPlan),
     /// It deletes a lease and its keys, and the directories that they leave empty.
-    EndLease(Vec<(KeyPath, Change)>),
+    EndLease(Vec<(KeyPath, TreeChange)>),
     /// It moves the deadline of a key or a lease, whose lifetime starts again at `time`.
     Refresh { key: KeyPath, time: LogTime, deadline: LogTime },
     /// It takes these steps, each decided after the one before it is applied ([`decide_step`]).
     Restore(&'c [RestoreChange]),
+    /// It keeps changes for a later restore.
+    Stage(&'c Stage),
+    /// It takes the steps that were kept.
+    RestoreStaged(&'c StagedRestore),
     /// It executes a transaction.
     Txn(TxnPlan),
 }
 
 /// Decides what a command does at a logged time. `last` is the index of the command before it. The
-/// caller checks request ids, permissions and quotas.
+/// caller checks request ids, permissions, quotas and what is staged.
 pub(crate) fn decide<'c>(
     (tree, access): (&KeyTree, &Access),
     command: &'c Command,
@@ -63,22 +67,30 @@ pub(crate) fn decide<'c>(
     use Decision::{Accounts, Change, Changes};
     let accounts = Before { tree, access, time };
     Ok(match command {
-        Command::Set { key, value, ttl } => Change(set(tree, key, value, *ttl, time)?),
-        Command::Create { key, value, ttl } => Change(create(tree, key, value, *ttl, time)?),
-        Command::TestAndSet(command) => Change(test_and_set(tree, command, time)?),
+        Command::Set { key, value, ttl } => Change(set(tree, key, value.into(), *ttl, time)?),
+        Command::Create { key, value, ttl } => Change(create(tree, key, value.into(), *ttl, time)?),
+        Command::TestAndSet(TestAndSet { key, prev_value, value, ttl }) => {
+            Change(test_and_set(tree, key, (&prev_value.into(), value.into()), *ttl, time)?)
+        }
+        Command::SetBytes(command) => Change(set_bytes(tree, command, time)?),
         Command::Delete { key } => Change(delete(tree, key)?),
         Command::TestAndDelete { key, prev_value } => {
-            Change(test_and_delete(tree, key, prev_value)?)
+            Change(test_and_delete(tree, key, &prev_value.into())?)
         }
         Command::DeleteDir { key } => Change(delete_dir(tree, key)?),
         Command::DeleteTree { key } => Changes(delete_tree(tree, key)?),
         Command::Refresh { key, prev_value, ttl } => {
-            compare(tree, key, prev_value.as_ref())?;
+            compare(tree, key, prev_value.as_ref().map(Value::from).as_ref())?;
             Decision::Refresh { key: key.clone(), time, deadline: time.plus_seconds(ttl.get()) }
         }
         // A restore is valid only directly after the command that its changes were computed from.
         Command::Restore(restore) if restore.base == last => Decision::Restore(&restore.changes),
-        Command::Restore(restore) => return Err(Refusal::Overtaken { base: restore.base }),
+        Command::RestoreStaged(restore) if restore.base == last => Decision::RestoreStaged(restore),
+        Command::Restore(Restore { base, .. })
+        | Command::RestoreStaged(StagedRestore { base, .. }) => {
+            return Err(Refusal::Overtaken { base: *base });
+        }
+        Command::Stage(stage) => Decision::Stage(stage),
         Command::As(asked) => decide((tree, access), &asked.command, time, last)?,
         Command::By(authored) => decide((tree, access), &authored.command, time, last)?,
         Command::From(from) => decide((tree, access), &from.command, time, last)?,
@@ -101,6 +113,7 @@ pub(crate) fn decide<'c>(
             decide_lease(tree.leases(), *id, *change, from.map_or(time, |from| from.max(time)))?
         }
         Command::ExtendLeases { from } => Changes(extend_leases(tree.leases(), *from)?),
+        Command::ShiftLeases(shift) => Changes(shift_leases(tree, *shift, time)),
         Command::Compact { revision } => Change(compact(tree, *revision)?),
         Command::Alarm { alarm, raised } => Change(decide_alarm(tree, *alarm, *raised)?),
         // It only has an effect as a batch of its own.
@@ -117,29 +130,42 @@ pub(crate) fn decide_step(
     tree: &KeyTree,
     step: &RestoreChange,
     time: LogTime,
-) -> Option<(KeyPath, Change)> {
+) -> Option<(KeyPath, TreeChange)> {
     let decided = match step {
         RestoreChange::Delete(key) => delete(tree, key),
         RestoreChange::DeleteDir(key) => delete_dir(tree, key),
-        RestoreChange::Set { key, value, ttl }
-            if tree.counts_revisions() && !is_reserved(key) && key.parts().next().is_some() =>
-        {
-            // A key can be a file and a directory here.
-            Ok(set_anywhere(tree, key, value, *ttl, time))
+        RestoreChange::Set { .. } | RestoreChange::SetBytes { .. } => {
+            let (key, (value, ttl)) = (step.key(), step.sets()?);
+            if tree.counts_revisions() && !is_reserved(key) && can_have_value(tree, key) {
+                // A key can be a file and a directory here.
+                let (prev, deadline) = (tree.value(key).cloned(), deadline(ttl, time));
+                Ok((key.clone(), TreeChange::Set { value, prev, deadline }))
+            } else {
+                set(tree, key, value, ttl, time)
+            }
         }
-        RestoreChange::Set { key, value, ttl } => set(tree, key, value, *ttl, time),
         _ => unknown_variant(step),
     };
     decided.ok()
 }
 
+/// Returns whether clients of etcd v3 can set a key. Before format 9, it must have more than slashes.
+fn can_have_value(tree: &KeyTree, key: &KeyPath) -> bool {
+    tree.format() >= LogFormat::BYTES || key.parts().next().is_some()
+}
+
+/// Returns how many keys and directories a command may change, given the limit before format 9.
+pub(crate) fn max_changes(tree: &KeyTree, former: usize) -> usize {
+    if tree.format() >= LogFormat::BYTES { Command::MAX_CHANGES } else { former }
+}
+
 fn create(
     tree: &KeyTree,
     key: &KeyPath,
-    value: &Arc<str>,
+    value: Value,
     ttl: Option<Ttl>,
     time: LogTime,
-) -> Result<(KeyPath, Change), Refusal> {
+) -> Result<(KeyPath, TreeChange), Refusal> {
     if look_up(tree, key)?.is_some() {
         return Err(Refusal::KeyExists(key.clone()));
     }
@@ -149,10 +175,10 @@ fn create(
 fn set(
     tree: &KeyTree,
     key: &KeyPath,
-    value: &Arc<str>,
+    value: Value,
     ttl: Option<Ttl>,
     time: LogTime,
-) -> Result<(KeyPath, Change), Refusal> {
+) -> Result<(KeyPath, TreeChange), Refusal> {
     let prev = match look_up(tree, key)? {
         Some((prev, _)) => Some(prev),
         None => match tree.file_above(key) {
@@ -161,93 +187,98 @@ fn set(
         },
     };
     let deadline = deadline(ttl, time);
-    Ok((key.clone(), Change::Set { value: Arc::clone(value), prev, deadline }))
-}
-
-/// Sets a key, whatever is at or above it.
-fn set_anywhere(
-    tree: &KeyTree,
-    key: &KeyPath,
-    value: &Arc<str>,
-    ttl: Option<Ttl>,
-    time: LogTime,
-) -> (KeyPath, Change) {
-    let prev = match tree.get(key) {
-        Some(TreeNode::File { value, .. }) => Some(Arc::clone(value)),
-        Some(TreeNode::Directory) | None => None,
-    };
-    let (value, deadline) = (Arc::clone(value), deadline(ttl, time));
-    (key.clone(), Change::Set { value, prev, deadline })
+    Ok((key.clone(), TreeChange::Set { value, prev, deadline }))
 }
 
 fn test_and_set(
     tree: &KeyTree,
-    command: &TestAndSet,
+    key: &KeyPath,
+    (expected, value): (&Value, Value),
+    ttl: Option<Ttl>,
     time: LogTime,
-) -> Result<(KeyPath, Change), Refusal> {
-    let TestAndSet { key, prev_value, value, ttl } = command;
-    let (found, _) = compare(tree, key, Some(prev_value))?;
-    let (value, deadline) = (Arc::clone(value), deadline(*ttl, time));
-    Ok((key.clone(), Change::Set { value, prev: Some(found), deadline }))
+) -> Result<(KeyPath, TreeChange), Refusal> {
+    let (found, _) = compare(tree, key, Some(expected))?;
+    Ok((key.clone(), TreeChange::Set { value, prev: Some(found), deadline: deadline(ttl, time) }))
 }
 
-fn delete(tree: &KeyTree, key: &KeyPath) -> Result<(KeyPath, Change), Refusal> {
+fn set_bytes(
+    tree: &KeyTree,
+    command: &SetBytes,
+    time: LogTime,
+) -> Result<(KeyPath, TreeChange), Refusal> {
+    let (key, value, ttl) = (&command.key, command.value.clone(), command.ttl);
+    match &command.condition {
+        None => set(tree, key, value, ttl, time),
+        Some(SetIf::Absent) => create(tree, key, value, ttl, time),
+        Some(SetIf::Value(expected)) => test_and_set(tree, key, (expected, value), ttl, time),
+    }
+}
+
+fn delete(tree: &KeyTree, key: &KeyPath) -> Result<(KeyPath, TreeChange), Refusal> {
     let (prev, deadline) = look_up(tree, key)?.ok_or(Refusal::KeyNotFound)?;
-    Ok((key.clone(), Change::Delete { prev, deadline }))
+    Ok((key.clone(), TreeChange::Delete { prev, deadline }))
 }
 
 fn test_and_delete(
     tree: &KeyTree,
     key: &KeyPath,
-    expected: &Arc<str>,
-) -> Result<(KeyPath, Change), Refusal> {
+    expected: &Value,
+) -> Result<(KeyPath, TreeChange), Refusal> {
     let (found, deadline) = compare(tree, key, Some(expected))?;
-    Ok((key.clone(), Change::Delete { prev: found, deadline }))
+    Ok((key.clone(), TreeChange::Delete { prev: found, deadline }))
 }
 
-fn delete_dir(tree: &KeyTree, key: &KeyPath) -> Result<(KeyPath, Change), Refusal> {
+fn delete_dir(tree: &KeyTree, key: &KeyPath) -> Result<(KeyPath, TreeChange), Refusal> {
     if is_reserved(key) || key.is_root() {
         return Err(Refusal::Reserved(key.clone()));
     }
-    if tree.get(key).is_none() {
+    if tree.entry(key).is_none() {
         Err(Refusal::KeyNotFound)
     } else if !tree.is_directory(key) {
         Err(Refusal::NotADirectory(key.clone()))
-    } else if tree.children(key).next().is_some() {
+    } else if tree.entries_in(key).next().is_some() {
         Err(Refusal::NotEmpty(key.clone()))
     } else {
-        Ok((key.clone(), Change::DeleteDir))
+        Ok((key.clone(), TreeChange::DeleteDir))
     }
 }
 
 /// Returns the deletions of a key and everything below it: each directory after its contents. There
 /// are only as many as one restore can undo.
-fn delete_tree(tree: &KeyTree, key: &KeyPath) -> Result<Vec<(KeyPath, Change)>, Refusal> {
+fn delete_tree(tree: &KeyTree, key: &KeyPath) -> Result<Vec<(KeyPath, TreeChange)>, Refusal> {
     if is_reserved(key) || key.is_root() {
         return Err(Refusal::Reserved(key.clone()));
     }
-    let top = tree.get(key).ok_or(Refusal::KeyNotFound)?;
+    let top = tree.entry(key).ok_or(Refusal::KeyNotFound)?;
     let (mut waiting, mut changes) = (vec![(key.clone(), top)], Vec::new());
-    if tree.is_directory(key) && matches!(top, TreeNode::File { .. }) {
-        waiting.push((key.clone(), &TreeNode::Directory));
+    if tree.is_directory(key) && matches!(top, TreeEntry::File { .. }) {
+        waiting.push((key.clone(), &TreeEntry::Directory));
     }
-    // The restore contains the key itself, too.
-    let mut bytes = RestoreChange::Delete(key.clone()).written_size();
+    let max = max_changes(tree, Restore::MAX_CHANGES);
+    // Before format 9, the restore must fit into one command, with the key itself.
+    let mut bytes = (tree.format() < LogFormat::BYTES)
+        .then(|| RestoreChange::Delete(key.clone()).written_size());
     while let Some((found, node)) = waiting.pop() {
-        let (change, undone) = match node {
-            TreeNode::File { value, deadline } => {
-                let undone =
-                    RestoreChange::Set { key: found.clone(), value: Arc::clone(value), ttl: None };
-                (Change::Delete { prev: Arc::clone(value), deadline: *deadline }, undone)
+        if let Some(bytes) = &mut bytes {
+            let undone = match node.value() {
+                Some(value) => {
+                    RestoreChange::Set { key: found.clone(), value: value.into(), ttl: None }
+                }
+                None => RestoreChange::DeleteDir(found.clone()),
+            };
+            *bytes += undone.written_size();
+        }
+        let change = match node {
+            TreeEntry::File { value, deadline } => {
+                TreeChange::Delete { prev: value.clone(), deadline: *deadline }
             }
-            TreeNode::Directory => {
-                waiting.extend(tree.children(&found).take(Restore::MAX_CHANGES));
-                (Change::DeleteDir, RestoreChange::DeleteDir(found.clone()))
+            TreeEntry::Directory => {
+                waiting.extend(tree.entries_in(&found).take(max));
+                TreeChange::DeleteDir
             }
         };
-        bytes += undone.written_size();
         changes.push((found, change));
-        if changes.len() + waiting.len() > Restore::MAX_CHANGES || bytes > Restore::MAX_BYTES {
+        if changes.len() + waiting.len() > max || bytes > Some(Restore::MAX_BYTES) {
             return Err(Refusal::TreeTooLarge(key.clone()));
         }
     }
@@ -259,12 +290,11 @@ fn delete_tree(tree: &KeyTree, key: &KeyPath) -> Result<Vec<(KeyPath, Change)>, 
 fn compare(
     tree: &KeyTree,
     key: &KeyPath,
-    expected: Option<&Arc<str>>,
-) -> Result<(Arc<str>, Option<LogTime>), Refusal> {
+    expected: Option<&Value>,
+) -> Result<(Value, Option<LogTime>), Refusal> {
     let (found, deadline) = look_up(tree, key)?.ok_or(Refusal::KeyNotFound)?;
     if let Some(expected) = expected.filter(|expected| **expected != found) {
-        let [found, expected] = [found, Arc::clone(expected)].map(Value::from_encoded);
-        return Err(Refusal::TestFailed { found, expected });
+        return Err(Refusal::TestFailed { found, expected: expected.clone() });
     }
     Ok((found, deadline))
 }
@@ -273,7 +303,7 @@ fn quota(
     tree: &KeyTree,
     prefix: &KeyPath,
     bytes: Option<NonZeroU64>,
-) -> Result<(KeyPath, Change), Refusal> {
+) -> Result<(KeyPath, TreeChange), Refusal> {
     if is_reserved(prefix) {
         return Err(Refusal::Reserved(prefix.clone()));
     }
@@ -284,7 +314,7 @@ fn quota(
     }
 }
 
-fn join(tree: &KeyTree, machine: &Machine) -> Result<(KeyPath, Change), Refusal> {
+fn join(tree: &KeyTree, machine: &Machine) -> Result<(KeyPath, TreeChange), Refusal> {
     let invalid = || Refusal::InvalidMachine(Arc::clone(&machine.name));
     let key = machine_key(&machine.name).ok_or_else(invalid)?;
     if !machines::can_encode(machine) {
@@ -293,21 +323,20 @@ fn join(tree: &KeyTree, machine: &Machine) -> Result<(KeyPath, Change), Refusal>
     Ok(tree.overwriting(key, machines::encode(machine)))
 }
 
-fn leave(tree: &KeyTree, name: &Arc<str>) -> Result<(KeyPath, Change), Refusal> {
+fn leave(tree: &KeyTree, name: &Arc<str>) -> Result<(KeyPath, TreeChange), Refusal> {
     let key = machine_key(name).ok_or_else(|| Refusal::InvalidMachine(Arc::clone(name)))?;
     tree.deleting(key).ok_or(Refusal::KeyNotFound)
 }
 
 /// Returns the value and the deadline of a file, `None` if it does not exist. Rejects directories
 /// and reserved keys.
-#[expect(clippy::type_complexity, reason = "a value and its deadline, or nothing, or a reason")]
-fn look_up(tree: &KeyTree, key: &KeyPath) -> Result<Option<(Arc<str>, Option<LogTime>)>, Refusal> {
+fn look_up(tree: &KeyTree, key: &KeyPath) -> Result<Option<(Value, Option<LogTime>)>, Refusal> {
     if is_reserved(key) {
         return Err(Refusal::Reserved(key.clone()));
     }
-    match tree.get(key) {
-        Some(TreeNode::File { value, deadline }) => Ok(Some((Arc::clone(value), *deadline))),
-        Some(TreeNode::Directory) => Err(Refusal::NotAFile(key.clone())),
+    match tree.entry(key) {
+        Some(TreeEntry::File { value, deadline }) => Ok(Some((value.clone(), *deadline))),
+        Some(TreeEntry::Directory) => Err(Refusal::NotAFile(key.clone())),
         None => Ok(None),
     }
 }
@@ -329,7 +358,7 @@ mod tests {
             let set = |path| Command::Set { key: key(path), value: Arc::clone(&value), ttl: None };
             let delete = Command::DeleteTree { key: key("/p") };
             state.commit(&Batch::new(LogTime(1), vec![set("/p/a"), set("/p/b"), delete]));
-            assert_eq!(state.tree().get(&key("/p")).is_none(), is_deleted, "{character:?}");
+            assert_eq!(state.tree().entry(&key("/p")).is_none(), is_deleted, "{character:?}");
         }
     }
 }

@@ -5,18 +5,19 @@
 //! executing the steps in order, since the API refuses transactions that write a key twice. If the
 //! log contains one, the first write of a key counts.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use etcd_log::{
-    Comparison, Condition, KeyPath, KeyRange, LeaseId, PutLease, Revision, Target, Txn, TxnStep,
-    decode_value,
+    Command, Comparison, Condition, KeyPath, KeyRange, LeaseId, LogFormat, PutLease, Revision,
+    Target, Txn, TxnStep, Value, decode_value,
 };
 
-use crate::keys::tree::{KeyTree, KeyValue, TreeNode};
+use super::{can_have_value, max_changes};
+use crate::keys::tree::{KeyRef, KeyTree};
 use crate::model::commit::{StepResult, TxnResult};
-use crate::model::event::Change;
+use crate::model::event::TreeChange;
 use crate::model::refusal::Refusal;
 use crate::model::system_keys::{attachment_key, compacted_key, is_reserved};
 use crate::model::unknown::unknown_variant;
@@ -27,7 +28,7 @@ pub(crate) struct TxnPlan {
     /// The course that it takes.
     pub(crate) result: TxnResult,
     /// Its changes, each of another key.
-    pub(crate) changes: Vec<(KeyPath, Change)>,
+    pub(crate) changes: Vec<(KeyPath, TreeChange)>,
     /// The leases that the changed keys have afterwards; none for all others.
     pub(crate) leases: BTreeMap<KeyPath, LeaseId>,
     /// Whether it reads keys, so that its response needs the state before it.
@@ -102,10 +103,15 @@ fn holds_within(tree: &KeyTree, txn: &Txn, visited: &mut usize) -> Result<bool, 
 /// Returns whether all keys of a condition's range match it. Counts them, and stops after as many as a
 /// transaction may compare.
 fn holds_one(tree: &KeyTree, condition: &Condition, visited: &mut usize) -> bool {
-    let expected = if let Target::Value(value) = &condition.target { &**value } else { "" };
-    let expected = decode_value(expected);
-    let matches = |found: Option<&KeyValue<'_>>| matches(found, condition, &expected);
-    let mut keys = tree.range(&condition.range).peekable();
+    let expected = if let Target::Value(text) = &condition.target {
+        decode_value(text)
+    } else if let Target::Bytes(value) = &condition.target {
+        Cow::from(value.as_bytes())
+    } else {
+        Cow::default()
+    };
+    let matches = |found: Option<&KeyRef<'_>>| matches(found, condition, &expected);
+    let mut keys = keys_in(tree, &condition.range).peekable();
     if keys.peek().is_none() {
         return matches(None);
     }
@@ -115,17 +121,37 @@ fn holds_one(tree: &KeyTree, condition: &Condition, visited: &mut usize) -> bool
     })
 }
 
+/// Returns the keys of a range that a command affects. Before format 9, a start with a stray
+/// continuation byte counts as a character made of its lower five bits, which may be a later one.
+fn keys_in<'t>(tree: &'t KeyTree, range: &KeyRange) -> impl Iterator<Item = KeyRef<'t>> + use<'t> {
+    let is_exact = tree.format() >= LogFormat::BYTES || range.is_one_key();
+    let chunk = range.start().utf8_chunks().take(usize::from(!is_exact)).next();
+    let first = chunk.and_then(|chunk| {
+        let stray = chunk.invalid().first().filter(|byte| **byte < 0xc0)?;
+        Some(format!("{}{}", chunk.valid(), char::from_u32(u32::from(stray & 0x1f).max(2) << 6)?))
+    });
+    let is_before =
+        move |found: &KeyRef<'_>| first.as_ref().is_some_and(|it| found.key.as_str() < &**it);
+    tree.keys_in(range).skip_while(is_before)
+}
+
+/// Returns whether a key can have a lease. Before format 9, the key that records that must be a path.
+fn can_attach(tree: &KeyTree, id: LeaseId, key: &KeyPath) -> bool {
+    attachment_key(id, key).is_some_and(|it| it.is_path() || tree.format() >= LogFormat::BYTES)
+}
+
 /// Returns the first revision that clients of etcd v3 can read; `None` if nothing was compacted.
 pub fn compacted(tree: &KeyTree) -> Option<Revision> {
-    let by_command = match tree.get(&compacted_key()) {
-        Some(TreeNode::File { value, .. }) => value.parse().ok().map(Revision),
-        Some(TreeNode::Directory) | None => None,
-    };
+    let by_command =
+        tree.value(&compacted_key()).and_then(|it| it.as_str()?.parse().ok().map(Revision));
     by_command.max(tree.revision_counter().restored())
 }
 
 /// Decides a compaction.
-pub(crate) fn compact(tree: &KeyTree, revision: Revision) -> Result<(KeyPath, Change), Refusal> {
+pub(crate) fn compact(
+    tree: &KeyTree,
+    revision: Revision,
+) -> Result<(KeyPath, TreeChange), Refusal> {
     match compacted(tree) {
         Some(compacted) if revision <= compacted => Err(Refusal::Compacted(compacted)),
         _ if revision > tree.revision() => Err(Refusal::FutureRevision(revision)),
@@ -137,7 +163,7 @@ pub(crate) fn compact(tree: &KeyTree, revision: Revision) -> Result<(KeyPath, Ch
 struct Planner<'t> {
     tree: &'t KeyTree,
     changed: BTreeSet<KeyPath>,
-    changes: Vec<(KeyPath, Change)>,
+    changes: Vec<(KeyPath, TreeChange)>,
     /// How many directories can become empty at most, and how often a key was deleted again.
     emptied: usize,
     leases: BTreeMap<KeyPath, LeaseId>,
@@ -155,7 +181,11 @@ impl Planner<'_> {
             let before = self.changes.len();
             match step {
                 TxnStep::Put { key, value, lease } => {
-                    self.put(key, value.as_ref(), *lease)?;
+                    self.put(key, value.as_ref().map(Value::from), *lease)?;
+                    steps.push(StepResult::Wrote(self.changes.len() - before));
+                }
+                TxnStep::PutBytes { key, value, lease } => {
+                    self.put(key, Some(value.clone()), *lease)?;
                     steps.push(StepResult::Wrote(self.changes.len() - before));
                 }
                 TxnStep::Delete(range) => {
@@ -179,19 +209,14 @@ impl Planner<'_> {
         Ok(TxnResult { succeeded, steps })
     }
 
-    fn put(
-        &mut self,
-        key: &KeyPath,
-        value: Option<&Arc<str>>,
-        lease: PutLease,
-    ) -> Result<(), Refusal> {
+    fn put(&mut self, key: &KeyPath, value: Option<Value>, lease: PutLease) -> Result<(), Refusal> {
         if is_reserved(key) {
             return Err(Refusal::Reserved(key.clone()));
         }
-        if key.parts().next().is_none() {
+        if !can_have_value(self.tree, key) {
             return Err(Refusal::NotAFile(key.clone()));
         }
-        let found = self.tree.key_value(key);
+        let found = self.tree.key_ref(key);
         if value.is_none() && found.is_none() {
             return Err(Refusal::KeyNotFound);
         }
@@ -202,7 +227,7 @@ impl Planner<'_> {
             PutLease::Lease(id) if self.tree.leases().get(id).is_none() => {
                 return Err(Refusal::LeaseNotFound(id));
             }
-            PutLease::Lease(id) if attachment_key(id, key).is_none() => {
+            PutLease::Lease(id) if !can_attach(self.tree, id, key) => {
                 return Err(Refusal::NotAFile(key.clone()));
             }
             PutLease::Lease(id)
@@ -215,9 +240,9 @@ impl Planner<'_> {
         };
         // The v1 API can give a key a deadline of its own.
         let deadline = found.as_ref().filter(|_| keeps).and_then(|found| found.deadline);
-        let prev = found.map(|found| Arc::clone(found.value));
-        let value = value.or(prev.as_ref()).ok_or(Refusal::KeyNotFound)?;
-        let change = Change::Set { value: Arc::clone(value), prev: prev.clone(), deadline };
+        let prev = found.map(|found| found.value.clone());
+        let value = value.or_else(|| prev.clone()).ok_or(Refusal::KeyNotFound)?;
+        let change = TreeChange::Set { value, prev, deadline };
         if let Some(lease) = lease.filter(|_| !self.changed.contains(key)) {
             self.leases.insert(key.clone(), lease);
         }
@@ -225,27 +250,31 @@ impl Planner<'_> {
     }
 
     fn delete(&mut self, range: &KeyRange) -> Result<(), Refusal> {
-        let mut last = "";
-        for KeyValue { key, value, deadline, .. } in self.tree.range(range) {
-            self.push(key, Change::Delete { prev: Arc::clone(value), deadline })?;
+        // The count spares collecting millions of changes in vain.
+        if self.tree.format() >= LogFormat::BYTES && self.tree.count(range) > Command::MAX_CHANGES {
+            return Err(Refusal::TreeTooLarge(KeyPath::root()));
+        }
+        let mut last = &b""[..];
+        for KeyRef { key, value, deadline, .. } in keys_in(self.tree, range) {
+            self.push(key, TreeChange::Delete { prev: value.clone(), deadline })?;
             // Each directory that becomes empty is a change, too.
-            let text = key.as_str();
-            let shared = text.bytes().zip(last.bytes()).take_while(|(one, other)| one == other);
-            let shared = shared.count();
-            self.emptied += text.match_indices('/').filter(|(at, _)| *at >= shared).count();
-            last = text;
+            let bytes = key.as_bytes();
+            let shared = bytes.iter().zip(last).take_while(|(one, other)| one == other).count();
+            let slashes = bytes[shared..].iter().filter(|byte| **byte == b'/');
+            self.emptied += slashes.take(KeyPath::MAX_PARTS + 1).count();
+            last = bytes;
         }
         Ok(())
     }
 
-    fn push(&mut self, key: &KeyPath, change: Change) -> Result<(), Refusal> {
+    fn push(&mut self, key: &KeyPath, change: TreeChange) -> Result<(), Refusal> {
         if self.changed.insert(key.clone()) {
             self.changes.push((key.clone(), change));
         } else {
             // Overlapping deletions take time, too.
             self.emptied += 1;
         }
-        if self.changes.len() + self.emptied > Txn::MAX_CHANGES {
+        if self.changes.len() + self.emptied > max_changes(self.tree, Txn::MAX_CHANGES) {
             return Err(Refusal::TreeTooLarge(key.clone()));
         }
         Ok(())
@@ -254,8 +283,8 @@ impl Planner<'_> {
 
 /// Returns whether a key has the expected property; `None` stands for a key that does not exist. `value`
 /// is the expected value, decoded.
-fn matches(found: Option<&KeyValue<'_>>, condition: &Condition, value: &[u8]) -> bool {
-    let number = |number: fn(&KeyValue<'_>) -> u64, expected: i64| {
+fn matches(found: Option<&KeyRef<'_>>, condition: &Condition, value: &[u8]) -> bool {
+    let number = |number: fn(&KeyRef<'_>) -> u64, expected: i64| {
         // Revisions and versions never reach the largest signed number.
         i64::try_from(found.map_or(0, number)).unwrap_or(i64::MAX).cmp(&expected)
     };
@@ -267,8 +296,8 @@ fn matches(found: Option<&KeyValue<'_>>, condition: &Condition, value: &[u8]) ->
             let lease = found.and_then(|found| found.lease).unwrap_or(LeaseId::NONE);
             lease.0.cast_signed().cmp(expected)
         }
-        Target::Value(_) => match found {
-            Some(found) => (*decode_value(found.value)).cmp(value),
+        Target::Value(_) | Target::Bytes(_) => match found {
+            Some(found) => found.value.as_bytes().cmp(value),
             None => return false,
         },
         target => unknown_variant(target),

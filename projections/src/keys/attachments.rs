@@ -3,7 +3,7 @@
 use etcd_log::{KeyPath, KeyRange, LeaseId};
 use imbl::OrdMap;
 
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::system_keys::{attachment_of, lease_of_key};
 
 /// The lease of each key, and a summary of the keys of each lease.
@@ -83,14 +83,18 @@ impl Attachments {
     }
 
     /// Follows an event, or undoes it.
-    pub(crate) fn follow(&mut self, event: &Event, is_undone: bool) {
+    pub(crate) fn follow(&mut self, event: &TreeEvent, is_undone: bool) {
         match &event.change {
             // Both are known already.
-            Change::Set { prev: Some(_), .. } | Change::DeleteDir | Change::Refresh { .. } => {}
-            Change::Set { prev: None, .. } if is_undone => self.remove(&event.key),
-            Change::Set { prev: None, .. } => self.add(&event.key),
-            Change::Delete { .. } | Change::Expire { .. } if is_undone => self.add(&event.key),
-            Change::Delete { .. } | Change::Expire { .. } => self.remove(&event.key),
+            TreeChange::Set { prev: Some(_), .. }
+            | TreeChange::DeleteDir
+            | TreeChange::Refresh { .. } => {}
+            TreeChange::Set { prev: None, .. } if is_undone => self.remove(&event.key),
+            TreeChange::Set { prev: None, .. } => self.add(&event.key),
+            TreeChange::Delete { .. } | TreeChange::Expire { .. } if is_undone => {
+                self.add(&event.key);
+            }
+            TreeChange::Delete { .. } | TreeChange::Expire { .. } => self.remove(&event.key),
         }
     }
 

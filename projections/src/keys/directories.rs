@@ -42,6 +42,8 @@ pub(crate) struct Directories {
     by_name: OrdMap<(Number, SmolStr), Number>,
     /// The number of assigned numbers. None is reused.
     given: u64,
+    /// The length of all names.
+    bytes: u64,
 }
 
 impl Directories {
@@ -50,9 +52,14 @@ impl Directories {
         self.by_name.len()
     }
 
+    /// Returns the length of all names, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Returns the number of a directory; `None` if it does not exist.
     pub(crate) fn find(&self, path: &KeyPath) -> Option<Number> {
-        path.levels().try_fold(TOP, |above, name| self.below(above, name))
+        path.is_path().then(|| path.levels())?.try_fold(TOP, |above, name| self.below(above, name))
     }
 
     /// Returns the first part of a path, from the root, that is not a directory; `None` if the
@@ -75,6 +82,7 @@ impl Directories {
         for name in path.levels() {
             above = self.below(above, name).unwrap_or_else(|| {
                 self.given += 1;
+                self.bytes += name.len() as u64;
                 made += 1;
                 let number = Number(ROOT.0 + self.given);
                 self.by_name.insert((above, SmolStr::from(name)), number);
@@ -96,7 +104,9 @@ impl Directories {
     pub(crate) fn remove(&mut self, path: &KeyPath) {
         if let Some(above) = self.find(&path.parent().unwrap_or_else(KeyPath::top)) {
             let name = path.levels().last().unwrap_or_default();
-            self.by_name.remove(&(above, SmolStr::from(name)));
+            if self.by_name.remove(&(above, SmolStr::from(name))).is_some() {
+                self.bytes -= name.len() as u64;
+            }
         }
     }
 
@@ -136,16 +146,10 @@ impl Directories {
     }
 
     /// Returns the subdirectory with this name.
-    pub(crate) fn below(&self, above: Number, name: &str) -> Option<Number> {
-        self.entry(above, name).map(|(_, number)| number)
-    }
-
-    /// Returns the subdirectory with this name, together with the stored name.
-    pub(crate) fn entry(&self, above: Number, name: &str) -> Option<(&str, Number)> {
+    fn below(&self, above: Number, name: &str) -> Option<Number> {
         if above == TOP && name.is_empty() {
-            return Some((&ROOT_NAME, ROOT));
+            return Some(ROOT);
         }
-        let ((_, name), number) = self.by_name.get_key_value(&(above, SmolStr::from(name)))?;
-        Some((name, *number))
+        self.by_name.get(&(above, SmolStr::from(name))).copied()
     }
 }

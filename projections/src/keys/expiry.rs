@@ -14,7 +14,7 @@
 use etcd_log::{KeyPath, LogTime};
 use imbl::{OrdMap, OrdSet};
 
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
 
 /// The deadlines of keys, in order.
@@ -102,12 +102,12 @@ impl ExpiryIndex {
     }
 
     /// Applies an event or a refresh.
-    pub(crate) fn apply(&mut self, event: &Event) {
+    pub(crate) fn apply(&mut self, event: &TreeEvent) {
         match &event.change {
-            Change::Refresh { deadline } => self.set(&event.key, Some(*deadline)),
-            Change::Set { deadline, .. } => self.set(&event.key, *deadline),
-            Change::Delete { .. } | Change::Expire { .. } => self.set(&event.key, None),
-            Change::DeleteDir => {}
+            TreeChange::Refresh { deadline } => self.set(&event.key, Some(*deadline)),
+            TreeChange::Set { deadline, .. } => self.set(&event.key, *deadline),
+            TreeChange::Delete { .. } | TreeChange::Expire { .. } => self.set(&event.key, None),
+            TreeChange::DeleteDir => {}
         }
     }
 }

@@ -2,15 +2,16 @@
 //!
 //! A lease is a key of the system with a deadline, whose value is its lifetime. Each key that has the
 //! lease is recorded below it (`system_keys`). The digest covers the events of these keys, so this
-//! form is part of the log format.
-
-use std::sync::Arc;
+//! form is part of the log format. Between a grace and the next keep-alive, the value is `30 graced`.
 
 use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Ttl};
 
-use super::tree::{KeyTree, TreeNode};
-use crate::model::event::Change;
+use super::tree::{KeyTree, TreeEntry};
+use crate::model::event::TreeChange;
 use crate::model::system_keys::{attached_key, lease_key, leases_key};
+
+/// The end of the value of a lease that has had a grace since its last keep-alive.
+const GRACED: &str = " graced";
 
 /// A lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,18 +38,20 @@ impl KeyTree {
 impl<'t> Leases<'t> {
     /// Returns a lease; `None` if it does not exist.
     pub fn get(self, id: LeaseId) -> Option<Lease> {
-        match self.tree.get(&lease_key(id))? {
-            TreeNode::File { value, deadline: Some(deadline) } => {
-                Some(Lease { ttl: value.parse().ok()?, deadline: *deadline })
+        match self.tree.entry(&lease_key(id))? {
+            TreeEntry::File { value, deadline: Some(deadline) } => {
+                let text = value.as_str()?;
+                let ttl = text.strip_suffix(GRACED).unwrap_or(text).parse().ok()?;
+                Some(Lease { ttl, deadline: *deadline })
             }
-            TreeNode::File { deadline: None, .. } | TreeNode::Directory => None,
+            TreeEntry::File { deadline: None, .. } | TreeEntry::Directory => None,
         }
     }
 
     /// Returns the ids of all leases, sorted.
     pub fn ids(self) -> impl Iterator<Item = LeaseId> + use<'t> {
         let mut last = None;
-        self.tree.children(&leases_key()).filter_map(move |(key, _)| {
+        self.tree.entries_in(&leases_key()).filter_map(move |(key, _)| {
             let id = key.name().parse().ok();
             // One with keys is also a directory.
             (std::mem::replace(&mut last, id) != id).then_some(id).flatten()
@@ -68,12 +71,12 @@ impl<'t> Leases<'t> {
     /// Returns the keys that have a lease, in byte order.
     pub fn keys(self, id: LeaseId) -> Vec<KeyPath> {
         let mut keys: Vec<_> = self.unsorted_keys(id).collect();
-        keys.sort_by(|left, right| left.as_str().cmp(right.as_str()));
+        keys.sort_by(|left, right| left.as_bytes().cmp(right.as_bytes()));
         keys
     }
 
     pub(crate) fn unsorted_keys(self, id: LeaseId) -> impl Iterator<Item = KeyPath> + use<'t> {
-        self.tree.children(&lease_key(id)).filter_map(|(key, _)| attached_key(key.name()))
+        self.tree.entries_in(&lease_key(id)).filter_map(|(key, _)| attached_key(key.name()))
     }
 
     /// Returns the lease of a key.
@@ -92,15 +95,27 @@ impl<'t> Leases<'t> {
     }
 
     /// Returns the change that creates a lease, or starts its lifetime again, at a time.
-    pub(crate) fn start(self, id: LeaseId, ttl: Ttl, time: LogTime) -> (KeyPath, Change) {
-        let text = |ttl: Ttl| Arc::from(ttl.to_string());
-        let prev = self.get(id).map(|lease| text(lease.ttl));
-        let deadline = Some(time.plus_seconds(ttl.get()));
-        (lease_key(id), Change::Set { value: text(ttl), prev, deadline })
+    pub(crate) fn start(self, id: LeaseId, ttl: Ttl, time: LogTime) -> (KeyPath, TreeChange) {
+        self.set(id, Lease { ttl, deadline: time.plus_seconds(ttl.get()) }, false)
+    }
+
+    /// Returns the change that creates or replaces a lease.
+    pub(crate) fn set(self, id: LeaseId, lease: Lease, is_graced: bool) -> (KeyPath, TreeChange) {
+        let value = format!("{}{}", lease.ttl, if is_graced { GRACED } else { "" });
+        let (key, mut change) = self.tree.overwriting(lease_key(id), value);
+        if let TreeChange::Set { deadline, .. } = &mut change {
+            *deadline = Some(lease.deadline);
+        }
+        (key, change)
+    }
+
+    /// Returns whether a lease has had a grace since its last keep-alive.
+    pub(crate) fn is_graced(self, id: LeaseId) -> bool {
+        self.tree.value(&lease_key(id)).is_some_and(|it| it.as_bytes().ends_with(GRACED.as_bytes()))
     }
 
     /// Returns the deletions of the keys of a lease, and of the lease itself if it exists.
-    pub(crate) fn end(self, id: LeaseId) -> Vec<(KeyPath, Change)> {
+    pub(crate) fn end(self, id: LeaseId) -> Vec<(KeyPath, TreeChange)> {
         let keys = self.keys(id).into_iter().chain([lease_key(id)]);
         keys.filter_map(|key| self.tree.deleting(key)).collect()
     }

@@ -3,9 +3,10 @@
 mod attachments;
 mod directories;
 pub(crate) mod expiry;
+pub(crate) mod lease_clock;
 pub(crate) mod leases;
 pub(crate) mod revisions;
-mod sorted_map;
-mod subtree;
+pub(crate) mod sorted_map;
+pub(crate) mod staged;
 pub(crate) mod tree;
 pub(crate) mod watch_ring;

@@ -12,11 +12,11 @@
 //!
 //! They begin at 1 and are counted from log format 7 on. Keys that are older have the revision 1.
 
-use etcd_log::{Index, LogFormat, Revision};
+use etcd_log::{Index, LogFormat, Revision, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::model::cluster_value::ClusterValue;
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::revisions::{EventRevisions, FIRST};
 use crate::model::system_keys::{CLUSTER_KEY, is_reserved};
 
@@ -64,17 +64,17 @@ impl RevisionCounter {
     }
 
     /// Counts an event. All changes of a command have the same revision.
-    pub(crate) fn count(&mut self, event: &Event) {
-        if event.key.as_str() == CLUSTER_KEY
-            && let Change::Set { value, .. } = &event.change
+    pub(crate) fn count(&mut self, event: &TreeEvent) {
+        if event.key.as_bytes() == CLUSTER_KEY.as_bytes()
+            && let TreeChange::Set { value, .. } = &event.change
         {
-            self.is_active = ClusterValue::parse(value).is_some_and(has_revisions);
+            self.is_active = ClusterValue::parse(&value.encoded()).is_some_and(has_revisions);
             if self.is_active && continues_another(event) {
                 self.current.0 += RESTORE_GAP;
                 (self.restored, self.command) = (self.current, Index(0));
             }
         }
-        let is_expiry = matches!(event.change, Change::Expire { .. });
+        let is_expiry = matches!(event.change, TreeChange::Expire { .. });
         if is_expiry {
             // With a lease, its keys are deleted next. They have one revision.
             self.command = Index(0);
@@ -89,8 +89,8 @@ impl RevisionCounter {
     }
 
     /// Returns to the revision before an event. All events since then must be undone already.
-    pub(crate) fn undo(&mut self, event: &Event, revisions: EventRevisions) {
-        if matches!(event.change, Change::Refresh { .. }) {
+    pub(crate) fn undo(&mut self, event: &TreeEvent, revisions: EventRevisions) {
+        if matches!(event.change, TreeChange::Refresh { .. }) {
             return;
         }
         let Revision(revision) = revisions.revision;
@@ -114,10 +114,10 @@ fn is_none(revision: &Revision) -> bool {
 }
 
 /// Returns whether an event gives the cluster a new identity: it was restored or recovered.
-fn continues_another(event: &Event) -> bool {
-    let identity = |value: &str| ClusterValue::parse(value).map(|value| value.cluster);
-    if let Change::Set { value, prev: Some(prev), .. } = &event.change
-        && event.key.as_str() == CLUSTER_KEY
+fn continues_another(event: &TreeEvent) -> bool {
+    let identity = |value: &Value| ClusterValue::parse(&value.encoded()).map(|value| value.cluster);
+    if let TreeChange::Set { value, prev: Some(prev), .. } = &event.change
+        && event.key.as_bytes() == CLUSTER_KEY.as_bytes()
     {
         return identity(value) != identity(prev);
     }
@@ -125,6 +125,7 @@ fn continues_another(event: &Event) -> bool {
 }
 
 /// Returns whether clients of etcd v3 see an event.
-fn is_counted(event: &Event) -> bool {
-    !matches!(event.change, Change::DeleteDir | Change::Refresh { .. }) && !is_reserved(&event.key)
+fn is_counted(event: &TreeEvent) -> bool {
+    !matches!(event.change, TreeChange::DeleteDir | TreeChange::Refresh { .. })
+        && !is_reserved(&event.key)
 }

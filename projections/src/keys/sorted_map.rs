@@ -6,11 +6,13 @@
 //! leaves     (a, 1) (c, 2)    (k, 3) (m, 4) (z, 5)
 //! ```
 //!
-//! A copy takes constant time. A change then copies the nodes on its path, once.
+//! A copy takes constant time. A change then copies the nodes on its path, once. Each branch knows how
+//! many entries are below it, so that counting a range takes as long as a lookup.
 //!
 //! This map holds the keys, and so most of the memory of a machine. Unlike those of imbl, its leaves
 //! take only as much memory as their entries, and it is built from sorted entries without a search.
 
+use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use std::{fmt, mem, slice};
@@ -31,7 +33,6 @@ const GROWTH: usize = 2;
 #[derive(Clone)]
 pub(crate) struct SortedMap<K, V> {
     root: Node<K, V>,
-    len: usize,
 }
 
 /// All leaves have the same depth.
@@ -39,8 +40,8 @@ pub(crate) struct SortedMap<K, V> {
 enum Node<K, V> {
     Leaf(Arc<Vec<(K, V)>>),
     /// The key of the first child is not searched. It is the key of the branch in its parent, unless
-    /// the branch is the first of its level.
-    Branch(Arc<Vec<Child<K, V>>>),
+    /// the branch is the first of its level. The number is that of all entries below.
+    Branch(Arc<Vec<Child<K, V>>>, usize),
 }
 
 /// A node, with a key that is after all keys of earlier nodes, and after none of its own.
@@ -49,20 +50,47 @@ type Child<K, V> = (K, Node<K, V>);
 impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.root.entries()
+    }
+
+    /// Returns the number of entries before a key.
+    pub(crate) fn rank<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    where
+        K: Borrow<Q>,
+    {
+        let (mut node, mut before) = (&self.root, 0);
+        loop {
+            match node {
+                Node::Branch(children, _) => {
+                    let at = child_with(children, key);
+                    before += entries_of(&children[..at]);
+                    node = &children[at].1;
+                }
+                Node::Leaf(entries) => {
+                    let (Ok(at) | Err(at)) = search(entries, key);
+                    return before + at;
+                }
+            }
+        }
     }
 
     /// Returns the value of a key.
-    pub(crate) fn get(&self, key: &K) -> Option<&V> {
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
         self.get_key_value(key).map(|(_, value)| value)
     }
 
     /// Returns the entry of a key.
-    pub(crate) fn get_key_value(&self, key: &K) -> Option<(&K, &V)> {
+    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
         let mut node = &self.root;
         loop {
             match node {
-                Node::Branch(children) => node = &children[child_with(children, key)].1,
+                Node::Branch(children, _) => node = &children[child_with(children, key)].1,
                 Node::Leaf(entries) => {
                     let (key, value) = &entries[search(entries, key).ok()?];
                     return Some((key, value));
@@ -72,11 +100,14 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     }
 
     /// Returns the value of a key, for modification.
-    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
         let mut node = &mut self.root;
         loop {
             match node {
-                Node::Branch(children) => {
+                Node::Branch(children, _) => {
                     let at = child_with(children, key);
                     node = &mut Arc::make_mut(children)[at].1;
                 }
@@ -91,19 +122,20 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     /// Sets a key, and returns its previous value.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let previous = self.root.insert(key, value);
-        self.len += usize::from(previous.is_none());
         if let Some(second) = self.root.split_if_large() {
             let first = (self.root.first_key().clone(), mem::take(&mut self.root));
-            self.root = Node::Branch(Arc::new(vec![first, second]));
+            self.root = Node::branch(vec![first, second]);
         }
         previous
     }
 
     /// Removes a key, and returns its value.
-    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
         let value = self.root.remove(key)?;
-        self.len -= 1;
-        while let Node::Branch(children) = &self.root
+        while let Node::Branch(children, _) = &self.root
             && let [(_, only)] = &children[..]
         {
             self.root = only.clone();
@@ -111,12 +143,31 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         Some(value)
     }
 
+    /// Returns all entries in order, and drops each node when it gets there.
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = (K, V)> {
+        let mut nodes = vec![self.root];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                match nodes.pop()? {
+                    Node::Leaf(entries) => return Some(Arc::unwrap_or_clone(entries)),
+                    Node::Branch(children, _) => {
+                        nodes.extend(children.iter().rev().map(|(_, child)| child.clone()));
+                    }
+                }
+            }
+        });
+        leaves.flatten()
+    }
+
     /// Returns the entries in order, from a key on.
-    pub(crate) fn iter_from<'a>(&'a self, first: &K) -> Entries<'a, K, V> {
+    pub(crate) fn iter_from<'a, Q: Ord + ?Sized>(&'a self, first: &Q) -> Entries<'a, K, V>
+    where
+        K: Borrow<Q>,
+    {
         let (mut node, mut branches) = (&self.root, Vec::new());
         loop {
             match node {
-                Node::Branch(children) => {
+                Node::Branch(children, _) => {
                     let at = child_with(children, first);
                     branches.push(children[at + 1..].iter());
                     node = &children[at].1;
@@ -142,7 +193,7 @@ impl<K, V> SortedMap<K, V> {
     pub(crate) fn drop_in_steps(self, step: &mut impl FnMut()) {
         let mut nodes = vec![self.root];
         while let Some(node) = nodes.pop() {
-            if let Node::Branch(children) = node
+            if let Node::Branch(children, _) = node
                 && let Some(children) = Arc::into_inner(children)
             {
                 nodes.extend(children.into_iter().map(|(_, child)| child));
@@ -153,11 +204,24 @@ impl<K, V> SortedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Node<K, V> {
+    fn branch(children: Vec<Child<K, V>>) -> Self {
+        let entries = entries_of(&children);
+        Self::Branch(Arc::new(children), entries)
+    }
+
+    /// Returns the number of all entries in or below the node.
+    fn entries(&self) -> usize {
+        match self {
+            Self::Leaf(entries) => entries.len(),
+            Self::Branch(_, entries) => *entries,
+        }
+    }
+
     /// Returns the number of entries or children.
     fn len(&self) -> usize {
         match self {
             Self::Leaf(entries) => entries.len(),
-            Self::Branch(children) => children.len(),
+            Self::Branch(children, _) => children.len(),
         }
     }
 
@@ -165,7 +229,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     fn first_key(&self) -> &K {
         match self {
             Self::Leaf(entries) => &entries[0].0,
-            Self::Branch(children) => &children[0].0,
+            Self::Branch(children, _) => &children[0].0,
         }
     }
 
@@ -184,10 +248,11 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 }
                 None
             }
-            Self::Branch(children) => {
+            Self::Branch(children, entries) => {
                 let children = Arc::make_mut(children);
                 let at = child_with(children, &key);
                 let previous = children[at].1.insert(key, value);
+                *entries += usize::from(previous.is_none());
                 split_child(children, at);
                 previous
             }
@@ -195,16 +260,20 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 
     /// Removes a key. The node may become too small.
-    fn remove(&mut self, key: &K) -> Option<V> {
+    fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
         match self {
             Self::Leaf(entries) => {
                 let at = search(entries, key).ok()?;
                 Some(remove_at(Arc::make_mut(entries), at).1)
             }
-            Self::Branch(children) => {
+            Self::Branch(children, entries) => {
                 let children = Arc::make_mut(children);
                 let at = child_with(children, key);
                 let value = children[at].1.remove(key)?;
+                *entries -= 1;
                 if children[at].1.len() < MIN_ENTRIES && children.len() > 1 {
                     let first = at.saturating_sub(1);
                     let (_, second) = remove_at(children, first + 1);
@@ -219,11 +288,15 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     /// Takes the second half of a node that is too large.
     fn split_if_large(&mut self) -> Option<Child<K, V>> {
         let second = match self {
-            Self::Leaf(entries) if entries.len() > LEAF => Self::Leaf(second_half(entries)),
-            Self::Branch(children) if children.len() > BRANCH => {
-                Self::Branch(second_half(children))
+            Self::Leaf(entries) if entries.len() > LEAF => {
+                Self::Leaf(Arc::new(second_half(entries)))
             }
-            Self::Leaf(_) | Self::Branch(_) => return None,
+            Self::Branch(children, entries) if children.len() > BRANCH => {
+                let second = Self::branch(second_half(children));
+                *entries -= second.entries();
+                second
+            }
+            Self::Leaf(_) | Self::Branch(..) => return None,
         };
         Some(second.into_child())
     }
@@ -232,7 +305,10 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     fn append(&mut self, next: Self) {
         match (self, next) {
             (Self::Leaf(entries), Self::Leaf(next)) => append(entries, next),
-            (Self::Branch(children), Self::Branch(next)) => append(children, next),
+            (Self::Branch(children, entries), Self::Branch(next, more)) => {
+                *entries += more;
+                append(children, next);
+            }
             _ => unreachable!("all leaves have the same depth"),
         }
     }
@@ -240,11 +316,11 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
 
 /// Returns the position of a key, or else where it belongs. `slice::binary_search` does not stop at
 /// an equal key, and so compares more of them.
-fn search<K: Ord, T>(entries: &[(K, T)], key: &K) -> Result<usize, usize> {
+fn search<K: Borrow<Q>, Q: Ord + ?Sized, T>(entries: &[(K, T)], key: &Q) -> Result<usize, usize> {
     let (mut low, mut high) = (0, entries.len());
     while low < high {
         let middle = low + (high - low) / 2;
-        match entries[middle].0.cmp(key) {
+        match entries[middle].0.borrow().cmp(key) {
             Ordering::Less => low = middle + 1,
             Ordering::Greater => high = middle,
             Ordering::Equal => return Ok(middle),
@@ -254,8 +330,12 @@ fn search<K: Ord, T>(entries: &[(K, T)], key: &K) -> Result<usize, usize> {
 }
 
 /// Returns the position of the child to which a key belongs.
-fn child_with<K: Ord, V>(children: &[Child<K, V>], key: &K) -> usize {
+fn child_with<K: Borrow<Q>, Q: Ord + ?Sized, V>(children: &[Child<K, V>], key: &Q) -> usize {
     search(&children[1..], key).map_or_else(|before| before, |at| at + 1)
+}
+
+fn entries_of<K: Ord + Clone, V: Clone>(children: &[Child<K, V>]) -> usize {
+    children.iter().map(|(_, child)| child.entries()).sum()
 }
 
 /// Splits a child if it is too large.
@@ -280,11 +360,11 @@ fn remove_at<T>(items: &mut Vec<T>, at: usize) -> T {
     item
 }
 
-fn second_half<T: Clone>(items: &mut Arc<Vec<T>>) -> Arc<Vec<T>> {
+fn second_half<T: Clone>(items: &mut Arc<Vec<T>>) -> Vec<T> {
     let items = Arc::make_mut(items);
     let second = items.split_off(items.len() / 2);
     items.shrink_to_fit();
-    Arc::new(second)
+    second
 }
 
 fn append<T: Clone>(items: &mut Arc<Vec<T>>, more: Arc<Vec<T>>) {
@@ -310,15 +390,14 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SortedMap<K, V> {
             }
             leaf.push(entry);
         }
-        let len = level.len() * LEAF + leaf.len();
         level.push(Node::Leaf(Arc::new(leaf)));
         while level.len() > 1 {
             let count = level.len().div_ceil(BRANCH);
             let mut children = level.into_iter().map(Node::into_child);
-            let branch = |_| Node::Branch(Arc::new(children.by_ref().take(BRANCH).collect()));
+            let branch = |_| Node::branch(children.by_ref().take(BRANCH).collect());
             level = (0..count).map(branch).collect();
         }
-        let mut map = Self { root: level.pop().unwrap_or_default(), len };
+        let mut map = Self { root: level.pop().unwrap_or_default() };
         for (key, value) in unsorted {
             map.insert(key, value);
         }
@@ -328,7 +407,7 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SortedMap<K, V> {
 
 impl<K, V> Default for SortedMap<K, V> {
     fn default() -> Self {
-        Self { root: Node::default(), len: 0 }
+        Self { root: Node::default() }
     }
 }
 
@@ -355,7 +434,7 @@ impl<'a, K, V> Entries<'a, K, V> {
     fn enter(&mut self, node: &'a Node<K, V>) {
         match node {
             Node::Leaf(entries) => self.leaf = entries.iter(),
-            Node::Branch(children) => self.branches.push(children.iter()),
+            Node::Branch(children, _) => self.branches.push(children.iter()),
         }
     }
 }

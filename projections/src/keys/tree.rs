@@ -15,40 +15,39 @@
 //! * Children are sorted by name, so listings are equal on all machines.
 //! * The root directory always exists.
 //!
-//! The files are in one persistent map from key to node. Because of the order of keys
-//! ([`KeyPath`]), the files of a directory are adjacent in it. The directories are stored
+//! The files are in one persistent map, in the byte order of their keys. The directories are stored
 //! separately, each with its name only (`directories`).
 //!
 //! Not here: whether a command succeeds (`decide`), when a key expires (`expiry`), and the clients
 //! that wait for changes.
 
 mod key_values;
+mod listing;
 
-use std::cmp::Ordering;
-use std::sync::Arc;
+use etcd_log::{KeyPath, LogFormat, LogTime, Revision, Value};
 
-use etcd_log::{KeyPath, LogTime, Revision};
-
+use crate::compat::LentNodes;
 use crate::keys::attachments::Attachments;
 use crate::keys::directories::Directories;
 use crate::keys::revisions::RevisionCounter;
 use crate::keys::sorted_map::SortedMap;
-use crate::keys::subtree::{Files, Walk};
-use crate::model::event::{Change, Event};
+use crate::model::cluster_value::ClusterValue;
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::key_change::{KeyChange, Refresh, Undo};
+use crate::model::key_value::Key;
 use crate::model::position::Position;
 use crate::model::revisions::{EventRevisions, KeyRevisions};
-use crate::model::system_keys::{is_reserved, system_key};
+use crate::model::system_keys::{CLUSTER_KEY, is_reserved};
 
-pub use key_values::KeyValue;
+pub use key_values::KeyRef;
 
-/// A node of the tree.
+/// What a key is in the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TreeNode {
+pub enum TreeEntry {
     /// A key with a value.
     File {
         /// The value.
-        value: Arc<str>,
+        value: Value,
         /// The time at which it expires, as logged time; `None` if it does not expire.
         deadline: Option<LogTime>,
     },
@@ -56,13 +55,25 @@ pub enum TreeNode {
     Directory,
 }
 
-/// A child of a directory, with its key.
-pub type Child<'a> = (KeyPath, &'a TreeNode);
+impl TreeEntry {
+    /// Returns the value of a file.
+    pub fn value(&self) -> Option<&Value> {
+        if let Self::File { value, .. } = self { Some(value) } else { None }
+    }
+
+    /// Returns the deadline of a file that has one.
+    pub fn deadline(&self) -> Option<LogTime> {
+        if let Self::File { deadline, .. } = self { *deadline } else { None }
+    }
+}
+
+/// An entry with its key.
+pub type KeyedEntry<'a> = (KeyPath, &'a TreeEntry);
 
 /// A file, with its revisions.
 #[derive(Clone, Debug)]
 pub(crate) struct File {
-    pub(crate) node: TreeNode,
+    pub(crate) node: TreeEntry,
     pub(crate) revisions: KeyRevisions,
 }
 
@@ -72,16 +83,25 @@ pub struct KeyTree {
     pub(crate) position: Position,
     revisions: RevisionCounter,
     /// The files, without directories.
-    files: SortedMap<KeyPath, File>,
+    files: SortedMap<Key, File>,
     directories: Directories,
     pub(super) attachments: Attachments,
+    /// The active log format, as a key of the system has it.
+    format: LogFormat,
+    /// What deprecated methods have lent out since the last change.
+    pub(crate) lent: LentNodes,
 }
 
 impl KeyTree {
-    /// Returns the node of a key; `None` if it does not exist.
-    pub fn get(&self, key: &KeyPath) -> Option<&TreeNode> {
-        let directory = || self.directories.find(key).map(|_| &TreeNode::Directory);
-        self.files.get(key).map(|file| &file.node).or_else(directory)
+    /// Returns the entry of a key; `None` if it does not exist.
+    pub fn entry(&self, key: &KeyPath) -> Option<&TreeEntry> {
+        let directory = || self.directories.find(key).map(|_| &TreeEntry::Directory);
+        self.files.get(key.as_bytes()).map(|file| &file.node).or_else(directory)
+    }
+
+    /// Returns the value of a key; `None` if it has none.
+    pub fn value(&self, key: &KeyPath) -> Option<&Value> {
+        self.files.get(key.as_bytes())?.node.value()
     }
 
     /// Returns whether a key is a directory. It can have a value, too.
@@ -94,104 +114,33 @@ impl KeyTree {
         self.revisions.current()
     }
 
+    /// Returns the active log format.
+    pub fn format(&self) -> LogFormat {
+        self.format
+    }
+
     /// Returns the change that sets a key of the system, whether it exists or not.
-    pub(crate) fn overwriting(&self, key: KeyPath, value: String) -> (KeyPath, Change) {
-        let prev = match self.get(&key) {
-            Some(TreeNode::File { value, .. }) => Some(Arc::clone(value)),
-            Some(TreeNode::Directory) | None => None,
-        };
-        (key, Change::Set { value: Arc::from(value), prev, deadline: None })
+    pub(crate) fn overwriting(&self, key: KeyPath, value: String) -> (KeyPath, TreeChange) {
+        let prev = self.value(&key).cloned();
+        (key, TreeChange::Set { value: Value::from_encoded(value), prev, deadline: None })
     }
 
     /// Returns the change that deletes any key; `None` if it has no value.
-    pub(crate) fn deleting(&self, key: KeyPath) -> Option<(KeyPath, Change)> {
-        let Some(TreeNode::File { value, deadline }) = self.get(&key) else { return None };
-        Some((key, Change::Delete { prev: Arc::clone(value), deadline: *deadline }))
-    }
-
-    /// Returns the children of a directory, sorted by name; none if it is a file or does not exist.
-    pub fn children<'a>(
-        &'a self,
-        directory: &KeyPath,
-    ) -> impl Iterator<Item = Child<'a>> + use<'a> {
-        self.children_from(directory, "")
-    }
-
-    /// Returns the children of a directory, sorted by name, starting at `name`.
-    pub fn children_from<'a>(
-        &'a self,
-        directory: &KeyPath,
-        name: &str,
-    ) -> impl Iterator<Item = Child<'a>> + use<'a> {
-        let (below, name) = (directory.clone(), String::from(name));
-        let files = self.files_from(directory, &name).map(|(key, file)| (key, &file.node));
-        let number = self.directories.find(directory).into_iter();
-        let directories =
-            number.flat_map(move |number| self.directories.children_from(number, &name));
-        let directories = directories.map(move |(name, _)| below.child(name));
-        merged(files, directories, &TreeNode::Directory)
-    }
-
-    /// Returns all files below a directory, in the byte order of their paths; none if it is a file
-    /// or does not exist.
-    ///
-    /// `from` is a path relative to the directory, at which the iteration starts. Empty means the
-    /// beginning.
-    pub fn subtree<'a>(
-        &'a self,
-        directory: &KeyPath,
-        from: &str,
-    ) -> impl Iterator<Item = (&'a KeyPath, &'a TreeNode)> + use<'a> {
-        self.subtree_by_steps(directory, from).flatten()
-    }
-
-    /// Returns the same files as [`Self::subtree`], step by step: `None` marks the beginning or end
-    /// of a directory. There can be many of these between two files, so a caller with a timeout
-    /// can stop in between.
-    pub fn subtree_by_steps<'a>(
-        &'a self,
-        directory: &KeyPath,
-        from: &str,
-    ) -> impl Iterator<Item = Option<(&'a KeyPath, &'a TreeNode)>> + use<'a> {
-        self.walk(directory, from).map(|step| step.map(|(key, file)| (key, &file.node)))
-    }
-
-    /// Returns the files below a directory, as [`Self::subtree_by_steps`].
-    fn walk<'a>(
-        &'a self,
-        directory: &KeyPath,
-        from: &str,
-    ) -> Walk<'a, File, impl Fn(&KeyPath, &str) -> Files<'a, File> + use<'a>> {
-        let files = |directory: &KeyPath, name: &str| -> Files<'a, File> {
-            Box::new(self.files_from(directory, name))
-        };
-        Walk::new(&self.directories, files, directory, from)
+    pub(crate) fn deleting(&self, key: KeyPath) -> Option<(KeyPath, TreeChange)> {
+        let Some(TreeEntry::File { value, deadline }) = self.entry(&key) else { return None };
+        Some((key, TreeChange::Delete { prev: value.clone(), deadline: *deadline }))
     }
 
     /// Returns the file above a key, if there is one. It prevents the key from being created.
     pub fn file_above(&self, key: &KeyPath) -> Option<KeyPath> {
         // All nodes above a file are directories.
         let missing = self.directories.first_missing(&key.parent()?)?;
-        self.files.get(&missing).is_some().then_some(missing)
+        self.files.get(missing.as_bytes()).is_some().then_some(missing)
     }
 
-    /// Returns all nodes except the root, in the order of keys.
-    pub fn iter(&self) -> impl Iterator<Item = Child<'_>> {
-        self.entries().map(|(key, file)| (key, file.map_or(&TreeNode::Directory, |it| &it.node)))
-    }
-
-    /// Returns the same nodes as [`Self::iter`]. Directories have no [`File`].
-    pub(crate) fn entries(&self) -> impl Iterator<Item = (KeyPath, Option<&File>)> {
-        let below = self.directories.in_order().flat_map(|(path, number)| {
-            self.directories.children(number).map(move |(name, _)| path.child(name))
-        });
-        let files = self.files.iter().map(|(key, file)| (key, Some(file)));
-        merged(files, below.filter(|directory| !directory.is_root()), None)
-    }
-
-    /// Returns all files, in the order of keys.
-    pub(crate) fn files(&self) -> impl Iterator<Item = (&KeyPath, &TreeNode)> {
-        self.files.iter().map(|(key, file)| (key, &file.node))
+    /// Returns all files, in byte order.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&KeyPath, &File)> {
+        self.files.iter().map(|(key, file)| (&key.0, file))
     }
 
     /// Returns the revision after a command that changes values.
@@ -206,9 +155,9 @@ impl KeyTree {
 
     /// Returns whether a directory exists, and has no children. The root always stays.
     pub(crate) fn is_removable(&self, directory: &KeyPath) -> bool {
-        !directory.is_root()
-            && self.is_directory(directory)
-            && self.children(directory).next().is_none()
+        let found = self.directories.find(directory).filter(|_| !directory.is_root());
+        found.is_some_and(|number| self.directories.children(number).next().is_none())
+            && self.files_below(directory).next().is_none()
     }
 
     /// Returns the counter of revisions.
@@ -216,14 +165,14 @@ impl KeyTree {
         self.revisions
     }
 
-    /// Returns the files of the system. They are few, so this is fast in a tree of any size.
-    pub(crate) fn system_files(&self) -> impl Iterator<Item = (&KeyPath, &TreeNode)> {
-        self.subtree(&system_key(), "")
-    }
-
     /// Returns the number of nodes, without the root.
     pub fn len(&self) -> usize {
         self.files.len() + self.directories.len()
+    }
+
+    /// Returns the length of the names of all directories, in bytes.
+    pub(crate) fn directory_bytes(&self) -> u64 {
+        self.directories.bytes()
     }
 
     /// Returns whether the tree is empty except for the root.
@@ -234,12 +183,12 @@ impl KeyTree {
     /// Restores a tree from its nodes.
     pub(crate) fn restore(
         position: Position,
-        nodes: impl IntoIterator<Item = (KeyPath, TreeNode, KeyRevisions)>,
+        nodes: impl IntoIterator<Item = (KeyPath, TreeEntry, KeyRevisions)>,
     ) -> Self {
         let mut directories = Directories::default();
         let files = nodes.into_iter().filter_map(|(key, node, revisions)| match node {
-            TreeNode::File { .. } => Some((key, File { node, revisions })),
-            TreeNode::Directory => {
+            TreeEntry::File { .. } => Some((Key(key), File { node, revisions })),
+            TreeEntry::Directory => {
                 directories.make(&key);
                 None
             }
@@ -248,7 +197,23 @@ impl KeyTree {
         let tree = Self { position, files, directories, ..Self::default() };
         let mut attachments = Attachments::default();
         tree.system_files().for_each(|(key, _)| attachments.add(key));
-        Self { attachments, ..tree }
+        let format = ClusterValue::of(&tree).map_or(LogFormat::FIRST, |value| value.format);
+        Self { attachments, format, ..tree }
+    }
+
+    /// Removes all files, and returns them in byte order. The directories stay.
+    pub(crate) fn take_files(&mut self) -> impl Iterator<Item = (KeyPath, File)> + use<> {
+        std::mem::take(&mut self.files).into_entries().map(|(key, file)| (key.0, file))
+    }
+
+    /// Replaces the value of a file, without a revision.
+    pub(crate) fn swap_value(&mut self, key: &KeyPath, other: Value) {
+        self.lent.clear();
+        if let Some(File { node: TreeEntry::File { value, .. }, .. }) =
+            self.files.get_mut(key.as_bytes())
+        {
+            *value = other;
+        }
     }
 
     /// Drops the tree, and calls `step` after every few hundred keys that no copy shares.
@@ -261,87 +226,80 @@ impl KeyTree {
         Self { revisions, ..self }
     }
 
-    /// Returns the files in a directory, sorted by name, starting at `name`.
-    fn files_from<'a>(
-        &'a self,
-        directory: &KeyPath,
-        name: &str,
-    ) -> impl Iterator<Item = (&'a KeyPath, &'a File)> + use<'a> {
-        let (first, above) = (directory.bound(name), directory.clone());
-        self.files.iter_from(&first).take_while(move |(key, _)| above.is_parent_of(key))
-    }
-
     /// Applies an event or a refresh. Returns the data that is needed to undo it, without the leases.
-    pub(crate) fn apply(&mut self, event: &Event) -> (Undo, EventRevisions) {
+    pub(crate) fn apply(&mut self, event: &TreeEvent) -> (Undo, EventRevisions) {
+        self.lent.clear();
+        if event.key.as_bytes() == CLUSTER_KEY.as_bytes()
+            && let Some(value) = event.change.value()
+        {
+            self.format = ClusterValue::read(&value.encoded()).format;
+        }
         self.revisions.count(event);
         let revision = self.revisions.current();
         let (mut undo, mut replaced) = (Undo::default(), KeyRevisions::default());
         self.attachments.follow(event, false);
         match &event.change {
-            Change::Set { value, deadline, .. } => {
-                (undo, replaced) = self.set(&event.key, Arc::clone(value), *deadline, revision);
+            TreeChange::Set { value, deadline, .. } => {
+                (undo, replaced) = self.set(&event.key, value.clone(), *deadline, revision);
             }
-            Change::Delete { .. } | Change::Expire { .. } => {
-                replaced = self.files.remove(&event.key).map_or(replaced, |file| file.revisions);
+            TreeChange::Delete { .. } | TreeChange::Expire { .. } => {
+                replaced =
+                    self.files.remove(event.key.as_bytes()).map_or(replaced, |file| file.revisions);
             }
-            Change::DeleteDir => self.directories.remove(&event.key),
-            Change::Refresh { deadline } => undo = self.refresh(&event.key, Some(*deadline)),
+            TreeChange::DeleteDir => self.directories.remove(&event.key),
+            TreeChange::Refresh { deadline } => undo = self.refresh(&event.key, Some(*deadline)),
         }
         (undo, EventRevisions { revision, replaced, ..EventRevisions::default() })
     }
 
-    /// Undoes a change, as [`Self::undo_with`].
-    pub fn undo_change(&mut self, change: &KeyChange) {
-        self.undo_with(change.event(), change.undo(), change.revisions());
-    }
-
-    /// Undoes a refresh, as [`Self::undo`].
-    pub fn undo_refresh(&mut self, refresh: &Refresh) {
-        self.undo(refresh.event(), refresh.undo());
-    }
-
-    /// Undoes an event or a refresh. Both must be undone in reverse order. The tree then has the state
-    /// before them.
+    /// Undoes a change, with the revisions of its key and of the tree. Changes and refreshes must be
+    /// undone in reverse order. The tree then has the state before them.
     ///
-    /// To examine a single directory, it suffices to undo the events at or below it. Then only this
-    /// part of the tree is correct.
+    /// To examine a single directory, it suffices to undo those at or below it. Then only this part of
+    /// the tree is correct.
     ///
     /// The position of the tree does not change, because an event does not contain the previous
-    /// position. The keys lose their revisions: [`Self::undo_with`] restores them.
-    pub fn undo(&mut self, event: &Event, undo: Undo) {
-        self.undo_with(event, undo, EventRevisions::default());
+    /// position.
+    pub fn undo_change(&mut self, change: &KeyChange) {
+        self.undo_event(change.event(), change.undo(), change.revisions());
     }
 
-    /// As [`Self::undo`], and restores the revisions of the key and of the tree.
-    pub fn undo_with(&mut self, event: &Event, undo: Undo, revisions: EventRevisions) {
+    /// Undoes a refresh, as [`Self::undo_change`].
+    pub fn undo_refresh(&mut self, refresh: &Refresh) {
+        self.undo_event(refresh.event(), refresh.undo(), EventRevisions::default());
+    }
+
+    pub(crate) fn undo_event(&mut self, event: &TreeEvent, undo: Undo, revisions: EventRevisions) {
+        self.lent.clear();
         self.revisions.undo(event, revisions);
         self.attachments.follow(event, true);
-        let is_of_value = !matches!(event.change, Change::DeleteDir | Change::Refresh { .. });
+        let is_of_value =
+            !matches!(event.change, TreeChange::DeleteDir | TreeChange::Refresh { .. });
         if is_of_value && revisions != EventRevisions::default() && !is_reserved(&event.key) {
             // If only a part of the tree is examined, the events of the leases are not undone.
             self.attachments.set(&event.key, revisions.released);
         }
         let (key, revisions) = (&event.key, revisions.replaced);
         match &event.change {
-            Change::Set { prev: Some(prev), .. } => {
-                self.put(key, Arc::clone(prev), undo.deadline, revisions);
+            TreeChange::Set { prev: Some(prev), .. } => {
+                self.put(key, prev.clone(), undo.deadline, revisions);
             }
-            Change::Set { prev: None, .. } => {
-                self.files.remove(key);
+            TreeChange::Set { prev: None, .. } => {
+                self.files.remove(key.as_bytes());
                 if let Some(directory) = key.parent() {
                     self.directories.remove_made(&directory, undo.made);
                 }
             }
-            Change::Delete { prev, deadline } => {
-                self.put(key, Arc::clone(prev), *deadline, revisions);
+            TreeChange::Delete { prev, deadline } => {
+                self.put(key, prev.clone(), *deadline, revisions);
             }
-            Change::Expire { prev, deadline } => {
-                self.put(key, Arc::clone(prev), Some(*deadline), revisions);
+            TreeChange::Expire { prev, deadline } => {
+                self.put(key, prev.clone(), Some(*deadline), revisions);
             }
-            Change::DeleteDir => {
+            TreeChange::DeleteDir => {
                 self.directories.make(key);
             }
-            Change::Refresh { .. } => {
+            TreeChange::Refresh { .. } => {
                 self.refresh(key, undo.deadline);
             }
         }
@@ -349,11 +307,11 @@ impl KeyTree {
 
     /// Changes the deadline of a file.
     fn refresh(&mut self, key: &KeyPath, until: Option<LogTime>) -> Undo {
-        match self.files.get_mut(key).map(|file| &mut file.node) {
-            Some(TreeNode::File { deadline, .. }) => {
+        match self.files.get_mut(key.as_bytes()).map(|file| &mut file.node) {
+            Some(TreeEntry::File { deadline, .. }) => {
                 Undo { deadline: std::mem::replace(deadline, until), made: 0 }
             }
-            Some(TreeNode::Directory) | None => unreachable!("{key} has a deadline and no value"),
+            Some(TreeEntry::Directory) | None => unreachable!("{key} has a deadline and no value"),
         }
     }
 
@@ -361,63 +319,36 @@ impl KeyTree {
     fn set(
         &mut self,
         key: &KeyPath,
-        value: Arc<str>,
+        value: Value,
         deadline: Option<LogTime>,
         revision: Revision,
     ) -> (Undo, KeyRevisions) {
         let is_counted = self.revisions.is_active;
-        let Some(file) = self.files.get_mut(key) else {
+        let Some(file) = self.files.get_mut(key.as_bytes()) else {
             let created = KeyRevisions::created_at(revision);
             return (self.put(key, value, deadline, created), KeyRevisions::default());
         };
         let replaced = file.revisions;
-        let node = std::mem::replace(&mut file.node, TreeNode::File { value, deadline });
+        let node = std::mem::replace(&mut file.node, TreeEntry::File { value, deadline });
         if is_counted {
             file.revisions = replaced.set_at(revision);
         }
-        (Undo { deadline: deadline_of(&node), made: 0 }, replaced)
+        (Undo { deadline: node.deadline(), made: 0 }, replaced)
     }
 
     /// Replaces a file, or creates it and the directories above it.
     fn put(
         &mut self,
         key: &KeyPath,
-        value: Arc<str>,
+        value: Value,
         deadline: Option<LogTime>,
         revisions: KeyRevisions,
     ) -> Undo {
-        let node = TreeNode::File { value, deadline };
-        if let Some(file) = self.files.insert(key.clone(), File { node, revisions }) {
-            return Undo { deadline: deadline_of(&file.node), made: 0 };
+        let node = TreeEntry::File { value, deadline };
+        if let Some(file) = self.files.insert(Key(key.clone()), File { node, revisions }) {
+            return Undo { deadline: file.node.deadline(), made: 0 };
         }
         let made = key.parent().map_or(0, |directory| self.directories.make(&directory));
         Undo { deadline: None, made }
     }
-}
-
-/// Returns the deadline of a file.
-fn deadline_of(node: &TreeNode) -> Option<LogTime> {
-    match node {
-        TreeNode::File { deadline, .. } => *deadline,
-        TreeNode::Directory => None,
-    }
-}
-
-/// Merges files and directories, both in the order of keys. `directory` stands for each directory.
-fn merged<'a, T: Copy + 'a>(
-    files: impl Iterator<Item = (&'a KeyPath, T)>,
-    directories: impl Iterator<Item = KeyPath>,
-    directory: T,
-) -> impl Iterator<Item = (KeyPath, T)> {
-    let (mut files, mut directories) = (files.peekable(), directories.peekable());
-    std::iter::from_fn(move || {
-        let is_file_next = match (files.peek(), directories.peek()) {
-            (Some((file, _)), Some(directory)) => (*file).cmp(directory) == Ordering::Less,
-            (file, _) => file.is_some(),
-        };
-        if is_file_next {
-            return files.next().map(|(key, node)| (key.clone(), node));
-        }
-        directories.next().map(|key| (key, directory))
-    })
 }

@@ -19,7 +19,8 @@ use std::sync::Arc;
 use etcd_log::{EventNumber, Index, Revision};
 use imbl::Vector;
 
-use crate::model::event::Event;
+use crate::compat::LentEvents;
+use crate::model::event::TreeEvent;
 use crate::model::key_change::{KeyChange, Undo};
 use crate::model::position::Position;
 use crate::model::revisions::EventRevisions;
@@ -36,6 +37,8 @@ pub struct WatchRing {
     bytes: usize,
     /// The index of the newest event that was dropped from the ring; 0 if there is none.
     dropped: Index,
+    /// What deprecated methods have lent out since the last change.
+    pub(crate) lent: LentEvents,
 }
 
 impl WatchRing {
@@ -56,16 +59,24 @@ impl WatchRing {
         assert!(capacity > 0, "a ring holds at least one event");
         let (position, dropped) = (Position::default(), Index::default());
         let (changes, incomplete) = (Vector::new(), EventNumber(0));
-        Self { position, capacity, changes, incomplete, bytes: 0, dropped }
+        Self {
+            position,
+            capacity,
+            changes,
+            incomplete,
+            bytes: 0,
+            dropped,
+            lent: LentEvents::default(),
+        }
     }
 
     /// Returns the oldest event in the ring.
-    pub fn first(&self) -> Option<&Arc<Event>> {
+    pub fn oldest(&self) -> Option<&Arc<TreeEvent>> {
         self.changes.front().map(KeyChange::event)
     }
 
     /// Returns the newest event in the ring.
-    pub fn last(&self) -> Option<&Arc<Event>> {
+    pub fn newest(&self) -> Option<&Arc<TreeEvent>> {
         self.changes.back().map(KeyChange::event)
     }
 
@@ -91,7 +102,7 @@ impl WatchRing {
     /// # Panics
     ///
     /// If the event was dropped from the ring; see [`Self::holds_from`].
-    pub fn since(&self, number: EventNumber) -> impl Iterator<Item = &Arc<Event>> {
+    pub fn events_since(&self, number: EventNumber) -> impl Iterator<Item = &Arc<TreeEvent>> {
         assert!(self.holds_from(number), "{number} is not in the ring");
         self.iter_from(number).map(KeyChange::event)
     }
@@ -124,7 +135,7 @@ impl WatchRing {
         capacity: usize,
         position: Position,
         dropped: Index,
-        events: impl IntoIterator<Item = Arc<Event>>,
+        events: impl IntoIterator<Item = Arc<TreeEvent>>,
     ) -> Self {
         let mut ring = Self { position, dropped, ..Self::new(capacity) };
         events.into_iter().for_each(|event| ring.push_event(event));
@@ -137,12 +148,12 @@ impl WatchRing {
     }
 
     /// Returns all events, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<Event>> {
+    pub fn events(&self) -> impl Iterator<Item = &Arc<TreeEvent>> {
         self.changes.iter().map(KeyChange::event)
     }
 
     fn first_number(&self) -> EventNumber {
-        self.first().map_or(self.position.event.next(), |event| event.number)
+        self.oldest().map_or(self.position.event.next(), |event| event.number)
     }
 
     fn first_complete(&self) -> EventNumber {
@@ -177,6 +188,7 @@ impl WatchRing {
     pub(crate) fn apply(&mut self, change: KeyChange) {
         let (next, event) = (self.position.event.next(), change.event());
         self.position = event.position();
+        self.lent.clear();
         if event.number == next {
             return self.push(change);
         }
@@ -185,12 +197,12 @@ impl WatchRing {
     }
 
     /// Adds the next change, of which only the event is known.
-    pub(crate) fn apply_event(&mut self, event: Arc<Event>) {
+    pub(crate) fn apply_event(&mut self, event: Arc<TreeEvent>) {
         self.incomplete = event.number;
         self.apply(KeyChange::new(event, Undo::default(), EventRevisions::default()));
     }
 
-    fn push_event(&mut self, event: Arc<Event>) {
+    fn push_event(&mut self, event: Arc<TreeEvent>) {
         self.incomplete = event.number;
         self.push(KeyChange::new(event, Undo::default(), EventRevisions::default()));
     }
@@ -224,7 +236,7 @@ mod tests {
             let command = Command::Set { key, value: Arc::clone(&value), ttl: None };
             state.commit(&Batch::new(LogTime(number), vec![command]));
             let ring = state.ring();
-            let bytes: usize = ring.iter().map(|event| event.size()).sum();
+            let bytes: usize = ring.events().map(|event| event.size()).sum();
             assert!(bytes == ring.bytes && bytes <= WatchRing::MAX_BYTES, "{bytes} bytes");
         }
         // The position of dropped events is known, as if they had exceeded the capacity.
@@ -239,10 +251,10 @@ mod tests {
     fn newest_event_is_kept_however_large() {
         let mut ring = WatchRing::new(10);
         for number in 1..=2 {
-            let value = Arc::<str>::from("v".repeat(WatchRing::MAX_BYTES));
-            let change = crate::model::event::Change::Set { value, prev: None, deadline: None };
+            let value = etcd_log::Value::from_encoded("v".repeat(WatchRing::MAX_BYTES));
+            let change = crate::model::event::TreeChange::Set { value, prev: None, deadline: None };
             let (number, index, key) = (EventNumber(number), Index(number), KeyPath::root());
-            ring.push_event(Arc::new(Event {
+            ring.push_event(Arc::new(TreeEvent {
                 number,
                 index,
                 time: LogTime(1),

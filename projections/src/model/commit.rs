@@ -5,7 +5,7 @@ use std::sync::Arc;
 use etcd_log::{Digest, Revision, SecretHash};
 use serde::{Deserialize, Serialize};
 
-use super::event::Event;
+use super::event::TreeEvent;
 use super::key_change::{KeyChange, Refresh};
 use super::position::{Bookmark, Position};
 use super::refusal::Refusal;
@@ -47,6 +47,8 @@ pub enum Success {
     /// A transaction was executed, with any number of changes. Every write of a key by a client of
     /// etcd v3 is one.
     Txn(TxnResult),
+    /// A command kept changes for a later restore, and made none.
+    Staged,
     /// A key or a lease expired. That is the first change; the keys of a lease follow.
     Expired,
     /// The clock advanced without a command, and nothing expired.
@@ -116,8 +118,8 @@ impl Commit {
         if let Ok(Success::Refreshed(refresh)) = &self.result { Some(refresh) } else { None }
     }
 
-    /// Returns the refresh or the changes, as the v1 API has them.
-    pub fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
+    /// Returns the refresh or the changes, as events.
+    pub fn events(&self) -> impl Iterator<Item = &Arc<TreeEvent>> {
         let refresh = self.refresh().map(Refresh::event);
         refresh.into_iter().chain(self.changes.iter().map(KeyChange::event))
     }

@@ -1,8 +1,6 @@
 //! Events: the changes of keys. An event cannot fail, and is the same on every machine.
 
-use std::sync::Arc;
-
-use etcd_log::{Command, EventNumber, Index, KeyPath, LogTime, Ttl, UserName};
+use etcd_log::{Command, EventNumber, Index, KeyPath, LogTime, Ttl, UserName, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::Position;
@@ -11,7 +9,7 @@ use crate::model::system_keys::SKIPPED_KEY;
 /// A change of a key, with its position in history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Event {
+pub struct TreeEvent {
     /// The number of the event, from 1: see [`Self::follows`].
     pub number: EventNumber,
     /// The index of the command that caused it; for an expiry, that of the last command before it.
@@ -21,19 +19,18 @@ pub struct Event {
     /// The changed key.
     pub key: KeyPath,
     /// The change.
-    pub change: Change,
+    pub change: TreeChange,
     /// The authenticated user who caused it; absent for expiries, and while authentication is
     /// disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<UserName>,
 }
 
-impl Event {
+impl TreeEvent {
     /// Returns whether this is the next event after a number. Numbers are consecutive, except at a
     /// [`Command::Skip`].
     pub fn follows(&self, last: EventNumber) -> bool {
-        let step = if self.key.as_str() == SKIPPED_KEY { Command::SKIPPED } else { 1 };
-        self.number.0.checked_sub(last.0) == Some(step)
+        follows(&self.key, self.number, last)
     }
 
     /// Returns the position after the event.
@@ -43,7 +40,7 @@ impl Event {
 
     /// Returns the approximate size of the event in memory, in bytes.
     pub fn size(&self) -> usize {
-        128 + self.key.as_str().len() + self.change.values()
+        128 + self.key.as_bytes().len() + self.change.values().map(Value::len).sum::<usize>()
     }
 }
 
@@ -51,14 +48,14 @@ impl Event {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
-pub enum Change {
+pub enum TreeChange {
     /// The key was set.
     Set {
         /// The new value.
-        value: Arc<str>,
+        value: Value,
         /// The previous value; absent if the key did not exist.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        prev: Option<Arc<str>>,
+        prev: Option<Value>,
         /// The time at which the key expires, as logged time; absent if it does not expire.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         deadline: Option<LogTime>,
@@ -66,7 +63,7 @@ pub enum Change {
     /// The key was deleted.
     Delete {
         /// The previous value.
-        prev: Arc<str>,
+        prev: Value,
         /// The time at which the key would have expired; absent if it would not have.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         deadline: Option<LogTime>,
@@ -76,7 +73,7 @@ pub enum Change {
     /// The key expired.
     Expire {
         /// The previous value.
-        prev: Arc<str>,
+        prev: Value,
         /// The time at which the key was due. The event may be later.
         deadline: LogTime,
     },
@@ -90,16 +87,24 @@ pub enum Change {
     },
 }
 
-impl Change {
-    /// Returns the total length of the new and the previous value, in bytes.
-    pub(crate) fn values(&self) -> usize {
+impl TreeChange {
+    /// Returns the value after the change, if it sets one.
+    pub fn value(&self) -> Option<&Value> {
+        if let Self::Set { value, .. } = self { Some(value) } else { None }
+    }
+
+    /// Returns the value that the change replaces or removes, if there is one.
+    pub fn prev(&self) -> Option<&Value> {
         match self {
-            Self::Set { value, prev, .. } => {
-                value.len() + prev.as_ref().map_or(0, |prev| prev.len())
-            }
-            Self::Delete { prev, .. } | Self::Expire { prev, .. } => prev.len(),
-            Self::DeleteDir | Self::Refresh { .. } => 0,
+            Self::Set { prev, .. } => prev.as_ref(),
+            Self::Delete { prev, .. } | Self::Expire { prev, .. } => Some(prev),
+            Self::DeleteDir | Self::Refresh { .. } => None,
         }
+    }
+
+    /// Returns the new and the previous value, as far as there are any.
+    pub fn values(&self) -> impl Iterator<Item = &Value> {
+        self.value().into_iter().chain(self.prev())
     }
 
     /// Returns the time at which the key expires, would have expired, or was due.
@@ -110,6 +115,12 @@ impl Change {
             Self::DeleteDir => None,
         }
     }
+}
+
+/// Returns whether the event of a key with this number is the next one after `last`.
+pub(super) fn follows(key: &KeyPath, number: EventNumber, last: EventNumber) -> bool {
+    let step = if key.as_bytes() == SKIPPED_KEY.as_bytes() { Command::SKIPPED } else { 1 };
+    number.0.checked_sub(last.0) == Some(step)
 }
 
 /// Computes the deadline of a key that is set at `time`.

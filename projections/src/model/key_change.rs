@@ -5,15 +5,15 @@ use std::sync::Arc;
 use etcd_log::{LogTime, Revision};
 use serde::{Deserialize, Serialize};
 
-use super::event::{Change, Event};
-use super::key_value::{Key, KeyState, Value};
+use super::event::{TreeChange, TreeEvent};
+use super::key_value::{Key, KeyState};
 use super::revisions::EventRevisions;
 use super::system_keys::is_reserved;
 
 /// A change of a key: its state before and after. Each has an event number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChange {
-    event: Arc<Event>,
+    event: Arc<TreeEvent>,
     #[serde(default, skip_serializing_if = "Undo::is_empty")]
     undo: Undo,
     pub(crate) revisions: EventRevisions,
@@ -21,7 +21,7 @@ pub struct KeyChange {
 
 impl KeyChange {
     /// Puts a change together from the parts in which it is stored.
-    pub fn new(event: Arc<Event>, undo: Undo, revisions: EventRevisions) -> Self {
+    pub fn new(event: Arc<TreeEvent>, undo: Undo, revisions: EventRevisions) -> Self {
         Self { event, undo, revisions }
     }
 
@@ -33,20 +33,20 @@ impl KeyChange {
     /// Returns the key before the change; `None` if it had no value.
     pub fn before(&self) -> Option<KeyState> {
         let (value, deadline) = match &self.event.change {
-            Change::Set { prev, .. } => (prev.as_ref()?, self.undo.deadline),
-            Change::Delete { prev, deadline } => (prev, *deadline),
-            Change::Expire { prev, deadline } => (prev, Some(*deadline)),
-            Change::DeleteDir | Change::Refresh { .. } => return None,
+            TreeChange::Set { prev, .. } => (prev.as_ref()?, self.undo.deadline),
+            TreeChange::Delete { prev, deadline } => (prev, *deadline),
+            TreeChange::Expire { prev, deadline } => (prev, Some(*deadline)),
+            TreeChange::DeleteDir | TreeChange::Refresh { .. } => return None,
         };
-        let (key, value) = (self.key(), Value::from_encoded(Arc::clone(value)));
+        let (key, value) = (self.key(), value.clone());
         let EventRevisions { replaced: revisions, released: lease, .. } = self.revisions;
         Some(KeyState { key, value, deadline, lease, revisions })
     }
 
     /// Returns the key after the change; `None` if it was deleted or has expired.
     pub fn after(&self) -> Option<KeyState> {
-        let Change::Set { value, prev, deadline } = &self.event.change else { return None };
-        let (key, value) = (self.key(), Value::from_encoded(Arc::clone(value)));
+        let TreeChange::Set { value, prev, deadline } = &self.event.change else { return None };
+        let (key, value) = (self.key(), value.clone());
         let (lease, revisions) = (self.revisions.lease, self.revisions.after_set(prev.is_some()));
         Some(KeyState { key, value, deadline: *deadline, lease, revisions })
     }
@@ -59,11 +59,11 @@ impl KeyChange {
     /// Returns whether this changes no value that a client has written: it removes an empty directory,
     /// or changes a key of the system, which holds a lease, an account or a machine.
     pub fn is_internal(&self) -> bool {
-        self.event.change == Change::DeleteDir || is_reserved(&self.event.key)
+        self.event.change == TreeChange::DeleteDir || is_reserved(&self.event.key)
     }
 
-    /// Returns the change as the v1 API has it, with its number, its time and its user.
-    pub fn event(&self) -> &Arc<Event> {
+    /// Returns the change as an event, with its number, its time and its user.
+    pub fn event(&self) -> &Arc<TreeEvent> {
         &self.event
     }
 
@@ -82,14 +82,14 @@ impl KeyChange {
 /// revision, and wakes only the watches that ask for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refresh {
-    event: Arc<Event>,
+    event: Arc<TreeEvent>,
     #[serde(default, skip_serializing_if = "Undo::is_empty")]
     undo: Undo,
 }
 
 impl Refresh {
     /// Puts a refresh together from the parts in which it is stored.
-    pub fn new(event: Arc<Event>, undo: Undo) -> Self {
+    pub fn new(event: Arc<TreeEvent>, undo: Undo) -> Self {
         Self { event, undo }
     }
 
@@ -103,9 +103,9 @@ impl Refresh {
         self.event.change.deadline().unwrap_or(self.event.time)
     }
 
-    /// Returns the refresh as the v1 API has it: a [`Change::Refresh`] with the number of the last
+    /// Returns the refresh as an event: a [`TreeChange::Refresh`] with the number of the last
     /// event.
-    pub fn event(&self) -> &Arc<Event> {
+    pub fn event(&self) -> &Arc<TreeEvent> {
         &self.event
     }
 

@@ -1,74 +1,59 @@
-//! Keys and values, as commits hand them out: as bytes, however the state stores them.
+//! Keys, as commits hand them out: as bytes, in byte order.
 
-use std::borrow::Cow;
+use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
-use std::sync::Arc;
+use std::hash::{Hash, Hasher};
 
-use etcd_log::{KeyPath, LeaseId, LogTime, decode_value};
-use serde::{Deserialize, Serialize};
+use etcd_log::{KeyPath, LeaseId, LogTime, Value};
 
 use super::revisions::KeyRevisions;
 
-/// A key. It displays as the v1 API shows it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A key. It sorts by its bytes, and displays as the v1 API shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key(pub(crate) KeyPath);
 
 impl Key {
     /// Returns the bytes of the key.
     pub fn as_bytes(&self) -> &[u8] {
-        self.0.as_str().as_bytes()
+        self.0.as_bytes()
     }
 
     /// Returns the key as text; `None` if it is not UTF-8.
     pub fn as_str(&self) -> Option<&str> {
-        str::from_utf8(self.as_bytes()).ok()
+        self.0.as_text()
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    #[inline]
+    fn borrow(&self) -> &[u8] {
+        self.as_bytes()
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
+    }
+}
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.0.as_str())
-    }
-}
-
-/// A value. It displays as the v1 API shows it: bytes that are not UTF-8 as a data URL.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Value(Arc<str>);
-
-impl Value {
-    /// Returns the value that a text of the log or of the v1 API stands for.
-    pub fn from_encoded(text: Arc<str>) -> Self {
-        Self(text)
-    }
-
-    /// Returns the text that stands for the value in the log and in the v1 API.
-    pub fn encoded(&self) -> Arc<str> {
-        Arc::clone(&self.0)
-    }
-
-    /// Returns the bytes of the value.
-    pub fn to_bytes(&self) -> Cow<'_, [u8]> {
-        decode_value(&self.0)
-    }
-
-    /// Returns the value as text; `None` if it is not UTF-8.
-    pub fn to_text(&self) -> Option<Cow<'_, str>> {
-        match self.to_bytes() {
-            Cow::Borrowed(bytes) => str::from_utf8(bytes).ok().map(Cow::Borrowed),
-            Cow::Owned(bytes) => String::from_utf8(bytes).ok().map(Cow::Owned),
-        }
-    }
-
-    /// Returns the size that quotas and limits count, in bytes.
-    pub fn size(&self) -> usize {
-        self.0.len()
-    }
-}
-
-impl fmt::Display for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
+        f.pad(&self.0.escaped())
     }
 }
 

@@ -11,4 +11,5 @@ pub(crate) mod refusal;
 pub(crate) mod request;
 pub(crate) mod revisions;
 pub(crate) mod system_keys;
+pub(crate) mod text_event;
 pub(crate) mod unknown;

@@ -3,11 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use etcd_log::{Index, KeyPath, LeaseId, Revision, UserName};
+use etcd_log::{Index, KeyPath, LeaseId, Revision, UserName, Value};
 use serde::{Deserialize, Serialize};
 
 use super::denied::Denied;
-use super::key_value::Value;
 use super::request::RequestRecord;
 
 /// Why a command failed. It took an index and changed no key. Every machine refuses the same commands
@@ -40,6 +39,9 @@ pub enum Refusal {
     },
     /// No change of the restore was necessary.
     NothingToDo,
+    /// The command with this index is not the last staged part of a restore: another restore has
+    /// replaced it, or it is too old.
+    NotStaged(Index),
     /// The command is a retry. The client gets the result of the first attempt.
     Repeated(Arc<RequestRecord>),
     /// The request id was used for another command.
@@ -110,6 +112,7 @@ impl Refusal {
             | Self::RequestForgotten
             | Self::Overtaken { .. }
             | Self::Denied(_)
+            | Self::NotStaged(_)
             | Self::TreeTooLarge(_)
             | Self::OverQuota { .. }
             // These commands cannot have a request id.
@@ -126,17 +129,18 @@ impl Refusal {
     /// on this, so it is part of the log format.
     pub(crate) fn size(&self) -> usize {
         match self {
-            Self::TestFailed { found, expected } => found.size() + expected.size(),
+            Self::TestFailed { found, expected } => found.encoded_len() + expected.encoded_len(),
             Self::NotAFile(key)
             | Self::NotADirectory(key)
             | Self::NotEmpty(key)
             | Self::KeyExists(key)
             | Self::TreeTooLarge(key)
-            | Self::Reserved(key) => key.as_str().len(),
+            | Self::Reserved(key) => key.as_bytes().len(),
             Self::InvalidMachine(name) => name.len(),
             Self::KeyNotFound
             | Self::Overtaken { .. }
             | Self::NothingToDo
+            | Self::NotStaged(_)
             | Self::Repeated(_)
             | Self::RequestIdUsed
             | Self::RequestForgotten
@@ -168,6 +172,7 @@ impl fmt::Display for Refusal {
             Self::KeyExists(key) => write!(f, "key already exists: {key}"),
             Self::Overtaken { base } => write!(f, "another command was applied after {base}"),
             Self::NothingToDo => f.write_str("nothing to do"),
+            Self::NotStaged(index) => write!(f, "the changes of {index} are no longer staged"),
             Self::Repeated(first) => write!(f, "duplicate of command {}", first.index),
             Self::RequestIdUsed => f.write_str("request id was used for another command"),
             Self::RequestForgotten => f.write_str("request id may have expired"),

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Index, LogTime, RequestHash, RequestId, UserName};
+use etcd_log::{Index, LogTime, RequestHash, RequestId, UserName, Value};
 use serde::{Deserialize, Serialize};
 
-use super::event::Event;
+use super::event::TreeEvent;
 use super::refusal::Refusal;
 
 /// The identity of a client's request, for detecting retries.
@@ -45,7 +45,7 @@ pub struct RequestRecord {
 #[serde(rename_all = "camelCase")]
 pub enum RecordedResult {
     /// It succeeded, with this first event or refresh.
-    Succeeded(Arc<Event>),
+    Succeeded(Arc<TreeEvent>),
     /// It was refused.
     Refused(Refusal),
     /// The result was evicted to save memory. The log still contains the command.
@@ -56,7 +56,10 @@ impl RecordedResult {
     /// Returns the total length of its texts, in bytes.
     pub(crate) fn size(&self) -> usize {
         match self {
-            Self::Succeeded(event) => event.key.as_str().len() + event.change.values(),
+            Self::Succeeded(event) => {
+                event.key.as_bytes().len()
+                    + event.change.values().map(Value::encoded_len).sum::<usize>()
+            }
             Self::Refused(refusal) => refusal.size(),
             Self::Evicted => 0,
         }

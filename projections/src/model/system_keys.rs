@@ -16,22 +16,31 @@
 //! │  ├─ node1            the machine `node1`
 //! │  └─ node2
 //! ├─ quotas/%2Fapp       the quota of the subtree `/app`
+//! ├─ shifted             the time up to which the leases are shifted
 //! └─ skipped             where numbers were last skipped, after a restore
 //! ```
 //!
 //! Not here: the format of the values (`machines`, `accounts`).
 
+use std::borrow::Cow;
+
 use etcd_log::{KeyPath, LeaseId, RoleName, TokenId, UserName};
-use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, percent_decode_str, percent_encode, utf8_percent_encode};
 
 /// The directory with all keys of the system.
 const SYSTEM_KEY: &str = "/_etcd";
+
+/// The first key below it, and the first one after those.
+pub(crate) const SYSTEM_BOUNDS: [&[u8]; 2] = [b"/_etcd/", b"/_etcd0"];
 
 /// The key with the identity of the cluster and the log format.
 pub const CLUSTER_KEY: &str = "/_etcd/cluster";
 
 /// The key with the first revision that clients of etcd v3 can read.
 const COMPACTED_KEY: &str = "/_etcd/compacted";
+
+/// The key that records the last shift of the leases.
+const SHIFTED_KEY: &str = "/_etcd/shifted";
 
 /// The key that records the last skip of numbers.
 pub(crate) const SKIPPED_KEY: &str = "/_etcd/skipped";
@@ -87,7 +96,7 @@ impl Account {
 
 /// Returns the object that a key belongs to; `None` if it is another key.
 pub(crate) fn account_of(key: &KeyPath) -> Option<Account> {
-    let rest = key.as_str().strip_prefix(AUTH_KEY)?.strip_prefix('/')?;
+    let rest = key.as_text()?.strip_prefix(AUTH_KEY)?.strip_prefix('/')?;
     let account = match rest.split_once('/') {
         None => return (rest == "enabled").then_some(Account::Enabled),
         Some(("users", name)) => Account::User(name.parse().ok()?),
@@ -104,9 +113,7 @@ const _: () = assert!(MACHINES_KEY.len() < KeyPath::MAX_BYTES);
 
 /// Returns whether a key is reserved for the system.
 pub fn is_reserved(key: &KeyPath) -> bool {
-    key.as_str()
-        .strip_prefix(SYSTEM_KEY)
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    matches!(key.as_bytes().strip_prefix(SYSTEM_KEY.as_bytes()), Some([] | [b'/', ..]))
 }
 
 /// Returns the key of a machine; `None` if the name is not a valid single part of a key.
@@ -116,15 +123,15 @@ pub fn machine_key(name: &str) -> Option<KeyPath> {
     (key.name() == name && key.as_str().len() == length).then_some(key)
 }
 
-/// Returns the key of the quota for a subtree; `None` if it would be too long.
+/// Returns the key of the quota for a subtree; `None` if it would be too long, or the subtree is no path.
 pub fn quota_key(prefix: &KeyPath) -> Option<KeyPath> {
-    let name = utf8_percent_encode(prefix.as_str(), PARTED);
+    let name = utf8_percent_encode(prefix.as_text().filter(|_| prefix.is_path())?, PARTED);
     KeyPath::clean(&format!("{QUOTAS_KEY}/{name}")).ok()
 }
 
 /// Returns the subtree that a quota's key belongs to; `None` if it is another key.
 pub(crate) fn quota_of(key: &KeyPath) -> Option<KeyPath> {
-    let name = key.as_str().strip_prefix(QUOTAS_KEY)?.strip_prefix('/')?;
+    let name = key.as_text()?.strip_prefix(QUOTAS_KEY)?.strip_prefix('/')?;
     KeyPath::clean(&percent_decode_str(name).decode_utf8().ok()?).ok()
 }
 
@@ -136,6 +143,11 @@ pub(crate) fn system_key() -> KeyPath {
 /// Returns the key with the identity of the cluster.
 pub(crate) fn cluster_key() -> KeyPath {
     KeyPath::clean(CLUSTER_KEY).expect("the system's keys are short")
+}
+
+/// Returns the key that records the last shift of the leases.
+pub(crate) fn shifted_key() -> KeyPath {
+    KeyPath::clean(SHIFTED_KEY).expect("the system's keys are short")
 }
 
 /// Returns the key that records the last skip of numbers.
@@ -160,24 +172,24 @@ pub fn lease_key(id: LeaseId) -> KeyPath {
 
 /// Returns the key that records that a key has a lease; `None` if it would be too long.
 pub(crate) fn attachment_key(id: LeaseId, key: &KeyPath) -> Option<KeyPath> {
-    let name = utf8_percent_encode(key.as_str(), PARTED);
-    KeyPath::exact(&format!("{LEASES_KEY}/{id}/{name}")).ok()
+    let name = percent_encode(key.as_bytes(), PARTED);
+    KeyPath::from_bytes(format!("{LEASES_KEY}/{id}/{name}").as_bytes())
 }
 
 /// Returns the lease whose key this is; `None` if it is another key.
 pub(crate) fn lease_of_key(key: &KeyPath) -> Option<LeaseId> {
-    key.as_str().strip_prefix(LEASES_KEY)?.strip_prefix('/')?.parse().ok()
+    key.as_text()?.strip_prefix(LEASES_KEY)?.strip_prefix('/')?.parse().ok()
 }
 
 /// Returns the lease and the key that this key records; `None` if it is another key.
 pub(crate) fn attachment_of(key: &KeyPath) -> Option<(LeaseId, KeyPath)> {
-    let (id, name) = key.as_str().strip_prefix(LEASES_KEY)?.strip_prefix('/')?.split_once('/')?;
+    let (id, name) = key.as_text()?.strip_prefix(LEASES_KEY)?.strip_prefix('/')?.split_once('/')?;
     Some((id.parse().ok()?, attached_key(name)?))
 }
 
 /// Returns the key that has a lease, from the name of the child of the lease's directory.
 pub(crate) fn attached_key(name: &str) -> Option<KeyPath> {
-    KeyPath::exact(&percent_decode_str(name).decode_utf8().ok()?).ok()
+    KeyPath::from_bytes(&Cow::from(percent_decode_str(name)))
 }
 
 /// Returns the key with the first revision that clients of etcd v3 can read.
@@ -187,5 +199,5 @@ pub(crate) fn compacted_key() -> KeyPath {
 
 /// Returns whether a key is that of a machine.
 pub(crate) fn is_machine(key: &KeyPath) -> bool {
-    key.as_str().strip_prefix(MACHINES_KEY).is_some_and(|rest| rest.starts_with('/'))
+    matches!(key.as_bytes().strip_prefix(MACHINES_KEY.as_bytes()), Some([b'/', ..]))
 }

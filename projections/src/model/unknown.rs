@@ -14,7 +14,7 @@ use std::any::type_name;
 use etcd_log::LogFormat;
 
 /// The newest log format whose commands this crate supports.
-const FOLDED: u32 = 8;
+const FOLDED: u32 = 9;
 
 const _: () = assert!(
     LogFormat::NEWEST.0 == FOLDED,
@@ -25,17 +25,17 @@ const _: () = assert!(
 /// as the last arm of a `match`: a projection that ignores an unknown change would be wrong.
 ///
 /// ```
-/// use etcd_projections::{Change, unknown_variant};
+/// use etcd_projections::{TreeChange, unknown_variant};
 ///
-/// fn grows_by(change: &Change) -> i64 {
+/// fn grows_by(change: &TreeChange) -> i64 {
 ///     match change {
-///         Change::Set { prev: None, .. } => 1,
-///         Change::Set { .. } | Change::DeleteDir => 0,
-///         Change::Delete { .. } | Change::Expire { .. } => -1,
+///         TreeChange::Set { prev: None, .. } => 1,
+///         TreeChange::Set { .. } | TreeChange::DeleteDir => 0,
+///         TreeChange::Delete { .. } | TreeChange::Expire { .. } => -1,
 ///         _ => unknown_variant(change),
 ///     }
 /// }
-/// # assert_eq!(grows_by(&Change::DeleteDir), 0);
+/// # assert_eq!(grows_by(&TreeChange::DeleteDir), 0);
 /// ```
 ///
 /// # Panics

@@ -31,7 +31,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::compat::LentRecord;
 use crate::model::commit::Commit;
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
 use crate::model::refusal::Refusal;
 use crate::model::request::{RecordedResult, RequestRecord, Requested};
@@ -184,7 +184,7 @@ impl Requests {
     pub(crate) fn record(
         &mut self,
         request: &Arc<Requested>,
-        result: Result<&Arc<Event>, &Refusal>,
+        result: Result<&Arc<TreeEvent>, &Refusal>,
     ) {
         let (result, changed) = match result {
             Ok(event) => (RecordedResult::Succeeded(Arc::clone(event)), changed(event)),
@@ -202,7 +202,7 @@ impl Requests {
 
     /// Counts an event, if it is a further one of the last recorded command. An expiry has the index of
     /// that command too, and a later time.
-    pub(crate) fn count(&mut self, event: &Event) {
+    pub(crate) fn count(&mut self, event: &TreeEvent) {
         let last = self.entries.back().map(|last| (last.record.index, last.record.time));
         if changed(event) > 0 && last == Some((event.index, event.time)) {
             let last = self.record_mut(self.entries.len() - 1);
@@ -252,8 +252,8 @@ impl Requests {
 }
 
 /// Returns how many keys an event changed, as reported to clients.
-fn changed(event: &Event) -> u32 {
-    let is_key = matches!(event.change, Change::Set { .. } | Change::Delete { .. });
+fn changed(event: &TreeEvent) -> u32 {
+    let is_key = matches!(event.change, TreeChange::Set { .. } | TreeChange::Delete { .. });
     u32::from(is_key && attachment_of(&event.key).is_none())
 }
 

@@ -1,12 +1,11 @@
 //! Tests of request ids.
 
-use etcd_log::{Batch, Command, KeyPath, LeaseId, RequestHash, Revision};
+use etcd_log::{Batch, Command, KeyPath, LeaseId, RequestHash, Revision, Value};
 
 use super::*;
 use crate::model::denied::{Denied, Permission};
-use crate::model::key_value::Value;
 use crate::state::State;
-use crate::state::snapshot::{RestoreError, SnapshotItem};
+use crate::state::snapshot::{CheckpointItem, RestoreError};
 
 fn ask(state: &mut State, id: usize, command: Command) {
     let (id, since) = (format!("r{id}").parse().expect("an id"), state.position().index);
@@ -113,6 +112,7 @@ fn recorded_refusals_are_the_same_in_all_versions() {
         Refusal::LeaseExists(_) = Refusal::LeaseExists(LeaseId(1)) => false,
         Refusal::LeaseFull(_) = Refusal::LeaseFull(LeaseId(1)) => false,
         Refusal::TooManyLeases = Refusal::TooManyLeases => false,
+        Refusal::NotStaged(_) = Refusal::NotStaged(Index(1)) => false,
         Refusal::Reserved(_) = Refusal::Reserved(key()) => true,
         Refusal::InvalidMachine(_) = Refusal::InvalidMachine(text()) => true,
     }
@@ -144,9 +144,9 @@ fn restored_requests_are_equal_or_refused() {
         ask(&mut state, 2 * id, Command::Set { key: key.clone(), value, ttl: None });
         ask(&mut state, 2 * id + 1, Command::TestAndDelete { key, prev_value: Arc::from("") });
     }
-    let (header, items) = (state.snapshot_header(), state.snapshot_items());
+    let (header, items) = (state.snapshot_header(), state.checkpoint_items());
     let items: Vec<_> = items.collect();
-    let mut restored = State::from_snapshot(&header, items.clone(), 1).expect("the same");
+    let mut restored = State::from_checkpoint(&header, items.clone(), 1).expect("the same");
     for id in 40..50 {
         for state in [&mut state, &mut restored] {
             let (key, value) = (key.clone(), Arc::clone(&value));
@@ -168,11 +168,11 @@ fn restored_requests_are_equal_or_refused() {
     ];
     for wrong in wrong {
         let mut items = items.clone();
-        let SnapshotItem::Request(response) = &mut items[first + 1] else { panic!("{first}") };
+        let CheckpointItem::Request(response) = &mut items[first + 1] else { panic!("{first}") };
         let mut record = RequestRecord::from(&**response);
         wrong(&mut record);
         *response = Arc::new((&record).into());
-        let refused = State::from_snapshot(&header, items, 1).map(drop);
+        let refused = State::from_checkpoint(&header, items, 1).map(drop);
         assert_eq!(refused, Err(RestoreError::Order));
     }
 }

@@ -5,17 +5,17 @@
 //! ```
 //!
 //! An item is an event, a tick, or the result of a command that begins with no event: a refusal, a
-//! refresh, or a transaction, whose events follow.
+//! refresh, staged changes, or a transaction, whose events follow.
 //!
 //! Machines with the same digest at the same position have processed the same history, and have the
 //! same state. The hash detects bugs and damage. It is not cryptographic, and does not detect
 //! manipulation.
 
-use etcd_log::{Digest, Revision, SecretHash, UserName};
+use etcd_log::{Digest, KeyPath, LogFormat, Revision, SecretHash, UserName, Value};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::model::denied::Denied;
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
 use crate::model::refusal::Refusal;
 use crate::model::request::Requested;
@@ -26,14 +26,16 @@ use crate::model::revisions::{EventRevisions, KeyRevisions};
 pub(super) enum Item<'a> {
     /// An event, the hash of a password or token, and the revisions, from log format 7 on. Later
     /// decisions depend on them.
-    Event(&'a Event, Option<&'a SecretHash>, Option<EventRevisions>),
+    Event(&'a TreeEvent, Option<&'a SecretHash>, Option<EventRevisions>),
     Refusal(&'a Refusal),
-    Refresh(&'a Event),
+    Refresh(&'a TreeEvent),
     /// A transaction, with the revision after its changes.
     Txn {
         succeeded: bool,
         revision: Revision,
     },
+    /// The number of staged changes. Their contents count when they are made.
+    Staged(usize),
     Tick,
 }
 
@@ -61,10 +63,16 @@ impl Digester {
     }
 
     /// Adds the item that leads to a position. The first item of a command has its request id.
-    pub(super) fn add(&mut self, position: Position, item: Item<'_>, request: Option<&Requested>) {
+    pub(super) fn add(
+        &mut self,
+        format: LogFormat,
+        position: Position,
+        item: Item<'_>,
+        request: Option<&Requested>,
+    ) {
         self.buffer.clear();
         self.buffer.extend_from_slice(&self.digest.0.to_le_bytes());
-        Layout { buffer: &mut self.buffer }.item(position, item, request);
+        Layout { buffer: &mut self.buffer, format }.item(position, item, request);
         self.digest = Digest(xxh3_128(&self.buffer));
     }
 }
@@ -72,6 +80,7 @@ impl Digester {
 /// The encoder of items for hashing. The encoding is part of the log format.
 struct Layout<'a> {
     buffer: &'a mut Vec<u8>,
+    format: LogFormat,
 }
 
 impl Layout<'_> {
@@ -95,6 +104,10 @@ impl Layout<'_> {
             Item::Txn { succeeded, revision } => {
                 self.buffer.extend([2, 21, u8::from(succeeded)]);
                 self.number(revision.0);
+            }
+            Item::Staged(changes) => {
+                self.buffer.push(8);
+                self.number(changes as u64);
             }
             Item::Tick => self.buffer.push(3),
         }
@@ -140,8 +153,22 @@ impl Layout<'_> {
     }
 
     fn text(&mut self, text: &str) {
-        self.number(text.len() as u64);
-        self.buffer.extend_from_slice(text.as_bytes());
+        self.bytes(text.as_bytes());
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.number(bytes.len() as u64);
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Encodes the text of a value; from format 9 on, the bytes of a binary one, after a length that no
+    /// text has.
+    fn value(&mut self, value: &Value) {
+        if value.is_text() || self.format < LogFormat::BYTES {
+            return self.text(&value.encoded());
+        }
+        self.number(u64::MAX);
+        self.bytes(value.as_bytes());
     }
 
     /// Encodes an optional part: zero if it is absent, otherwise one and the part.
@@ -152,30 +179,30 @@ impl Layout<'_> {
         }
     }
 
-    fn event(&mut self, event: &Event) {
+    fn event(&mut self, event: &TreeEvent) {
         self.number(event.number.0);
         self.number(event.index.0);
         self.number(event.time.0);
-        self.text(event.key.as_str());
+        self.bytes(event.key.as_bytes());
         match &event.change {
-            Change::Set { value, prev, deadline } => {
+            TreeChange::Set { value, prev, deadline } => {
                 self.buffer.push(1);
-                self.text(value);
-                self.option(prev.as_deref(), Self::text);
+                self.value(value);
+                self.option(prev.as_ref(), Self::value);
                 self.option(*deadline, |layout, deadline| layout.number(deadline.0));
             }
-            Change::Delete { prev, deadline } => {
+            TreeChange::Delete { prev, deadline } => {
                 self.buffer.push(2);
-                self.text(prev);
+                self.value(prev);
                 self.option(*deadline, |layout, deadline| layout.number(deadline.0));
             }
-            Change::Expire { prev, deadline } => {
+            TreeChange::Expire { prev, deadline } => {
                 self.buffer.push(3);
-                self.text(prev);
+                self.value(prev);
                 self.number(deadline.0);
             }
-            Change::DeleteDir => self.buffer.push(4),
-            Change::Refresh { deadline } => {
+            TreeChange::DeleteDir => self.buffer.push(4),
+            TreeChange::Refresh { deadline } => {
                 self.buffer.push(5);
                 self.number(deadline.0);
             }
@@ -189,15 +216,15 @@ impl Layout<'_> {
             Refusal::KeyNotFound => self.buffer.push(1),
             Refusal::TestFailed { found, expected } => {
                 self.buffer.push(2);
-                self.text(&found.encoded());
-                self.text(&expected.encoded());
+                self.value(found);
+                self.value(expected);
             }
-            Refusal::NotAFile(key) => self.tagged_text(3, key.as_str()),
-            Refusal::NotADirectory(key) => self.tagged_text(4, key.as_str()),
-            Refusal::Reserved(key) => self.tagged_text(5, key.as_str()),
+            Refusal::NotAFile(key) => self.tagged_key(3, key),
+            Refusal::NotADirectory(key) => self.tagged_key(4, key),
+            Refusal::Reserved(key) => self.tagged_key(5, key),
             Refusal::InvalidMachine(name) => self.tagged_text(6, name),
-            Refusal::NotEmpty(key) => self.tagged_text(7, key.as_str()),
-            Refusal::KeyExists(key) => self.tagged_text(8, key.as_str()),
+            Refusal::NotEmpty(key) => self.tagged_key(7, key),
+            Refusal::KeyExists(key) => self.tagged_key(8, key),
             Refusal::Overtaken { base } => self.tagged_number(9, base.0),
             Refusal::NothingToDo => self.buffer.push(10),
             Refusal::Repeated(first) => self.tagged_number(11, first.index.0),
@@ -207,7 +234,7 @@ impl Layout<'_> {
                 self.buffer.push(14);
                 self.user(by.as_ref());
             }
-            Refusal::AccountNotFound(key) => self.tagged_text(15, key.as_str()),
+            Refusal::AccountNotFound(key) => self.tagged_key(15, key),
             Refusal::RootNeeded => self.buffer.push(16),
             Refusal::TooManyTokens(user) => {
                 self.buffer.push(17);
@@ -215,22 +242,28 @@ impl Layout<'_> {
             }
             Refusal::OverQuota { prefix, max } => {
                 self.buffer.push(18);
-                self.text(prefix.as_str());
+                self.bytes(prefix.as_bytes());
                 self.number(*max);
             }
-            Refusal::TreeTooLarge(key) => self.tagged_text(20, key.as_str()),
+            Refusal::TreeTooLarge(key) => self.tagged_key(20, key),
             Refusal::Compacted(revision) => self.tagged_number(22, revision.0),
             Refusal::FutureRevision(revision) => self.tagged_number(23, revision.0),
             Refusal::LeaseNotFound(id) => self.tagged_number(24, id.0),
             Refusal::LeaseExists(id) => self.tagged_number(25, id.0),
             Refusal::LeaseFull(id) => self.tagged_number(26, id.0),
             Refusal::TooManyLeases => self.buffer.push(27),
+            Refusal::NotStaged(index) => self.tagged_number(28, index.0),
         }
     }
 
     fn tagged_text(&mut self, tag: u8, text: &str) {
         self.buffer.push(tag);
         self.text(text);
+    }
+
+    fn tagged_key(&mut self, tag: u8, key: &KeyPath) {
+        self.buffer.push(tag);
+        self.bytes(key.as_bytes());
     }
 
     fn tagged_number(&mut self, tag: u8, number: u64) {

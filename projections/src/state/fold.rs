@@ -12,18 +12,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use etcd_log::{
-    Command, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogTime, RestoreChange, SecretHash,
-    Txn, UserName,
+    Command, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime, RestoreChange,
+    SecretHash, Stage, Txn, UserName, Value,
 };
 
 use super::State;
 use super::digest::Item;
 use crate::cluster::skipped::Skipped;
 use crate::decide::txn::TxnPlan;
-use crate::decide::{Decision, decide, decide_step};
-use crate::keys::tree::{KeyTree, TreeNode};
+use crate::decide::{Decision, decide, decide_step, max_changes};
+use crate::keys::staged::StagedPart;
+use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::model::commit::{Commit, Success};
-use crate::model::event::{Change, Event};
+use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::key_change::{KeyChange, Refresh};
 use crate::model::position::Position;
 use crate::model::refusal::Refusal;
@@ -70,13 +71,13 @@ impl<'s> Fold<'s> {
     pub(super) fn expiry(mut self) -> Option<Commit> {
         let (tree, time) = (&self.state.tree, self.time);
         let (deadline, key) = self.state.expiry.next().filter(|(deadline, _)| *deadline <= time)?;
-        let Some(TreeNode::File { value, .. }) = tree.get(key) else {
+        let Some(TreeEntry::File { value, .. }) = tree.entry(key) else {
             unreachable!("{key} has a deadline and no value")
         };
-        let (key, prev, lease) = (key.clone(), Arc::clone(value), lease_of_key(key));
+        let (key, prev, lease) = (key.clone(), value.clone(), lease_of_key(key));
         let mut leased = lease.map(|id| tree.leases().end(id)).unwrap_or_default();
         leased.retain(|(deleted, _)| *deleted != key);
-        self.change((key, Change::Expire { prev, deadline }), None);
+        self.change((key, TreeChange::Expire { prev, deadline }), None);
         self.change_and_prune(leased, &BTreeMap::new());
         if lease.is_some() {
             self.prune(leases_key());
@@ -118,7 +119,12 @@ impl<'s> Fold<'s> {
         match &decision {
             Decision::Change(change) => state.quotas.permit(std::slice::from_ref(change))?,
             Decision::Changes(changes) => state.quotas.permit(changes)?,
-            Decision::Restore(steps) => state.quotas.permit_restore(&state.tree, steps)?,
+            Decision::Restore(steps) => state.quotas.permit_restore(&state.tree, steps.iter())?,
+            Decision::Stage(part) => state.staged.permit(part)?,
+            Decision::RestoreStaged(restore) => {
+                let parts = state.staged.ending_with(&restore.scope(), restore.after)?;
+                state.quotas.permit_restore(&state.tree, parts.changes())?;
+            }
             Decision::Txn(TxnPlan { changes, leases, .. }) => {
                 let taken =
                     leases.iter().filter(|(key, id)| state.tree.leases().of_key(key) != Some(**id));
@@ -145,7 +151,13 @@ impl<'s> Fold<'s> {
             Decision::Refresh { key, time, deadline } => {
                 return Ok(self.refresh(key, time, deadline));
             }
-            Decision::Restore(steps) => return self.restore(steps),
+            Decision::Restore(steps) => return self.restore(steps.iter(), self.time),
+            Decision::Stage(stage) => return Ok(self.stage(stage)),
+            Decision::RestoreStaged(restore) => {
+                let parts = self.state.staged.ending_with(&restore.scope(), restore.after)?;
+                self.restore(parts.changes(), self.time.plus_seconds(restore.lag))?;
+                self.state.staged.remove(&restore.scope());
+            }
             Decision::Txn(plan) => return Ok(self.txn(plan)),
         }
         Ok(Success::Changed)
@@ -153,17 +165,30 @@ impl<'s> Fold<'s> {
 
     fn refresh(&mut self, key: KeyPath, time: LogTime, deadline: LogTime) -> Success {
         let Position { index, event: number, .. } = self.state.position;
-        let (index, change, by) = (index.next(), Change::Refresh { deadline }, self.by.clone());
-        let event = Arc::new(Event { number, index, time, key, change, by });
+        let (index, change, by) = (index.next(), TreeChange::Refresh { deadline }, self.by.clone());
+        let event = Arc::new(TreeEvent { number, index, time, key, change, by });
         self.advance(Item::Refresh(&event));
         let (undo, _) = self.state.tree.apply(&event);
         self.state.expiry.apply(&event);
         Success::Refreshed(Refresh::new(event, undo))
     }
 
-    fn restore(&mut self, steps: &[RestoreChange]) -> Result<Success, Refusal> {
+    fn stage(&mut self, stage: &Stage) -> Success {
+        self.advance(Item::Staged(stage.changes.len()));
+        let Position { index, time, .. } = self.state.position;
+        let bytes = stage.changes.iter().map(|change| change.written_size() as u64).sum();
+        self.state.staged.add(Arc::new(StagedPart { index, time, bytes, stage: stage.clone() }));
+        Success::Staged
+    }
+
+    /// Takes the steps of a restore, whose lifetimes start at a time.
+    fn restore<'c>(
+        &mut self,
+        steps: impl Iterator<Item = &'c RestoreChange>,
+        time: LogTime,
+    ) -> Result<Success, Refusal> {
         for step in steps {
-            if let Some(change) = decide_step(&self.state.tree, step, self.time) {
+            if let Some(change) = decide_step(&self.state.tree, step, time) {
                 self.change(change, None);
             }
         }
@@ -182,12 +207,13 @@ impl<'s> Fold<'s> {
     /// changed keys.
     fn change_and_prune(
         &mut self,
-        changes: Vec<(KeyPath, Change)>,
+        changes: Vec<(KeyPath, TreeChange)>,
         leases: &BTreeMap<KeyPath, LeaseId>,
     ) {
         let mut emptied: Vec<KeyPath> = Vec::new();
+        self.changes.reserve_exact(changes.len());
         for (key, change) in changes {
-            if matches!(change, Change::Delete { .. })
+            if matches!(change, TreeChange::Delete { .. })
                 && let Some(directory) = key.parent()
                 && emptied.last() != Some(&directory)
             {
@@ -197,7 +223,7 @@ impl<'s> Fold<'s> {
             self.change((key, change), lease);
         }
         // More would take too long, and remain as they do after deletions by the v1 API.
-        let max = self.changes.len() + Txn::MAX_CHANGES;
+        let max = self.changes.len() + max_changes(&self.state.tree, Txn::MAX_CHANGES);
         for directory in emptied {
             if self.changes.len() < max {
                 self.prune(directory);
@@ -211,33 +237,35 @@ impl<'s> Fold<'s> {
         let mut next = Some(directory);
         while let Some(directory) = next.filter(|it| self.state.tree.is_removable(it)) {
             next = directory.parent();
-            self.apply_next((directory, Change::DeleteDir), (None, None));
+            self.apply_next((directory, TreeChange::DeleteDir), (None, None));
         }
     }
 
     /// Applies a change, and records the lease that the key has afterwards.
-    fn change(&mut self, (key, change): (KeyPath, Change), lease: Option<LeaseId>) {
-        let released = self.state.tree.leases().of_key(&key);
+    fn change(&mut self, (key, change): (KeyPath, TreeChange), lease: Option<LeaseId>) {
+        // Before format 9, removing a directory takes the lease from a file with the same key.
+        let is_of_file = change != TreeChange::DeleteDir || self.state.format() < LogFormat::BYTES;
+        let released = self.state.tree.leases().of_key(&key).filter(|_| is_of_file);
         if released == lease {
             return self.apply_next((key, change), (released, lease));
         }
         self.apply_next((key.clone(), change), (released, lease));
-        let empty = Arc::from("");
-        let release = Change::Delete { prev: Arc::clone(&empty), deadline: None };
-        let take = Change::Set { value: empty, prev: None, deadline: None };
+        let empty = Value::from("");
+        let release = TreeChange::Delete { prev: empty.clone(), deadline: None };
+        let take = TreeChange::Set { value: empty, prev: None, deadline: None };
         for (id, change) in [(released, release), (lease, take)] {
             let Some(attachment) = id.and_then(|id| attachment_key(id, &key)) else { continue };
             let directory = attachment.parent();
             self.apply_next((attachment, change), (None, None));
             if let Some(directory) = directory.filter(|it| self.state.tree.is_removable(it)) {
-                self.apply_next((directory, Change::DeleteDir), (None, None));
+                self.apply_next((directory, TreeChange::DeleteDir), (None, None));
             }
         }
     }
 
     fn apply_next(
         &mut self,
-        change: (KeyPath, Change),
+        change: (KeyPath, TreeChange),
         leases: (Option<LeaseId>, Option<LeaseId>),
     ) {
         self.apply_event(self.next_position(true), change, leases);
@@ -247,11 +275,11 @@ impl<'s> Fold<'s> {
     fn apply_event(
         &mut self,
         position: Position,
-        (key, change): (KeyPath, Change),
+        (key, change): (KeyPath, TreeChange),
         (released, lease): (Option<LeaseId>, Option<LeaseId>),
     ) {
         let Position { index, event: number, time } = position;
-        let event = Arc::new(Event { number, index, time, key, change, by: self.by.clone() });
+        let event = Arc::new(TreeEvent { number, index, time, key, change, by: self.by.clone() });
         let secret = self.secret.clone().filter(|_| self.changes.is_empty());
         let state = &mut *self.state;
         let (undo, revisions) = state.tree.apply(&event);
@@ -260,7 +288,6 @@ impl<'s> Fold<'s> {
         state.machines.apply(&event);
         state.access.apply(&event, secret.as_ref());
         state.quotas.apply(&event, &state.tree);
-        state.format.apply(&event);
         let counted = state.tree.counts_revisions().then_some(revisions);
         self.advance_to(position, Item::Event(&event, secret.as_ref(), counted));
         let change = KeyChange::new(event, undo, revisions);
@@ -288,7 +315,8 @@ impl<'s> Fold<'s> {
 
     fn advance_to(&mut self, position: Position, item: Item<'_>) {
         let is_first = std::mem::take(&mut self.takes_index);
-        self.state.digester.add(position, item, self.request.as_deref().filter(|_| is_first));
+        let request = self.request.as_deref().filter(|_| is_first);
+        self.state.digester.add(self.state.tree.format(), position, item, request);
         self.state.position = position;
     }
 
@@ -308,6 +336,6 @@ impl<'s> Fold<'s> {
 
 /// Returns the request of a command with a request id.
 fn request(by: Option<&UserName>, asked: &IdempotentCommand) -> Arc<Requested> {
-    let at = if let Command::Restore(restore) = &*asked.command { Some(restore.at) } else { None };
+    let at = asked.command.restored();
     Arc::new(Requested { id: asked.id.clone(), hash: asked.hash, at, by: by.cloned() })
 }

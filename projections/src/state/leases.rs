@@ -21,7 +21,7 @@ impl State {
                 let ranges =
                     txn.conditions.iter().filter(|condition| !condition.range.is_one_key());
                 max * ranges.count()
-            } else if matches!(command, Command::ExtendLeases { .. }) {
+            } else if matches!(command, Command::ExtendLeases { .. } | Command::ShiftLeases(_)) {
                 self.tree.leases().len()
             } else {
                 0

@@ -5,7 +5,9 @@
 
 mod digest;
 mod fold;
+mod footprint;
 mod leases;
+pub(crate) mod partial;
 pub(crate) mod snapshot;
 mod trail;
 
@@ -15,10 +17,10 @@ use etcd_log::{Batch, Check, ClusterId, Digest, Index, LogFormat, RaftIndex};
 
 use crate::accounts::access::Access;
 use crate::accounts::quotas::Quotas;
-use crate::cluster::identity::ActiveFormat;
 use crate::cluster::machines::Machines;
 use crate::compat::LastBatch;
 use crate::keys::expiry::ExpiryIndex;
+use crate::keys::staged::Staged;
 use crate::keys::tree::KeyTree;
 use crate::keys::watch_ring::WatchRing;
 use crate::model::cluster_value::ClusterValue;
@@ -81,7 +83,7 @@ pub struct State {
     machines: Machines,
     access: Access,
     quotas: Quotas,
-    format: ActiveFormat,
+    staged: Staged,
     pub(crate) requests: Requests,
     digester: Digester,
     trail: Trail,
@@ -105,7 +107,7 @@ impl State {
             machines: Machines::default(),
             access: Access::default(),
             quotas: Quotas::default(),
-            format: ActiveFormat::default(),
+            staged: Staged::default(),
             requests: Requests::default(),
             digester: Digester::default(),
             trail: Trail::default(),
@@ -163,6 +165,11 @@ impl State {
         &self.quotas
     }
 
+    /// Returns the changes of large restores that wait for their last command.
+    pub fn staged(&self) -> &Staged {
+        &self.staged
+    }
+
     /// Returns the request ids with the recorded results.
     pub fn requests(&self) -> &Requests {
         &self.requests
@@ -175,7 +182,7 @@ impl State {
 
     /// Returns the active log format.
     pub fn format(&self) -> LogFormat {
-        self.format.0
+        self.tree.format()
     }
 
     /// Returns the hash over all commits so far.
@@ -240,6 +247,7 @@ impl State {
 
     fn commit_batch(&mut self, batch: &Batch, sink: &mut dyn FnMut(Commit, Option<KeyTree>)) {
         let (time, before) = (batch.time.max(self.position.time), self.position.index);
+        self.staged.forget_abandoned(time);
         while let Some(commit) = Fold::new(self, time).expiry() {
             sink(commit, None);
         }

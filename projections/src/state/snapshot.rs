@@ -1,30 +1,27 @@
 //! Snapshots: the conversion of a state to a sequence of items, and back.
 //!
 //! A checkpoint consists of a [`SnapshotHeader`], all nodes of the tree, all events of the ring,
-//! all request ids, and the hashes of passwords and tokens. The other projections are computed from
+//! all request ids, the hashes of passwords and tokens, and staged changes. The other projections are computed from
 //! these: deadlines, machines and users from the nodes, and the digest is in the header.
 //!
-//! A [`SnapshotItem`] has no revisions: a state that is restored from these counts them from 1 again. A
-//! [`StateItem`] has them.
-//!
-//! Not here: files and checksums. This module only defines the JSON form of the items.
+//! Not here: files and checksums. This module only defines how the items are serialized.
 
 use std::sync::Arc;
 
-use etcd_log::{Digest, EventNumber, Index, KeyPath, LogTime, SecretHash};
+use etcd_log::{Digest, EventNumber, Index, KeyPath, LogTime, SecretHash, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::access::Access;
 use crate::accounts::quotas::Quotas;
-use crate::cluster::identity::ActiveFormat;
 use crate::cluster::machines::Machines;
 use crate::compat::StoredRequest;
 use crate::keys::expiry::ExpiryIndex;
 use crate::keys::revisions::{RevisionCounter, has_revisions};
-use crate::keys::tree::{File, KeyTree, TreeNode};
+use crate::keys::staged::{Staged, StagedPart};
+use crate::keys::tree::{File, KeyTree, TreeEntry};
 use crate::keys::watch_ring::WatchRing;
 use crate::model::cluster_value::ClusterValue;
-use crate::model::event::Event;
+use crate::model::event::TreeEvent;
 use crate::model::position::Position;
 use crate::model::request::RequestRecord;
 use crate::model::revisions::KeyRevisions;
@@ -79,46 +76,14 @@ fn is_none(count: &usize) -> bool {
 /// A part of a state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub enum SnapshotItem {
-    /// A key with a value.
-    File {
-        /// The key.
-        key: KeyPath,
-        /// The value.
-        value: Arc<str>,
-        /// The time at which it expires, as logged time; absent if it does not expire.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        deadline: Option<LogTime>,
-    },
-    /// A directory.
-    Directory {
-        /// The key.
-        key: KeyPath,
-    },
-    /// An event in the ring.
-    Event(Arc<Event>),
-    /// The recorded result of a command with a request id.
-    Request(Arc<StoredRequest>),
-    /// The hash of a password or token.
-    Secret {
-        /// The key of the user or token.
-        key: KeyPath,
-        /// The hash.
-        hash: SecretHash,
-    },
-}
-
-/// A part of a state, with revisions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
-pub enum StateItem {
+pub enum CheckpointItem {
     /// A key with a value.
     File {
         /// The key.
         key: KeyPath,
         /// The value.
-        value: Arc<str>,
+        value: Value,
         /// The time at which it expires, as logged time; absent if it does not expire.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         deadline: Option<LogTime>,
@@ -132,7 +97,7 @@ pub enum StateItem {
         key: KeyPath,
     },
     /// An event in the ring.
-    Event(Arc<Event>),
+    Event(Arc<TreeEvent>),
     /// The recorded result of a command with a request id.
     Request(Arc<StoredRequest>),
     /// The hash of a password or token.
@@ -144,20 +109,8 @@ pub enum StateItem {
     },
     /// The revision; absent before the first change in log format 7.
     Revision(RevisionCounter),
-}
-
-impl From<SnapshotItem> for StateItem {
-    fn from(item: SnapshotItem) -> Self {
-        match item {
-            SnapshotItem::File { key, value, deadline } => {
-                Self::File { key, value, deadline, revisions: KeyRevisions::default() }
-            }
-            SnapshotItem::Directory { key } => Self::Directory { key },
-            SnapshotItem::Event(event) => Self::Event(event),
-            SnapshotItem::Request(first) => Self::Request(first),
-            SnapshotItem::Secret { key, hash } => Self::Secret { key, hash },
-        }
-    }
+    /// A part of a large restore.
+    Staged(Arc<StagedPart>),
 }
 
 /// The error of items that do not match their header.
@@ -198,64 +151,53 @@ impl State {
         }
     }
 
-    /// Converts the state to items without revisions, in the order that [`Self::from_snapshot`]
-    /// requires.
-    pub fn snapshot_items(&self) -> impl Iterator<Item = SnapshotItem> {
-        self.items().filter_map(|item| match item {
-            StateItem::File { key, value, deadline, revisions: _ } => {
-                Some(SnapshotItem::File { key, value, deadline })
-            }
-            StateItem::Directory { key } => Some(SnapshotItem::Directory { key }),
-            StateItem::Event(event) => Some(SnapshotItem::Event(event)),
-            StateItem::Request(first) => Some(SnapshotItem::Request(first)),
-            StateItem::Secret { key, hash } => Some(SnapshotItem::Secret { key, hash }),
-            StateItem::Revision(_) => None,
-        })
+    /// Converts the state to items, in the order that [`Self::from_checkpoint`] requires.
+    pub fn checkpoint_items(&self) -> impl Iterator<Item = CheckpointItem> {
+        self.items_with(self.tree.files().map(|(key, file)| (key.clone(), file.clone())))
     }
 
-    /// Converts the state to items, in the order that [`Self::from_items`] requires.
-    pub fn items(&self) -> impl Iterator<Item = StateItem> {
+    /// Passes the [items](Self::checkpoint_items) to `sink`, and drops each key after its item. So a copy of
+    /// a changing state holds only the replaced values that it has not passed on yet.
+    ///
+    /// # Errors
+    ///
+    /// The first one of `sink`.
+    pub fn drain_checkpoint_items<E>(
+        mut self,
+        sink: impl FnMut(CheckpointItem) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let files = self.tree.take_files();
+        self.items_with(files).try_for_each(sink)
+    }
+
+    fn items_with(
+        &self,
+        files: impl Iterator<Item = (KeyPath, File)>,
+    ) -> impl Iterator<Item = CheckpointItem> {
         let counter = self.tree.revision_counter();
-        let counter = (!counter.is_first()).then_some(StateItem::Revision(counter));
-        let nodes = self.tree.entries().map(|(key, file)| match file {
-            Some(File { node: TreeNode::File { value, deadline }, revisions }) => StateItem::File {
-                key,
-                value: Arc::clone(value),
-                deadline: *deadline,
-                revisions: *revisions,
-            },
-            Some(File { node: TreeNode::Directory, .. }) | None => StateItem::Directory { key },
+        let counter = (!counter.is_first()).then_some(CheckpointItem::Revision(counter));
+        let directories = self.tree.directories().map(|key| CheckpointItem::Directory { key });
+        let files = files.filter_map(|(key, File { node, revisions })| {
+            let TreeEntry::File { value, deadline } = node else { return None };
+            Some(CheckpointItem::File { key, value, deadline, revisions })
         });
-        let events = self.ring.iter().map(|event| StateItem::Event(Arc::clone(event)));
-        let requests = self.requests.records().map(|it| StateItem::Request(Arc::new(it.into())));
-        let secret =
-            |(key, hash): (KeyPath, &SecretHash)| StateItem::Secret { key, hash: hash.clone() };
+        let nodes = directories.chain(files);
+        let events = self.ring.events().map(|event| CheckpointItem::Event(Arc::clone(event)));
+        let requests =
+            self.requests.records().map(|it| CheckpointItem::Request(Arc::new(it.into())));
+        let secret = |(key, hash): (KeyPath, &SecretHash)| CheckpointItem::Secret {
+            key,
+            hash: hash.clone(),
+        };
         let secrets = self.access.secrets().map(secret);
-        counter.into_iter().chain(nodes).chain(events).chain(requests).chain(secrets)
+        let staged = self.staged.parts().cloned().map(CheckpointItem::Staged);
+        counter.into_iter().chain(nodes).chain(events).chain(requests).chain(secrets).chain(staged)
     }
 
     /// Drops the state, and calls `step` after every few hundred keys that no copy shares. The caller can
     /// pause there, since freeing much memory at once delays the allocations of other threads.
     pub fn drop_in_steps(self, step: impl FnMut()) {
         self.tree.drop_in_steps(step);
-    }
-
-    /// Restores a state from items without revisions: it counts them from 1 again. `ring_capacity` is
-    /// the maximum number of events in the watch ring.
-    ///
-    /// # Errors
-    ///
-    /// If the items do not match the header, or are in a wrong order.
-    ///
-    /// # Panics
-    ///
-    /// If `ring_capacity` is zero.
-    pub fn from_snapshot(
-        header: &SnapshotHeader,
-        items: impl IntoIterator<Item = SnapshotItem>,
-        ring_capacity: usize,
-    ) -> Result<Self, RestoreError> {
-        Self::from_items(header, items.into_iter().map(StateItem::from), ring_capacity)
     }
 
     /// Restores a state. `ring_capacity` is the maximum number of events in the watch ring.
@@ -267,34 +209,38 @@ impl State {
     /// # Panics
     ///
     /// If `ring_capacity` is zero.
-    pub fn from_items(
+    pub fn from_checkpoint(
         header: &SnapshotHeader,
-        items: impl IntoIterator<Item = StateItem>,
+        items: impl IntoIterator<Item = CheckpointItem>,
         ring_capacity: usize,
     ) -> Result<Self, RestoreError> {
         let (mut events, mut requests, mut secrets) = (Vec::new(), Vec::new(), Vec::new());
-        let mut counter = RevisionCounter::default();
+        let (mut counter, mut staged) = (RevisionCounter::default(), Staged::default());
         let nodes = items.into_iter().filter_map(|item| match item {
-            StateItem::File { key, value, deadline, revisions } => {
-                Some((key, TreeNode::File { value, deadline }, revisions))
+            CheckpointItem::File { key, value, deadline, revisions } => {
+                Some((key, TreeEntry::File { value, deadline }, revisions))
             }
-            StateItem::Directory { key } => {
-                Some((key, TreeNode::Directory, KeyRevisions::default()))
+            CheckpointItem::Directory { key } => {
+                Some((key, TreeEntry::Directory, KeyRevisions::default()))
             }
-            StateItem::Event(event) => {
+            CheckpointItem::Event(event) => {
                 events.push(event);
                 None
             }
-            StateItem::Request(first) => {
+            CheckpointItem::Request(first) => {
                 requests.push(RequestRecord::from(&*first));
                 None
             }
-            StateItem::Secret { key, hash } => {
+            CheckpointItem::Secret { key, hash } => {
                 secrets.push((key, hash));
                 None
             }
-            StateItem::Revision(found) => {
+            CheckpointItem::Revision(found) => {
                 counter = found;
+                None
+            }
+            CheckpointItem::Staged(part) => {
+                staged.add(part);
                 None
             }
         });
@@ -316,7 +262,6 @@ impl State {
         Ok(Self {
             position,
             quotas: Quotas::restore(&tree),
-            format: ActiveFormat::restore(&tree),
             digester: Digester::restore(header.digest),
             tree,
             ring,
@@ -324,34 +269,32 @@ impl State {
             machines,
             access,
             requests,
+            staged,
             ..Self::new(ring_capacity)
         })
     }
 }
 
-fn check(what: &'static str, found: usize, expected: usize) -> Result<(), RestoreError> {
+pub(super) fn check(what: &'static str, found: usize, expected: usize) -> Result<(), RestoreError> {
     if found == expected { Ok(()) } else { Err(RestoreError::Count { what, found, expected }) }
 }
 
 fn deadlines(tree: &KeyTree) -> impl Iterator<Item = (LogTime, KeyPath)> {
-    tree.files().filter_map(|(key, node)| match node {
-        TreeNode::File { deadline: Some(deadline), .. } => Some((*deadline, key.clone())),
-        TreeNode::File { deadline: None, .. } | TreeNode::Directory => None,
-    })
+    tree.files().filter_map(|(key, file)| Some((file.node.deadline()?, key.clone())))
 }
 
 fn machine_values(tree: &KeyTree) -> impl Iterator<Item = (&KeyPath, &str)> {
     tree.system_files().filter_map(|(key, node)| match node {
-        TreeNode::File { value, .. } if is_machine(key) => Some((key, &**value)),
-        TreeNode::File { .. } | TreeNode::Directory => None,
+        TreeEntry::File { value, .. } if is_machine(key) => Some((key, value.as_str()?)),
+        TreeEntry::File { .. } | TreeEntry::Directory => None,
     })
 }
 
 fn account_values(tree: &KeyTree) -> impl Iterator<Item = (&KeyPath, &str, Option<LogTime>)> {
     tree.system_files().filter_map(|(key, node)| match node {
-        TreeNode::File { value, deadline } if account_of(key).is_some() => {
-            Some((key, &**value, *deadline))
+        TreeEntry::File { value, deadline } if account_of(key).is_some() => {
+            Some((key, value.as_str()?, *deadline))
         }
-        TreeNode::File { .. } | TreeNode::Directory => None,
+        TreeEntry::File { .. } | TreeEntry::Directory => None,
     })
 }

@@ -17,13 +17,14 @@ use proptest::{option, sample};
 const SECOND: u64 = 1_000_000_000;
 
 fn key() -> impl Strategy<Value = KeyPath> + Clone {
-    let keys = ["/a", "/a/a", "/a/b", "/a/b/c", "/b", "/_etcd/x"];
+    let keys = ["/a", "/a/a", "/a/b", "/a/b/c", "/a-b", "/b", "/é", "/_etcd/x"];
     sample::select(keys.to_vec()).prop_map(|key| KeyPath::clean(key).unwrap())
 }
 
 fn range() -> impl Strategy<Value = KeyRange> {
     let from = |key: KeyPath| KeyRange::new(key.as_str().as_bytes(), None).unwrap();
-    prop_oneof![key().prop_map(|key| KeyRange::of(&key)), key().prop_map(from)]
+    let not_text = Just(KeyRange::new(b"/\x9f", None).unwrap());
+    prop_oneof![4 => key().prop_map(|key| KeyRange::of(&key)), 4 => key().prop_map(from), 1 => not_text]
 }
 
 fn value() -> impl Strategy<Value = Arc<str>> {

@@ -118,6 +118,8 @@ codes! {
     OutcomeUnknown = "outcome-unknown", GATEWAY_TIMEOUT;
     /// The disk is nearly full.
     DiskFull = "disk-full", INSUFFICIENT_STORAGE;
+    /// The write adds data, and a machine has no memory for more.
+    DataLimit = "data-limit", INSUFFICIENT_STORAGE;
     /// The write would exceed a quota.
     QuotaExceeded = "quota-exceeded", INSUFFICIENT_STORAGE;
 }

@@ -1,11 +1,10 @@
 //! Responses: a status, a body, and headers that describe the state from which they were read.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::pin::Pin;
 
 use bytes::Bytes;
-use etcd_log::{EventNumber, Index, LogId, decode_value};
+use etcd_log::{EventNumber, Index, LogId, Value};
 use etcd_projections::Position;
 use http_body_util::{Either, Full, StreamBody};
 use hyper::StatusCode;
@@ -17,7 +16,6 @@ use super::error_code::{ErrorCode, X_ETCD_ERROR};
 use super::state_headers::{DescribedState, stateless};
 use crate::node::Node;
 use crate::state::published::Published;
-use crate::util::blocking::{LONG_BYTES, busy};
 use crate::util::printable::Printable;
 
 /// A stream of the pieces of a body.
@@ -106,12 +104,8 @@ impl Response {
 
     /// Creates a response of a stored value alone, byte for byte. Browsers show text and save other
     /// bytes; they run neither, since all responses forbid them to guess the type.
-    pub(in crate::api) fn value(stored: &str) -> Self {
-        let (kind, value) = busy(stored.len() > LONG_BYTES, || match decode_value(stored) {
-            Cow::Borrowed(text) => (TEXT, text.to_vec()),
-            Cow::Owned(bytes) => (BYTES, bytes),
-        });
-        Self::whole(kind, value)
+    pub(in crate::api) fn value(value: &Value) -> Self {
+        Self::whole(if value.is_text() { TEXT } else { BYTES }, Bytes::from_owner(value.clone()))
     }
 
     /// Creates a response in the Prometheus text format.

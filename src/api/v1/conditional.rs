@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, IdempotentCommand, KeyPath, RequestHash, RequestId, TestAndSet, Ttl};
-use etcd_projections::{Refusal, TreeNode};
+use etcd_projections::Refusal;
 use tokio::time::Instant;
 
 use super::precondition::Precondition;
@@ -60,7 +60,7 @@ pub(super) async fn execute(
         }
         (Precondition::Absent | Precondition::Unsatisfiable, _) => {
             let now = client.read_current(key, Freshness::Linearizable, timeout).await?;
-            let exists = now.state.tree().get(key).is_some();
+            let exists = now.state.tree().entry(key).is_some();
             return Err(if exists { precondition.failed() } else { Problem::not_found() });
         }
     };
@@ -87,12 +87,9 @@ async fn replace(
     let hash = id.is_some().then(|| RequestHash::of(["replace", key.as_str(), &value, &seconds]));
     let (mut prev_value, since) = {
         let now = client.read_current(key, Freshness::Linearizable, timeout).await?;
-        let current = match now.state.tree().get(key) {
-            Some(TreeNode::File { value, .. }) => value,
-            // The log answers this, too: an earlier request with this id may have succeeded.
-            Some(TreeNode::Directory) | None => &value,
-        };
-        (Arc::clone(current), now.state.position().index)
+        // The log answers for a missing key, too: an earlier request with this id may have succeeded.
+        let current = now.state.tree().value(key).map_or_else(|| Arc::clone(&value), Arc::from);
+        (current, now.state.position().index)
     };
     for attempt in 0..MAX_ATTEMPTS {
         let swap = TestAndSet { key: key.clone(), prev_value, value: Arc::clone(&value), ttl };
@@ -105,7 +102,7 @@ async fn replace(
         let timeout = deadline.saturating_duration_since(Instant::now());
         let written = Write { command, id: None, timeout }.propose(client).await?;
         let Err(Refusal::TestFailed { found, .. }) = written.result else { return Ok(written) };
-        prev_value = found.encoded();
+        prev_value = Arc::from(&found);
         if Instant::now() >= deadline {
             break;
         }

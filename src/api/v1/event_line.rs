@@ -1,8 +1,9 @@
 //! The JSON line of an event, or of the value of a key.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
-use etcd_log::{Index, KeyPath};
+use etcd_log::{Index, KeyPath, Value};
 
 use super::json_object::JsonObject;
 
@@ -15,9 +16,9 @@ const FRAME_BYTES: usize = 128;
 #[derive(Default)]
 pub(super) struct EventLine<'a> {
     pub(super) action: &'a str,
-    pub(super) key: &'a str,
-    pub(super) prev_value: Option<&'a str>,
-    pub(super) value: Option<&'a str>,
+    pub(super) key: Cow<'a, str>,
+    pub(super) prev_value: Option<&'a Value>,
+    pub(super) value: Option<&'a Value>,
     pub(super) new_key: bool,
     pub(super) dir: bool,
     pub(super) expiration: Option<String>,
@@ -33,17 +34,17 @@ pub(super) struct EventLine<'a> {
 
 impl<'a> EventLine<'a> {
     pub(super) fn new(action: &'a str, key: &'a KeyPath, index: Index) -> Self {
-        Self { action, key: key.as_str(), index: index.0, ..Self::default() }
+        Self { action, key: key.escaped(), index: index.0, ..Self::default() }
     }
 
     /// Returns the line, without a newline.
     pub(super) fn to_vec(&self) -> Vec<u8> {
-        let values = [self.prev_value, self.value].into_iter().flatten().map(str::len);
+        let values = [self.prev_value, self.value].into_iter().flatten().map(Value::encoded_len);
         let bytes = FRAME_BYTES + self.key.len() + values.sum::<usize>();
         let mut line = JsonObject::of_action(self.action, bytes);
-        line.text(b"key", self.key);
-        line.text(b"prevValue", self.prev_value);
-        line.text(b"value", self.value);
+        line.text(b"key", &*self.key);
+        line.text(b"prevValue", self.prev_value.map(Value::encoded).as_deref());
+        line.text(b"value", self.value.map(Value::encoded).as_deref());
         line.flag(b"newKey", self.new_key);
         line.flag(b"dir", self.dir);
         line.text(b"expiration", self.expiration.as_deref());

@@ -79,8 +79,14 @@ pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<R
     if !client.has_working_disk() {
         return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
     }
-    if !client.has_room() && !exclusions(request).iter().any(|alarm| alarm == "NOSPACE") {
-        return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
+    if !exclusions(request).iter().any(|alarm| alarm == "NOSPACE") {
+        if !client.has_room() {
+            return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
+        }
+        // `/readyz` passes: a load balancer has to forward the deletions.
+        if client.is_at_data_limit() {
+            return Err(not_ready("Data Limit Reached: Writes That Add Data Are Refused"));
+        }
     }
     if fields.text("serializable")?.as_deref() != Some("true") {
         client.until_readable(max_wait).await?;

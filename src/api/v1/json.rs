@@ -4,11 +4,11 @@
 //! Times are in UTC, except `expiration` in the responses of the first etcd, which is in the local
 //! time zone as it was there.
 
-use std::sync::Arc;
+use std::borrow::Cow;
 
 use chrono::{Local, SecondsFormat};
-use etcd_log::{Index, KeyPath, LogTime, UserName};
-use etcd_projections::{Change, Event, Position, Quota, TreeNode, unknown_variant};
+use etcd_log::{Index, KeyPath, LogTime, UserName, Value};
+use etcd_projections::{Position, Quota, TreeChange, TreeEntry, TreeEvent, unknown_variant};
 use serde::Serialize;
 
 use super::escapes::to_vec;
@@ -63,38 +63,38 @@ pub fn machine(listed: &MemberStatus, newest: Index, details: Option<Details>) -
 
 /// Serializes an event in the format of the first etcd, where an expiry is a delete. The same event
 /// always gives the same bytes.
-pub fn event(event: &Event) -> Vec<u8> {
+pub fn event(event: &TreeEvent) -> Vec<u8> {
     busy(event.size() > LONG_BYTES, || event_line(event, local).to_vec())
 }
 
 /// Serializes an event for streams: with its number and time, and with expiry as an action of its
 /// own.
-pub fn streamed_event(event: &Event) -> Vec<u8> {
+pub fn streamed_event(event: &TreeEvent) -> Vec<u8> {
     streamed_line(event).to_vec()
 }
 
 /// Serializes an event for histories: as for streams, and with what made the change.
-pub fn past_event(event: &Event, origin: &Origin) -> Vec<u8> {
+pub fn past_event(event: &TreeEvent, origin: &Origin) -> Vec<u8> {
     let Origin { client, restored, machine } = origin;
     let (restored, machine) = (restored.map(|index| index.0), machine.as_deref());
     EventLine { client: *client, restored, machine, ..streamed_line(event) }.to_vec()
 }
 
-fn streamed_line(event: &Event) -> EventLine<'_> {
+fn streamed_line(event: &TreeEvent) -> EventLine<'_> {
     let mut line = event_line(event, utc);
     line.event = Some(event.number.0);
     line.time = Some(utc(event.time));
     line.by = event.by.as_ref().map(UserName::as_str);
-    if matches!(event.change, Change::Expire { .. }) {
+    if matches!(event.change, TreeChange::Expire { .. }) {
         line.action = "EXPIRE";
     }
     line
 }
 
-fn event_line(event: &Event, written: fn(LogTime) -> String) -> EventLine<'_> {
+fn event_line(event: &TreeEvent, written: fn(LogTime) -> String) -> EventLine<'_> {
     let expiration = event.change.deadline().map(written);
     match &event.change {
-        Change::Set { value, prev, deadline } => EventLine {
+        TreeChange::Set { value, prev, deadline } => EventLine {
             value: Some(value),
             prev_value: prev.as_ref().and_then(shown),
             new_key: prev.is_none(),
@@ -102,15 +102,15 @@ fn event_line(event: &Event, written: fn(LogTime) -> String) -> EventLine<'_> {
             ttl: deadline.map_or(0, |deadline| remaining(deadline, event.time)),
             ..EventLine::new("SET", &event.key, event.index)
         },
-        Change::Delete { prev, .. } | Change::Expire { prev, .. } => EventLine {
+        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => EventLine {
             prev_value: shown(prev),
             expiration,
             ..EventLine::new("DELETE", &event.key, event.index)
         },
-        Change::DeleteDir => {
+        TreeChange::DeleteDir => {
             EventLine { dir: true, ..EventLine::new("DELETE", &event.key, event.index) }
         }
-        Change::Refresh { deadline } => EventLine {
+        TreeChange::Refresh { deadline } => EventLine {
             expiration,
             ttl: remaining(*deadline, event.time),
             ..EventLine::new("REFRESH", &event.key, event.index)
@@ -120,40 +120,40 @@ fn event_line(event: &Event, written: fn(LogTime) -> String) -> EventLine<'_> {
 }
 
 /// Returns a previous value, unless it was removed because the client may not read it.
-fn shown(previous: &Arc<str>) -> Option<&str> {
-    (!is_removed(previous)).then_some(&**previous)
+fn shown(previous: &Value) -> Option<&Value> {
+    (!is_removed(previous)).then_some(previous)
 }
 
 /// Serializes a node at an index and a time, in the format of the first etcd.
-pub fn node(key: &KeyPath, node: &TreeNode, index: Index, now: LogTime) -> Vec<u8> {
+pub fn node(key: &KeyPath, node: &TreeEntry, index: Index, now: LogTime) -> Vec<u8> {
     node_line(key, node, (index, now), local).to_vec()
 }
 
 /// Serializes a node at an index and a time, as a line of a listing.
-pub fn listed_node(key: &KeyPath, node: &TreeNode, index: Index, now: LogTime) -> Vec<u8> {
+pub fn listed_node(key: &KeyPath, node: &TreeEntry, index: Index, now: LogTime) -> Vec<u8> {
     node_line(key, node, (index, now), utc).to_vec()
 }
 
 fn node_line<'a>(
     key: &'a KeyPath,
-    node: &'a TreeNode,
+    node: &'a TreeEntry,
     (index, now): (Index, LogTime),
     written: fn(LogTime) -> String,
 ) -> EventLine<'a> {
     let line = EventLine::new("GET", key, index);
     match node {
-        TreeNode::File { value, deadline } => EventLine {
+        TreeEntry::File { value, deadline } => EventLine {
             value: Some(value),
             expiration: deadline.map(written),
             ttl: deadline.map_or(0, |deadline| remaining(deadline, now)),
             ..line
         },
-        TreeNode::Directory => EventLine { dir: true, ..line },
+        TreeEntry::Directory => EventLine { dir: true, ..line },
     }
 }
 
 /// Serializes a child of a directory for a listing of names.
-pub fn child(name: &str, node: &TreeNode) -> Vec<u8> {
+pub fn child(name: &str, node: &TreeEntry) -> Vec<u8> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Child<'a> {
@@ -162,10 +162,10 @@ pub fn child(name: &str, node: &TreeNode) -> Vec<u8> {
         r#type: &'a str,
     }
     let (value, r#type) = match node {
-        TreeNode::File { value, .. } => (&**value, "f"),
-        TreeNode::Directory => (".", "d"),
+        TreeEntry::File { value, .. } => (value.encoded(), "f"),
+        TreeEntry::Directory => (".".into(), "d"),
     };
-    to_vec(&Child { key: name, value, r#type })
+    to_vec(&Child { key: name, value: &value, r#type })
 }
 
 /// A position in a stream, from which a client can continue.
@@ -173,7 +173,7 @@ pub fn child(name: &str, node: &TreeNode) -> Vec<u8> {
 struct PositionLine<'a> {
     action: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
+    key: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "is_zero")]
     index: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -186,7 +186,7 @@ impl<'a> PositionLine<'a> {
     fn at(action: &'a str, key: Option<&'a KeyPath>, position: Position) -> Self {
         let time = (position.time > LogTime(0)).then(|| utc(position.time));
         let (index, event) = (position.index.0, Some(position.event.0));
-        Self { action, key: key.map(KeyPath::as_str), index, event, time }
+        Self { action, key: key.map(KeyPath::escaped), index, event, time }
     }
 }
 
@@ -218,7 +218,7 @@ pub fn net_change(key: &KeyPath, from: Option<&str>, to: Option<&str>) -> Vec<u8
         #[serde(skip_serializing_if = "Option::is_none")]
         to: Option<&'a str>,
     }
-    to_vec(&NetChange { key: key.as_str(), from, to })
+    to_vec(&NetChange { key: &key.escaped(), from, to })
 }
 
 /// Serializes the result of a restore: the index that was restored, and that of the command that
@@ -232,7 +232,7 @@ pub fn restored(key: &KeyPath, at: Index, changed: usize, index: Index) -> Vec<u
         changed: usize,
         index: u64,
     }
-    let (action, key) = ("RESTORE", key.as_str());
+    let (action, key) = ("RESTORE", &*key.escaped());
     to_vec(&Restored { action, key, at: at.0, changed, index: index.0 })
 }
 
@@ -248,7 +248,7 @@ pub fn deleted_tree(key: &KeyPath, changed: Option<u32>, index: Index) -> Vec<u8
         changed: Option<u32>,
         index: u64,
     }
-    let (action, key) = ("DELETE", key.as_str());
+    let (action, key) = ("DELETE", &*key.escaped());
     to_vec(&Deleted { action, key, dir: true, changed, index: index.0 })
 }
 
@@ -260,7 +260,7 @@ pub fn quota(quota: &Quota) -> Vec<u8> {
         bytes: u64,
         used: u64,
     }
-    to_vec(&Line { prefix: quota.prefix.as_str(), bytes: quota.most, used: quota.used })
+    to_vec(&Line { prefix: &quota.prefix.escaped(), bytes: quota.most, used: quota.used })
 }
 
 /// Serializes the end of a part of the timeline, and the number of changes in it.
@@ -288,7 +288,7 @@ pub(super) fn summary(client: &Client, summary: &Summary) -> Vec<u8> {
         #[serde(skip_serializing_if = "Option::is_none")]
         leader: Option<&'a str>,
         events: u64,
-        keys: Vec<&'a str>,
+        keys: Vec<Cow<'a, str>>,
         #[serde(skip_serializing_if = "is_false")]
         more: bool,
     }
@@ -300,13 +300,13 @@ pub(super) fn summary(client: &Client, summary: &Summary) -> Vec<u8> {
         time: time.to_string(),
         leader: leader.as_ref().map(|leader| &*leader.name),
         events: summary.events,
-        keys: summary.keys.iter().map(KeyPath::as_str).collect(),
+        keys: summary.keys.iter().map(KeyPath::escaped).collect(),
         more: summary.has_more,
     })
 }
 
 /// Serializes a new token. It cannot be retrieved later.
-pub fn token(token: &str, event: &Event) -> Vec<u8> {
+pub fn token(token: &str, event: &TreeEvent) -> Vec<u8> {
     #[derive(Serialize)]
     struct Added<'a> {
         token: &'a str,
@@ -364,17 +364,17 @@ mod tests {
         String::from_utf8(bytes).unwrap()
     }
 
-    fn event_of(change: Change) -> Event {
+    fn event_of(change: TreeChange) -> TreeEvent {
         let key = KeyPath::clean("/foo").unwrap();
         let (number, index) = (EventNumber(9), Index(6));
-        Event { number, index, time: LogTime(1_000_000_000), key, change, by: None }
+        TreeEvent { number, index, time: LogTime(1_000_000_000), key, change, by: None }
     }
 
     #[test]
     fn fields_are_in_the_order_of_the_first_etcd() {
         let deadline = Some(LogTime(6_000_000_000));
-        let (value, prev) = (Arc::from("bar"), Some(Arc::from("old")));
-        let line = text(event(&event_of(Change::Set { value, prev, deadline })));
+        let (value, prev) = (Value::from("bar"), Some(Value::from("old")));
+        let line = text(event(&event_of(TreeChange::Set { value, prev, deadline })));
         let names: Vec<_> = line.split(',').map(|field| field.split(':').next().unwrap()).collect();
         let expected = [
             "{\"action\"",
@@ -391,10 +391,10 @@ mod tests {
 
     #[test]
     fn empty_value_is_not_absent() {
-        let (value, prev) = (Arc::from(""), Some(Arc::from("")));
-        let line = text(event(&event_of(Change::Set { value, prev, deadline: None })));
+        let (value, prev) = (Value::from(""), Some(Value::from("")));
+        let line = text(event(&event_of(TreeChange::Set { value, prev, deadline: None })));
         assert_eq!(line, r#"{"action":"SET","key":"/foo","prevValue":"","value":"","index":6}"#);
-        let deleted = event_of(Change::Delete { prev: Arc::from(""), deadline: None });
+        let deleted = event_of(TreeChange::Delete { prev: Value::from(""), deadline: None });
         assert_eq!(
             text(event(&deleted)),
             r#"{"action":"DELETE","key":"/foo","prevValue":"","index":6}"#
@@ -403,11 +403,11 @@ mod tests {
 
     #[test]
     fn history_names_what_made_a_change() {
-        let deleted = event_of(Change::DeleteDir);
+        let deleted = event_of(TreeChange::DeleteDir);
         let origin = Origin {
             client: Some([10, 0, 0, 7].into()),
             restored: Some(Index(5)),
-            machine: Some(Arc::from("node1")),
+            machine: Some("node1".into()),
         };
         let line = text(past_event(&deleted, &origin));
         let end = r#","client":"10.0.0.7","restored":5,"machine":"node1"}"#;
@@ -417,8 +417,8 @@ mod tests {
     #[test]
     fn zero_ttl_is_omitted() {
         let deadline = Some(LogTime(2_000_000_000));
-        let (value, prev) = (Arc::from("bar"), None);
-        let line = text(event(&event_of(Change::Set { value, prev, deadline })));
+        let (value, prev) = (Value::from("bar"), None);
+        let line = text(event(&event_of(TreeChange::Set { value, prev, deadline })));
         assert!(
             line.contains(r#""newKey":true,"expiration":""#) && !line.contains("ttl"),
             "{line}"
@@ -428,7 +428,7 @@ mod tests {
     #[test]
     fn expiry_is_delete_outside_streams() {
         let deadline = LogTime(1_000_000_000);
-        let expired = event_of(Change::Expire { prev: Arc::from("bar"), deadline });
+        let expired = event_of(TreeChange::Expire { prev: Value::from("bar"), deadline });
         assert!(
             text(event(&expired))
                 .starts_with(r#"{"action":"DELETE","key":"/foo","prevValue":"bar""#)

@@ -189,7 +189,7 @@ fn written_key(path: KeyPath, fields: &Fields) -> Result<KeyPath, Problem> {
     if is_reserved(&key) {
         return Err(Refusal::Reserved(key).into());
     }
-    if key.as_str().bytes().any(|byte| byte != b'/') {
+    if key.as_bytes().iter().any(|byte| *byte != b'/') {
         return Ok(key);
     }
     if key.is_top() {

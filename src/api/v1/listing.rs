@@ -16,8 +16,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, LogId, LogTime};
-use etcd_projections::{Child, KeyTree, Position, Refusal, TreeNode};
+use etcd_log::{Index, KeyPath, LogId, LogTime, escape_key, unescape_key};
+use etcd_projections::{KeyTree, KeyedEntry, Position, Refusal, TreeEntry};
 use percent_encoding::utf8_percent_encode;
 
 use super::api_request::ApiRequest;
@@ -44,7 +44,7 @@ const STEPS_AT_ONCE: usize = 4096;
 const SEARCHED_AT_ONCE: usize = 32;
 
 /// A step of the traversal: an entry, or `None` for a skipped node.
-type Step<'a> = Option<Child<'a>>;
+type Step<'a> = Option<KeyedEntry<'a>>;
 
 /// What is listed, and in which format.
 #[derive(Clone, Debug)]
@@ -84,20 +84,20 @@ impl ListingKind {
         index: Index,
         time: impl FnOnce() -> LogTime,
     ) -> Option<Response> {
-        match (tree.get(key), self) {
+        match (tree.entry(key), self) {
             (None, _) => Some(Problem::not_found().into_response()),
-            (Some(TreeNode::File { value, .. }), Self::Children { raw: true }) => {
+            (Some(TreeEntry::File { value, .. }), Self::Children { raw: true }) => {
                 Some(Response::value(value))
             }
-            (Some(TreeNode::Directory), Self::Children { raw: true }) => {
+            (Some(TreeEntry::Directory), Self::Children { raw: true }) => {
                 Some(Problem::from(Refusal::NotAFile(key.clone())).into_response())
             }
-            (Some(file @ TreeNode::File { deadline, .. }), Self::Children { raw: false }) => {
+            (Some(file @ TreeEntry::File { deadline, .. }), Self::Children { raw: false }) => {
                 // Reading the clock takes longer than looking up the key.
                 let time = deadline.map_or(LogTime(0), |_| time());
                 Some(Response::json(json::node(key, file, index, time)))
             }
-            (Some(TreeNode::File { .. }), Self::Names) if !tree.is_directory(key) => {
+            (Some(TreeEntry::File { .. }), Self::Names) if !tree.is_directory(key) => {
                 Some(Problem::from(Refusal::NotADirectory(key.clone())).into_response())
             }
             (Some(_), _) => None,
@@ -173,7 +173,7 @@ impl Listing {
         // Waiting for a lasting view must not keep the old state in memory.
         drop(brief);
         let view = client.lasting_view(&self.key, timeout).await?;
-        if view.tree.get(&self.key).is_none() {
+        if view.tree.entry(&self.key).is_none() {
             return Err(Problem::not_found());
         }
         client.permit_listing(&view.tree, &self.key)?;
@@ -230,38 +230,38 @@ impl Listing {
     }
 
     /// Returns the selected entries in order.
-    fn entries<'a>(&self, tree: &'a KeyTree) -> impl Iterator<Item = Child<'a>> + use<'a> {
+    fn entries<'a>(&self, tree: &'a KeyTree) -> impl Iterator<Item = KeyedEntry<'a>> + use<'a> {
         let mut part = self.part();
         self.steps(tree).flatten().take_while(move |(key, _)| part.takes(key))
     }
 
     /// Returns the steps of the traversal from the start of the selection.
     fn steps<'a>(&self, tree: &'a KeyTree) -> Box<dyn Iterator<Item = Step<'a>> + Send + 'a> {
-        let (key, start) = (&self.key, &*self.selection.start);
+        let (key, start) = (&self.key, &*unescape_key(&self.selection.start));
         let ListingKind::Subtree { children, .. } = self.kind else {
             return Box::new(children_by_name(tree, key, start).map(Some));
         };
-        match tree.get(key) {
-            Some(file @ TreeNode::File { .. }) if !children && !tree.is_directory(key) => {
+        match tree.entry(key) {
+            Some(file @ TreeEntry::File { .. }) if !children && !tree.is_directory(key) => {
                 Box::new(std::iter::once(Some((key.clone(), file))))
             }
             _ if children => {
-                let children = tree.children_from(key, start);
-                let is_file = |(_, node): &Child<'_>| matches!(node, TreeNode::File { .. });
+                let children = tree.entries_in_from(key, start);
+                let is_file = |(_, node): &KeyedEntry<'_>| matches!(node, TreeEntry::File { .. });
                 Box::new(children.map(move |child| Some(child).filter(is_file)))
             }
             own => {
                 // A directory may have a value, too.
-                let own = own.filter(|node| **node != TreeNode::Directory && start.is_empty());
+                let own = own.filter(|node| **node != TreeEntry::Directory && start.is_empty());
                 let own = own.map(|node| Some((key.clone(), node)));
-                let below = tree.subtree_by_steps(key, start);
-                let below = below.map(|step| step.map(|(key, node)| (key.clone(), node)));
+                let below = tree.files_below_from(key, start);
+                let below = below.map(|(key, node)| Some((key.clone(), node)));
                 let search = self.selection.search.clone();
-                let found = move |(key, node): &Child<'_>| match (&search, node) {
-                    (Some(search), TreeNode::File { value, .. }) => {
-                        key.as_str().contains(&**search) || value.contains(&**search)
+                let found = move |(key, node): &KeyedEntry<'_>| match (&search, node) {
+                    (Some(search), TreeEntry::File { value, .. }) => {
+                        key.escaped().contains(&**search) || value.encoded().contains(&**search)
                     }
-                    (Some(_), TreeNode::Directory) | (None, _) => true,
+                    (Some(_), TreeEntry::Directory) | (None, _) => true,
                 };
                 Box::new(own.into_iter().chain(below).map(move |step| step.filter(&found)))
             }
@@ -295,10 +295,10 @@ impl Listing {
 
     /// Returns the `start=` for a part that begins with this entry.
     fn start_at(&self, next: &KeyPath) -> Option<String> {
-        let above = self.key.as_str().len() + usize::from(self.key.parts().next().is_some());
+        let above = self.key.as_bytes().len() + usize::from(self.key.parts().next().is_some());
         // A listing of a single file has no next part.
-        let rest = next.as_str().get(above..)?;
-        let start = start_field(rest, self.selection.has_exact);
+        let rest = escape_key(next.as_bytes().get(above..)?);
+        let start = start_field(&rest, self.selection.has_exact);
         Some(utf8_percent_encode(&start, ENCODED).to_string())
     }
 
@@ -338,13 +338,13 @@ impl Listing {
 fn children_by_name<'a>(
     tree: &'a KeyTree,
     directory: &KeyPath,
-    start: &str,
-) -> impl Iterator<Item = Child<'a>> + use<'a> {
+    start: &[u8],
+) -> impl Iterator<Item = KeyedEntry<'a>> + use<'a> {
     // The tree sorts `/` in the top, and `//` in the root, by their paths. Their names are empty.
     let is_special = start.is_empty() && directory.parts().next().is_none();
     let unnamed = is_special.then(|| directory.child("")).filter(|child| tree.is_directory(child));
-    let named = tree.children_from(directory, if is_special { "\0" } else { start });
-    unnamed.map(|child| (child, &TreeNode::Directory)).into_iter().chain(named)
+    let named = tree.entries_in_from(directory, if is_special { b"\0" } else { start });
+    unnamed.map(|child| (child, &TreeEntry::Directory)).into_iter().chain(named)
 }
 
 /// Counts the entries of one part of a listing.
@@ -382,7 +382,7 @@ struct ListingWriter {
 
 impl ListingWriter {
     /// Writes an entry.
-    fn write(&mut self, out: &mut Vec<u8>, key: &KeyPath, node: &TreeNode, view: &View) {
+    fn write(&mut self, out: &mut Vec<u8>, key: &KeyPath, node: &TreeEntry, view: &View) {
         out.extend_from_slice(match (self.kind, self.has_begun) {
             (ListingKind::Children { .. }, false) => b"[",
             (ListingKind::Children { .. }, true) => b",",
@@ -393,7 +393,7 @@ impl ListingWriter {
         let index = view.position.index;
         out.extend(match self.kind {
             ListingKind::Children { .. } => json::node(key, node, index, view.time),
-            ListingKind::Names => json::child(key.name(), node),
+            ListingKind::Names => json::child(&escape_key(key.name_bytes()), node),
             ListingKind::Subtree { format, .. } => {
                 let leased = self.shows_leases.then(|| with_lease_deadline(key, view)).flatten();
                 let node = leased.as_ref().unwrap_or(node);
@@ -414,12 +414,12 @@ impl ListingWriter {
 }
 
 /// Returns a key with the time at which its lease, or its own TTL, ends; `None` if it has no lease.
-fn with_lease_deadline(key: &KeyPath, view: &View) -> Option<TreeNode> {
-    let found = view.tree.key_value(key)?;
+fn with_lease_deadline(key: &KeyPath, view: &View) -> Option<TreeEntry> {
+    let found = view.tree.key_ref(key)?;
     // A view of the past below a directory has today's leases. One that is missing has ended since.
     let ends = view.tree.leases().get(found.lease?).map_or(view.time, |lease| lease.deadline);
     let deadline = Some(found.deadline.map_or(ends, |own| own.min(ends)));
-    Some(TreeNode::File { value: Arc::clone(found.value), deadline })
+    Some(TreeEntry::File { value: found.value.clone(), deadline })
 }
 
 #[cfg(test)]
@@ -448,14 +448,16 @@ mod tests {
     #[test]
     fn skipped_nodes_count_as_steps() {
         let view = many_empty();
-        for children in [true, false] {
-            let kind =
-                ListingKind::Subtree { children, format: StreamFormat::Lines { bookmarks: false } };
+        let listing = |children| {
+            let format = StreamFormat::Lines { bookmarks: false };
+            let kind = ListingKind::Subtree { children, format };
             let selection = Selection { limit: Some(1), ..Selection::default() };
-            let listing = Listing { key: KeyPath::clean("/d").unwrap(), kind, selection };
-            assert_eq!(listing.entries(&view.tree).count(), 1);
-            assert_eq!(listing.short(&view), None);
-            assert_eq!(listing.next(&view.tree).now_or_never(), None, "it yields to other tasks");
-        }
+            Listing { key: KeyPath::clean("/d").unwrap(), kind, selection }
+        };
+        let (children, subtree) = (listing(true), listing(false));
+        assert_eq!(children.entries(&view.tree).count(), 1);
+        assert_eq!(children.short(&view), None);
+        assert_eq!(children.next(&view.tree).now_or_never(), None, "it yields to other tasks");
+        assert_eq!(subtree.steps(&view.tree).count(), 1, "it passes no directories");
     }
 }

@@ -9,9 +9,10 @@
 //! ```
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use etcd_log::{KeyPath, UserName};
-use etcd_projections::{Event, Refusal, is_reserved};
+use etcd_log::{KeyPath, UserName, Value};
+use etcd_projections::{Refusal, TreeEvent, is_reserved};
 use hyper::Request;
 use tokio::time::Instant;
 
@@ -26,8 +27,11 @@ use crate::api::transport::response::{Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 use crate::node::{
     Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RestoreQuery,
-    Restored, Unavailable,
+    RestoreTarget as _, Restored, Unavailable,
 };
+
+/// The default timeout of a restore, which is enough for a million keys.
+const RESTORE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The fields of a restore.
 const RESTORE: [&str; 7] = ["exact", "all", "at", "ttl", "if_index", "dry_run", "timeout"];
@@ -133,7 +137,7 @@ impl HistoryLines {
                     break;
                 }
             };
-            let is_selected = |event: &Event| self.by.is_none() || event.by == self.by;
+            let is_selected = |event: &TreeEvent| self.by.is_none() || event.by == self.by;
             for (event, origin) in events.iter().filter(|(it, _)| is_selected(it)).take(self.left) {
                 piece.extend(json::past_event(event, origin));
                 piece.push(b'\n');
@@ -223,7 +227,13 @@ pub(super) async fn restore(
     let at = fields.point_in_time("at", "At")?.ok_or(Problem::invalid("Restore: At Required"))?;
     let (if_index, ttl) = (fields.if_index()?, fields.ttl_policy()?);
     let query = RestoreQuery { key: key.clone(), at, if_index, ttl };
-    let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    let timeout = if let Some(timeout) = fields.timeout()? {
+        timeout
+    } else {
+        // Without a majority, it fails as soon as any other request.
+        client.catch_up(REQUEST_TIMEOUT).await?;
+        RESTORE_TIMEOUT
+    };
     let problem = |error| {
         let problem_in = match error {
             PastError::NotReached { .. } | PastError::BeforeFirst { .. } => "At",
@@ -256,6 +266,7 @@ async fn write_changes(diff: Diff, output: PieceSender) -> Result<(), TruncatedB
     let Diff { changes, place, .. } = diff;
     let mut piece = Vec::new();
     for NetChange { key, from, to } in changes {
+        let [from, to] = [&from, &to].map(|value| value.as_ref().map(Value::encoded));
         piece.extend(json::net_change(&key, from.as_deref(), to.as_deref()));
         piece.push(b'\n');
         if piece.len() >= PIECE_BYTES {

@@ -332,8 +332,15 @@ impl From<Refusal> for Problem {
             | Refusal::TooManyLeases => unreachable!("{refusal}"),
             Refusal::TreeTooLarge(key) => {
                 let (max, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));
-                let text = format!("Delete: {key} Exceeds The Limit, {max} Keys Or {bytes} MiB");
-                (ErrorCode::TooMuch, format!("{text}; Delete The Directories In It First"))
+                let text = format!(
+                    "Delete: {key} Exceeds The Limit, {} Keys ({max} Keys Or {bytes} MiB Until All \
+                     Machines Are Upgraded); Delete The Directories In It First",
+                    etcd_log::Command::MAX_CHANGES
+                );
+                (ErrorCode::TooMuch, text)
+            }
+            Refusal::NotStaged(_) => {
+                (ErrorCode::Conflict, "Restore: Another Restore Of This Key Has Begun".to_owned())
             }
             _ => unknown_variant(&refusal),
         };
@@ -389,6 +396,10 @@ impl From<WriteError> for Problem {
             WriteError::DiskFull => Self::new(
                 ErrorCode::DiskFull,
                 "Disk Nearly Full: Writes Are Refused Until There Is Room",
+            ),
+            WriteError::DataLimit => Self::new(
+                ErrorCode::DataLimit,
+                "Data Limit Reached: Delete Keys, Or Give The Machines More Memory",
             ),
             WriteError::UpgradeNotFinished(why) => {
                 Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_log::KeyPath;
-use etcd_projections::Event;
+use etcd_projections::TreeEvent;
 use futures_util::stream;
 use hyper::Request;
 use hyper::body::Frame;
@@ -46,7 +46,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    fn add(&mut self, event: &Event) {
+    fn add(&mut self, event: &TreeEvent) {
         self.events += 1;
         if self.keys.len() < KEYS {
             self.keys.insert(event.key.clone());

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_log::EventNumber;
-use etcd_projections::Event;
+use etcd_projections::TreeEvent;
 use futures_util::stream;
 use hyper::body::Frame;
 use hyper::{Request, header};
@@ -42,7 +42,7 @@ const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(2);
 thread_local! {
     /// The last event that this thread has serialized. An event wakes all its watches, and is
     /// serialized once for them.
-    static SERIALIZED: RefCell<Option<(Arc<Event>, StreamFormat, Bytes)>> = const { RefCell::new(None) };
+    static SERIALIZED: RefCell<Option<(Arc<TreeEvent>, StreamFormat, Bytes)>> = const { RefCell::new(None) };
 }
 
 /// The format of a stream.
@@ -63,7 +63,7 @@ pub(super) struct EventStream {
     deadline: Option<Instant>,
     format: StreamFormat,
     /// An event that was found before the stream began.
-    first: Option<Arc<Event>>,
+    first: Option<Arc<TreeEvent>>,
     is_over: bool,
 }
 
@@ -93,7 +93,7 @@ impl StreamFormat {
     }
 
     /// Formats an event.
-    fn event(self, event: &Arc<Event>) -> Bytes {
+    fn event(self, event: &Arc<TreeEvent>) -> Bytes {
         SERIALIZED.with_borrow_mut(|written| match written {
             Some((of, format, line)) if Arc::ptr_eq(of, event) && *format == self => line.clone(),
             _ => {

@@ -57,7 +57,7 @@ pub(super) async fn subtree(
     let timeout = given.unwrap_or(REQUEST_TIMEOUT);
     let brief = {
         let now = client.read_current(&listing.key, fields.freshness()?, timeout).await?;
-        if now.state.tree().get(&listing.key).is_none() {
+        if now.state.tree().entry(&listing.key).is_none() {
             return Ok(Problem::not_found().into_response().read_from(&now));
         }
         client.brief_view(&now)

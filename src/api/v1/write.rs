@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, NodeId, RequestId};
-use etcd_projections::{Change, Commit, Event, RecordedResult, Refusal, RequestRecord};
+use etcd_projections::{Commit, RecordedResult, Refusal, RequestRecord, TreeChange, TreeEvent};
 
 use super::json;
 use super::problem::Problem;
@@ -23,7 +23,7 @@ pub(super) struct Write {
 /// The result of a write.
 pub(super) struct Written {
     /// The first event or the refresh, or why there is none.
-    pub(super) result: Result<Arc<Event>, Refusal>,
+    pub(super) result: Result<Arc<TreeEvent>, Refusal>,
     /// The record of the earlier request that had this result, if this one is repeated.
     first: Option<Arc<RequestRecord>>,
 }
@@ -60,9 +60,9 @@ impl Write {
         let first = written.first.as_ref();
         let count = first.map(|first| first.changed).or_else(|| client.changed_by(&id));
         // A key can have a value and keys below it.
-        let is_one_key = |event: &Event| {
+        let is_one_key = |event: &TreeEvent| {
             event.key == key
-                && matches!(event.change, Change::Delete { .. })
+                && matches!(event.change, TreeChange::Delete { .. })
                 && count.is_none_or(|count| count <= 1)
         };
         Ok(match &written.result {
@@ -87,7 +87,7 @@ impl Written {
 }
 
 /// Returns what the v1 API shows of the commit of one of its commands: the first change, or the refresh.
-pub(super) fn first_event(commit: &Commit) -> Result<Arc<Event>, Refusal> {
+pub(super) fn first_event(commit: &Commit) -> Result<Arc<TreeEvent>, Refusal> {
     commit.result.as_ref().map_err(Refusal::clone)?;
     commit.events().next().cloned().ok_or(Refusal::NothingToDo)
 }
@@ -111,6 +111,6 @@ async fn repeated(
 }
 
 /// Returns the response for an event.
-pub(super) fn changed(event: &Event) -> Response {
+pub(super) fn changed(event: &TreeEvent) -> Response {
     Response::json(json::event(event)).with_event(Some(event.number))
 }

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use etcd_log::{KeyRange, Revision, Target, TxnStep};
-use etcd_projections::Change;
+use etcd_projections::TreeChange;
 use futures_util::StreamExt as _;
 use prost::Message as _;
 
@@ -70,7 +70,7 @@ pub(super) async fn campaign(
     let CampaignRequest { name, lease, value } = request;
     let QueueHead { key, lease, created, revision } =
         WaitQueue::of(client, &name, timeout)?.enter(lease, Some(&value)).await?;
-    let leader = LeaderKey { name, key: key.as_str().into(), rev: signed(created.0), lease };
+    let leader = LeaderKey { name, key: key.as_bytes().into(), rev: signed(created.0), lease };
     Ok(CampaignResponse { header: header(client, revision), leader: Some(leader) }.into())
 }
 
@@ -155,7 +155,7 @@ async fn observe_one(
     }
     loop {
         for change in watch.next(pending()).await?.unwrap_or_default() {
-            if !matches!(change.event().change, Change::Set { .. }) {
+            if !matches!(change.event().change, TreeChange::Set { .. }) {
                 return Ok(true);
             }
             if !send(change.revision(), event(&change, false).kv).await {

@@ -48,10 +48,10 @@ pub(super) const EMPTY_WATCH: &str = "mvcc: watcher range is empty";
 pub(super) const RESPONSE_TOO_LARGE: Failure =
     Failure(ResourceExhausted, "etcdserver: the response is larger than 256 MiB: use a limit");
 
-/// This program stores keys as text.
+/// Some keys need log format 9.
 pub(super) const INVALID_KEY: Failure = Failure(
     InvalidArgument,
-    "etcdserver: invalid key: must be UTF-8, not only slashes, with at most 128 slashes and 4096 bytes (fewer with a lease)",
+    "etcdserver: invalid key: until all members are upgraded, it must have more than slashes, and at most 1350 bytes with a lease",
 );
 /// The write may or may not have happened. Clients do not repeat it.
 pub(super) const OUTCOME_UNKNOWN: Failure = Failure(IsUnavailable, "etcdserver: request timed out");
@@ -67,6 +67,10 @@ pub(super) const NO_LEADER: Failure = Failure(IsUnavailable, "etcdserver: no lea
 const NOT_CAPABLE: Failure = Failure(FailedPrecondition, "etcdserver: not capable");
 const NOT_STORED: Failure =
     Failure(IsUnavailable, "etcdserver: history is still being read from the log");
+const NOT_INDEXED: Failure = Failure(
+    ResourceExhausted,
+    "etcdserver: too many changes since that revision are not indexed yet: read a smaller range, or retry later",
+);
 pub(super) const LATE: Failure = Failure(DeadlineExceeded, "context deadline exceeded");
 
 /// The Go client opens a watch again only after `Unavailable`, and with a text that it does not know.
@@ -131,7 +135,7 @@ impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Unavailable(unavailable) => unavailable.into(),
-            WriteError::DiskFull => NO_SPACE,
+            WriteError::DiskFull | WriteError::DataLimit => NO_SPACE,
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
             WriteError::Denied(denied) => denied.into(),
             WriteError::OwnerOnly => PERMISSION_DENIED,
@@ -175,7 +179,18 @@ impl From<PastError> for Failure {
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(unavailable) => unavailable.into(),
             PastError::Write(error) => error.into(),
+            PastError::TooMuch { .. } => NOT_INDEXED,
             _ => NOT_STORED,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_changes_are_no_timeout_and_no_gap() {
+        assert_eq!(Failure::from(PastError::TooMuch { max: 1 }), NOT_INDEXED);
     }
 }

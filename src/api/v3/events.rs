@@ -1,7 +1,7 @@
 //! The events in the responses to a watch: its filters, and the fragments of a large response.
 
 use etcd_log::Revision;
-use etcd_projections::{Change, KeyChange};
+use etcd_projections::{KeyChange, TreeChange};
 
 use super::range::{key_value, signed};
 use super::wire::{Event, EventType, FilterType, KeyValue, WatchCreateRequest};
@@ -57,7 +57,7 @@ impl Options {
     }
 
     fn wants(self, change: &KeyChange) -> bool {
-        let is_put = matches!(change.event().change, Change::Set { .. });
+        let is_put = matches!(change.event().change, TreeChange::Set { .. });
         if is_put { self.has_puts } else { self.has_deletes }
     }
 }

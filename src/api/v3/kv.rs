@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, encode_value};
+use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, Value};
 use etcd_projections::{KeyChange, Permission};
 
 use super::Reply;
 use super::lease::lease_id;
-use super::range::{
-    Query, ResponseLimits, directory_of, guarded_range, key_value, range_of, signed,
-};
+use super::range::{Query, ResponseLimits, guarded_range, key_value, range_of, signed};
 use super::txn;
 use super::txn_response::Responder;
 use super::wire::{
@@ -18,8 +16,7 @@ use super::wire::{
 };
 use super::{cap_timeout, error};
 use crate::api::transport::grpc::Failure;
-use crate::node::{Client, Freshness, ReadPermit};
-use crate::replica::view::View;
+use crate::node::{Client, Freshness, PastError, RangeView, ReadPermit};
 use crate::state::published::StateGuard;
 use crate::util::blocking::busy;
 
@@ -62,11 +59,14 @@ pub(super) async fn range(
     if let Some(response) = response {
         return Ok(RangeResponse { header: header(client, revision), ..response }.into());
     }
-    let (view, revision) = lasting_view(client, &request, revision, timeout).await?;
-    let response = busy(true, || query.respond(&view.tree, range.as_ref(), ResponseLimits::LARGE));
+    let respond = |view: RangeView| {
+        let response = query.respond_from(&view, range.is_none(), ResponseLimits::LARGE.bytes)?;
+        Ok((response, view.into_permit()))
+    };
+    let ((response, permit), revision) =
+        read_lasting(client, &request, revision, timeout, respond).await?;
     let response = response.ok_or(error::RESPONSE_TOO_LARGE)?;
-    let header = header(client, revision);
-    Ok(Reply::large(RangeResponse { header, ..response }, view.into_permit()))
+    Ok(Reply::large(RangeResponse { header: header(client, revision), ..response }, permit))
 }
 
 /// Returns a state that is fresh enough for a request, if it may read its keys and its revision.
@@ -85,23 +85,24 @@ pub(super) async fn read_now(
     Ok(now)
 }
 
-/// Returns the keys for a request that takes long, and the revision for its header. It follows
+/// Reads the keys for a request that takes long. Also returns the revision for its header. It follows
 /// [`read_now`], whose state had the revision `current`.
-pub(super) async fn lasting_view(
+pub(super) async fn read_lasting<T>(
     client: &Client,
     request: &RangeRequest,
     current: Revision,
     timeout: Duration,
-) -> Result<(View, Revision), Failure> {
-    let read = guarded_range(&request.key, &request.range_end);
+    read: impl Fn(RangeView) -> Result<T, PastError>,
+) -> Result<(T, Revision), Failure> {
+    let range = guarded_range(&request.key, &request.range_end);
     let Some(requested) = txn::past_revision(request) else {
-        let view = client.lasting_range(&read, timeout).await?;
+        let view = client.lasting_range(&range, timeout).await?;
         let revision = view.tree.revision();
-        return Ok((view, revision));
+        return Ok((busy(true, || read(RangeView::current(view, range)))?, revision));
     };
-    let view = client.view_at_revision(requested, &directory_of(&read), timeout).await?;
-    client.permit_range(&read)?;
-    Ok((view, current))
+    let found = client.read_at_revision(requested, &range, timeout, read).await?;
+    client.permit_range(&range)?;
+    Ok((found, current))
 }
 
 /// Sets a key.
@@ -120,8 +121,7 @@ pub(super) async fn put(
 
 /// Converts a key that is to be written.
 pub(super) fn key_of(bytes: &[u8]) -> Result<KeyPath, Failure> {
-    let key = str::from_utf8(bytes).ok().and_then(|key| KeyPath::exact(key).ok());
-    key.ok_or(if bytes.is_empty() { error::EMPTY_KEY } else { error::INVALID_KEY })
+    KeyPath::from_bytes(bytes).ok_or(error::EMPTY_KEY)
 }
 
 /// Checks a put, and converts it. Also returns its key.
@@ -136,13 +136,13 @@ pub(super) fn put_step(request: &PutRequest) -> Result<(TxnStep, KeyPath), Failu
         return Err(error::LEASE_PROVIDED);
     }
     let key = key_of(&request.key)?;
-    let value = (!request.ignore_value).then(|| encode_value(&request.value).into());
+    let value = (!request.ignore_value).then(|| Value::from_bytes(&request.value));
     let lease = match request.lease {
         _ if request.ignore_lease => PutLease::Keep,
         0 => PutLease::None,
         id => PutLease::Lease(lease_id(id)),
     };
-    Ok((TxnStep::Put { key: key.clone(), value, lease }, key))
+    Ok((TxnStep::put(key.clone(), value, lease), key))
 }
 
 /// Deletes the keys of a range.

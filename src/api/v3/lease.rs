@@ -102,7 +102,7 @@ pub(super) async fn time_to_live(
     let Some(lease) = lease else {
         return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }.into());
     };
-    let keys = lease.keys.iter().map(|key| key.as_str().as_bytes().to_vec()).collect();
+    let keys = lease.keys.iter().map(|key| key.as_bytes().to_vec()).collect();
     let (ttl, granted_ttl) = (signed(lease.left.as_secs()), seconds(lease.ttl));
     Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }.into())
 }

@@ -36,7 +36,7 @@ pub(super) async fn lock(
 ) -> Result<Reply<LockResponse>, Failure> {
     let queue = WaitQueue::of(client, &request.name, timeout)?;
     let QueueHead { key, revision, .. } = queue.enter(request.lease, None).await?;
-    Ok(LockResponse { header: header(client, revision), key: key.as_str().into() }.into())
+    Ok(LockResponse { header: header(client, revision), key: key.as_bytes().into() }.into())
 }
 
 /// Releases a lock.

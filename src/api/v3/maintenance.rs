@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use etcd_log::{Alarm, AlarmKind, Command, KeyPath, KeyRange, NodeId, Revision};
-use etcd_projections::{KeyRevisions, KeyTree, Refusal, compacted, unknown_variant};
+use etcd_log::{Alarm, AlarmKind, Command, KeyRange, LogFormat, NodeId, Revision};
+use etcd_projections::{KeyRevisions, Refusal, compacted, unknown_variant};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::kv::header;
@@ -13,7 +13,7 @@ use super::range::signed;
 use super::wire::{Empty, ResponseHeader};
 use super::{ETCD_VERSION, Reply};
 use crate::api::transport::grpc::{Code, Failure};
-use crate::node::{Client, Freshness};
+use crate::node::{Client, Freshness, PastError, RangeView};
 use crate::util::blocking::busy;
 
 const NOT_LEADER: Failure = Failure(Code::FailedPrecondition, "etcdserver: not leader");
@@ -33,6 +33,14 @@ messages! {
         "8" errors: repeated string,
         "9" db_size_in_use as "dbSizeInUse": int64,
         "10" is_learner as "isLearner": bool,
+        "11" storage_version as "storageVersion": string,
+        "12" db_size_quota as "dbSizeQuota": int64,
+        "13" downgrade_info as "downgradeInfo": DowngradeInfo,
+    }
+
+    DowngradeInfo {
+        "1" enabled: bool,
+        "2" target_version as "targetVersion": string,
     }
 
     AlarmRequest {
@@ -83,10 +91,11 @@ enumerations! {
 pub(super) fn status(client: &Client) -> Reply<StatusResponse> {
     let (status, revision) = (client.raft_status(), client.revision());
     let header = header(client, revision);
+    let (size, limit) = client.size_and_limit();
     // Tools divide by the size.
-    let bytes = signed(status.bytes.max(1));
-    let errors =
-        if status.leader.is_none() { vec!["etcdserver: no leader".to_owned()] } else { Vec::new() };
+    let bytes = signed(size.max(1));
+    let no_leader = status.leader.is_none().then(|| "etcdserver: no leader".to_owned());
+    let errors = no_leader.into_iter().chain(client.known_alarms().into_iter().map(alarm_text));
     StatusResponse {
         header,
         version: ETCD_VERSION.to_owned(),
@@ -95,9 +104,12 @@ pub(super) fn status(client: &Client) -> Reply<StatusResponse> {
         raft_index: status.last,
         raft_term: header.map_or(0, |header| header.raft_term),
         raft_applied_index: status.applied,
-        errors,
+        errors: errors.collect(),
         db_size_in_use: bytes,
         is_learner: status.is_learner,
+        storage_version: ETCD_VERSION.to_owned(),
+        db_size_quota: signed(limit),
+        downgrade_info: Some(DowngradeInfo::default()),
     }
     .into()
 }
@@ -122,11 +134,6 @@ pub(super) async fn alarm(
     let (mut alarms, mut revision) = (Vec::new(), None);
     if action == AlarmAction::Get {
         alarms = client.alarms(timeout).await?;
-        // A full disk needs no stored alarm: writes resume as soon as there is space.
-        let full = Alarm { machine: client.responder().machine, kind: AlarmKind::NoSpace };
-        if !client.has_room() && !alarms.contains(&full) {
-            alarms.push(full);
-        }
         alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
     } else if let Some(kind) = kind {
         let alarm = Alarm { machine: NodeId(request.member_id), kind };
@@ -143,6 +150,16 @@ pub(super) async fn alarm(
     }
     let header = header(client, revision.unwrap_or_else(|| client.revision()));
     Ok(AlarmResponse { header, alarms: alarms.into_iter().map(alarm_member).collect() }.into())
+}
+
+/// Describes an alarm as etcd does in its status.
+fn alarm_text(Alarm { machine, kind }: Alarm) -> String {
+    let name = match kind {
+        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
+        kind => unknown_variant(&kind),
+    };
+    format!("memberID:{} alarm:{name}", machine.0)
 }
 
 fn alarm_member(Alarm { machine, kind }: Alarm) -> AlarmMember {
@@ -185,36 +202,45 @@ pub(super) async fn hash(
     timeout: Duration,
 ) -> Result<Reply<HashResponse>, Failure> {
     client.require_root(Freshness::Stale, timeout).await?;
-    let mut view = client.lasting_range(&KeyRange::all(), timeout).await?;
+    let view = client.lasting_range(&KeyRange::all(), timeout).await?;
     let (current, compacted) = (view.tree.revision(), compacted(&view.tree));
     let revision =
         if request.revision > 0 { Revision(request.revision.cast_unsigned()) } else { current };
-    if revision != current {
+    let format = view.tree.format();
+    let hash = if revision == current {
+        busy(true, || hash_of(&RangeView::current(view, KeyRange::all()), format))?
+    } else {
         view.tree.check_readable(revision)?;
         // Calls that each hold a read permit and wait for another would block each other.
         drop(view);
-        view = client.view_at_revision(revision, &KeyPath::top(), timeout).await?;
-    }
+        client
+            .read_at_revision(revision, &KeyRange::all(), timeout, |view| hash_of(&view, format))
+            .await?
+    };
     let response = HashResponse {
         header: header(client, current),
-        hash: busy(true, || hash_of(&view.tree)),
+        hash,
         compact_revision: compacted.map_or(-1, |revision| signed(revision.0)),
         hash_revision: signed(revision.0),
     };
     Ok(response.into())
 }
 
-fn hash_of(tree: &KeyTree) -> u32 {
+fn hash_of(view: &RangeView, format: LogFormat) -> Result<u32, PastError> {
     let mut hasher = Xxh3::new();
-    for found in tree.range(&KeyRange::all()) {
+    for found in view.keys(usize::MAX, true) {
+        let found = found?;
         let KeyRevisions { created, modified, version } = found.revisions;
-        let (key, value) = (found.key.as_str(), found.value);
+        let (key, value) = (found.key.as_bytes(), &found.value);
+        // Machines of earlier versions hash the text.
+        let text = (format < LogFormat::BYTES).then(|| value.encoded());
+        let value = text.as_deref().map_or(value.as_bytes(), str::as_bytes);
         for number in [key.len() as u64, value.len() as u64, created.0, modified.0, version] {
             hasher.update(&number.to_le_bytes());
         }
-        hasher.update(key.as_bytes());
-        hasher.update(value.as_bytes());
+        hasher.update(key);
+        hasher.update(value);
     }
     // Clients take 0 for a missing hash.
-    ((hasher.digest() >> 32) as u32).max(1)
+    Ok(((hasher.digest() >> 32) as u32).max(1))
 }

@@ -11,10 +11,9 @@ use std::future::pending;
 use std::time::Duration;
 
 use etcd_log::{
-    Comparison, Condition, KeyPath, KeyRange, PutLease, Revision, Target, Txn, TxnStep,
-    encode_value,
+    Comparison, Condition, KeyPath, KeyRange, PutLease, Revision, Target, Txn, TxnStep, Value,
 };
-use etcd_projections::{KeyTree, KeyValue};
+use etcd_projections::{KeyRef, KeyTree};
 use tokio::sync::oneshot;
 
 use super::kv::key_of;
@@ -83,10 +82,7 @@ impl<'c> WaitQueue<'c> {
         let mut waiter = self.take_place(&key, entry.clone(), is_shared).await?;
         if let Some(value) = value.filter(|_| !waiter.has_created) {
             let outdated = |tree: &KeyTree| {
-                tree.key_value(&key)
-                    .filter(|it| **it.value != *encode_value(value))
-                    .as_ref()
-                    .map(created)
+                tree.key_ref(&key).filter(|it| it.value.as_bytes() != value).as_ref().map(created)
             };
             if let (_, Some(created)) = self.read(outdated).await? {
                 let correct = only_if(&key, Target::Created(signed(created.0)), put);
@@ -143,14 +139,14 @@ impl<'c> WaitQueue<'c> {
 
     /// Returns when a key was created, and the key before it in the queue; `None` if it does not exist.
     fn place_of(&self, key: &KeyPath, tree: &KeyTree) -> Option<(Revision, Option<KeyPath>)> {
-        let own = created(&tree.key_value(key)?);
-        let earlier = tree.range(&self.keys).filter(|other| created(other) < own);
+        let own = created(&tree.key_ref(key)?);
+        let earlier = tree.keys_in(&self.keys).filter(|other| created(other) < own);
         Some((own, earlier.max_by_key(created).map(|before| before.key.clone())))
     }
 
     /// Returns the first key of the queue.
-    pub(super) fn first<'t>(&self, tree: &'t KeyTree) -> Option<KeyValue<'t>> {
-        tree.range(&self.keys).min_by_key(created)
+    pub(super) fn first<'t>(&self, tree: &'t KeyTree) -> Option<KeyRef<'t>> {
+        tree.keys_in(&self.keys).min_by_key(created)
     }
 
     /// Looks at the current keys. Also returns their revision.
@@ -161,7 +157,7 @@ impl<'c> WaitQueue<'c> {
         let now = self.client.read_range(&self.keys, Freshness::Linearizable, self.timeout).await?;
         let tree = now.state.tree().clone();
         drop(now);
-        let is_long = tree.range(&self.keys).nth(ResponseLimits::SMALL.keys).is_some();
+        let is_long = tree.keys_in(&self.keys).nth(ResponseLimits::SMALL.keys).is_some();
         Ok((tree.revision(), busy(is_long, || look(&tree))))
     }
 
@@ -176,14 +172,14 @@ impl<'c> WaitQueue<'c> {
     }
 }
 
-fn created(found: &KeyValue<'_>) -> Revision {
+fn created(found: &KeyRef<'_>) -> Revision {
     found.revisions.created
 }
 
 /// Returns the step that sets a key of a queue. Without a lease, the key keeps the one that it has.
 pub(super) fn put(key: &KeyPath, value: &[u8], lease: i64) -> TxnStep {
     let lease = if lease == 0 { PutLease::Keep } else { PutLease::Lease(lease_id(lease)) };
-    TxnStep::Put { key: key.clone(), value: Some(encode_value(value).into()), lease }
+    TxnStep::put(key.clone(), Some(Value::from_bytes(value)), lease)
 }
 
 /// Returns a transaction that takes a step only if a key has a revision.

@@ -1,44 +1,41 @@
-//! Ranges: which keys a request reads, and its response from a tree of keys.
+//! Ranges: which keys a request reads, and its response from a tree of keys or an old revision.
 //!
 //! Nothing here waits, so that the same code responds to a request of its own and a part of a
 //! transaction.
 
 use std::cmp::Ordering;
+use std::convert::Infallible;
 
 use etcd_log::{KeyPath, KeyRange, Revision};
-use etcd_projections::{self as projections, KeyState, KeyTree};
+use etcd_projections::{KeyState, KeyTree};
 
 use super::error;
 use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::api::transport::grpc::Failure;
+use crate::node::{PastError, RangeView};
 
 /// The keys from `key` up to `range_end`, as requests give them: without an end, only the key; with a
 /// zero byte as the end, all from the key on. Returns `None` if the range is empty.
 pub(super) fn range_of(key: &[u8], range_end: &[u8]) -> Option<KeyRange> {
-    // Longer texts are no keys, and sort like their beginnings.
-    let bound = |bytes: &[u8]| bytes[..bytes.len().min(KeyPath::MAX_BYTES + 1)].to_vec();
-    let start = bound(key);
     match range_end {
-        b"" if key.len() > KeyPath::MAX_BYTES => None,
-        b"" => KeyRange::new(&start, Some(&[&start[..], b"\0"].concat())).ok(),
-        b"\0" => KeyRange::new(&start, None).ok(),
-        end => KeyRange::new(&start, Some(&bound(end))).ok(),
+        b"" => KeyRange::new(key, Some(&[key, b"\0"].concat())).ok(),
+        b"\0" => KeyRange::new(key, None).ok(),
+        end => KeyRange::new(key, Some(end)).ok(),
     }
 }
 
 /// Returns the keys on which a request needs a permission. If its range is empty, that is its key: no
 /// request is answered, or written into the log, without any.
 pub(super) fn guarded_range(key: &[u8], range_end: &[u8]) -> KeyRange {
-    let only_key = || range_of(&key[..key.len().min(KeyPath::MAX_BYTES)], b"");
+    let only_key = || range_of(&key[..key.len().min(KeyPath::MAX_RAW_BYTES)], b"");
     range_of(key, range_end).or_else(only_key).expect("the range of one key is not empty")
 }
 
-/// Returns the lowest directory that contains a range. Reading the past there is cheaper than
+/// Returns the lowest directory that contains a range. Reading old events there is cheaper than
 /// everywhere.
 pub(super) fn directory_of(range: &KeyRange) -> KeyPath {
     if range.is_one_key() {
-        let key = std::str::from_utf8(range.start()).ok().and_then(|key| KeyPath::exact(key).ok());
-        return key.unwrap_or_else(KeyPath::top);
+        return KeyPath::from_bytes(range.start()).unwrap_or_else(KeyPath::top);
     }
     let start = range.start();
     // All keys of the range begin with the text that both bounds share, if the end continues it by
@@ -49,8 +46,9 @@ pub(super) fn directory_of(range: &KeyRange) -> KeyPath {
     // `/a0` is the end of the keys that begin with `/a/`.
     let is_below = start.get(shared) == Some(&b'/') && end.get(shared..) == Some(b"0");
     let directory = if is_below { Some(shared) } else { slash };
-    let text = directory.and_then(|slash| std::str::from_utf8(&start[..slash]).ok());
-    text.map_or_else(KeyPath::top, KeyPath::of_children)
+    // Only a path is a directory, so this asks for that of a key there.
+    let child = directory.and_then(|slash| KeyPath::from_bytes(&[&start[..=slash], b"x"].concat()));
+    child.and_then(|child| child.parent()).unwrap_or_else(KeyPath::top)
 }
 
 /// The limits of a response.
@@ -129,10 +127,10 @@ impl Query {
 
     /// Returns how many keys a stream has at most. As in etcd, it neither sorts nor filters them.
     pub(super) fn streamed_keys(&self) -> Result<usize, Failure> {
-        if (self.target, self.order) != (SortTarget::Key, SortOrder::Ascend) {
+        if !self.is_sorted() {
             return Err(error::STREAM_SORTS);
         }
-        if [self.modified, self.created].iter().any(|bounds| (bounds.0, bounds.1) != (0, 0)) {
+        if self.has_filter() {
             return Err(error::STREAM_FILTERS);
         }
         Ok(if self.count_only { 0 } else { self.limit })
@@ -145,52 +143,99 @@ impl Query {
         range: Option<&KeyRange>,
         limits: ResponseLimits,
     ) -> Option<RangeResponse> {
-        let (mut found, mut count, mut bytes) = (Vec::new(), 0, 0);
-        let is_sorted = self.target == SortTarget::Key && self.order == SortOrder::Ascend;
-        for next in range.into_iter().flat_map(|range| tree.range(range)) {
-            count += 1;
-            if count > limits.keys {
-                return None;
-            }
-            let is_enough =
-                self.count_only || ((is_sorted || !self.has_order) && found.len() > self.limit);
+        let count = range.map_or(0, |range| tree.count(range));
+        if count.min(self.visited_keys()) > limits.keys {
+            return None;
+        }
+        let keys = range.into_iter().flat_map(|range| tree.keys_in(range));
+        let keys = keys.take(self.visited_keys()).map(|found| Ok(KeyState::from(&found)));
+        let Ok(response) = self.select::<Infallible>(keys, count, limits.bytes);
+        response
+    }
+
+    /// Responds from a view of the range, without a header; with no keys if the requested range
+    /// `is_empty`. Returns `None` if the response is larger than `max_bytes`.
+    pub(super) fn respond_from(
+        &self,
+        view: &RangeView,
+        is_empty: bool,
+        max_bytes: usize,
+    ) -> Result<Option<RangeResponse>, PastError> {
+        if is_empty {
+            return Ok(Some(RangeResponse::default()));
+        }
+        let needs_values = !self.keys_only || self.target == SortTarget::Value;
+        self.select(view.keys(self.visited_keys(), needs_values), view.count()?, max_bytes)
+    }
+
+    fn is_sorted(&self) -> bool {
+        self.target == SortTarget::Key && self.order == SortOrder::Ascend
+    }
+
+    fn has_filter(&self) -> bool {
+        [self.modified, self.created].iter().any(|bounds| (bounds.0, bounds.1) != (0, 0))
+    }
+
+    /// Returns how many of the first keys decide the response at most.
+    fn visited_keys(&self) -> usize {
+        if self.count_only {
+            0
+        } else if !self.has_order || (self.is_sorted() && !self.has_filter()) {
+            self.limit.saturating_add(1)
+        } else {
+            usize::MAX
+        }
+    }
+
+    /// Makes the response from the first keys of a range that has `count` in all.
+    fn select<E>(
+        &self,
+        keys: impl Iterator<Item = Result<KeyState, E>>,
+        count: usize,
+        max_bytes: usize,
+    ) -> Result<Option<RangeResponse>, E> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for next in keys {
+            let next = next?;
             let revisions = next.revisions;
-            if !is_enough
-                && self.modified.holds(revisions.modified)
-                && self.created.holds(revisions.created)
-            {
-                bytes += response_size(&next, self.keys_only);
-                if bytes > limits.bytes && (is_sorted || found.len() < self.limit) {
-                    return None;
-                }
-                found.push(next);
+            if !self.modified.holds(revisions.modified) || !self.created.holds(revisions.created) {
+                continue;
+            }
+            bytes += response_size(&next, self.keys_only);
+            if bytes > max_bytes && found.len() < self.limit {
+                return Ok(None);
+            }
+            found.push(next);
+            if self.is_sorted() && found.len() > self.limit {
+                break;
+            }
+            if found.len() / 2 > self.limit {
+                // The values of an old revision are in memory only for this request.
+                self.sort(&mut found);
+                found.truncate(self.limit + 1);
             }
         }
-        if !is_sorted {
+        if !self.is_sorted() {
             self.sort(&mut found);
         }
         let more = found.len() > self.limit;
         found.truncate(self.limit);
         let bytes: usize = found.iter().map(|found| response_size(found, self.keys_only)).sum();
-        if bytes > limits.bytes {
-            return None;
-        }
-        let kvs = found.iter().map(|found| key_value(&found.into(), self.keys_only)).collect();
-        Some(RangeResponse { header: None, kvs, more, count: signed(count as u64) })
+        Ok((bytes <= max_bytes).then(|| {
+            let kvs = found.into_iter().map(|found| key_value(&found, self.keys_only)).collect();
+            RangeResponse { header: None, kvs, more, count: signed(count as u64) }
+        }))
     }
 
-    fn sort(&self, found: &mut [projections::KeyValue<'_>]) {
-        let compare = |left: &projections::KeyValue<'_>, right: &projections::KeyValue<'_>| {
+    fn sort(&self, found: &mut [KeyState]) {
+        let compare = |left: &KeyState, right: &KeyState| {
             let (one, other) = (left.revisions, right.revisions);
             match self.target {
-                SortTarget::Key => left.key.as_str().cmp(right.key.as_str()),
+                SortTarget::Key => left.key.as_bytes().cmp(right.key.as_bytes()),
                 SortTarget::Version => one.version.cmp(&other.version),
                 SortTarget::Create => one.created.cmp(&other.created),
                 SortTarget::Mod => one.modified.cmp(&other.modified),
-                SortTarget::Value => {
-                    let [left, right] = [left, right].map(|it| KeyState::from(it).value);
-                    left.to_bytes().cmp(&right.to_bytes())
-                }
+                SortTarget::Value => left.value.as_bytes().cmp(right.value.as_bytes()),
             }
         };
         let is_descending = self.order == SortOrder::Descend;
@@ -200,13 +245,13 @@ impl Query {
 }
 
 /// Returns about how large a key is in a response.
-pub(super) fn response_size(found: &projections::KeyValue<'_>, keys_only: bool) -> usize {
-    32 + found.key.as_str().len() + if keys_only { 0 } else { found.value.len() }
+pub(super) fn response_size(found: &KeyState, keys_only: bool) -> usize {
+    32 + found.key.as_bytes().len() + if keys_only { 0 } else { found.value.len() }
 }
 
 /// Converts a key with its value.
 pub(super) fn key_value(found: &KeyState, keys_only: bool) -> KeyValue {
-    let value = if keys_only { Vec::new() } else { found.value.to_bytes().into_owned() };
+    let value = if keys_only { Vec::new() } else { found.value.as_bytes().to_vec() };
     KeyValue {
         key: found.key.as_bytes().to_vec(),
         create_revision: signed(found.revisions.created.0),
@@ -235,7 +280,7 @@ mod tests {
         assert_eq!(range(b"\0", b"\0"), some("%00,"));
         assert_eq!(range(b"/a", b"/b"), some("/a,/b"));
         assert_eq!(range(b"/b", b"/a"), None);
-        assert_eq!(range(&[b'x'; 5000], b""), None);
+        assert!(range_of(&[b'x'; 5000], b"").is_some_and(|range| range.is_one_key()));
         assert!(range(&[b'x'; 5000], &[b'y'; 5000]).is_some());
     }
 

@@ -1,10 +1,10 @@
 //! `RangeStream`: the keys of a range at one revision, in messages of about a megabyte. So a list of any
-//! size needs no pages, and takes the memory of one message.
+//! size needs no pages, and takes the memory of one message; at an old revision, also that of the values
+//! that are read ahead.
 
-use etcd_projections::KeyValue;
 use futures_util::StreamExt as _;
 
-use super::kv::{header, lasting_view, read_now};
+use super::kv::{header, read_lasting, read_now};
 use super::message::messages;
 use super::range::{Query, key_value, range_of, response_size, signed};
 use super::wire::{RangeRequest, RangeResponse};
@@ -13,7 +13,7 @@ use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::api::transport::slow_readers::RESPONSE_TIMEOUT;
-use crate::node::Client;
+use crate::node::{Client, PastError, RangeView};
 use crate::util::blocking::busy;
 
 /// The size from which a message gets no further key.
@@ -47,29 +47,31 @@ async fn send_keys(
     }
     let limit = Query::of(request)?.streamed_keys()?;
     let revision = read_now(client, request, DEFAULT_TIMEOUT).await?.state.tree().revision();
-    let (view, revision) = lasting_view(client, request, revision, DEFAULT_TIMEOUT).await?;
-    let range = range_of(&request.key, &request.range_end);
-    let (mut keys, mut sent) = (range.iter().flat_map(|range| view.tree.range(range)), 0);
+    let open = |view: RangeView| Ok((view.count()?, view.without_deadline()));
+    let ((count, view), revision) =
+        read_lasting(client, request, revision, DEFAULT_TIMEOUT, open).await?;
+    let count = range_of(&request.key, &request.range_end).map_or(0, |_| count);
+    let mut keys = busy(true, || view.keys(limit.min(count), !request.keys_only));
     loop {
-        let (mut part, mut bytes) = (Vec::<KeyValue<'_>>::new(), 0);
-        while bytes < MESSAGE_BYTES
-            && sent < limit
-            && let Some(next) = keys.next()
-        {
-            (bytes, sent) = (bytes + response_size(&next, request.keys_only), sent + 1);
-            part.push(next);
-        }
+        let (part, bytes) = busy(true, || {
+            let (mut part, mut bytes) = (Vec::new(), 0);
+            while bytes < MESSAGE_BYTES
+                && let Some(next) = keys.next().transpose()?
+            {
+                bytes += response_size(&next, request.keys_only);
+                part.push(next);
+            }
+            Ok::<_, PastError>((part, bytes))
+        })?;
         let is_last = bytes < MESSAGE_BYTES;
         let mut response = RangeResponse::default();
         if is_last {
-            let rest = busy(sent == limit, || keys.by_ref().count());
             response.header = header(client, revision);
-            response.more = rest > 0 && !request.count_only;
-            response.count = signed((sent + rest) as u64);
+            response.more = count > limit && !request.count_only;
+            response.count = signed(count as u64);
         }
         let message = || {
-            let kvs =
-                part.iter().map(|found| key_value(&found.into(), request.keys_only)).collect();
+            let kvs = part.iter().map(|found| key_value(found, request.keys_only)).collect();
             RangeStreamResponse { range_response: Some(RangeResponse { kvs, ..response }) }
         };
         if !responses.send_large(bytes, message).await || is_last {

@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use etcd_log::{Comparison, Condition, KeyRange, Revision, Target, Txn, TxnStep, encode_value};
+use etcd_log::{Comparison, Condition, KeyRange, Revision, Target, Txn, TxnStep, Value};
 use etcd_projections::Permission;
 
 use super::error;
@@ -78,7 +78,7 @@ fn condition(compare: &Compare) -> Result<Condition, Failure> {
         (CompareTarget::Mod, Some(TargetUnion::ModRevision(it))) => Target::Modified(*it),
         (CompareTarget::Lease, Some(TargetUnion::Lease(it))) => Target::Lease(*it),
         (CompareTarget::Value, Some(TargetUnion::Value(it))) => {
-            Target::Value(encode_value(it).into())
+            Target::value(Value::from_bytes(it))
         }
         // As in etcd, the field of another target is ignored.
         (CompareTarget::Version, _) => Target::Version(0),
@@ -184,7 +184,8 @@ impl<'r> Writes<'r> {
                 let keys: HashSet<_> = then.puts.union(&otherwise.puts).copied().collect();
                 let deletes = then.deletes.into_iter().chain(otherwise.deletes);
                 let deletes: Vec<_> = deletes.collect();
-                if writes.puts.iter().any(|key| deletes.iter().any(|range| holds(range, key))) {
+                if writes.puts.iter().any(|key| deletes.iter().any(|range| range.holds_bytes(key)))
+                {
                     return Err(error::DUPLICATE_KEY);
                 }
                 for key in keys {
@@ -202,15 +203,11 @@ impl<'r> Writes<'r> {
     }
 
     fn put(&mut self, key: &'r [u8]) -> Result<(), Failure> {
-        if !self.puts.insert(key) || self.deletes.iter().any(|range| holds(range, key)) {
+        if !self.puts.insert(key) || self.deletes.iter().any(|range| range.holds_bytes(key)) {
             return Err(error::DUPLICATE_KEY);
         }
         Ok(())
     }
-}
-
-fn holds(range: &KeyRange, key: &[u8]) -> bool {
-    range.start() <= key && range.end().is_none_or(|end| key < end)
 }
 
 /// Returns whether a transaction consists of serializable ranges. One without any operation has not asked
@@ -224,7 +221,7 @@ pub(super) fn is_serializable(request: &TxnRequest) -> bool {
 /// Returns whether a transaction can change keys.
 pub(super) fn has_writes(txn: &Txn) -> bool {
     txn.steps().any(|step| match step {
-        TxnStep::Put { .. } | TxnStep::Delete(_) => true,
+        TxnStep::Put { .. } | TxnStep::PutBytes { .. } | TxnStep::Delete(_) => true,
         TxnStep::Txn(txn) => has_writes(txn),
         _ => false,
     })

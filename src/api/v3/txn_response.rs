@@ -11,7 +11,7 @@ use etcd_log::Revision;
 use etcd_projections::{KeyChange, KeyTree, StepResult, TxnResult};
 use prost::Message as _;
 
-use super::range::{Query, ResponseLimits, directory_of, key_value, range_of, signed};
+use super::range::{Query, ResponseLimits, key_value, range_of, signed};
 use super::txn::past_revision;
 use super::wire::{
     DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
@@ -111,7 +111,7 @@ impl<'r> Responder<'r> {
         }
         let before: Vec<_> =
             self.changes[next].iter().filter_map(|change| change.before()).collect();
-        let bytes = before.iter().map(|it| 32 + it.key.as_bytes().len() + it.value.size()).sum();
+        let bytes = before.iter().map(|it| 32 + it.key.as_bytes().len() + it.value.len()).sum();
         self.count(bytes).await?;
         let convert = || before.iter().map(|before| key_value(before, false)).collect();
         Ok(busy(bytes > ResponseLimits::SMALL.bytes, convert))
@@ -132,14 +132,14 @@ impl<'r> Responder<'r> {
             self.take_permit().await?;
             let bytes = ResponseLimits::LARGE.bytes.saturating_sub(self.bytes);
             let limits = ResponseLimits { bytes, ..ResponseLimits::LARGE };
-            let tree = match past.zip(range.as_ref().map(directory_of)) {
-                Some((revision, directory)) => {
-                    self.client.view_at_revision(revision, &directory, self.timeout).await?.tree
+            let response = match past.zip(range.as_ref()) {
+                Some((revision, range)) => {
+                    let respond = |view| query.respond_from(&view, false, bytes);
+                    self.client.read_at_revision(revision, range, self.timeout, respond).await?
                 }
-                None => tree,
+                None => busy(true, || query.respond(&tree, range.as_ref(), limits)),
             };
-            busy(true, || query.respond(&tree, range.as_ref(), limits))
-                .ok_or(error::RESPONSE_TOO_LARGE)?
+            response.ok_or(error::RESPONSE_TOO_LARGE)?
         };
         self.count(response.encoded_len()).await?;
         Ok(RangeResponse { header: Some(self.header()), ..response })

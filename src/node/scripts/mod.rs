@@ -55,12 +55,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_log::{Command, EventNumber, Index, KeyPath, LogId, RaftIndex, Term, Ttl};
-use etcd_projections::{Event, TreeNode};
+use etcd_projections::{TreeEntry, TreeEvent};
 use test_each_file::test_each_path;
 use tokio::task::AbortHandle;
 
 use super::Node;
 use crate::past::{CommitStream, RangeWatch, Seen, Start, Watch};
+use crate::peers::Response;
 use crate::replica::authored;
 use crate::security::Principal;
 use crate::state::filter::{Actions, Filter};
@@ -300,8 +301,9 @@ impl Runner {
         let keys = pairs.iter().map(|(key, _)| &**key).collect::<Vec<_>>().join(" ");
         let request = self.another();
         self.world.spawn(async move {
-            let response = match node.inner.proposer.propose_group(commands).await {
-                Ok(placed) => format!("{keys}: in {}, after {}", placed.entry, placed.skip),
+            let response = match node.inner.proposer.propose_group(commands, true).await {
+                Ok(Response::Applied(at)) => format!("{keys}: in {}, after {}", at.entry, at.skip),
+                Ok(other) => format!("{keys}: {other:?}"),
                 Err(why) => format!("{keys}: {}", super::WriteError::from(why)),
             };
             output.add(request, response);
@@ -323,19 +325,19 @@ impl Runner {
                 let now = self.node(on(name.as_ref())).now();
                 let keys =
                     keys.iter().map(|key| KeyPath::clean(key)).collect::<Result<Vec<_>, _>>()?;
-                lines(keys.iter().map(|key| match now.state.tree().get(key) {
-                    Some(TreeNode::File { value, .. }) => format!("{key}={value}"),
-                    Some(TreeNode::Directory) => format!("{key} is a directory"),
+                lines(keys.iter().map(|key| match now.state.tree().entry(key) {
+                    Some(TreeEntry::File { value, .. }) => format!("{key}={value}"),
+                    Some(TreeEntry::Directory) => format!("{key} is a directory"),
                     None => format!("{key} does not exist"),
                 }))
             }
             Action::Ring { on: name } => {
                 let now = self.node(on(name.as_ref())).now();
-                lines(now.state.ring().iter().map(|event| shown::event(event)))
+                lines(now.state.ring().events().map(|event| shown::event(event)))
             }
             Action::Expired { on: name } => {
                 let now = self.node(on(name.as_ref())).now();
-                lines(shown::expired(now.state.ring().iter()))
+                lines(shown::expired(now.state.ring().events()))
             }
             Action::Log { on: name } => {
                 let machine =
@@ -437,7 +439,7 @@ impl Runner {
 /// The result of reading a watch.
 enum Received {
     /// An event, and its source.
-    Event(Arc<Event>, &'static str),
+    Event(Arc<TreeEvent>, &'static str),
     Nothing,
     End(String),
 }

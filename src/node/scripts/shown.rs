@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use etcd_log::{Command, Entry, LogTime, Payload, TestAndSet, Ttl};
-use etcd_projections::{Change, Event, unknown_variant};
+use etcd_projections::{TreeChange, TreeEvent, unknown_variant};
 
 use crate::consensus::{Consensus, Role};
 use crate::node::WriteError;
@@ -105,20 +105,21 @@ fn command(command: &Command) -> String {
         Command::Compact { revision } => format!("compact {}", revision.0),
         Command::Lease { id, .. } => format!("lease {id}"),
         Command::ExtendLeases { .. } => "extend leases".to_owned(),
+        Command::ShiftLeases(_) => "shift leases".to_owned(),
         Command::Auth { enabled } => format!("auth {enabled}"),
         command => unknown_variant(command),
     }
 }
 
 /// Formats an event: number, index and change.
-pub(super) fn event(event: &Event) -> String {
-    let Event { number, index, key, change, .. } = event;
+pub(super) fn event(event: &TreeEvent) -> String {
+    let TreeEvent { number, index, key, change, .. } = event;
     let change = match change {
-        Change::Set { value, .. } => format!("set {key}={value}"),
-        Change::Delete { .. } => format!("delete {key}"),
-        Change::DeleteDir => format!("delete directory {key}"),
-        Change::Expire { .. } => format!("expire {key}"),
-        Change::Refresh { .. } => format!("refresh {key}"),
+        TreeChange::Set { value, .. } => format!("set {key}={value}"),
+        TreeChange::Delete { .. } => format!("delete {key}"),
+        TreeChange::DeleteDir => format!("delete directory {key}"),
+        TreeChange::Expire { .. } => format!("expire {key}"),
+        TreeChange::Refresh { .. } => format!("refresh {key}"),
         change => unknown_variant(change),
     };
     format!("{number} {index} {change}")
@@ -126,10 +127,10 @@ pub(super) fn event(event: &Event) -> String {
 
 /// Formats the number of expired keys at each time.
 pub(super) fn expired<'e>(
-    events: impl Iterator<Item = &'e Arc<Event>>,
+    events: impl Iterator<Item = &'e Arc<TreeEvent>>,
 ) -> impl Iterator<Item = String> {
     let mut at = BTreeMap::<LogTime, usize>::new();
-    for event in events.filter(|event| matches!(event.change, Change::Expire { .. })) {
+    for event in events.filter(|event| matches!(event.change, TreeChange::Expire { .. })) {
         *at.entry(event.time).or_default() += 1;
     }
     at.into_iter().map(|(time, count)| format!("{count} at {}", seconds(time)))

@@ -30,7 +30,7 @@ use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::storage::backfill::BackfillSource;
-use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
+use crate::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
 use crate::storage::machine_storage::MachineStorage;
@@ -148,7 +148,8 @@ impl World {
         let mut commands = vec![Command::Sync { cluster: CLUSTER, format: LogFormat::NEWEST }];
         commands.extend(self.machines.values().map(|machine| Command::Join(machine.described())));
         let node = self.machines["n1"].node().clone();
-        let placed = self.run(async move { node.inner.proposer.propose_group(commands).await });
+        let placed =
+            self.run(async move { node.inner.proposer.propose_group(commands, true).await });
         placed.expect("the first machine leads");
     }
 
@@ -182,12 +183,12 @@ impl World {
                 starts_after: None,
             },
             backfill: BackfillSource(Arc::new(|| None)),
-            checkpoint_bytes: machine.checkpoint_bytes,
+            checkpoint_distance: CheckpointDistance::Fixed(machine.checkpoint_bytes as u64),
             events: Some(EventStore::open(&events, CLUSTER, Position::default()).unwrap()),
             clock_file: None,
             peer_auto_tls: None,
             backup_task: None,
-            ring_capacity: machine.ring,
+            data_limit: u64::MAX,
         };
         let running = self.run(assemble::start(parts)).unwrap();
         self.network.runs(name, running.0.clone());

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, LogTime, RestoreChange, TestAndSet, Ttl};
+use etcd_log::{Command, LogTime, RestoreChange, SetBytes, TestAndSet, Ttl};
 use etcd_projections::ExpiryIndex;
 
 use super::leases::LeaseGuard;
@@ -36,9 +36,14 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     let seconds = lag.as_secs() + u64::from(lag.subsec_nanos() > 0);
     let extended = |ttl: Ttl| ttl.saturating_add(seconds);
     for command in commands.iter_mut().map(Command::inner_mut) {
+        if let Command::RestoreStaged(restore) = command {
+            restore.lag = seconds;
+        }
         if let Command::Restore(restore) = command {
             for change in &mut restore.changes {
-                if let RestoreChange::Set { ttl: Some(ttl), .. } = change {
+                if let RestoreChange::Set { ttl: Some(ttl), .. }
+                | RestoreChange::SetBytes { ttl: Some(ttl), .. } = change
+                {
                     *ttl = extended(*ttl);
                 }
             }
@@ -46,6 +51,7 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
         if let Command::Set { ttl: Some(ttl), .. }
         | Command::Create { ttl: Some(ttl), .. }
         | Command::TestAndSet(TestAndSet { ttl: Some(ttl), .. })
+        | Command::SetBytes(SetBytes { ttl: Some(ttl), .. })
         | Command::Refresh { ttl, .. } = command
         {
             *ttl = extended(*ttl);
@@ -53,7 +59,7 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     }
 }
 
-/// Waits until this machine leads, and a key or the extension of all leases is due.
+/// Waits until this machine leads, and a key or a batch for the leases is due.
 pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuard) {
     let ProposerContext { consensus, published, clock, .. } = context;
     let heartbeat = consensus.timing.heartbeat;
@@ -64,11 +70,10 @@ pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuar
         }
         let (applied, next) = {
             let now = published.now();
-            if leases.is_extension_due(consensus, now.state.tree()) {
-                return;
-            }
             let until = |(deadline, _)| clock.until(deadline, now.state.position().time);
-            (now.applied, now.state.expiry().next().map(until))
+            let (of_keys, of_leases) =
+                (now.state.expiry().next().map(until), leases.until_due(context, &now.state));
+            (now.applied, of_keys.into_iter().chain(of_leases).min())
         };
         // The first entry of a new leader has no commands, and ends this wait too.
         let changed = published.wait_for(|now| now.applied != applied);

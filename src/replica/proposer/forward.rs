@@ -13,13 +13,14 @@ use etcd_log::{Command, NodeId};
 use tokio::time::Instant;
 
 use super::{
-    BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Queued, RETRY, Recipient, Task, refuse_all,
+    BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Packed, Queued, RETRY, Recipient, Task, refuse_all,
     respond_to_all,
 };
 use crate::consensus::{Applied, Consensus};
 use crate::peers::{
     CallError, LogPosition, PeerRefusal, ProposalError, Request, Response, transfer_time,
 };
+use crate::replica::error::WriteError;
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Ticket;
 use crate::util::task;
@@ -40,12 +41,11 @@ impl Task {
             self.refuse(ProposalError::NotLeader);
         }
         self.waiting = own;
-        let (commands, waiting) = self.pack();
+        let Packed { commands, waiting } = self.pack(None);
         if waiting.is_empty() {
             return;
         }
         let ticket = self.context.published.take_ticket();
-        let count = commands.len();
         let timeout =
             RESPONSE_TIMEOUT + transfer_time(commands.iter().map(Command::written_size).sum());
         let request = Request::Propose { commands };
@@ -55,10 +55,16 @@ impl Task {
             // The former leader may or may not have the commands.
             () = leader_lost(&self.context.consensus, leader) => Err(ProposalError::Unknown),
         };
+        let published = self.context.published.clone();
         match asked {
             Ok(Response::Applied(placed)) => {
-                let published = self.context.published.clone();
-                task::spawn(respond_when_applied(published, ticket, placed, count, waiting));
+                task::spawn(respond_when_applied(published, ticket, placed, waiting));
+            }
+            Ok(Response::OverDataLimit { refused, others }) => {
+                let waiting = refuse_over_data_limit(waiting, &refused);
+                if let Some(placed) = others {
+                    task::spawn(respond_when_applied(published, ticket, placed, waiting));
+                }
             }
             Ok(_) => refuse_all(waiting, ProposalError::Unknown),
             Err(error) => {
@@ -71,18 +77,31 @@ impl Task {
     }
 }
 
+/// Responds to the recipients at these places that their commands were refused. Returns the others.
+fn refuse_over_data_limit(waiting: Vec<Recipient>, refused: &[usize]) -> Vec<Recipient> {
+    let mut others = Vec::new();
+    for (place, recipient) in waiting.into_iter().enumerate() {
+        match recipient {
+            Recipient::Command(queued) if refused.binary_search(&place).is_ok() => {
+                queued.respond(Err(WriteError::DataLimit));
+            }
+            other => others.push(other),
+        }
+    }
+    others
+}
+
 /// Waits until the commands are applied here, and sends their commits.
 async fn respond_when_applied(
     published: StateReader,
     ticket: Ticket,
     placed: LogPosition,
-    count: usize,
     waiting: Vec<Recipient>,
 ) {
     let LogPosition { entry, skip } = placed;
     let applied = published.wait_for(|now| now.applied.map(|id| id.index) >= Some(entry));
     let applied = tokio::time::timeout(BATCH_TIMEOUT, applied).await;
-    match applied.ok().flatten().and_then(|_| ticket.receipts(entry, skip, count)) {
+    match applied.ok().flatten().and_then(|_| ticket.receipts(entry, skip, waiting.len())) {
         Some(receipts) => respond_to_all(waiting, Applied { entry, receipts }),
         // The commands are in the log, but their commits were skipped by a received checkpoint.
         None => refuse_all(waiting, ProposalError::Unknown),

@@ -20,11 +20,15 @@
 //! certainly not proposed, or if it has a request id, which makes it idempotent.
 
 mod check;
+mod clock_reading;
 mod expiry;
 mod forward;
 mod gather;
+mod growth;
+mod lease_shift;
 mod leases;
 mod load;
+mod pack;
 mod queue;
 mod rebase;
 mod recipient;
@@ -38,20 +42,24 @@ use etcd_projections::Refusal;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::data_limit::DataLimits;
 use super::error::{Unavailable, WriteError, unavailable};
 use super::proposed::Proposed;
 use crate::consensus::{Consensus, Role};
 use crate::metrics::Metrics;
-use crate::peers::{LogPosition, Peers, ProposalError};
+use crate::peers::{Peers, ProposalError, Response};
 use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Receipt;
+use crate::storage::disk_space::DiskSpace;
 use crate::util::task;
 use check::Checks;
+use clock_reading::Reading;
 use expiry::{batch_time, extend_ttls, wait_until_due};
 use gather::AppliedBatch;
-use leases::{Extension, LeaseGuard, Reading};
-use load::{BatchSelection, Load, LoadGauge};
+use leases::{Extension, LeaseGuard};
+use load::{Load, LoadGauge};
+use pack::Packed;
 use queue::{Queue, Queued, SMALL_BYTES, queue};
 use rebase::rebase;
 use recipient::{Recipient, refuse_all, respond_to_all};
@@ -111,6 +119,8 @@ pub(crate) struct ProposerContext {
     pub(crate) published: StateReader,
     pub(crate) clock: LogClock,
     pub(crate) metrics: Metrics,
+    pub(crate) disk: DiskSpace,
+    pub(crate) data_limits: DataLimits,
 }
 
 /// The sending end of the queue.
@@ -137,6 +147,7 @@ impl Proposer {
             waiting,
             after_large,
             after_disk_full,
+            unsettled_growth: 0,
             gauge,
             checks,
             leases,
@@ -228,13 +239,14 @@ impl Proposer {
         ticket.insert(self.queue.push(command, only_in).await?).response().await
     }
 
-    /// Proposes commands that another machine forwarded. Returns their position in the log once
-    /// they are applied here.
+    /// Proposes commands that another machine forwarded. Returns the response to it once they are
+    /// applied here. Unless that machine knows the data limit, it refuses all commands or none.
     pub(crate) async fn propose_group(
         &self,
         commands: Vec<Command>,
-    ) -> Result<LogPosition, ProposalError> {
-        let placed = self.queue.push_group(commands).await?;
+        knows_data_limit: bool,
+    ) -> Result<Response, ProposalError> {
+        let placed = self.queue.push_group(commands, knows_data_limit).await?;
         placed.await.unwrap_or(Err(ProposalError::Unknown))
     }
 }
@@ -248,6 +260,8 @@ struct Task {
     after_large: bool,
     /// Whether the leader has refused the last commands because its disk is nearly full.
     after_disk_full: bool,
+    /// What batches with an unknown outcome add to the footprint.
+    unsettled_growth: u64,
     gauge: LoadGauge,
     checks: Checks,
     leases: LeaseGuard,
@@ -320,7 +334,8 @@ impl Task {
                 return;
             }
         }
-        let (commands, waiting) = self.pack();
+        let limit = self.context.data_limits.lowest();
+        let Packed { commands, waiting } = self.pack(Some(limit.bytes));
         // All waiting requests may have been cancelled.
         if is_due || !waiting.is_empty() {
             let batch = self.batch(commands, clock);
@@ -332,71 +347,7 @@ impl Task {
                 applied.gather(&mut self.waiting, &mut self.requests, BATCH_COMMANDS).await;
             }
         }
-    }
-
-    /// Packs the requests that were not cancelled, up to the limits.
-    fn pack(&mut self) -> (Vec<Command>, Vec<Recipient>) {
-        let ((selected, selection), term) =
-            (self.select_requests(), self.context.consensus.leads_in());
-        let (mut packed, mut waiting) =
-            (Vec::with_capacity(selected.len()), Vec::with_capacity(selected.len()));
-        let now = Instant::now();
-        if let Some(last) = selected.last() {
-            let is_more = !self.waiting.is_empty() || !self.requests.is_empty();
-            let own = |request: &&Queued| matches!(request, Queued::Command { .. });
-            let took = u32::try_from(selected.iter().filter(own).count()).unwrap_or(u32::MAX);
-            self.gauge.packed(last.arrived(), took, is_more, selection);
-        }
-        for request in selected {
-            let counts = request.counts_in(term);
-            match request {
-                Queued::Command { queued, .. } if !counts => {
-                    queued.respond(Err(Unavailable::NoLeader.into()));
-                }
-                Queued::Command { queued, .. } => {
-                    if let Some(command) = queued.take(now) {
-                        packed.push(command);
-                        waiting.push(Recipient::Command(queued));
-                    }
-                }
-                Queued::Group { commands, response, .. } => {
-                    waiting.push(Recipient::Group { count: commands.len(), response });
-                    packed.extend(commands);
-                }
-            }
-        }
-        (packed, waiting)
-    }
-
-    /// Takes the requests for one batch: as many as fit, in order, and always the first. After a
-    /// large request it takes only small ones, if there are any.
-    fn select_requests(&mut self) -> (Vec<Queued>, BatchSelection) {
-        let only_small = self.after_large && self.waiting.iter().any(Queued::is_small);
-        let was_full = std::mem::take(&mut self.after_disk_full);
-        let only_alive = was_full && self.waiting.iter().any(Queued::keeps_alive);
-        let (mut commands, mut bytes, mut is_full) = (0, 0, false);
-        let fits = |request: &mut Queued| {
-            if is_full
-                || (only_small && !request.is_small())
-                || (only_alive && !request.keeps_alive())
-            {
-                return false;
-            }
-            let (more_commands, more_bytes) = request.size();
-            let is_first = commands == 0;
-            (commands, bytes) = (commands + more_commands, bytes + more_bytes);
-            is_full = !is_first && (commands > BATCH_COMMANDS || bytes > BATCH_BYTES);
-            !is_full
-        };
-        let mut selected = Vec::with_capacity(self.waiting.len());
-        selected.extend(self.waiting.extract_if(.., fits));
-        self.after_large = !selected.iter().all(Queued::is_small);
-        let selection = match (only_small, self.after_large) {
-            (true, _) => BatchSelection::SmallFirst,
-            (false, true) => BatchSelection::WithLarge,
-            (false, false) => BatchSelection::AllSmall,
-        };
-        (selected, selection)
+        self.context.data_limits.log_usage(limit);
     }
 
     /// Makes a batch. Its time never goes back, and does not advance so far that too many keys
@@ -408,16 +359,17 @@ impl Task {
         extend_ttls(Duration::from_nanos(latest.0 - time.0), &mut commands);
         clock.start_lifetimes(now.state.tree(), time, &mut commands);
         rebase(&now.state, &mut commands);
+        self.leases.note_batch();
         let check = self.checks.next(&self.context, &now, commands.len());
         Batch { check, ..Batch::new(time, commands) }
     }
 
     /// Proposes a batch, and returns whether it was applied.
     async fn propose(&mut self, batch: Batch, waiting: Vec<Recipient>) -> bool {
-        let consensus = &self.context.consensus;
+        let (consensus, batch) = (&self.context.consensus, Arc::new(batch));
         let applied = tokio::select! {
             biased;
-            applied = consensus.propose(Arc::new(batch)) => applied,
+            applied = consensus.propose(Arc::clone(&batch)) => applied,
             () = batch_timeout(consensus) => Err(ProposalError::Unknown),
         };
         let is_applied = applied.is_ok();
@@ -432,6 +384,9 @@ impl Task {
                 });
             }
             Err(error) => {
+                if error == ProposalError::Unknown {
+                    self.note_in_flight(&batch.commands);
+                }
                 self.context.metrics.proposals_failed(waiting.len());
                 refuse_all(waiting, error);
                 self.gauge.failed();
@@ -448,9 +403,7 @@ impl Task {
         for request in self.waiting.drain(..) {
             match request {
                 Queued::Command { queued, .. } => queued.respond(Err(why.into())),
-                Queued::Group { response, .. } => {
-                    let _gone = response.send(Err(why));
-                }
+                Queued::Group { sender, .. } => sender.respond(Err(why)),
             }
         }
     }

@@ -14,8 +14,9 @@ use etcd_log::{Command, Term};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::recipient::GroupSender;
 use super::ticket::{QueueTicket, QueuedCommand, share};
-use crate::peers::{LogPosition, ProposalError};
+use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::keep_alive::keeps_alive;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
@@ -64,8 +65,8 @@ pub(super) enum Queued {
         arrived: Instant,
         /// Their space in the queue.
         _space: OwnedSemaphorePermit,
-        /// The receiver of their position in the log.
-        response: oneshot::Sender<Result<LogPosition, ProposalError>>,
+        /// The machine that waits for their position in the log.
+        sender: GroupSender,
     },
 }
 
@@ -149,7 +150,8 @@ impl Queue {
     pub(super) async fn push_group(
         &self,
         commands: Vec<Command>,
-    ) -> Result<oneshot::Receiver<Result<LogPosition, ProposalError>>, ProposalError> {
+        knows_data_limit: bool,
+    ) -> Result<oneshot::Receiver<Result<Response, ProposalError>>, ProposalError> {
         let (arrived, sizes) = (Instant::now(), commands.iter().map(Command::written_size));
         let (bytes, are_small) = sizes.fold((0, true), |(sum, are_small), bytes| {
             (sum + bytes, are_small && bytes <= SMALL_BYTES)
@@ -157,8 +159,8 @@ impl Queue {
         let space = tokio::time::timeout(SPACE_TIMEOUT, self.space(bytes, are_small)).await;
         let space = space.map_err(|_| ProposalError::NoMajority)?;
         let (response, placed) = oneshot::channel();
-        let request =
-            Queued::Group { commands, bytes, are_small, arrived, _space: space, response };
+        let sender = GroupSender { knows_data_limit, response };
+        let request = Queued::Group { commands, bytes, are_small, arrived, _space: space, sender };
         self.requests.send(request).await.map_err(|_| ProposalError::NotLeader)?;
         Ok(placed)
     }
@@ -257,9 +259,9 @@ mod tests {
         timeout::begin();
         let (queue, _exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES - 1000), None).await.unwrap();
-        let refused = queue.push_group(vec![set(SMALL_BYTES)]).await;
+        let refused = queue.push_group(vec![set(SMALL_BYTES)], true).await;
         assert_eq!(refused.map(drop), Err(ProposalError::NoMajority));
-        assert!(queue.push_group(vec![set(1000)]).await.is_ok(), "small ones have space");
+        assert!(queue.push_group(vec![set(1000)], true).await.is_ok(), "small ones have space");
     }
 
     /// Another machine forwards all its waiting commands at once.
@@ -268,7 +270,7 @@ mod tests {
         timeout::begin();
         let (queue, mut exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES), None).await.unwrap();
-        let _placed = queue.push_group(vec![set(1000); 100]).await.unwrap();
+        let _placed = queue.push_group(vec![set(1000); 100], true).await.unwrap();
         let (large, small) = (exit.recv().await.unwrap(), exit.recv().await.unwrap());
         assert!(!large.is_small() && small.is_small() && small.size().1 > SMALL_BYTES);
     }

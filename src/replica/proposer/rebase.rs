@@ -10,7 +10,9 @@
 //! knows the commands before it when it makes a batch, and updates the base if none of them affects
 //! the restored keys. If another leader inserts an entry in between, the restore is refused.
 
-use etcd_log::{Command, Index, KeyPath, KeyRange, LeaseChange, Restore, TestAndSet, Txn, TxnStep};
+use etcd_log::{
+    Command, Index, KeyPath, KeyRange, LeaseChange, SetBytes, TestAndSet, Txn, TxnStep,
+};
 use etcd_projections::{State, is_reserved, unknown_variant};
 
 /// Sets the base of each restore to the command before it, unless its keys have changed since it
@@ -19,23 +21,25 @@ pub(super) fn rebase(state: &State, commands: &mut [Command]) {
     let last = state.position().index;
     for at in 0..commands.len() {
         let (before, rest) = commands.split_at_mut(at);
-        let Command::Restore(restore) = rest[0].inner_mut() else { continue };
-        let scope = restore.scope();
+        let (scope, base) = match rest[0].inner_mut() {
+            Command::Restore(restore) => (restore.scope(), &mut restore.base),
+            Command::RestoreStaged(restore) => (restore.scope(), &mut restore.base),
+            _ => continue,
+        };
         let is_untouched = before.iter().all(|command| !touches(command, &scope));
-        if is_untouched && is_unchanged(state, restore) {
-            restore.base = Index(last.0 + at as u64);
+        if is_untouched && is_unchanged(state, &scope, *base) {
+            *base = Index(last.0 + at as u64);
         }
     }
 }
 
 /// Returns whether the ring shows that no event has affected a restore since it was computed.
-fn is_unchanged(state: &State, restore: &Restore) -> bool {
-    let (ring, next) = (state.ring(), restore.base.next());
-    if restore.base > state.position().index || !ring.reaches_back_to(next) {
+fn is_unchanged(state: &State, scope: &KeyPath, base: Index) -> bool {
+    let (ring, next) = (state.ring(), base.next());
+    if base > state.position().index || !ring.reaches_back_to(next) {
         return false;
     }
-    let (mut since, scope) = (ring.since(ring.first_at(next)), restore.scope());
-    since.all(|event| !concerns(&event.key, &scope))
+    ring.events_since(ring.first_at(next)).all(|event| !concerns(&event.key, scope))
 }
 
 /// Returns whether a change of one key affects a restore of another: the same key, a key below it,
@@ -50,11 +54,13 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         Command::Set { key: changed, .. }
         | Command::Create { key: changed, .. }
         | Command::TestAndSet(TestAndSet { key: changed, .. })
+        | Command::SetBytes(SetBytes { key: changed, .. })
         | Command::Delete { key: changed }
         | Command::TestAndDelete { key: changed, .. }
         | Command::DeleteDir { key: changed }
         | Command::DeleteTree { key: changed } => concerns(changed, key),
         Command::Restore(other) => concerns(&other.scope(), key),
+        Command::RestoreStaged(other) => concerns(&other.scope(), key),
         Command::Txn(txn) => touches_by_txn(txn, key),
         // The keys of a lease that ends are not known here.
         Command::Lease { change, .. } => *change == LeaseChange::Revoke,
@@ -64,6 +70,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         // A restore does not conflict with renewed deadlines, or it would never succeed while
         // services send heartbeats. The others change system keys, which no restore contains.
         Command::Refresh { .. }
+        | Command::Stage(_)
         | Command::Sync { .. }
         | Command::Upgrade { .. }
         | Command::User { .. }
@@ -75,6 +82,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::Alarm { .. }
         | Command::Skip {}
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::Join(_)
         | Command::Leave { .. } => false,
         _ => unknown_variant(command),
@@ -84,9 +92,11 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
 /// Returns whether a transaction may affect a restore of this key.
 fn touches_by_txn(txn: &Txn, key: &KeyPath) -> bool {
     txn.steps().any(|step| match step {
-        TxnStep::Put { key: changed, .. } => concerns(changed, key),
+        TxnStep::Put { key: changed, .. } | TxnStep::PutBytes { key: changed, .. } => {
+            concerns(changed, key)
+        }
         TxnStep::Delete(range) => {
-            let is_above = key.ancestors().any(|path| range.holds_text(path));
+            let is_above = key.directories().any(|path| range.holds_text(path));
             is_above || KeyRange::subtree(key).iter().any(|below| below.overlaps(range))
         }
         TxnStep::Read | TxnStep::ReadAt(_) => false,
@@ -99,7 +109,7 @@ fn touches_by_txn(txn: &Txn, key: &KeyPath) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use etcd_log::{Batch, IdempotentCommand, LeaseId, LogTime, PutLease, RequestHash};
+    use etcd_log::{Batch, IdempotentCommand, LeaseId, LogTime, PutLease, RequestHash, Restore};
 
     use super::*;
 

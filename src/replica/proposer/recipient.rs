@@ -4,12 +4,32 @@ use tokio::sync::oneshot;
 
 use super::ticket::QueuedCommand;
 use crate::consensus::Applied;
-use crate::peers::{LogPosition, ProposalError};
+use crate::peers::{LogPosition, ProposalError, Response};
+
+/// Another machine that has forwarded commands.
+#[derive(Debug)]
+pub(super) struct GroupSender {
+    /// Whether it understands [`Response::OverDataLimit`].
+    pub(super) knows_data_limit: bool,
+    pub(super) response: oneshot::Sender<Result<Response, ProposalError>>,
+}
+
+impl GroupSender {
+    /// Responds to the machine, which may be gone.
+    pub(super) fn respond(self, response: Result<Response, ProposalError>) {
+        let _gone = self.response.send(response);
+    }
+}
 
 /// The receiver of the commits of a part of a batch.
 pub(super) enum Recipient {
     Command(QueuedCommand),
-    Group { count: usize, response: oneshot::Sender<Result<LogPosition, ProposalError>> },
+    /// The batch has `count` of its commands. Those at the places `refused` exceed the data limit.
+    Group {
+        count: usize,
+        refused: Vec<usize>,
+        sender: GroupSender,
+    },
 }
 
 /// Sends each receiver the commits of its part of a batch.
@@ -24,9 +44,14 @@ pub(super) fn respond_to_all(waiting: Vec<Recipient>, applied: Applied) {
                 queued.respond(Ok(receipts.next().expect("each command has one result")));
                 skip += 1;
             }
-            Recipient::Group { count, response } => {
+            Recipient::Group { count, refused, sender } => {
                 receipts.by_ref().take(count).for_each(drop);
-                let _gone = response.send(Ok(LogPosition { entry, skip }));
+                let position = LogPosition { entry, skip };
+                sender.respond(Ok(if refused.is_empty() {
+                    Response::Applied(position)
+                } else {
+                    Response::OverDataLimit { refused, others: Some(position) }
+                }));
                 skip += count;
             }
         }
@@ -38,9 +63,7 @@ pub(super) fn refuse_all(waiting: Vec<Recipient>, why: ProposalError) {
     for one in waiting {
         match one {
             Recipient::Command(queued) => queued.respond(Err(why.into())),
-            Recipient::Group { response, .. } => {
-                let _gone = response.send(Err(why));
-            }
+            Recipient::Group { sender, .. } => sender.respond(Err(why)),
         }
     }
 }

@@ -8,6 +8,9 @@
 //! {"request":{…}}                                               every known idempotency key
 //! ```
 //!
+//! That is format 2. From log format 9 on, a checkpoint has format 3: after the first line, each item is
+//! [packed](etcd_log::pack), and follows its length, four bytes in little-endian order.
+//!
 //! The hash covers the compressed lines. It is stored in a frame that zstd skips, so `zstd -dc`
 //! prints a checkpoint.
 //!
@@ -21,16 +24,19 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Seek as _, Wr
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use etcd_log::{Digest, IoError, LogId, Membership, format_of};
-use etcd_projections::{RestoreError, SnapshotHeader, State};
+use etcd_log::{Digest, IoError, LogFormat, LogId, Membership, RaftIndex, format_of};
+use etcd_projections::{CheckpointItem, RestoreError, SnapshotHeader, State};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::items::{self, ItemError};
+use super::items::{self, Encoding, ItemError, ParseError};
 use crate::storage::disk_space::DiskSpace;
 
-/// The format of checkpoints.
-pub const FORMAT: u32 = 2;
+/// The newest format of checkpoints.
+pub const FORMAT: u32 = 3;
+
+/// The format of checkpoints before log format 9.
+pub const FIRST_FORMAT: u32 = 2;
 
 /// The bytes before the hash.
 const TRAILER: [u8; 16] = *b"\x5e\x2a\x4d\x18\x18\0\0\0etcdckpt";
@@ -49,13 +55,13 @@ const LEVEL: i32 = 1;
 
 /// A state, and the Raft metadata needed to continue from it.
 #[derive(Clone, Debug)]
-pub struct Checkpoint {
+pub struct Checkpoint<S = State> {
     /// The last entry that the state contains.
     pub applied: Option<LogId>,
     /// The membership at that entry, and the entry that set it.
     pub membership: (Option<LogId>, Membership),
     /// The state.
-    pub state: State,
+    pub state: S,
 }
 
 impl Checkpoint {
@@ -63,6 +69,23 @@ impl Checkpoint {
     pub fn empty(state: State) -> Self {
         Self { applied: None, membership: (None, Membership::default()), state }
     }
+}
+
+impl<S> Checkpoint<S> {
+    /// Returns the same metadata with another form of the state.
+    pub fn with<T>(&self, state: T) -> Checkpoint<T> {
+        Checkpoint { applied: self.applied, membership: self.membership.clone(), state }
+    }
+}
+
+/// The contents of a checkpoint that is being read.
+pub struct Contents<'c> {
+    /// The last entry that the state contains.
+    pub entry: Option<RaftIndex>,
+    /// The totals of the items.
+    pub header: &'c SnapshotHeader,
+    /// The items.
+    pub items: &'c mut dyn Iterator<Item = CheckpointItem>,
 }
 
 /// The first line of a checkpoint.
@@ -103,7 +126,7 @@ pub enum CheckpointError {
         /// The line's number, from 1.
         line: usize,
         /// The parse error.
-        source: serde_json::Error,
+        source: ParseError,
     },
     /// The file does not match its hash.
     #[error("{}: checkpoint has hash {found}, expected {expected}", path.display())]
@@ -136,20 +159,25 @@ pub enum CheckpointError {
     },
 }
 
-/// Writes a checkpoint.
-pub(super) fn write(file: &File, checkpoint: &Checkpoint, disk: &DiskSpace) -> io::Result<()> {
+/// Writes a checkpoint, and frees its keys on the way.
+pub(super) fn write(file: &File, checkpoint: Checkpoint, disk: &DiskSpace) -> io::Result<()> {
     let out = Syncing { file, disk, unsynced: 0 };
     out.check_reserve()?;
     let hashing = Hashing { out, hash: Xxh3::new() };
     let compressed = zstd::Encoder::new(BufWriter::with_capacity(BUFFER_BYTES, hashing), LEVEL)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, compressed);
-    let (membership_at, membership) = checkpoint.membership.clone();
+    let (membership_at, membership) = checkpoint.membership;
     let summary = checkpoint.state.snapshot_header();
     let applied = checkpoint.applied;
-    write_line(&mut out, &Meta { format: FORMAT, applied, membership, membership_at, summary })?;
-    for piece in checkpoint.state.items() {
-        write_line(&mut out, &piece)?;
-    }
+    let format = if checkpoint.state.format() >= LogFormat::BYTES { FORMAT } else { FIRST_FORMAT };
+    serde_json::to_writer(&mut out, &Meta { format, applied, membership, membership_at, summary })?;
+    out.write_all(b"\n")?;
+    let mut bytes = Vec::new();
+    checkpoint.state.drain_checkpoint_items(|item| {
+        bytes.clear();
+        encoding_of(format).write(&mut bytes, &item)?;
+        out.write_all(&bytes)
+    })?;
     let compressed = out.into_inner().map_err(io::IntoInnerError::into_error)?;
     let hashing = compressed.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?;
     let hash = hashing.hash.digest128().to_le_bytes();
@@ -157,20 +185,19 @@ pub(super) fn write(file: &File, checkpoint: &Checkpoint, disk: &DiskSpace) -> i
     file.write_all(&[TRAILER, hash].concat())
 }
 
-fn write_line(out: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, line)?;
-    out.write_all(b"\n")
+fn encoding_of(format: u32) -> Encoding {
+    if format > FIRST_FORMAT { Encoding::Packed } else { Encoding::Lines }
 }
 
-/// Reads a checkpoint, with a ring that holds `ring_capacity` events.
+/// Reads a checkpoint, whose state `build` makes.
 ///
 /// A first pass over the file verifies its hash, so that nothing of a damaged checkpoint is used,
 /// not even its format.
-pub(super) fn read(
+pub(super) fn read<S>(
     mut file: File,
     path: &Path,
-    ring_capacity: usize,
-) -> Result<Checkpoint, CheckpointError> {
+    build: impl FnOnce(Contents<'_>) -> Result<S, RestoreError>,
+) -> Result<Checkpoint<S>, CheckpointError> {
     file.rewind().map_err(IoError::at("read", path))?;
     let length = check(&mut file, path)?;
     file.rewind().map_err(IoError::at("read", path))?;
@@ -184,15 +211,18 @@ pub(super) fn read(
     }
     let unreadable =
         |line, source| CheckpointError::Unreadable { path: path.to_owned(), line, source };
-    let meta: Meta = serde_json::from_slice(&first).map_err(|source| unreadable(1, source))?;
-    let state = items::read(text, |items| State::from_items(&meta.summary, items, ring_capacity));
+    let meta: Meta =
+        serde_json::from_slice(&first).map_err(|source| unreadable(1, source.into()))?;
+    let (entry, header) = (meta.applied.map(|id| id.index), &meta.summary);
+    let state = items::read(text, encoding_of(meta.format), |items| {
+        build(Contents { entry, header, items })
+    });
     let state = state.map_err(|error| match error {
         ItemError::Io(source) => failed(source),
         ItemError::Line { line, source } => unreadable(1 + line, source),
     })?;
     let state =
         state.map_err(|source| CheckpointError::Incomplete { path: path.to_owned(), source })?;
-    let state = state.after_entry(meta.applied.map(|id| id.index));
     let membership = (meta.membership_at, meta.membership);
     Ok(Checkpoint { applied: meta.applied, membership, state })
 }

@@ -4,12 +4,14 @@
 mod file;
 mod items;
 mod name;
+mod schedule;
 mod store;
 mod thinning;
 mod writer;
 
-pub use file::{Checkpoint, CheckpointError, FORMAT};
+pub use file::{Checkpoint, CheckpointError, Contents, FIRST_FORMAT, FORMAT};
 pub use name::CheckpointFile;
+pub use schedule::CheckpointDistance;
 pub use store::CheckpointStore;
 pub use thinning::{NEWEST, leads_into};
 pub use writer::CheckpointWriter;

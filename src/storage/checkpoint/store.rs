@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use etcd_log::{EventNumber, Index, IoError, RaftIndex, sync_dir, write_durably};
-use etcd_projections::Position;
+use etcd_log::{EventNumber, Index, IoError, RaftIndex, Value, sync_dir, write_durably};
+use etcd_projections::{CheckpointItem, Position, RestoreError, State, is_reserved};
 
-use super::file::{self, Checkpoint, CheckpointError};
+use super::file::{self, Checkpoint, CheckpointError, Contents};
 use super::name::{CheckpointFile, parse_name};
 use super::thinning::removable;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::identity::RequiredFormat;
+use crate::storage::value_file::ValueFile;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::{if_found, paths_in};
 
@@ -144,7 +145,7 @@ impl CheckpointStore {
             // name.checkpoint.number.received
             let file = parse_name(&path.with_extension("").with_extension(""));
             let counts = |file: &CheckpointFile| {
-                Some(file.raft_index) <= committed && self.read(&path).is_ok()
+                Some(file.raft_index) <= committed && self.verify(&path).is_ok()
             };
             match file.filter(counts) {
                 Some(file) => drop(self.promote(&CheckpointFile { path, ..file })?),
@@ -179,7 +180,21 @@ impl CheckpointStore {
         &self,
         fits: impl Fn(&CheckpointFile) -> bool,
     ) -> Result<Option<(Checkpoint, CheckpointFile)>, CheckpointError> {
-        self.first_good(self.list()?.into_iter().rev().filter(fits))
+        first_good(self.list()?.into_iter().rev().filter(fits), |path| self.read(path))
+    }
+
+    /// As [`Self::newest`], with a state that `build` makes.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::newest`].
+    pub fn newest_as<S>(
+        &self,
+        fits: impl Fn(&CheckpointFile) -> bool,
+        build: impl Fn(Contents<'_>) -> Result<S, RestoreError>,
+    ) -> Result<Option<Checkpoint<S>>, CheckpointError> {
+        let files = self.list()?.into_iter().rev().filter(fits);
+        Ok(first_good(files, |path| self.read_as(path, &build))?.map(|(checkpoint, _)| checkpoint))
     }
 
     /// Reads the oldest valid checkpoint that `fits`, as [`Self::newest`] does.
@@ -191,22 +206,8 @@ impl CheckpointStore {
         &self,
         fits: impl Fn(&CheckpointFile) -> bool,
     ) -> Result<Option<Checkpoint>, CheckpointError> {
-        let oldest = self.first_good(self.list()?.into_iter().filter(fits))?;
+        let oldest = first_good(self.list()?.into_iter().filter(fits), |path| self.read(path))?;
         Ok(oldest.map(|(checkpoint, _)| checkpoint))
-    }
-
-    fn first_good(
-        &self,
-        files: impl Iterator<Item = CheckpointFile>,
-    ) -> Result<Option<(Checkpoint, CheckpointFile)>, CheckpointError> {
-        for file in files {
-            match self.read(&file.path) {
-                Ok(checkpoint) => return Ok(Some((checkpoint, file))),
-                Err(error @ CheckpointError::NewerFormat { .. }) => return Err(error),
-                Err(error) => tracing::warn!("skipping a checkpoint: {}", ErrorChain(&error)),
-            }
-        }
-        Ok(None)
     }
 
     /// Reads a checkpoint.
@@ -215,9 +216,51 @@ impl CheckpointStore {
     ///
     /// If it is damaged or cannot be read.
     pub fn read(&self, path: &Path) -> Result<Checkpoint, CheckpointError> {
+        self.read_mapped(path, |item| item)
+    }
+
+    /// Checks that a checkpoint can be read, without holding its values.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::read`].
+    pub fn verify(&self, path: &Path) -> Result<(), CheckpointError> {
+        let empty = Value::from("");
+        let without_value = |mut item| {
+            if let CheckpointItem::File { key, value, .. } = &mut item
+                && !is_reserved(key)
+            {
+                *value = empty.clone();
+            }
+            item
+        };
+        self.read_mapped(path, without_value).map(drop)
+    }
+
+    /// Reads a checkpoint, and passes each item through `map` first.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::read`].
+    pub fn read_mapped(
+        &self,
+        path: &Path,
+        map: impl FnMut(CheckpointItem) -> CheckpointItem,
+    ) -> Result<Checkpoint, CheckpointError> {
+        self.read_as(path, |Contents { entry, header, items }| {
+            Ok(State::from_checkpoint(header, items.map(map), self.ring_capacity)?
+                .after_entry(entry))
+        })
+    }
+
+    fn read_as<S>(
+        &self,
+        path: &Path,
+        build: impl FnOnce(Contents<'_>) -> Result<S, RestoreError>,
+    ) -> Result<Checkpoint<S>, CheckpointError> {
         let pinned = self.pinned.as_ref().and_then(|pinned| pinned.get(path));
         let file = pinned.map_or_else(|| File::open(path), File::try_clone);
-        file::read(file.map_err(IoError::at("open", path))?, path, self.ring_capacity)
+        file::read(file.map_err(IoError::at("open", path))?, path, build)
     }
 
     /// Writes a checkpoint durably.
@@ -226,6 +269,14 @@ impl CheckpointStore {
     ///
     /// If it cannot be written, or would use the disk space reserved for the log.
     pub fn write(&self, checkpoint: &Checkpoint) -> Result<CheckpointFile, CheckpointError> {
+        self.write_owned(checkpoint.clone())
+    }
+
+    /// As [`Self::write`], and frees each replaced value as soon as it is written.
+    pub(super) fn write_owned(
+        &self,
+        checkpoint: Checkpoint,
+    ) -> Result<CheckpointFile, CheckpointError> {
         self.make()?;
         let raft_index = checkpoint.applied.map(|id| id.index).unwrap_or_default();
         let Position { index, event, .. } = checkpoint.state.position();
@@ -237,6 +288,11 @@ impl CheckpointStore {
     /// Returns the final path of a checkpoint.
     pub fn path_of(&self, file: &CheckpointFile) -> PathBuf {
         CheckpointFile::at(&self.dir, file.raft_index, file.index, file.event).path
+    }
+
+    /// Returns a file for the values of a state, in this directory.
+    pub fn value_file(&self) -> ValueFile {
+        ValueFile::new(self.dir.clone(), self.disk.clone())
     }
 
     fn make(&self) -> Result<(), CheckpointError> {
@@ -262,4 +318,19 @@ impl CheckpointStore {
         files.retain(|file| !removed.contains(file));
         Ok(files)
     }
+}
+
+/// Reads the first valid checkpoint, and logs the damaged ones before it.
+fn first_good<T>(
+    files: impl Iterator<Item = CheckpointFile>,
+    read: impl Fn(&Path) -> Result<T, CheckpointError>,
+) -> Result<Option<(T, CheckpointFile)>, CheckpointError> {
+    for file in files {
+        match read(&file.path) {
+            Ok(checkpoint) => return Ok(Some((checkpoint, file))),
+            Err(error @ CheckpointError::NewerFormat { .. }) => return Err(error),
+            Err(error) => tracing::warn!("skipping a checkpoint: {}", ErrorChain(&error)),
+        }
+    }
+    Ok(None)
 }

@@ -19,7 +19,7 @@ use super::name::CheckpointFile;
 pub const NEWEST: usize = 3;
 
 /// The largest distance between two old checkpoints, in commands: about ten seconds of replay.
-const MAX_REPLAY: u64 = 5_000_000;
+pub(super) const MAX_REPLAY: u64 = 5_000_000;
 
 /// Returns the checkpoints that can be deleted. `files` are all checkpoints, oldest first; `first`
 /// is the first entry of the log.

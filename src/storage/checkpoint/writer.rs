@@ -3,15 +3,19 @@
 //!
 //! A failed write is logged and not retried: checkpoints are a cache, and the next one follows.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use etcd_log::{IoError, LogStorage};
+use etcd_log::{Batch, IoError, LogStorage, RaftIndex};
+use etcd_projections::{Position, State};
 use tokio::sync::mpsc;
 
+use super::schedule::{CheckpointDistance, Schedule};
 use super::{Checkpoint, CheckpointError, CheckpointFile};
 use crate::storage::disk_space::DiskSpace;
+use crate::storage::events::EventWriter;
+use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
@@ -20,17 +24,24 @@ use crate::util::task;
 /// The disk space that must stay free in addition, in bytes.
 const MARGIN: u64 = 16 << 20;
 
-/// A checkpoint is freed with a pause after every so many steps: about 0.3 ms of work.
-const STEPS: u32 = 8;
-const PAUSE: Duration = Duration::from_millis(1);
+/// A larger state does not wait for the writer. It would keep the values that are overwritten meanwhile,
+/// as the one being written does, and the data limit leaves memory for only one of them.
+const MAX_WAITING_BYTES: u64 = 8 << 20;
 
 /// A handle to the writer's task, which ends when the handle is dropped.
-#[derive(Debug)]
 pub struct CheckpointWriter {
     queue: mpsc::Sender<Checkpoint>,
+    /// How many checkpoints wait, or are being written.
+    held: Arc<AtomicU64>,
     disk: DiskSpace,
     /// The size of the last checkpoint; zero if there is none.
     last_bytes: Arc<AtomicU64>,
+    schedule: Schedule,
+    /// The first applied entry after the last checkpoint.
+    first_uncovered: Option<RaftIndex>,
+    log: LogSource,
+    allow_sealing: Box<dyn Fn(RaftIndex) + Send + Sync>,
+    events: Option<Arc<EventWriter>>,
 }
 
 impl CheckpointWriter {
@@ -41,18 +52,36 @@ impl CheckpointWriter {
     /// Outside a Tokio runtime.
     pub fn start<L: LogStorage>(
         stored: MachineStorage<L>,
-        written: impl Fn(&Checkpoint, &CheckpointFile) + Send + 'static,
+        distance: CheckpointDistance,
+        events: Option<Arc<EventWriter>>,
+        written: impl Fn(&Checkpoint<Position>, &CheckpointFile) + Send + 'static,
     ) -> Self {
         let (queue, mut waiting) = mpsc::channel::<Checkpoint>(1);
         let last_bytes = Arc::new(AtomicU64::new(newest_bytes(&stored)));
-        let bytes = Arc::clone(&last_bytes);
-        let disk = stored.disk.clone();
+        let (bytes, log) = (Arc::clone(&last_bytes), stored.log.clone());
+        let held = Arc::<AtomicU64>::default();
+        let writer = Self {
+            queue,
+            held: Arc::clone(&held),
+            disk: stored.disk.clone(),
+            last_bytes,
+            schedule: Schedule::new(distance),
+            first_uncovered: None,
+            log: LogSource::new(log.clone()),
+            allow_sealing: Box::new(move |upto| log.allow_sealing(upto)),
+            events: events.clone(),
+        };
         task::spawn(async move {
             while let Some(checkpoint) = waiting.recv().await {
-                let (stored, state) = (stored.clone(), checkpoint.clone());
-                match blocking(move || write(&stored, &state)).await {
+                if let Some(events) = &events {
+                    // A start from this checkpoint does not record earlier events again.
+                    events.until_stored(checkpoint.state.position()).await;
+                }
+                let (stored, described) =
+                    (stored.clone(), checkpoint.with(checkpoint.state.position()));
+                match blocking(move || write(&stored, checkpoint)).await {
                     Ok((file, length)) => {
-                        written(&checkpoint, &file);
+                        written(&described, &file);
                         bytes.store(length, Ordering::Relaxed);
                         tracing::debug!("wrote a checkpoint at index {}", file.index);
                     }
@@ -60,12 +89,52 @@ impl CheckpointWriter {
                         tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
                     }
                 }
-                // The next checkpoint holds old values too, so it must not wait.
-                let pause = if waiting.is_empty() { PAUSE } else { Duration::ZERO };
-                blocking(move || free(checkpoint, pause)).await;
+                held.fetch_sub(1, Ordering::Relaxed);
             }
         });
-        Self { queue, disk, last_bytes }
+        writer
+    }
+
+    /// Returns the distance between checkpoints.
+    pub fn distance(&self) -> CheckpointDistance {
+        self.schedule.distance()
+    }
+
+    /// Counts an applied batch.
+    pub fn add(&mut self, entry: RaftIndex, batch: &Batch) {
+        self.first_uncovered.get_or_insert(entry);
+        self.schedule.add(batch);
+    }
+
+    /// Notes that a checkpoint contains all applied entries.
+    pub fn note_covered(&mut self) {
+        self.first_uncovered = None;
+        self.schedule.reset();
+    }
+
+    /// Starts to write a checkpoint of the state after an entry, or lets the log be sealed, if that is due.
+    pub fn start_due(
+        &mut self,
+        applied: RaftIndex,
+        state: &State,
+        checkpoint: impl FnOnce() -> Checkpoint,
+    ) {
+        let is_due = self.schedule.is_due(state.quotas().total()) || self.is_replay_damaged();
+        if is_due && self.offer(checkpoint) {
+            self.note_covered();
+        } else if self.schedule.take_sealing() {
+            (self.allow_sealing)(applied);
+        } else {
+            return;
+        }
+        if let Some(events) = &self.events {
+            events.flush(self.log.oldest().1, state.checked().map(|checked| checked.index));
+        }
+    }
+
+    /// Returns whether the next start would need a sealed file that is damaged.
+    fn is_replay_damaged(&self) -> bool {
+        self.schedule.has_sealed() && self.first_uncovered < Some(self.log.intact_since().0)
     }
 
     /// Returns the disk space that the next checkpoint may need: twice the size of the last, plus a
@@ -75,12 +144,17 @@ impl CheckpointWriter {
     }
 
     /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy or
-    /// the disk space does not suffice; `checkpoint` is not called then.
-    pub fn offer(&self, checkpoint: impl FnOnce() -> Checkpoint) -> bool {
+    /// the disk space does not suffice.
+    fn offer(&self, checkpoint: impl FnOnce() -> Checkpoint) -> bool {
         match self.queue.try_reserve() {
             Ok(_) if !self.disk.has_space_for_checkpoint(self.space_needed()) => false,
             Ok(permit) => {
-                permit.send(checkpoint());
+                let (checkpoint, is_busy) = (checkpoint(), self.held.load(Ordering::Relaxed) > 0);
+                if is_busy && checkpoint.state.footprint() > MAX_WAITING_BYTES {
+                    return false;
+                }
+                self.held.fetch_add(1, Ordering::Relaxed);
+                permit.send(checkpoint);
                 true
             }
             Err(_) => false,
@@ -88,16 +162,10 @@ impl CheckpointWriter {
     }
 }
 
-/// Frees a written checkpoint, which has the old values of all keys that have changed meanwhile.
-/// At full speed, that would hold the allocator's lock, and so delay all requests.
-fn free(checkpoint: Checkpoint, pause: Duration) {
-    let mut steps = 0_u32;
-    checkpoint.state.drop_in_steps(|| {
-        steps += 1;
-        if steps.is_multiple_of(STEPS) {
-            std::thread::sleep(pause);
-        }
-    });
+impl fmt::Debug for CheckpointWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CheckpointWriter").field("schedule", &self.schedule).finish_non_exhaustive()
+    }
 }
 
 /// Returns the size of the newest existing checkpoint.
@@ -109,9 +177,9 @@ fn newest_bytes<L>(stored: &MachineStorage<L>) -> u64 {
 
 fn write(
     stored: &MachineStorage<impl LogStorage>,
-    checkpoint: &Checkpoint,
+    checkpoint: Checkpoint,
 ) -> Result<(CheckpointFile, u64), CheckpointError> {
-    let file = stored.checkpoints.write(checkpoint)?;
+    let file = stored.checkpoints.write_owned(checkpoint)?;
     if let Err(error) = stored.checkpoints.thin(stored.log.first()) {
         // Surplus files only cost disk space, but without the next call the log would stop sealing.
         tracing::warn!("cannot remove old checkpoints: {}", ErrorChain(&error));
@@ -124,7 +192,6 @@ fn write(
 #[cfg(test)]
 mod tests {
     use etcd_log::MemoryLog;
-    use etcd_projections::State;
     use tempfile::TempDir;
 
     use super::*;
@@ -151,11 +218,12 @@ mod tests {
         let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10);
         let stored =
             MachineStorage { log: MemoryLog::new(), checkpoints, disk: DiskSpace::default() };
-        let none = CheckpointWriter::start(stored.clone(), |_, _| {});
-        assert_eq!(none.space_needed(), MARGIN);
+        let start = || {
+            CheckpointWriter::start(stored.clone(), CheckpointDistance::Fixed(1), None, |_, _| {})
+        };
+        assert_eq!(start().space_needed(), MARGIN);
         let file = stored.checkpoints.write(&Checkpoint::empty(State::new(10))).unwrap();
         let length = std::fs::metadata(file.path).unwrap().len();
-        let writer = CheckpointWriter::start(stored, |_, _| {});
-        assert_eq!(writer.space_needed(), 2 * length + MARGIN);
+        assert_eq!(start().space_needed(), 2 * length + MARGIN);
     }
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::iter::empty;
 
-use etcd_log::{KeyRange, LeaseId, LogTime, Revision, decode_value};
-use etcd_projections::{KeyRevisions, KeyTree, KeyValue};
+use etcd_log::{KeyRange, LeaseId, LogTime, Revision};
+use etcd_projections::{KeyRef, KeyRevisions, KeyTree};
 use prost::Message as _;
 use ring::digest::{Context, SHA256};
 
@@ -23,7 +23,7 @@ const EMPTY_BUCKETS: [&str; 7] =
 pub(crate) struct SnapshotWriter<'t> {
     revision: Revision,
     /// In the order of their last revisions.
-    keys: Vec<KeyValue<'t>>,
+    keys: Vec<KeyRef<'t>>,
     /// The lifetime of each lease, in seconds.
     leases: BTreeMap<LeaseId, u64>,
     layout: Layout,
@@ -34,7 +34,7 @@ impl<'t> SnapshotWriter<'t> {
     pub(crate) fn new(tree: &'t KeyTree, now: LogTime) -> io::Result<Self> {
         let lifetime = |id| Some((id, tree.leases().get(id)?.ttl.get()));
         let mut leases: BTreeMap<_, _> = tree.leases().ids().filter_map(lifetime).collect();
-        let mut keys: Vec<_> = tree.range(&KeyRange::all()).collect();
+        let mut keys: Vec<_> = tree.keys_in(&KeyRange::all()).collect();
         keys.sort_by_key(|found| found.revisions.modified);
         let mut by_lifetime = BTreeMap::new();
         for found in keys.iter_mut().filter(|found| found.lease.is_none()) {
@@ -84,14 +84,14 @@ impl<'t> SnapshotWriter<'t> {
     }
 }
 
-fn key_pair((number, found): (u64, &KeyValue<'_>)) -> Pair {
+fn key_pair((number, found): (u64, &KeyRef<'_>)) -> Pair {
     let KeyRevisions { created, modified, version } = found.revisions;
     let record = KeyRecord {
-        key: found.key.as_str().into(),
+        key: found.key.as_bytes().into(),
         created: created.0,
         modified: modified.0,
         version,
-        value: decode_value(found.value).into_owned(),
+        value: found.value.as_bytes().into(),
         lease: found.lease.unwrap_or(LeaseId::NONE).0,
     };
     (revision_key(modified, number), record.encode_to_vec())

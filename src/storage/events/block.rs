@@ -6,18 +6,44 @@
 
 use std::io;
 
-use etcd_log::{EventNumber, Index, LogTime};
+use etcd_log::{EventNumber, Index, LogTime, Revision};
 use etcd_projections::Position;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use zstd::bulk::Compressor;
 
-use super::encoding::{self, Records};
+use super::decoded::DecodedBlock;
+use super::encoding;
 use super::filter::KeySet;
-use super::record::{Interest, Record};
+use super::record::Record;
+use super::value_ref::ValueRef;
 use super::{BLOCK_BYTES, BLOCK_RECORDS};
 
-/// The length of a block's header without the filter.
-pub(super) const HEAD: usize = 80;
+/// The layout of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// That of format 0: blocks have no revisions, and repeat all previous values.
+    WithoutRevisions,
+    /// That of format 1.
+    WithRevisions,
+}
+
+impl Layout {
+    /// Returns the length of the revisions in a block's header, and in its line of the table.
+    pub(super) const fn revisions(self) -> usize {
+        match self {
+            Self::WithoutRevisions => 0,
+            Self::WithRevisions => 16,
+        }
+    }
+
+    /// Returns the length of a block's header without the filter.
+    pub(super) const fn head(self) -> usize {
+        80 + self.revisions()
+    }
+}
+
+/// The length of a header that is written, without the filter.
+const HEAD: usize = Layout::WithRevisions.head();
 
 /// The length of an encoded position.
 pub(super) const POSITION: usize = 24;
@@ -41,12 +67,44 @@ pub(super) struct BlockPlace {
     pub(super) before: Position,
     /// The position of its last record.
     pub(super) after: Position,
+    pub(super) layout: Layout,
+    pub(super) revisions: BlockRevisions,
+}
+
+/// The revisions by which blocks are found without reading them. Each is 0 if there is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct BlockRevisions {
+    /// The revision after the block. It is not known before the first change that a process writes.
+    pub(super) after: Revision,
+    /// The oldest revision to whose values the block refers.
+    pub(super) referred: Revision,
+}
+
+impl BlockRevisions {
+    /// Reads them from the start of some bytes.
+    pub(super) fn read(bytes: &[u8], layout: Layout) -> Self {
+        match layout {
+            Layout::WithoutRevisions => Self::default(),
+            Layout::WithRevisions => {
+                Self { after: Revision(u64_at(bytes, 0)), referred: Revision(u64_at(bytes, 8)) }
+            }
+        }
+    }
+
+    pub(super) fn to_bytes(self) -> [u8; 16] {
+        (u128::from(self.referred.0) << 64 | u128::from(self.after.0)).to_le_bytes()
+    }
+
+    /// Returns the oldest revision to whose values the block refers, if it refers to any.
+    pub(super) fn oldest_referred(self) -> Option<Revision> {
+        Some(self.referred).filter(|revision| *revision != Revision(0))
+    }
 }
 
 impl BlockPlace {
     /// Returns the length of the header including the filter.
     pub(super) fn header_length(&self) -> usize {
-        HEAD + self.filter as usize
+        self.layout.head() + self.filter as usize
     }
 }
 
@@ -61,28 +119,32 @@ pub(super) struct BlockHeader {
 
 impl BlockHeader {
     /// Parses a header without verifying its checksum. The error is the reason.
-    pub(super) fn read(bytes: &[u8; HEAD], offset: u64) -> Result<Self, String> {
+    pub(super) fn read(bytes: &[u8], offset: u64, layout: Layout) -> Result<Self, String> {
+        let bytes = bytes.get(..layout.head()).ok_or("block is truncated")?;
         let number = |at: usize| u32_at(bytes, at);
         let (filter, body, raw, count) = (number(8), number(12), number(16), number(20));
         let (before, after) = (position_at(bytes, 32), position_at(bytes, 56));
-        let length = HEAD as u64 + u64::from(filter) + u64::from(body);
+        let length = bytes.len() as u64 + u64::from(filter) + u64::from(body);
         let length =
             u32::try_from(length).map_err(|_| format!("block of {length} bytes is too long"))?;
         if before >= after || count == 0 || raw > MAX_RAW_BYTES {
             return Err(format!("block of {count} records and {raw} bytes ends at {after:?}"));
         }
-        let place = BlockPlace { offset, length, filter, before, after };
+        let revisions = BlockRevisions::read(&bytes[80..], layout);
+        let place = BlockPlace { offset, length, filter, before, after, layout, revisions };
         Ok(Self { place, raw, count, body_sum: u64_at(bytes, 24) })
     }
 
     /// Parses a header with its filter, and verifies both. The error is the reason.
-    pub(super) fn check(bytes: &[u8], offset: u64) -> Result<Self, String> {
-        let first = bytes.first_chunk().ok_or("block is truncated")?;
+    pub(super) fn check(bytes: &[u8], offset: u64, layout: Layout) -> Result<Self, String> {
+        if bytes.len() < layout.head() {
+            return Err("block is truncated".to_owned());
+        }
         let (expected, found) = (u64_at(bytes, 0), xxh3_64_with_seed(&bytes[8..], offset));
         if found != expected {
             return Err(format!("block head has hash {found:016x}, expected {expected:016x}"));
         }
-        let header = Self::read(first, offset)?;
+        let header = Self::read(bytes, offset, layout)?;
         if header.place.header_length() != bytes.len() {
             let (found, expected) = (bytes.len(), header.place.header_length());
             return Err(format!("block head and filter have {found} bytes, expected {expected}"));
@@ -101,29 +163,18 @@ impl BlockHeader {
         Err(format!("block body has hash {found:016x}, expected {expected:016x}"))
     }
 
-    /// Decodes the records of interest from a body, each with the position before it. The error is
-    /// the reason.
-    pub(super) fn decode(
-        &self,
-        body: &[u8],
-        interest: &Interest,
-    ) -> Result<Vec<(Position, Record)>, String> {
+    /// Verifies and decodes a body. The error is the reason.
+    pub(super) fn decode(&self, body: &[u8]) -> Result<DecodedBlock, String> {
         self.check_body(body)?;
         let raw = zstd::bulk::decompress(body, self.raw as usize);
         let raw = raw.map_err(|error| format!("cannot decompress block: {error}"))?;
-        let mut records = Records::new(&raw, self.place.before);
-        let (mut found, mut count) = (Vec::new(), 0);
-        while !records.is_at_end() {
-            let before = records.position;
-            let record = records.next(interest);
-            let record = record.map_err(|_| format!("cannot read record {count}"))?;
-            found.extend(record.map(|record| (before, record)));
-            count += 1;
+        let block = DecodedBlock::new(raw, self.place.before).map_err(|_| "cannot read records")?;
+        let count = block.heads().len();
+        let after = block.before(count);
+        if (count, after) != (self.count as usize, self.place.after) {
+            return Err(format!("block has {count} records and ends at {after:?}"));
         }
-        if (count, records.position) != (self.count, self.place.after) {
-            return Err(format!("block has {count} records and ends at {:?}", records.position));
-        }
-        Ok(found)
+        Ok(block)
     }
 }
 
@@ -135,6 +186,7 @@ pub(super) struct BlockBuilder {
     bytes: Vec<u8>,
     before: Position,
     after: Position,
+    revisions: BlockRevisions,
     count: usize,
     weight: usize,
 }
@@ -149,6 +201,7 @@ impl BlockBuilder {
             bytes: Vec::with_capacity(BLOCK_BYTES),
             before: Position::default(),
             after: Position::default(),
+            revisions: BlockRevisions::default(),
             count: 0,
             weight: 0,
         })
@@ -158,16 +211,25 @@ impl BlockBuilder {
     pub(super) fn begin(&mut self, before: Position) {
         self.keys.clear();
         self.raw.clear();
+        let after = if before == self.after { self.revisions.after } else { Revision(0) };
+        self.revisions = BlockRevisions { after, ..BlockRevisions::default() };
         (self.before, self.after) = (before, before);
         (self.count, self.weight) = (0, 0);
     }
 
-    /// Adds the next record.
-    pub(super) fn push(&mut self, record: &Record) {
+    /// Adds the next record. A reference replaces its previous value.
+    pub(super) fn push(&mut self, record: &Record, previous: Option<&ValueRef>) {
         if let Some(event) = record.event() {
             self.keys.add(&event.key);
         }
-        encoding::encode(&mut self.raw, self.after, record);
+        if let Some(change) = record.change() {
+            self.revisions.after = change.revision();
+        }
+        if let Some(&ValueRef { revision, .. }) = previous {
+            let oldest = self.revisions.oldest_referred();
+            self.revisions.referred = oldest.map_or(revision, |oldest| oldest.min(revision));
+        }
+        encoding::encode(&mut self.raw, self.after, record, previous);
         self.after = record.position;
         self.count += 1;
         self.weight += encoding::weight(record);
@@ -198,11 +260,14 @@ impl BlockBuilder {
         out[24..32].copy_from_slice(&xxh3_64(&body).to_le_bytes());
         out[32..56].copy_from_slice(&position_bytes(self.before));
         out[56..80].copy_from_slice(&position_bytes(self.after));
+        out[80..HEAD].copy_from_slice(&self.revisions.to_bytes());
         let sum = xxh3_64_with_seed(&out[8..], offset);
         out[..8].copy_from_slice(&sum.to_le_bytes());
         out.extend_from_slice(&body);
         let (before, after) = (self.before, self.after);
-        let place = BlockPlace { offset, length: length(out.len())?, filter, before, after };
+        let (length, layout, revisions) =
+            (length(out.len())?, Layout::WithRevisions, self.revisions);
+        let place = BlockPlace { offset, length, filter, before, after, layout, revisions };
         Ok((out, place))
     }
 }

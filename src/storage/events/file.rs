@@ -6,23 +6,28 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use etcd_log::{ClusterId, IoError, NodeId};
+use etcd_log::{ClusterId, IoError, KeyPath, NodeId};
 use etcd_projections::Position;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::block::{
-    BlockHeader, BlockPlace, HEAD, POSITION, position_at, position_bytes, u32_at, u64_at,
+    BlockHeader, BlockPlace, BlockRevisions, Layout, POSITION, position_at, position_bytes, u32_at,
+    u64_at,
 };
+use super::decoded::DecodedBlock;
 use super::filter::may_hold;
 use super::open_files::{NamedFile, OpenFiles};
-use super::record::{Interest, Record};
 
 const MAGIC: &[u8; 8] = b"etcdevts";
 const END: &[u8; 8] = b"etcdends";
 
-/// The format of event files.
-pub const FORMAT: u32 = 0;
+/// The format in which event files are written.
+pub const FORMAT: u32 = 1;
+
+/// The oldest format that is read.
+pub const FIRST_FORMAT: u32 = 0;
 
 /// The length of the file's header.
 pub(super) const HEADER: usize = 56;
@@ -30,13 +35,15 @@ pub(super) const HEADER: usize = 56;
 /// The length of the part after the table.
 const TRAILER: usize = 4 + 8 + 8;
 
-/// The length of a table entry.
+/// The length of a table entry without its revisions.
 const LINE: usize = 16 + 2 * POSITION;
 
 /// A handle to an event file. Clones refer to the same file.
 #[derive(Clone, Debug)]
 pub(super) struct EventFile {
     file: Arc<NamedFile>,
+    /// Unique in this process.
+    id: u64,
 }
 
 /// An event file and its blocks.
@@ -73,6 +80,11 @@ fn path(dir: &Path, before: Position) -> PathBuf {
 }
 
 impl EventFile {
+    fn named(path: &Path, open_files: &OpenFiles) -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        Self { file: open_files.named(path), id: NEXT_ID.fetch_add(1, Ordering::Relaxed) }
+    }
+
     /// Creates a file for the records after a position.
     pub(super) fn create(
         dir: &Path,
@@ -80,9 +92,18 @@ impl EventFile {
         cluster: ClusterId,
         before: Position,
     ) -> Result<Self, IoError> {
-        let file = open_files.named(&path(dir, before));
-        file.create().map_err(IoError::at("create", file.path()))?;
-        let file = Self { file };
+        Self::create_at(&path(dir, before), open_files, cluster, before)
+    }
+
+    /// As [`Self::create`], with a given path.
+    pub(super) fn create_at(
+        path: &Path,
+        open_files: &OpenFiles,
+        cluster: ClusterId,
+        before: Position,
+    ) -> Result<Self, IoError> {
+        let file = Self::named(path, open_files);
+        file.file.create().map_err(IoError::at("create", path))?;
         match file.write(&header(cluster, before), 0) {
             Ok(()) => Ok(file),
             Err(error) => {
@@ -100,20 +121,25 @@ impl EventFile {
         open_files: &OpenFiles,
         cluster: ClusterId,
     ) -> Result<OpenedFile, FileFault> {
-        let file = Self { file: open_files.named(path) };
+        let file = Self::named(path, open_files);
         let length = file.length()?;
         let start = file.read(0, HEADER.min(usize::try_from(length).unwrap_or(HEADER)))?;
-        let before = check_header(&start, cluster).map_err(|what| file.damaged(0, what))?;
-        let blocks = match file.table(length, before)? {
+        let (before, layout) =
+            check_header(&start, cluster).map_err(|what| file.damaged(0, what))?;
+        let blocks = match file.table(length, before, layout)? {
             Some(blocks) => blocks,
-            None => file.scan(length, before)?,
+            None => file.scan(length, before, layout)?,
         };
         Ok(OpenedFile { file, before, blocks })
     }
 
     /// Returns whether two handles refer to the same file.
     pub(super) fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.file, &other.file)
+        self.id == other.id
+    }
+
+    pub(super) fn id(&self) -> u64 {
+        self.id
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -147,29 +173,31 @@ impl EventFile {
         fs::remove_file(self.path()).map_err(IoError::at("remove", self.path()))
     }
 
-    /// Reads the records of interest from a block, each with the position before it. The body is
-    /// not read if the filter excludes the key.
-    pub(super) fn records(
-        &self,
-        place: &BlockPlace,
-        interest: &Interest,
-    ) -> Result<Vec<(Position, Record)>, FileFault> {
-        let wrong = |what| self.damaged(place.offset, what);
+    /// Returns whether a block may have events at or below a key. Reads only its header.
+    pub(super) fn may_hold(&self, place: &BlockPlace, key: &KeyPath) -> Result<bool, FileFault> {
         let bytes = self.read(place.offset, place.header_length())?;
-        let header = BlockHeader::check(&bytes, place.offset).map_err(wrong)?;
+        self.header_of(place, &bytes)?;
+        Ok(may_hold(&bytes[place.layout.head()..], key))
+    }
+
+    /// Reads and decodes a block.
+    pub(super) fn decode(&self, place: &BlockPlace) -> Result<DecodedBlock, FileFault> {
+        let bytes = self.read(place.offset, place.length as usize)?;
+        let (header, body) = bytes.split_at(place.header_length());
+        self.header_of(place, header)?.decode(body).map_err(|what| self.damaged(place.offset, what))
+    }
+
+    /// Verifies that a header is that of the expected block.
+    fn header_of(&self, place: &BlockPlace, bytes: &[u8]) -> Result<BlockHeader, FileFault> {
+        let wrong = |what| self.damaged(place.offset, what);
+        let header = BlockHeader::check(bytes, place.offset, place.layout).map_err(wrong)?;
         if header.place != *place {
             return Err(wrong(format!("block ends at {:?}", header.place.after)));
         }
-        match interest {
-            Interest::Below(key) if !may_hold(&bytes[HEAD..], key) => return Ok(Vec::new()),
-            Interest::Below(_) | Interest::All => {}
-        }
-        let length = place.length as usize - place.header_length();
-        let body = self.read(place.offset + place.header_length() as u64, length)?;
-        header.decode(&body, interest).map_err(wrong)
+        Ok(header)
     }
 
-    fn damaged(&self, offset: u64, what: String) -> FileFault {
+    pub(super) fn damaged(&self, offset: u64, what: String) -> FileFault {
         FileFault::Damaged { path: self.path().to_owned(), offset, what }
     }
 
@@ -186,15 +214,21 @@ impl EventFile {
     }
 
     /// Reads the table at the end of the file; `None` if it is missing or damaged.
-    fn table(&self, length: u64, before: Position) -> Result<Option<Vec<BlockPlace>>, IoError> {
+    fn table(
+        &self,
+        length: u64,
+        before: Position,
+        layout: Layout,
+    ) -> Result<Option<Vec<BlockPlace>>, IoError> {
         let Some(trailer_at) = length.checked_sub(TRAILER as u64) else { return Ok(None) };
         let trailer = self.read(trailer_at, TRAILER)?;
-        let bytes = u64::from(u32_at(&trailer, 0)) * LINE as u64;
+        let line = LINE + layout.revisions();
+        let bytes = u64::from(u32_at(&trailer, 0)) * line as u64;
         let start = trailer_at.checked_sub(bytes).filter(|start| *start >= HEADER as u64);
         let Some(start) = start.filter(|_| trailer[12..] == *END) else { return Ok(None) };
         let table =
             self.read(start, usize::try_from(bytes).expect("the table is shorter than the file"))?;
-        let blocks: Vec<_> = table.chunks_exact(LINE).map(read_line).collect();
+        let blocks: Vec<_> = table.chunks_exact(line).map(|line| read_line(line, layout)).collect();
         let is_valid = xxh3_64(&table) == u64_at(&trailer, 4)
             && follow(&blocks, before)
             && end_of(&blocks) == start;
@@ -202,12 +236,17 @@ impl EventFile {
     }
 
     /// Finds the blocks of a file without a table, and truncates the file after the last valid one.
-    fn scan(&self, length: u64, before: Position) -> Result<Vec<BlockPlace>, IoError> {
+    fn scan(
+        &self,
+        length: u64,
+        before: Position,
+        layout: Layout,
+    ) -> Result<Vec<BlockPlace>, IoError> {
         let mut blocks: Vec<BlockPlace> = Vec::new();
         loop {
             let offset = end_of(&blocks);
             let after = blocks.last().map_or(before, |block| block.after);
-            match self.block_at(offset, length)? {
+            match self.block_at(offset, length, layout)? {
                 Some(block) if block.before == after => blocks.push(block),
                 Some(_) | None => break,
             }
@@ -217,23 +256,24 @@ impl EventFile {
     }
 
     /// Reads and verifies the block at an offset; `None` if there is no valid one.
-    fn block_at(&self, offset: u64, end: u64) -> Result<Option<BlockPlace>, IoError> {
+    fn block_at(
+        &self,
+        offset: u64,
+        end: u64,
+        layout: Layout,
+    ) -> Result<Option<BlockPlace>, IoError> {
         let fits = |bytes: usize| offset + bytes as u64 <= end;
-        if !fits(HEAD) {
+        if !fits(layout.head()) {
             return Ok(None);
         }
-        let header = self.read(offset, HEAD)?;
-        let header = BlockHeader::read(
-            header.first_chunk().expect("the buffer has the length of a head"),
-            offset,
-        );
+        let header = BlockHeader::read(&self.read(offset, layout.head())?, offset, layout);
         let Some(place) = header.ok().map(|header| header.place) else { return Ok(None) };
         if !fits(place.length as usize) {
             return Ok(None);
         }
         let bytes = self.read(offset, place.length as usize)?;
         let (header, body) = bytes.split_at(place.header_length());
-        let header = BlockHeader::check(header, offset);
+        let header = BlockHeader::check(header, offset, layout);
         Ok(header.and_then(|header| header.check_body(body).map(|()| header.place)).ok())
     }
 }
@@ -254,8 +294,9 @@ fn header(cluster: ClusterId, before: Position) -> [u8; HEADER] {
     header
 }
 
-/// Returns the position before the first record. The error tells what is wrong with the header.
-fn check_header(header: &[u8], cluster: ClusterId) -> Result<Position, String> {
+/// Returns the position before the first record, and the layout. The error tells what is wrong with
+/// the header.
+fn check_header(header: &[u8], cluster: ClusterId) -> Result<(Position, Layout), String> {
     if header.len() < HEADER || header[..8] != *MAGIC {
         return Err("not a file of events".to_owned());
     }
@@ -263,23 +304,26 @@ fn check_header(header: &[u8], cluster: ClusterId) -> Result<Position, String> {
         return Err("header has a wrong hash".to_owned());
     }
     let (format, found) = (u32_at(header, 8), ClusterId(u64_at(header, 16)));
-    if format != FORMAT {
-        return Err(format!("format {format} is not supported, expected {FORMAT}"));
-    }
+    let layout = match format {
+        FIRST_FORMAT => Layout::WithoutRevisions,
+        FORMAT => Layout::WithRevisions,
+        _ => return Err(format!("format {format} is not supported, expected {FORMAT}")),
+    };
     if found != cluster {
         return Err(format!("file belongs to cluster {found}, expected {cluster}"));
     }
-    Ok(position_at(header, 24))
+    Ok((position_at(header, 24), layout))
 }
 
 fn table_bytes(blocks: &[BlockPlace]) -> Vec<u8> {
-    let mut table = Vec::with_capacity(blocks.len() * LINE + TRAILER);
+    let mut table = Vec::new();
     for block in blocks {
         table.extend_from_slice(&block.offset.to_le_bytes());
         table.extend_from_slice(&block.length.to_le_bytes());
         table.extend_from_slice(&block.filter.to_le_bytes());
         table.extend_from_slice(&position_bytes(block.before));
         table.extend_from_slice(&position_bytes(block.after));
+        table.extend_from_slice(&block.revisions.to_bytes());
     }
     let sum = xxh3_64(&table);
     let count = u32::try_from(blocks.len()).expect("a file has few blocks");
@@ -289,13 +333,15 @@ fn table_bytes(blocks: &[BlockPlace]) -> Vec<u8> {
     table
 }
 
-fn read_line(line: &[u8]) -> BlockPlace {
+fn read_line(line: &[u8], layout: Layout) -> BlockPlace {
     BlockPlace {
         offset: u64_at(line, 0),
         length: u32_at(line, 8),
         filter: u32_at(line, 12),
         before: position_at(line, 16),
         after: position_at(line, 16 + POSITION),
+        layout,
+        revisions: BlockRevisions::read(&line[LINE..], layout),
     }
 }
 

@@ -3,12 +3,18 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use etcd_log::{EventNumber, Index, LogTime};
+use etcd_log::{EventNumber, Index, LogTime, Revision};
 use etcd_projections::Position;
 
 use super::block::BlockPlace;
+use super::expired::Expired;
 use super::file::{EventFile, end_of};
+use super::index::{EventSpan, Runs};
 use super::pending::NextBlock;
+
+/// The maximum number of blocks of a revision whose values are referred to. Each reference may have to
+/// read all of their filters.
+const MAX_REFERRED_BLOCKS: usize = 32;
 
 /// The event files, by the position before their first record.
 #[derive(Debug, Default)]
@@ -20,6 +26,12 @@ pub(super) struct Files {
     /// Pending repairs of files from which events were discarded. They need disk access, and are
     /// left to a thread that may block.
     repairs: Vec<Repair>,
+    /// The index of the keys in these files.
+    pub(super) index: Runs,
+    pub(super) expired: Expired,
+    /// The newest revision of which a value was lost. New records do not refer to it or an older one, so
+    /// that a restored block is readable.
+    lost: Revision,
 }
 
 /// An event file that is not empty, and its blocks.
@@ -33,6 +45,22 @@ impl Run {
     /// Returns the position of the last record.
     fn after(&self) -> Position {
         self.blocks.last().expect("empty files are not added").after
+    }
+
+    /// Returns the revision after the last record; 0 if it is not known.
+    pub(super) fn revision(&self) -> Revision {
+        self.blocks.last().map_or(Revision(0), |block| block.revisions.after)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        end_of(&self.blocks)
+    }
+
+    /// Returns the blocks that may have changes of a revision, unless it is before all of them.
+    fn with_revision(&self, revision: Revision) -> &[BlockPlace] {
+        let first = self.blocks.partition_point(|block| block.revisions.after < revision);
+        let last = self.blocks.partition_point(|block| block.revisions.after <= revision);
+        self.blocks.get(first..self.blocks.len().min(last + 1)).unwrap_or_default()
     }
 }
 
@@ -133,6 +161,71 @@ impl Files {
         run.find(|block| block.before.time <= time, |block| time < block.after.time)
     }
 
+    /// Returns the last known event up to a revision, and the first known one after it, with its revision.
+    /// They are the ends of blocks up to a position.
+    pub(super) fn around_revision(
+        &self,
+        revision: Revision,
+        limit: Position,
+    ) -> (Option<EventNumber>, Option<(EventNumber, Revision)>) {
+        let mut earlier = None;
+        for run in self.runs.values() {
+            let blocks = &run.blocks[..run.blocks.partition_point(|block| block.after <= limit)];
+            let (upto, after) =
+                blocks.split_at(blocks.partition_point(|block| block.revisions.after <= revision));
+            let known = upto.last().filter(|block| block.revisions.after > Revision(0));
+            earlier = known.map(|block| block.after.event).or(earlier);
+            if let Some(later) = after.first() {
+                return (earlier, Some((later.after.event, later.revisions.after)));
+            }
+        }
+        (earlier, None)
+    }
+
+    /// Returns the blocks that may have the values of a revision, including expired ones.
+    pub(super) fn with_revision(&self, revision: Revision) -> Vec<(EventFile, BlockPlace)> {
+        let mut found = Vec::new();
+        let mut add = |run: &Run| {
+            found.extend(run.with_revision(revision).iter().map(|it| (run.file.clone(), *it)));
+        };
+        self.expired.base.iter().for_each(&mut add);
+        for run in self.expired.files.iter().chain(self.runs.values()) {
+            add(run);
+            if run.revision() > revision {
+                break;
+            }
+        }
+        found
+    }
+
+    /// Returns whether a block that begins at a position may refer to the values of a revision: all of
+    /// them are in one file, or continue in that block.
+    pub(super) fn can_refer_to(&self, revision: Revision, next: Position) -> bool {
+        let begins_before = |run: &&Run| {
+            let known = run.blocks.partition_point(|block| block.revisions.after == Revision(0));
+            run.blocks.get(known).is_some_and(|first| first.revisions.after < revision)
+        };
+        let run = self.runs.range(..next).map(|(_, run)| run).rfind(begins_before);
+        revision > self.lost
+            && run.is_some_and(|run| {
+                (revision < run.revision() || (revision == run.revision() && run.after() == next))
+                    && run.with_revision(revision).len() <= MAX_REFERRED_BLOCKS
+            })
+    }
+
+    /// Notes that a value of a revision is lost.
+    pub(super) fn stop_referring_to(&mut self, revision: Revision) {
+        self.lost = self.lost.max(revision);
+    }
+
+    /// Returns the kept blocks that refer to values of a revision or of older ones.
+    pub(super) fn referring_upto(&self, revision: Revision) -> Vec<(EventFile, BlockPlace)> {
+        let all = self.runs.values().flat_map(|run| run.blocks.iter().map(move |it| (run, it)));
+        let referring =
+            all.filter(|(_, it)| it.revisions.oldest_referred().is_some_and(|it| it <= revision));
+        referring.map(|(run, block)| (run.file.clone(), *block)).collect()
+    }
+
     /// Returns the start of the next file after a position.
     pub(super) fn next_start(&self, position: Position) -> Option<Position> {
         let next = self.runs.keys().find(|start| **start > position);
@@ -144,9 +237,26 @@ impl Files {
         self.runs.iter().map(|(start, run)| *start..run.after())
     }
 
+    /// Returns the spans of events without gaps, oldest first.
+    pub(super) fn spans(&self) -> Vec<EventSpan> {
+        let mut spans: Vec<EventSpan> = Vec::new();
+        for span in self.ranges().map(|range| EventSpan::between(&range)) {
+            match spans.last_mut() {
+                Some(last) if last.upto == span.after => last.upto = span.upto,
+                _ => spans.push(span),
+            }
+        }
+        spans
+    }
+
+    /// Returns the approximate size of the files with the history that is kept.
+    pub(super) fn kept_bytes(&self) -> u64 {
+        self.runs.values().map(Run::bytes).sum()
+    }
+
     /// Returns the approximate size of all files.
     pub(super) fn bytes(&self) -> u64 {
-        self.runs.values().map(|run| end_of(&run.blocks)).sum()
+        self.kept_bytes() + self.expired.bytes() + self.index.bytes()
     }
 
     /// Discards a block and all later ones in its file. Returns the repair that the file needs;
@@ -158,6 +268,7 @@ impl Files {
             return None;
         }
         if at > 0 {
+            self.index.discard(EventSpan::between(&(block.before..run.after())));
             run.blocks.truncate(at);
             return Some(Repair::Cut(run.file.clone(), block.offset));
         }
@@ -167,14 +278,27 @@ impl Files {
 
     /// Discards the file that begins at a position. Returns the repair that it needs.
     pub(super) fn remove(&mut self, start: Position) -> Option<Repair> {
-        self.runs.remove(&start).map(|run| Repair::Remove(run.file))
+        let run = self.runs.remove(&start)?;
+        self.index.discard(EventSpan::between(&(start..run.after())));
+        Some(Repair::Remove(run.file))
     }
 
-    /// Discards the files whose records all precede a command. Returns the repairs that they need.
+    /// Expires the files whose records all precede a command. Returns the repairs for those that no
+    /// kept record refers to.
     pub(super) fn remove_before(&mut self, index: Index) -> Vec<Repair> {
-        let old = self.runs.iter().take_while(|(_, run)| run.after().index < index);
-        let old: Vec<_> = old.map(|(start, _)| *start).collect();
-        old.into_iter().filter_map(|start| self.remove(start)).collect()
+        while let Some(old) = self.runs.first_entry().filter(|run| run.get().after().index < index)
+        {
+            let old = old.remove();
+            self.index.remove_upto(old.after().event);
+            self.expired.files.push(old);
+        }
+        if self.expired.bytes() == 0 {
+            return Vec::new();
+        }
+        // A gap among the expired files may have been filled since.
+        self.expired.files.sort_by_key(Run::after);
+        let blocks = self.runs.values().flat_map(|run| &run.blocks);
+        self.expired.release(blocks.filter_map(|block| block.revisions.oldest_referred()).min())
     }
 
     /// Takes the pending repairs.

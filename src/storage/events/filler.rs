@@ -36,7 +36,7 @@ impl EventFiller {
     /// Adds records that follow `before`. Returns whether more can be read now. May block on disk
     /// writes.
     pub fn push(&mut self, before: Position, records: Vec<Record>) -> bool {
-        if !self.store.pending().has_room(&records) {
+        if !self.store.pending().has_room() {
             // Records that are dropped would also discard later ones in files.
             self.recorder.finish();
             if self.store.pending().ranges().next().is_some() {

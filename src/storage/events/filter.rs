@@ -45,11 +45,11 @@ impl Hasher for IdentityHasher {
 
 impl KeySet {
     pub(super) fn add(&mut self, key: &KeyPath) {
-        self.hashes.insert(hash(key.as_str()));
+        self.hashes.insert(xxh3_64(key.as_bytes()));
         // Compares paths, not hashes: two paths may have the same hash.
         if !self.directory.as_ref().is_some_and(|directory| directory.is_parent_of(key)) {
             self.directory = key.parent();
-            self.hashes.extend(key.ancestors().skip(1).map(hash));
+            self.hashes.extend(key.directories().map(|path| xxh3_64(path.as_bytes())));
         }
     }
 
@@ -73,13 +73,9 @@ impl KeySet {
 
 /// Returns whether a block with this filter may contain events at or below a key.
 pub(super) fn may_hold(filter: &[u8], key: &KeyPath) -> bool {
-    let hash = hash(key.as_str());
+    let hash = xxh3_64(key.as_bytes());
     let is_set = |bit: usize| filter[bit / 8] & (1 << (bit % 8)) != 0;
     !filter.is_empty() && (key.is_top() || probes(hash, filter.len() as u64 * 8).all(is_set))
-}
-
-fn hash(path: &str) -> u64 {
-    xxh3_64(path.as_bytes())
 }
 
 fn probes(hash: u64, bits: u64) -> impl Iterator<Item = usize> {

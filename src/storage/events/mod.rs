@@ -7,9 +7,13 @@
 //!
 //! ```text
 //! apply ─▶ EventWriter ─▶ pending, in memory ─▶ Recorder ─▶ files of blocks
-//!               never waits      └──────┬───────────────────────┘
+//!                                └──────┬───────────────────────┘
 //!                                   EventStore ─▶ EventReader, by position
 //! ```
+//!
+//! Readers share decoded blocks (`block_cache.rs`). A key at an earlier revision is found through the
+//! key index (`index`). A large value is stored once, and the record that replaces it refers to it
+//! (`value_ref.rs`).
 //!
 //! # Files
 //!
@@ -18,19 +22,22 @@
 //!        └ index              │   └ random
 //!                             └ event number, both before the first record
 //!
-//! etcdevts │ format, 0 │ cluster │ position │ sum │ block │ block │ … │ table
+//! etcdevts │ format, 1 │ cluster │ position │ sum │ block │ block │ … │ table
 //!    8          8           8         24       8
 //!
-//! block = sum │ lengths of filter, body, raw │ count │ sum of the body │ before │ after │ filter │ body
-//!          8                12                   4           8            24       24
-//! table = for each block: offset │ length │ length of its filter │ before │ after,
-//!                            8        4              4               24      24
+//! block = sum │ lengths of filter, body, raw │ count │ sum of the body │ before │ after │ revisions
+//!          8                12                   4           8            24       24        16
+//!         then: filter │ body
+//! table = for each block: offset │ length │ length of its filter │ before │ after │ revisions,
+//!                            8        4              4               24      24        16
 //!         then: count │ sum │ etcdends
 //!                 4      8       8
 //! ```
 //!
 //! * Numbers are little-endian. A position consists of an index, an event number and a logged time.
 //!   Sums are xxh3-64; the sum of a block's header uses the block's offset as seed.
+//! * The revisions are the one after the block, and the oldest one that it refers to. Files of format 0
+//!   lack them. They are read, and not written any more.
 //! * A file contains one contiguous run of records: each block begins where the previous one ends.
 //!   No two files contain the same record.
 //! * The filter tells for which keys a block contains *no* events, at or below the key
@@ -43,19 +50,28 @@
 //! (the log decides).
 
 mod block;
+mod block_cache;
+mod blocks;
+mod decoded;
+mod decoding;
 mod encoding;
+mod expired;
 mod file;
 mod files;
 mod filler;
 mod filter;
+mod index;
 mod open_files;
 mod origin;
+mod parts;
 mod pending;
 mod reader;
 mod record;
 mod recorder;
 mod store;
 mod stored_revisions;
+mod upkeep;
+mod value_ref;
 mod verified;
 mod writer;
 
@@ -65,9 +81,14 @@ mod damage;
 pub(crate) mod fixtures;
 #[cfg(test)]
 mod properties;
+#[cfg(test)]
+mod sizes;
+#[cfg(test)]
+pub(crate) mod test_store;
 
-pub use file::FORMAT;
+pub use file::{FIRST_FORMAT, FORMAT};
 pub use filler::EventFiller;
+pub use index::{ChangedKey, ChangedKeys, Effect, EventSpan, LookupError};
 pub use origin::Origin;
 pub use reader::{Chunk, EventReader, Gap};
 pub use record::{Interest, Record, RecordKind};
@@ -80,5 +101,7 @@ const BLOCK_BYTES: usize = 128 << 10;
 /// The maximum number of records in a block: decoding that many takes about a millisecond.
 const BLOCK_RECORDS: usize = 4096;
 
-/// The size at which a file is closed. Retention deletes whole files.
+/// The limits of the size at which a file is closed. Between them, it is a sixteenth of the store:
+/// retention deletes whole files.
 const FILE_BYTES: u64 = 64 << 20;
+const MIN_FILE_BYTES: u64 = 4 << 20;

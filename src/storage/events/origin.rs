@@ -36,16 +36,15 @@ impl Origin {
         if state.format() < LogFormat(6) {
             return Self::default();
         }
-        let (restored, machine) = match command.inner() {
-            Command::Restore(restore) => (Some(restore.at), None),
-            Command::Join(machine) => (None, Some(Arc::clone(&machine.name))),
+        let machine = match command.inner() {
+            Command::Join(machine) => Some(Arc::clone(&machine.name)),
             Command::Sync { .. } | Command::Upgrade { .. } => {
                 let mut machines = state.machines().iter();
                 let machine = machines.find(|machine| machine.node == proposer);
-                (None, machine.map(|machine| Arc::clone(&machine.name)))
+                machine.map(|machine| Arc::clone(&machine.name))
             }
-            _ => (None, None),
+            _ => None,
         };
-        Self { client: command.address(), restored, machine }
+        Self { client: command.address(), restored: command.restored(), machine }
     }
 }

@@ -1,7 +1,13 @@
 //! Records that were applied but are not in a file yet.
 //!
-//! Their total size is limited. When the limit is reached, new records are dropped, which leaves a
-//! gap, until half of the space is free again.
+//! The *backlog* is their size without the oldest entry, which is being written and can have any size.
+//!
+//! ```text
+//! 0 ──────────── a quarter of the limit ──────────────────────────── limit
+//!    applying continues    │    applying waits, unless the disk has stalled    │    records are dropped
+//! ```
+//!
+//! Dropping leaves a gap, and continues until half of the space is free again.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,12 +15,14 @@ use std::sync::Arc;
 
 use etcd_log::Index;
 use etcd_projections::Position;
+use tokio::sync::watch;
 
+use super::BLOCK_RECORDS;
 use super::block::is_block;
 use super::encoding::weight;
 use super::record::Record;
 
-/// The approximate limit, in bytes.
+/// The approximate limit of the backlog, in bytes.
 const MAX_BYTES: usize = 64 << 20;
 
 /// The consecutive records of one log entry.
@@ -70,6 +78,10 @@ pub(super) struct Pending {
     bytes: usize,
     max_bytes: usize,
     is_full: bool,
+    /// Notified after each block that is stored.
+    progress: watch::Sender<()>,
+    /// Whether a wait for the next block has timed out.
+    is_stalled: bool,
     /// A request to write all records to files, even if they do not fill a block, and to delete
     /// the history before this command.
     flush_request: Option<Index>,
@@ -86,6 +98,8 @@ impl Pending {
             bytes: 0,
             max_bytes: MAX_BYTES,
             is_full: false,
+            progress: watch::Sender::default(),
+            is_stalled: false,
             flush_request: None,
         }
     }
@@ -102,9 +116,8 @@ impl Pending {
         let Some(last) = records.last() else { return true };
         let after = last.position;
         self.newest = after;
-        let bytes = memory(&records);
         let max = if self.is_full { self.max_bytes / 2 } else { self.max_bytes };
-        self.is_full = self.bytes + bytes > max && !self.batches.is_empty();
+        self.is_full = self.backlog() > max;
         if self.is_full {
             // Files are used only up to the first pending record, so none may stay here before a
             // gap.
@@ -112,6 +125,7 @@ impl Pending {
             return false;
         }
         let weight = records.iter().map(weight).sum();
+        let bytes = records.iter().map(Record::size).sum();
         self.count += records.len();
         self.weight += weight;
         self.bytes += bytes;
@@ -133,13 +147,30 @@ impl Pending {
         }
     }
 
-    /// Returns whether there is room for an entry.
-    pub(super) fn has_room(&self, entry: &[Record]) -> bool {
-        self.bytes + memory(entry) <= self.max_bytes
+    fn backlog(&self) -> usize {
+        self.bytes - self.batches.front().map_or(0, |oldest| oldest.bytes)
+    }
+
+    /// Returns whether the next entry can be added without waiting for the files.
+    pub(super) fn has_room(&self) -> bool {
+        self.backlog() <= self.max_bytes / 4
+    }
+
+    /// Returns a receiver that is notified of the next stored block; `None` if a wait for it has timed
+    /// out already.
+    pub(super) fn progress(&self) -> Option<watch::Receiver<()>> {
+        (!self.is_stalled).then(|| self.progress.subscribe())
+    }
+
+    /// Notes that a wait for the next stored block has timed out.
+    pub(super) fn note_stalled(&mut self) {
+        self.is_stalled = true;
     }
 
     /// Removes the records up to a position, once they are in files.
     pub(super) fn drop_stored(&mut self, position: Position) {
+        self.is_stalled = false;
+        self.progress.send_replace(());
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.after <= position) {
             self.count -= batch.records().len();
             self.weight -= batch.weight;
@@ -201,7 +232,8 @@ impl Pending {
             let new = batch.records_after(position);
             count += new.len();
             bytes += if new.len() < batch.records().len() {
-                new.iter().map(weight).sum()
+                // An entry can fill thousands of blocks.
+                new.iter().take(BLOCK_RECORDS).map(weight).sum()
             } else {
                 batch.weight
             };
@@ -232,9 +264,4 @@ impl Pending {
     pub(super) fn ranges(&self) -> impl Iterator<Item = Range<Position>> {
         self.batches.iter().map(|batch| batch.before..batch.after)
     }
-}
-
-/// Returns the approximate memory use of an entry.
-fn memory(entry: &[Record]) -> usize {
-    entry.iter().map(Record::size).sum()
 }

@@ -17,6 +17,10 @@ use super::store::{EventStore, Source};
 /// The number of blocks without results after which a reader reports its progress.
 const MAX_BLOCKS: usize = 64;
 
+/// The number of chunks that are joined at most. Readers that take turns share that many blocks, so
+/// these have to fit into the cache.
+const MANY_CHUNKS: usize = 16;
+
 /// A part of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
@@ -85,6 +89,28 @@ impl EventReader {
         Ok(Some(self.take(max_bytes)))
     }
 
+    /// As [`Self::next`], and goes on for a few blocks while the records are fewer than `max_bytes`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::next`].
+    pub fn next_many(&mut self, max_bytes: usize) -> Result<Option<Chunk>, Gap> {
+        let Some(mut all) = self.next(max_bytes)? else { return Ok(None) };
+        let size = |chunk: &Chunk| chunk.stored.iter().map(Record::size).sum::<usize>();
+        let mut last = size(&all);
+        let mut left = max_bytes.saturating_sub(last);
+        for _ in 1..MANY_CHUNKS {
+            // A gap is reported by the next call.
+            let next = (last > 0 && left > 0).then(|| self.next(left));
+            let Some(Ok(Some(mut next))) = next else { break };
+            last = size(&next);
+            left = left.saturating_sub(last);
+            all.stored.append(&mut next.stored);
+            all.reached = next.reached;
+        }
+        Ok(Some(all))
+    }
+
     fn take(&mut self, max_bytes: usize) -> Chunk {
         let (mut stored, mut bytes) = (Vec::new(), 0);
         while bytes < max_bytes || stored.is_empty() {
@@ -118,10 +144,8 @@ impl EventReader {
             }
             (Source::File(file, block), limit) => {
                 let end = block.after.min(limit);
-                let read = self.store.read(&file, &block, &self.interest).ok_or(gap)?;
-                let stored = read.into_iter().map(|(_, stored)| (stored.position, stored));
-                let is_here = |(position, _): &(Position, _)| at < *position && *position <= end;
-                self.rest = stored.filter(is_here).collect();
+                let read = self.store.read(&file, &block, &self.interest, at..end).ok_or(gap)?;
+                self.rest = read.into_iter().map(|(_, stored)| (stored.position, stored)).collect();
                 self.end = end;
             }
         }
@@ -147,9 +171,8 @@ impl EventReader {
                 self.end = batch.before;
             }
             Source::File(file, block) => {
-                let read = self.store.read(&file, &block, &self.interest).ok_or(gap)?;
-                let newest_first = read.into_iter().rev();
-                self.rest = newest_first.filter(|(_, stored)| stored.position <= at).collect();
+                let read = self.store.read(&file, &block, &self.interest, block.before..at);
+                self.rest = read.ok_or(gap)?.into_iter().rev().collect();
                 self.end = block.before;
             }
         }

@@ -11,8 +11,10 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, KeyPath, NodeId};
-use etcd_projections::{Change, Commit, Event, KeyChange, Position, Refresh, State, Success};
+use etcd_log::{Batch, KeyPath, KeyRange, NodeId, Value};
+use etcd_projections::{
+    Commit, KeyChange, Position, Refresh, State, Success, TreeChange, TreeEvent,
+};
 
 use super::origin::Origin;
 
@@ -34,7 +36,7 @@ pub enum RecordKind {
     Change(KeyChange),
     /// A deadline was moved.
     Refresh(Refresh),
-    /// A command took its index: it was refused, or is a transaction, whose changes follow.
+    /// A command took its index: it was refused, has staged changes, or is a transaction, whose changes follow.
     Command,
     /// The log clock advanced, and nothing expired.
     Tick,
@@ -64,7 +66,7 @@ impl Record {
         let first = match &commit.result {
             Ok(Success::Refreshed(refresh)) => Some(RecordKind::Refresh(refresh.clone())),
             Ok(Success::Tick) => Some(RecordKind::Tick),
-            Ok(Success::Txn(_)) | Err(_) => Some(RecordKind::Command),
+            Ok(Success::Txn(_) | Success::Staged) | Err(_) => Some(RecordKind::Command),
             Ok(_) => None,
         };
         let first = first.map(|kind| {
@@ -85,11 +87,20 @@ impl Record {
     }
 
     /// Returns the change or the refresh, as the v1 API has it.
-    pub fn event(&self) -> Option<&Arc<Event>> {
+    pub fn event(&self) -> Option<&Arc<TreeEvent>> {
         match &self.kind {
             RecordKind::Change(change) => Some(change.event()),
             RecordKind::Refresh(refresh) => Some(refresh.event()),
             RecordKind::Command | RecordKind::Tick => None,
+        }
+    }
+
+    /// Returns the value that the record replaces or deletes.
+    pub(super) fn previous(&self) -> Option<&Value> {
+        match &self.change()?.event().change {
+            TreeChange::Set { prev, .. } => prev.as_ref(),
+            TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => Some(prev),
+            _ => None,
         }
     }
 
@@ -113,7 +124,7 @@ impl Record {
 
     /// Returns whether it is the first record of an expiry, or a tick.
     pub(super) fn is_from_clock(&self) -> bool {
-        let is_expiry = |event: &Arc<Event>| matches!(event.change, Change::Expire { .. });
+        let is_expiry = |event: &Arc<TreeEvent>| matches!(event.change, TreeChange::Expire { .. });
         self.kind == RecordKind::Tick || self.event().is_some_and(is_expiry)
     }
 
@@ -130,6 +141,13 @@ pub enum Interest {
     All,
     /// The changes and refreshes at or below a key.
     Below(KeyPath),
+    /// The changes and refreshes in a range.
+    Range {
+        /// The range.
+        range: KeyRange,
+        /// A directory that contains it, by which blocks are skipped.
+        directory: KeyPath,
+    },
 }
 
 impl Interest {
@@ -138,11 +156,20 @@ impl Interest {
         if key.is_top() { Self::All } else { Self::Below(key.clone()) }
     }
 
+    /// Returns the key at or below which all records of interest are, if there is one.
+    pub(super) fn directory(&self) -> Option<&KeyPath> {
+        match self {
+            Self::All => None,
+            Self::Below(directory) | Self::Range { directory, .. } => Some(directory),
+        }
+    }
+
     /// Returns whether a record is of interest.
     pub fn wants(&self, record: &Record) -> bool {
         match self {
             Self::All => true,
             Self::Below(key) => record.event().is_some_and(|event| key.covers(&event.key)),
+            Self::Range { range, .. } => record.event().is_some_and(|it| range.holds(&it.key)),
         }
     }
 }

@@ -15,13 +15,16 @@ use std::sync::Arc;
 use etcd_log::{Index, IoError};
 use etcd_projections::Position;
 
-use super::FILE_BYTES;
 use super::block::{BlockBuilder, BlockPlace};
-use super::file::{EventFile, FileFault, HEADER};
+use super::block_cache::Caching;
+use super::decoding::Entry;
+use super::file::{EventFile, HEADER};
 use super::files::Repair;
 use super::pending::{Batch, NextBlock};
-use super::record::Interest;
+use super::record::Record;
 use super::store::{EventStore, repair};
+use super::value_ref::ValueRef;
+use super::{FILE_BYTES, MIN_FILE_BYTES};
 use crate::storage::disk_space::DiskSpace;
 use crate::util::error_chain::ErrorChain;
 use crate::util::rate_limit::RateLimit;
@@ -133,17 +136,16 @@ impl Recorder {
     fn compare(&mut self, batches: &[Arc<Batch>], file: &EventFile, block: &BlockPlace) {
         // The next records are in another file.
         self.close();
-        let Some(known) = self.store.read(file, block, &Interest::All) else { return };
-        let at = self.at;
-        let mut known = known.into_iter().map(|(_, stored)| stored).filter(|it| it.position > at);
+        let Some(known) = self.store.open_block(file, block, Caching::Bypass) else { return };
+        let (at, heads) = (self.at, known.decoded.heads());
+        let first = heads.partition_point(|head| head.position <= at);
+        let mut known = (first..heads.len()).map(|at| known.decoded.entry(at));
         for record in batches.iter().flat_map(|batch| batch.records_after(at)) {
-            match known.next() {
-                Some(known) if known.agrees_with(record) => self.at = record.position,
-                Some(_) => {
+            match known.next().map(|known| agrees(known, record)) {
+                Some(true) => self.at = record.position,
+                Some(false) => {
                     let what = format!("events differ from the log after {:?}", self.at);
-                    let (path, offset) = (file.path().to_owned(), block.offset);
-                    let fault = FileFault::Damaged { path, offset, what };
-                    self.store.discard_damaged(file, block, &fault);
+                    self.store.discard_damaged(file, block, &file.damaged(block.offset, what));
                     self.at = at;
                     return;
                 }
@@ -162,10 +164,13 @@ impl Recorder {
                 // No record ends at the start of the next file, so that file belongs to another
                 // history.
                 let removed = self.store.files().remove(limit);
+                self.store.remove_dropped_runs();
                 removed.into_iter().for_each(repair);
                 return;
             }
-            self.builder.push(record);
+            let previous = ValueRef::to_previous(record)
+                .filter(|it| self.store.files().can_refer_to(it.revision, self.at));
+            self.builder.push(record, previous.as_ref());
             if self.builder.is_full() || next_step.limit == Some(record.position) {
                 break;
             }
@@ -209,7 +214,9 @@ impl Recorder {
         }
         open.end += u64::from(written?.length);
         self.store.note_written(true);
-        let is_long = open.end >= self.file_bytes;
+        self.store.note_upkeep();
+        let share = (self.store.files().kept_bytes() / 16).max(MIN_FILE_BYTES);
+        let is_long = open.end >= self.file_bytes.min(share);
         self.open = Some(open);
         if is_long {
             self.close();
@@ -245,6 +252,16 @@ impl Recorder {
     fn drop_stored(&self) {
         self.store.pending().drop_stored(self.at);
     }
+}
+
+/// Returns whether a stored record says the same as an applied one. A previous value that is left out is
+/// compared by its hash.
+fn agrees(stored: Entry<'_>, applied: &Record) -> bool {
+    let reference = stored.previous();
+    let previous = applied
+        .previous()
+        .filter(|value| reference.is_some_and(|reference| reference.is_to(value)));
+    stored.record(previous.cloned()).is_ok_and(|stored| stored.agrees_with(applied))
 }
 
 #[cfg(test)]

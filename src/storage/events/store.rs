@@ -10,12 +10,16 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime, Revision};
-use etcd_projections::{KeyChange, Position};
+use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime};
+use etcd_projections::Position;
+use tokio::sync::Notify;
 
 use super::block::BlockPlace;
+use super::block_cache::{BlockCache, Caching};
+use super::expired::Expired;
 use super::file::{EventFile, FileFault};
 use super::files::{Files, Repair, Run};
+use super::index::Runs;
 use super::open_files::OpenFiles;
 use super::pending::{Batch, NextBlock, Pending};
 use super::reader::EventReader;
@@ -31,6 +35,9 @@ pub struct EventStore {
     pub(super) dir: Arc<Path>,
     pub(super) cluster: ClusterId,
     pub(super) open_files: OpenFiles,
+    pub(super) cache: Arc<BlockCache>,
+    /// Wakes the background work.
+    pub(super) upkeep: Arc<Notify>,
     files: Arc<Mutex<Files>>,
     pending: Arc<Mutex<Pending>>,
     verified: Arc<VerifiedIndex>,
@@ -70,9 +77,10 @@ impl EventStore {
         fs::create_dir_all(dir).map_err(IoError::at("create", dir))?;
         let verified = Arc::new(VerifiedIndex::open(dir, cluster, newest.index)?);
         let (mut found, open_files) = (Vec::new(), OpenFiles::default());
-        let is_ours = |path: &PathBuf| path.extension().is_some_and(|it| it == "events");
-        for path in paths_in(dir)?.into_iter().filter(is_ours) {
-            match EventFile::open(&path, &open_files, cluster) {
+        let is_ours = |path: &&PathBuf| path.extension().is_some_and(|it| it == "events");
+        let paths = paths_in(dir)?;
+        for path in paths.iter().filter(is_ours) {
+            match EventFile::open(path, &open_files, cluster) {
                 Ok(file) => found.push(file),
                 // The file may be intact. The next start tries again.
                 Err(error @ FileFault::Io(_)) => {
@@ -81,7 +89,7 @@ impl EventStore {
                         ErrorChain(&error)
                     );
                 }
-                Err(error) => remove_unusable(&path, &ErrorChain(&error).to_string()),
+                Err(error) => remove_unusable(path, &ErrorChain(&error).to_string()),
             }
         }
         found.sort_by_key(|found| found.before);
@@ -92,10 +100,12 @@ impl EventStore {
                 remove_unusable(file.path(), "other files hold all of its events");
             }
         }
+        files.index = Runs::open(&paths, cluster, &files.spans());
+        files.expired = Expired::open(&paths, &open_files, cluster);
         let (files, pending) = (Arc::new(Mutex::new(files)), Pending::new(newest));
         let (dir, pending) = (Arc::from(dir), Arc::new(Mutex::new(pending)));
-        let is_failing = Arc::default();
-        Ok(Self { dir, cluster, open_files, files, pending, verified, is_failing })
+        let (cache, upkeep, is_failing) = Default::default();
+        Ok(Self { dir, cluster, open_files, cache, upkeep, files, pending, verified, is_failing })
     }
 
     /// Returns whether the store has no gap between a command and the newest record.
@@ -204,58 +214,6 @@ impl EventStore {
         around.map(|(before, _)| before)
     }
 
-    /// Returns the position after the last event up to a revision; `None` if it is not in the store.
-    /// The search is between `oldest`, after which all events must be stored, and `newest`, an event with
-    /// a later revision.
-    pub fn position_at_revision(
-        &self,
-        revision: Revision,
-        oldest: Position,
-        newest: (EventNumber, Revision),
-    ) -> Option<Position> {
-        let (mut low, mut found) = (oldest.event.0, oldest);
-        let (mut high, mut high_revision) = (newest.0.0, newest.1.0);
-        let mut is_estimate = true;
-        while high - low > 1 {
-            let middle = if is_estimate {
-                // Each of the revisions in between has at least one event, and most have only that.
-                high.saturating_sub(high_revision - revision.0).max(low + 1)
-            } else {
-                low.midpoint(high)
-            };
-            let event = self.event(EventNumber(middle))?;
-            if event.revision() <= revision {
-                (low, found) = (middle, event.event().position());
-                if is_estimate {
-                    break;
-                }
-            } else {
-                (high, high_revision) = (middle, event.revision().0);
-            }
-            is_estimate = !is_estimate;
-        }
-        Some(found)
-    }
-
-    /// Returns the revision after an event; `None` if it is not in the store.
-    pub fn revision_at(&self, number: EventNumber) -> Option<Revision> {
-        Some(self.event(number)?.revision())
-    }
-
-    /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
-    /// not in the store. It must be the first of its command.
-    pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
-        let change = self.event(number)?;
-        Some(if change.is_internal() { change.revision().next() } else { change.revision() })
-    }
-
-    /// Returns an event; `None` if it is not in the store.
-    fn event(&self, number: EventNumber) -> Option<KeyChange> {
-        let mut reader = self.after(self.position_before_event(number)?, Interest::All);
-        let chunk = reader.next(1).ok()??;
-        chunk.stored.first()?.change().cloned()
-    }
-
     fn around_index(&self, index: Index) -> Option<(Position, Position)> {
         self.around(|position| position.index >= index, |files| files.at_index(index))
     }
@@ -277,9 +235,10 @@ impl EventStore {
             return Some((before, batch.records()[at].position));
         }
         let (file, block) = find(&self.files())?;
-        let mut records = self.read(&file, &block, &Interest::All)?.into_iter();
-        let (before, stored) = records.find(|(_, stored)| has_reached(&stored.position))?;
-        (stored.position <= limit).then_some((before, stored.position))
+        let block = self.open_block(&file, &block, Caching::Use)?.decoded;
+        let at = block.heads().partition_point(|head| !has_reached(&head.position));
+        let position = block.heads().get(at)?.position;
+        (position <= limit).then(|| (block.before(at), position))
     }
 
     /// Returns the last position at or before a logged time; `None` if it is not in the store.
@@ -299,16 +258,18 @@ impl EventStore {
             return Some(positions.take_while(is_then).last().unwrap_or(batch.before));
         }
         let (file, block) = self.files().at_time(time)?;
-        let records = self.read(&file, &block, &Interest::All)?;
-        let positions = records.iter().map(|(_, stored)| stored.position);
-        let last = positions.take_while(is_then).last().unwrap_or(block.before);
+        let block = self.open_block(&file, &block, Caching::Use)?.decoded;
+        let last = block.before(block.heads().partition_point(|head| is_then(&head.position)));
         (last <= first).then_some(last)
     }
 
-    /// Deletes the files whose records all precede a command.
+    /// Deletes the files whose records all precede a command, except for the values that later records
+    /// refer to.
     pub fn remove_before(&self, index: Index) {
         let repairs = self.files().remove_before(index);
         repairs.into_iter().for_each(repair);
+        self.remove_dropped_runs();
+        self.note_upkeep();
     }
 
     /// Records the last state check that succeeded, if there was one.
@@ -360,6 +321,7 @@ impl EventStore {
     /// Applies the pending repairs to the files.
     pub(super) fn repair_files(&self) {
         let repairs = self.files().take_repairs();
+        self.remove_dropped_runs();
         repairs.into_iter().for_each(repair);
     }
 
@@ -399,34 +361,6 @@ impl EventStore {
         } else {
             let block = self.files().leading_to(position).filter(|_| position <= first);
             block.map_or(Source::Nowhere, |(file, block)| Source::File(file, block))
-        }
-    }
-
-    /// Reads the records of interest from a block. A damaged block is logged and becomes a gap.
-    pub(super) fn read(
-        &self,
-        file: &EventFile,
-        block: &BlockPlace,
-        interest: &Interest,
-    ) -> Option<Vec<(Position, Record)>> {
-        match file.records(block, interest) {
-            Ok(records) => Some(records),
-            Err(error) => {
-                self.discard_damaged(file, block, &error);
-                None
-            }
-        }
-    }
-
-    /// Discards a block and the later ones in its file, which leaves a gap.
-    pub(super) fn discard_damaged(&self, file: &EventFile, block: &BlockPlace, why: &FileFault) {
-        let cut = self.files().cut(file, block);
-        if let Some(cut) = cut {
-            tracing::warn!(
-                "discarding damaged events, they will be restored from the log: {}",
-                ErrorChain(why)
-            );
-            repair(cut);
         }
     }
 

@@ -1,9 +1,10 @@
 //! The revisions and leases in the record of an event, from log format 7 on: see `encoding`.
 
 use etcd_log::{EventNumber, LeaseId, Revision};
-use etcd_projections::{Change, EventRevisions, KeyChange, KeyRevisions};
+use etcd_projections::{EventRevisions, KeyChange, KeyRevisions, TreeChange};
 
-use super::encoding::{Malformed, ORIGIN, number};
+use super::decoding::Malformed;
+use super::encoding::{ORIGIN, number};
 
 /// Marks revisions, which have no length.
 pub(super) const REVISIONS: u8 = 4;
@@ -52,7 +53,7 @@ pub(super) fn encode_revisions(out: &mut Vec<u8>, change: &KeyChange) {
     }
     out.extend([ORIGIN, REVISIONS]);
     number(out, change.event().number.0.wrapping_sub(revision.0));
-    if matches!(change.event().change, Change::Set { prev: None, .. } | Change::DeleteDir) {
+    if matches!(change.event().change, TreeChange::Set { prev: None, .. } | TreeChange::DeleteDir) {
         return number(out, 0);
     }
     number(out, version);

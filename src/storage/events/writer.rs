@@ -1,4 +1,5 @@
-//! The writing end of the event store. The apply path uses it and never waits for the disk.
+//! The writing end of the event store. Adding records never waits. The apply path waits before it applies
+//! an entry, while the files are far behind: dropping records would cost a replay of the log.
 
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use etcd_projections::Position;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::pending::Pending;
 use super::record::Record;
 use super::recorder::Recorder;
 use super::store::{EventStore, PushResult};
@@ -17,6 +19,9 @@ use crate::util::task;
 
 /// The interval at which the disk space is checked while records wait for it.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long to wait for the next block to be stored. A disk that is full or hangs delays writes only once.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Accepts records as they are applied. A task writes them to files, and writes the rest when the
 /// writer is dropped.
@@ -68,6 +73,30 @@ impl EventWriter {
             self.wake();
         }
         is_accepted
+    }
+
+    /// Waits until there is room for the records of another entry, unless the disk has stalled.
+    pub async fn until_room(&self) {
+        self.until(Pending::has_room).await;
+    }
+
+    /// Waits until the records up to a position are in files, unless the disk has stalled. A
+    /// [flush](Self::flush) must have been requested.
+    pub async fn until_stored(&self, position: Position) {
+        self.until(|pending| pending.first() >= position).await;
+    }
+
+    async fn until(&self, is_reached: impl Fn(&Pending) -> bool) {
+        loop {
+            let progress = {
+                let pending = self.store.pending();
+                if is_reached(&pending) { None } else { pending.progress() }
+            };
+            let Some(mut progress) = progress else { return };
+            if timeout(STALL_TIMEOUT, progress.changed()).await.is_err() {
+                return self.store.pending().note_stalled();
+            }
+        }
     }
 
     /// Logs that records were dropped.
@@ -158,6 +187,23 @@ mod tests {
             tokio::time::sleep(SPACE_INTERVAL).await;
         }
         assert_eq!(all(), (stored(&history), None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_disk_delays_applying_once() {
+        timeout::begin();
+        let dir = tempfile::tempdir().unwrap();
+        let history = fixed_history(100);
+        let (store, disk) = (open(dir.path(), &history), DiskSpace::default());
+        store.pending().set_limit(10_000);
+        disk.set_free(0);
+        let writer = EventWriter::start(store, disk).unwrap();
+        let (begun, mut is_accepted) = (tokio::time::Instant::now(), true);
+        for (before, records) in &history {
+            writer.until_room().await;
+            is_accepted &= writer.push(*before, records.clone());
+        }
+        assert_eq!((is_accepted, begun.elapsed()), (false, STALL_TIMEOUT));
     }
 
     #[tokio::test]

@@ -135,13 +135,15 @@ impl Checker {
     /// Returns the path of a key. Only a slash at its beginning may be missing: any other change
     /// could give two keys the same path.
     fn path(&self, key: &[u8]) -> Result<KeyPath, SkipReason> {
-        let key = str::from_utf8(key).map_err(|_| SkipReason::KeyNotUtf8)?;
-        let prefix = if self.prefix.is_root() { "" } else { self.prefix.as_str() };
-        let text = format!("{prefix}/{}", key.strip_prefix('/').unwrap_or(key));
+        let prefix = if self.prefix.is_root() { b"" } else { self.prefix.as_bytes() };
+        let below = [prefix, b"/", key.strip_prefix(b"/").unwrap_or(key)].concat();
         if self.is_exact {
-            let path = KeyPath::exact(if prefix.is_empty() { key } else { &text }).ok();
+            let path = KeyPath::from_bytes(if prefix.is_empty() { key } else { &below });
             return path.filter(|path| path.parts().next().is_some()).ok_or(SkipReason::NotAKey);
         }
+        let (Ok(key), Ok(text)) = (str::from_utf8(key), String::from_utf8(below)) else {
+            return Err(SkipReason::KeyNotUtf8);
+        };
         let path = KeyPath::clean(&text).map_err(|_| SkipReason::NotAPath)?;
         if path.as_str() == text && !path.is_root() {
             return Ok(path);

@@ -104,14 +104,14 @@ pub(super) enum SkipReason {
     Header,
     #[error("not valid Base64")]
     NotBase64,
-    #[error("the key is not UTF-8")]
+    #[error("the key is not UTF-8; --exact imports it")]
     KeyNotUtf8,
     #[error("not a valid path: it is too long, or has an empty part, . or ..")]
     NotAPath,
     /// The path that the key probably means.
     #[error("not a valid path: write {} if that is meant, or use --exact", Printable(.0))]
     UncleanPath(KeyPath),
-    #[error("not a valid key: it is too long, or has only slashes")]
+    #[error("not a valid key: it is empty, or has only slashes")]
     NotAKey,
     /// `a` and `/a` are two keys of an export, and one below a prefix.
     #[error("another key of the export has the same path")]

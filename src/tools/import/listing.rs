@@ -11,7 +11,7 @@
 use std::io::BufRead;
 
 use chrono::{DateTime, Utc};
-use etcd_log::{KeyPath, decode_value};
+use etcd_log::{KeyPath, decode_value, unescape_key};
 use etcd_projections::is_reserved;
 use serde::Deserialize;
 
@@ -90,12 +90,17 @@ impl Listed {
             }
             _ => return Err("not a key of a listing".to_owned()),
         };
-        let content = if KeyPath::exact(&key).is_ok_and(|key| is_reserved(&key)) {
+        let content = if KeyPath::from_escaped(&key).is_some_and(|key| is_reserved(&key)) {
             Err(SkipReason::System)
         } else {
             Ok(Content { value: decode_value(&value).into_owned(), expires, has_lease: false })
         };
-        Ok(Some(Entry { format: Format::Etcd, place, key: key.into_bytes(), content }))
+        Ok(Some(Entry {
+            format: Format::Etcd,
+            place,
+            key: unescape_key(&key).into_owned(),
+            content,
+        }))
     }
 }
 

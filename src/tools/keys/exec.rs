@@ -124,7 +124,7 @@ fn start(words: &[OsString], change: &KeyChange) -> Result<Running, KeyError> {
     let mut command = command(words);
     let value = change.value.as_deref().map(decode_value);
     // A variable cannot contain a zero byte.
-    match change.key.as_str() {
+    match &*change.key.escaped() {
         key if key.contains('\0') => command.env_remove("ETCD_WATCH_KEY"),
         key => command.env("ETCD_WATCH_KEY", key),
     };
@@ -209,7 +209,8 @@ async fn read_all(
         if action == "STATE" {
             return Ok((state, EventNumber(event), Index(index)));
         }
-        let key = KeyPath::exact(&key).map_err(serde_json::Error::custom)?;
+        let key =
+            KeyPath::from_escaped(&key).ok_or_else(|| serde_json::Error::custom("empty key"))?;
         if is_hidden(watched, &key) {
             continue;
         }

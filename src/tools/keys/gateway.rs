@@ -54,7 +54,7 @@ pub(in crate::tools) async fn put(
     ttl: Option<NonZeroU64>,
     if_absent: bool,
 ) -> Result<Result<bool, Response>, ClientError> {
-    let key = STANDARD.encode(key.as_str());
+    let key = STANDARD.encode(key.as_bytes());
     let mut put = json!({"key": key, "value": STANDARD.encode(value)});
     if let Some(ttl) = ttl {
         match call(client, request("lease/grant", &json!({"TTL": ttl}))).await? {

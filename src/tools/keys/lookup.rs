@@ -193,6 +193,7 @@ async fn count_outside_root(client: &mut Client, reading: Reading) {
 async fn count_at(client: &mut Client, at: PointInTime) -> Result<(u64, bool), ClientError> {
     #[derive(Deserialize)]
     struct Listed {
+        #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
         key: KeyPath,
     }
     let (mut count, mut bytes) = (0, 0);

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use etcd_follow::{Client, ClientError, Lines, Method, Request, StatusCode};
 use etcd_log::{Index, KeyPath, LogTime, decode_value};
-use etcd_projections::{TreeNode, is_reserved};
+use etcd_projections::{TreeEntry, is_reserved};
 use serde::Deserialize;
 
 use super::error::KeyError;
@@ -47,6 +47,7 @@ pub struct ListQuery {
 /// A key in a response of the API.
 #[derive(Debug, Deserialize)]
 struct ListedKey {
+    #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     key: KeyPath,
     value: Option<String>,
     #[serde(default)]
@@ -147,14 +148,15 @@ async fn list_below_value(
         let ListedKey { key, index, .. } =
             serde_json::from_slice(&line).map_err(|error| ending(&line, error))?;
         let Some(below) = key.as_str().strip_prefix(&prefix) else { continue };
-        let Some((name, _)) = below.split_once('/') else {
+        let Some((name, _)) = below.split_once('/').filter(|_| !query.key.is_parent_of(&key))
+        else {
             write_node(&line, query, out)?;
             continue;
         };
         let directory = query.key.child(name);
         if last.as_ref() != Some(&directory) {
             let line =
-                json::listed_node(&directory, &TreeNode::Directory, Index(index), LogTime(0));
+                json::listed_node(&directory, &TreeEntry::Directory, Index(index), LogTime(0));
             write_node(&line, query, out)?;
             last = Some(directory);
         }

@@ -213,7 +213,7 @@ fn write_report(
         Report::Json => write_json_lines(out, &response.body)?,
         Report::Text => {
             let changed = serde_json::from_slice(&response.body)?;
-            let key = if key.is_top() { "all keys" } else { key.as_str() };
+            let key = if key.is_top() { "all keys".into() } else { key.escaped() };
             writeln!(out, "{}: {}", Printable(key), text(changed))?;
         }
     }

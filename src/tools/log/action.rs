@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use etcd_log::Command;
-use etcd_projections::{Change, Event, unknown_variant};
+use etcd_projections::{TreeChange, TreeEvent, unknown_variant};
 
 /// The action of a command or an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +23,7 @@ pub enum Action {
     Compact,
     Lease,
     ExtendLeases,
+    ShiftLeases,
     Expire,
     Sync,
     Join,
@@ -37,7 +38,7 @@ pub enum Action {
     Skip,
 }
 
-const NAMES: [(Action, &str); 25] = [
+const NAMES: [(Action, &str); 26] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -51,6 +52,7 @@ const NAMES: [(Action, &str); 25] = [
     (Action::Compact, "compact"),
     (Action::Lease, "lease"),
     (Action::ExtendLeases, "extendLeases"),
+    (Action::ShiftLeases, "shiftLeases"),
     (Action::Expire, "expire"),
     (Action::Sync, "sync"),
     (Action::Join, "join"),
@@ -72,16 +74,18 @@ impl Action {
             Command::Set { .. } => Self::Set,
             Command::Create { .. } => Self::Create,
             Command::TestAndSet(_) => Self::TestAndSet,
+            Command::SetBytes(set) => Self::of_command(&set.to_text()),
             Command::Delete { .. } => Self::Delete,
             Command::DeleteDir { .. } => Self::DeleteDir,
             Command::DeleteTree { .. } => Self::DeleteTree,
             Command::TestAndDelete { .. } => Self::TestAndDelete,
             Command::Refresh { .. } => Self::Refresh,
-            Command::Restore(_) => Self::Restore,
+            Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) => Self::Restore,
             Command::Txn(_) => Self::Txn,
             Command::Compact { .. } => Self::Compact,
             Command::Lease { .. } => Self::Lease,
             Command::ExtendLeases { .. } => Self::ExtendLeases,
+            Command::ShiftLeases(_) => Self::ShiftLeases,
             Command::Sync { .. } => Self::Sync,
             Command::Join(_) => Self::Join,
             Command::Leave { .. } => Self::Leave,
@@ -101,12 +105,12 @@ impl Action {
     }
 
     /// Returns the action of an event whose command is unknown: set, delete or expire.
-    pub(super) fn of_event(event: &Event) -> Self {
+    pub(super) fn of_event(event: &TreeEvent) -> Self {
         match &event.change {
-            Change::Set { .. } => Self::Set,
-            Change::Delete { .. } | Change::DeleteDir => Self::Delete,
-            Change::Expire { .. } => Self::Expire,
-            Change::Refresh { .. } => Self::Refresh,
+            TreeChange::Set { .. } => Self::Set,
+            TreeChange::Delete { .. } | TreeChange::DeleteDir => Self::Delete,
+            TreeChange::Expire { .. } => Self::Expire,
+            TreeChange::Refresh { .. } => Self::Refresh,
             change => unknown_variant(change),
         }
     }

@@ -12,7 +12,7 @@ use std::fmt::Display;
 use std::io::Write;
 
 use etcd_log::{KeyPath, Payload};
-use etcd_projections::{Change, Event, KeyTree, Position, TreeNode, unknown_variant};
+use etcd_projections::{KeyTree, Position, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
 
 use super::ToolError;
@@ -187,11 +187,10 @@ impl<'a> ConditionState<'a> {
     fn of(condition: &'a Condition, tree: &KeyTree) -> Self {
         let count = match condition {
             Condition::Holds { key, value } => {
-                let holds = |node: &TreeNode| matches!(node, TreeNode::File { value: found, .. } if **found == **value);
-                usize::from(tree.get(key).is_some_and(holds))
+                usize::from(tree.value(key).is_some_and(|found| found.encoded() == **value))
             }
-            Condition::Exists(key) => usize::from(tree.get(key).is_some()),
-            Condition::Over { directory, .. } => tree.subtree(directory, "").count(),
+            Condition::Exists(key) => usize::from(tree.entry(key).is_some()),
+            Condition::Over { directory, .. } => tree.files_below(directory).count(),
         };
         Self { condition, count }
     }
@@ -204,20 +203,20 @@ impl<'a> ConditionState<'a> {
     }
 
     /// Updates the value with the next event.
-    fn follow(&mut self, event: &Event) {
+    fn follow(&mut self, event: &TreeEvent) {
         let is_at = |key: &KeyPath| event.key == *key;
         match (self.condition, &event.change) {
-            (Condition::Holds { key, value: expected }, Change::Set { value, .. })
+            (Condition::Holds { key, value: expected }, TreeChange::Set { value, .. })
                 if is_at(key) =>
             {
-                self.count = usize::from(**value == **expected);
+                self.count = usize::from(value.encoded() == **expected);
             }
             // Setting a key creates its parent directories.
-            (Condition::Exists(key), Change::Set { .. }) if key.covers(&event.key) => {
+            (Condition::Exists(key), TreeChange::Set { .. }) if key.covers(&event.key) => {
                 self.count = 1;
             }
             (Condition::Holds { key, .. } | Condition::Exists(key), change)
-                if is_at(key) && !matches!(change, Change::Set { .. }) =>
+                if is_at(key) && !matches!(change, TreeChange::Set { .. }) =>
             {
                 self.count = 0;
             }
@@ -225,9 +224,10 @@ impl<'a> ConditionState<'a> {
                 if directory.covers(&event.key) && !is_at(directory) =>
             {
                 match change {
-                    Change::Set { prev: None, .. } => self.count += 1,
-                    Change::Delete { .. } | Change::Expire { .. } => self.count -= 1,
-                    Change::Set { .. } | Change::DeleteDir | Change::Refresh { .. } => {}
+                    TreeChange::Set { prev: None, .. } => self.count += 1,
+                    TreeChange::Delete { .. } | TreeChange::Expire { .. } => self.count -= 1,
+                    TreeChange::Set { .. } | TreeChange::DeleteDir | TreeChange::Refresh { .. } => {
+                    }
                     _ => unknown_variant(change),
                 }
             }

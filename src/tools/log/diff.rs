@@ -9,8 +9,8 @@
 use std::cmp::Ordering;
 use std::io::Write;
 
-use etcd_log::KeyPath;
-use etcd_projections::{KeyTree, TreeNode};
+use etcd_log::{KeyPath, Value};
+use etcd_projections::KeyTree;
 
 use super::ToolError;
 use super::progress::Progress;
@@ -76,17 +76,13 @@ fn check_order(walk: &Walk, query: &DiffQuery, to: Option<Bound>) -> Result<(), 
 }
 
 /// A key and its value.
-type File<'a> = (&'a KeyPath, &'a str);
+type File<'a> = (&'a KeyPath, &'a Value);
 
 /// Returns the keys of a subtree with their values, in lexical order.
 fn files<'a>(tree: &'a KeyTree, key: &'a KeyPath) -> Vec<File<'a>> {
-    let at = tree.get(key).map(|node| (key, node)).into_iter();
-    let all = at.chain(tree.subtree(key, ""));
-    all.filter_map(|(key, node)| match node {
-        TreeNode::File { value, .. } => Some((key, &**value)),
-        TreeNode::Directory => None,
-    })
-    .collect()
+    let at = tree.entry(key).map(|node| (key, node)).into_iter();
+    let all = at.chain(tree.files_below(key));
+    all.filter_map(|(key, entry)| Some((key, entry.value()?))).collect()
 }
 
 /// The keys at both points in time.
@@ -103,13 +99,13 @@ impl ChangedKeys<'_> {
                 (None, None) => return Ok(()),
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
-                (Some((left, _)), Some((right, _))) => left.as_str().cmp(right.as_str()),
+                (Some((left, _)), Some((right, _))) => left.as_bytes().cmp(right.as_bytes()),
             };
             let from = if order.is_le() { then.next() } else { None };
             let to = if order.is_ge() { now.next() } else { None };
-            if let Some((key, _)) = from.or(to) {
-                let (from, to) = (from.map(|from| from.1), to.map(|to| to.1));
-                write_change(key, (from, to), query, out)?;
+            if let Some((key, _)) = from.or(to).filter(|_| from != to) {
+                let [from, to] = [from, to].map(|file| file.map(|(_, value)| value.encoded()));
+                write_change(key, (from.as_deref(), to.as_deref()), query, out)?;
             }
         }
     }

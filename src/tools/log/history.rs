@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use etcd_log::{KeyPath, Payload, UserName};
-use etcd_projections::{Event, KeyChange};
+use etcd_projections::{KeyChange, TreeEvent};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -42,7 +42,7 @@ pub struct HistoryQuery {
 
 impl HistoryQuery {
     /// Returns whether an event has the key and the user of the query.
-    pub(super) fn matches(&self, Event { key, by, .. }: &Event) -> bool {
+    pub(super) fn matches(&self, TreeEvent { key, by, .. }: &TreeEvent) -> bool {
         let has_key = if self.recursive { self.key.covers(key) } else { self.key == *key };
         has_key && (self.by.is_none() || self.by == *by)
     }
@@ -50,7 +50,7 @@ impl HistoryQuery {
     /// Writes an event in the requested format.
     pub(super) fn write(
         &self,
-        event: &Event,
+        event: &TreeEvent,
         origin: &Origin,
         out: &mut dyn Write,
     ) -> Result<(), ToolError> {
@@ -108,11 +108,11 @@ pub fn history(
 /// The newest events so far, up to a maximum number.
 struct Newest {
     max: usize,
-    events: VecDeque<(Arc<Event>, Origin)>,
+    events: VecDeque<(Arc<TreeEvent>, Origin)>,
 }
 
 impl Newest {
-    fn keep(&mut self, event: &Arc<Event>, origin: Origin) {
+    fn keep(&mut self, event: &Arc<TreeEvent>, origin: Origin) {
         self.events.push_back((Arc::clone(event), origin));
         if self.events.len() > self.max {
             self.events.pop_front();
@@ -123,7 +123,7 @@ impl Newest {
 #[cfg(test)]
 mod tests {
     use etcd_log::{EventNumber, Index, LogTime};
-    use etcd_projections::Change;
+    use etcd_projections::TreeChange;
 
     use super::*;
 
@@ -133,12 +133,12 @@ mod tests {
         {
             let mut newest = Newest { max, events: VecDeque::new() };
             for number in 1..=10 {
-                let event = Event {
+                let event = TreeEvent {
                     number: EventNumber(number),
                     index: Index(number),
                     time: LogTime(number),
                     key: KeyPath::root(),
-                    change: Change::DeleteDir,
+                    change: TreeChange::DeleteDir,
                     by: None,
                 };
                 newest.keep(&Arc::new(event), Origin::default());

@@ -28,7 +28,7 @@ pub fn key_to_read(log: &LogPath, name: &KeyName) -> Result<KeyPath, ToolError> 
     if best > 0 {
         name.warn_of_fallback(keys[best]);
     } else if key.is_root() {
-        let outside = tree.subtree(&KeyPath::top(), "").filter(|(found, _)| !key.covers(found));
+        let outside = tree.files_below(&KeyPath::top()).filter(|(found, _)| !key.covers(found));
         warn_of_keys_outside_root("", outside.count() as u64, "");
     }
     Ok(keys[best].clone())
@@ -61,5 +61,5 @@ fn survey(log: &LogPath, keys: &[&KeyPath]) -> Result<(Vec<bool>, KeyTree), Tool
 }
 
 fn has_value(tree: &KeyTree, key: &KeyPath) -> bool {
-    tree.key_value(key).is_some() || tree.subtree(key, "").next().is_some()
+    tree.key_ref(key).is_some() || tree.files_below(key).next().is_some()
 }

@@ -14,7 +14,7 @@ use std::io::Write;
 
 use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
 use etcd_log::{ClusterId, EventNumber, KeyPath};
-use etcd_projections::Event;
+use etcd_projections::TreeEvent;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
 
@@ -64,6 +64,7 @@ pub async fn show(
     out.flush()?;
     let mut events = follower.events();
     while let Some(event) = events.next().await.transpose()? {
+        let event = TreeEvent::from(&*event);
         if shows(selection, &event) {
             // Streams do not tell what made a change.
             query.write(&event, &Origin::default(), out)?;
@@ -194,7 +195,7 @@ fn query_of(selection: &Selection) -> HistoryQuery {
 }
 
 /// Returns whether a selection shows an event.
-fn shows(selection: &Selection, event: &Event) -> bool {
+fn shows(selection: &Selection, event: &TreeEvent) -> bool {
     let is_by_user = selection.by.as_ref().is_none_or(|user| Some(user) == event.by.as_ref());
     is_by_user
         && (selection.actions.is_empty() || selection.actions.contains(&Action::of_event(event)))
@@ -218,6 +219,7 @@ struct Numbered {
 /// A line of a diff.
 #[derive(Deserialize)]
 struct DiffLine {
+    #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     key: KeyPath,
     from: Option<String>,
     to: Option<String>,
@@ -236,8 +238,8 @@ fn history_request(query: &HistoryQuery) -> Request {
         .query("timeout", SERVER_TIMEOUT_SECONDS)
 }
 
-fn read(line: &[u8]) -> Result<Event, ToolError> {
-    read_event(line).map_err(|_| broken(line))
+fn read(line: &[u8]) -> Result<TreeEvent, ToolError> {
+    read_event(line).map(|event| (&event).into()).map_err(|_| broken(line))
 }
 
 /// Reads what made an event from its line.

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use etcd_log::KeyPath;
-use etcd_projections::{KeyTree, State, TreeNode, WatchRing};
+use etcd_projections::{KeyTree, State, TreeEntry, WatchRing};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -43,7 +43,7 @@ pub fn replay(from: &LogPath, to: Option<PointInTime>) -> Result<State, ToolErro
 /// If the output cannot be written.
 pub fn write_lines(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
     let position = state.position();
-    for (key, node) in state.tree().subtree(&KeyPath::top(), "") {
+    for (key, node) in state.tree().files_below(&KeyPath::top()) {
         text::write_lines(out, &json::listed_node(key, node, position.index, position.time))?;
     }
     Ok(())
@@ -57,7 +57,7 @@ pub fn write_lines(state: &State, out: &mut dyn Write) -> Result<(), ToolError> 
 pub fn print(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
     writeln!(out, "tree: {} keys and directories", state.tree().len())?;
     print_below(state.tree(), &KeyPath::top(), out)?;
-    match (state.ring().first(), state.ring().last()) {
+    match (state.ring().oldest(), state.ring().newest()) {
         (Some(first), Some(last)) => writeln!(
             out,
             "ring: events {} to {}, index {} to {}",
@@ -79,14 +79,14 @@ pub fn print(state: &State, out: &mut dyn Write) -> Result<(), ToolError> {
 
 /// Prints a subtree, each directory before its children.
 fn print_below(tree: &KeyTree, directory: &KeyPath, out: &mut dyn Write) -> Result<(), ToolError> {
-    for (key, node) in tree.children(directory) {
+    for (key, node) in tree.entries_in(directory) {
         let shown = Printable(&key);
         match node {
-            TreeNode::File { value, deadline: None } => writeln!(out, "  {shown} = {value:?}")?,
-            TreeNode::File { value, deadline: Some(deadline) } => {
+            TreeEntry::File { value, deadline: None } => writeln!(out, "  {shown} = {value:?}")?,
+            TreeEntry::File { value, deadline: Some(deadline) } => {
                 writeln!(out, "  {shown} = {value:?} until {deadline}")?;
             }
-            TreeNode::Directory => {
+            TreeEntry::Directory => {
                 if !key.is_root() {
                     writeln!(out, "  {shown}/")?;
                 }

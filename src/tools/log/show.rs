@@ -6,12 +6,12 @@ use std::io::Write;
 use std::net::IpAddr;
 
 use etcd_log::{
-    Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, TestAndSet,
-    UserName,
+    Batch, Command, KeyPath, LogId, LogTime, Machine, NodeId, Payload, Restore, SetBytes, Stage,
+    StagedRestore, TestAndSet, UserName,
 };
 use etcd_projections::{
-    Account, Change, Commit, Event, Position, Refusal, Success, lease_key, machine_key, quota_key,
-    unknown_variant,
+    Account, Commit, Position, Refusal, Success, TreeChange, TreeEvent, lease_key, machine_key,
+    quota_key, unknown_variant,
 };
 use serde::Serialize;
 
@@ -145,7 +145,7 @@ pub(super) struct CommitLine<'a> {
     /// The command, in the first line of its commit.
     pub(super) command: Option<&'a Command>,
     pub(super) result: &'a Result<Success, Refusal>,
-    pub(super) event: Option<&'a Event>,
+    pub(super) event: Option<&'a TreeEvent>,
     pub(super) key: Option<KeyPath>,
     /// `None` if only time passed.
     pub(super) action: Option<Action>,
@@ -164,7 +164,7 @@ pub(super) fn commit_lines<'a>(
             let event =
                 record.change().and_then(|_| changes.next()).map(|change| &**change.event());
             let is_expiry =
-                event.is_some_and(|event| matches!(event.change, Change::Expire { .. }));
+                event.is_some_and(|event| matches!(event.change, TreeChange::Expire { .. }));
             let command = command.take();
             let key = command.map_or_else(|| event.map(|event| event.key.clone()), key_of_command);
             let action = if is_expiry { Some(Action::Expire) } else { action };
@@ -258,7 +258,7 @@ struct EntryLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     command: Option<Cow<'a, Command>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    event: Option<&'a Event>,
+    event: Option<&'a TreeEvent>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refused: Option<String>,
     /// The address of the client, if the command has no user.
@@ -287,6 +287,7 @@ impl<'a> EntryLine<'a> {
 fn key_of_command(command: &Command) -> Option<KeyPath> {
     match command {
         Command::Set { key, .. }
+        | Command::SetBytes(SetBytes { key, .. })
         | Command::Delete { key }
         | Command::DeleteDir { key }
         | Command::DeleteTree { key }
@@ -295,6 +296,9 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::TestAndDelete { key, .. }
         | Command::Restore(Restore { key, .. })
         | Command::TestAndSet(TestAndSet { key, .. }) => Some(key.clone()),
+        Command::Stage(Stage { key, .. }) | Command::RestoreStaged(StagedRestore { key, .. }) => {
+            Some(key.clone().unwrap_or_else(KeyPath::root))
+        }
         Command::As(asked) => key_of_command(&asked.command),
         Command::Sync { .. } | Command::Upgrade { .. } => {
             KeyPath::clean(etcd_projections::CLUSTER_KEY).ok()
@@ -310,6 +314,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         Command::Txn(_)
         | Command::Compact { .. }
         | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
         | Command::Alarm { .. }
         | Command::Skip {} => None,
         Command::Lease { id, .. } => Some(lease_key(*id)),

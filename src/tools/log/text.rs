@@ -6,9 +6,9 @@ use std::net::IpAddr;
 
 use etcd_log::{
     AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, LeaseChange, LeaseId,
-    Machine, Restore, TestAndSet, Ttl,
+    LeaseShift, Machine, Restore, Stage, StagedRestore, TestAndSet, Ttl,
 };
-use etcd_projections::{Change, Event, Refusal, Success, unknown_variant};
+use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
 use serde_json::Serializer;
 use serde_json::ser::Formatter;
@@ -49,6 +49,9 @@ impl fmt::Display for CommandText<'_> {
             Some(ttl) => write!(f, " for {ttl} s"),
             None => Ok(()),
         };
+        let scope = |key: &Option<_>| {
+            key.as_ref().map_or("all keys".to_owned(), |it| Printable(it).to_string())
+        };
         match self.0 {
             Command::Set { key, value, ttl: seconds } => {
                 write!(f, "set {} = {value:?}", Printable(key))?;
@@ -71,9 +74,16 @@ impl fmt::Display for CommandText<'_> {
             Command::Restore(Restore { key, at, changes, .. }) => {
                 write!(f, "restore {} to {at}, {} changes", Printable(key), changes.len())
             }
+            Command::Stage(Stage { key, changes, .. }) => {
+                write!(f, "stage {} changes to restore {}", changes.len(), scope(key))
+            }
+            Command::RestoreStaged(StagedRestore { key, at, after, .. }) => {
+                write!(f, "restore {} to {at}, the changes staged up to {after}", scope(key))
+            }
             Command::As(IdempotentCommand { id, command, .. }) => {
                 write!(f, "{}, request {id}", CommandText(command))
             }
+            Command::SetBytes(set) => CommandText(&set.to_text()).fmt(f),
             Command::Txn(_) => f.write_str("transaction"),
             Command::Alarm { alarm, raised: true } => write!(f, "raise alarm {alarm}"),
             Command::Alarm { alarm, raised: false } => write!(f, "clear alarm {alarm}"),
@@ -81,6 +91,10 @@ impl fmt::Display for CommandText<'_> {
             Command::Compact { revision } => write!(f, "compact up to {revision}"),
             Command::Lease { id, change, .. } => LeaseText(*id, *change).fmt(f),
             Command::ExtendLeases { .. } => f.write_str("extend all leases"),
+            Command::ShiftLeases(LeaseShift { from, to, .. }) => {
+                let nanos = i128::from(to.0) - i128::from(from.0);
+                write!(f, "shift all leases by {} ms", nanos / 1_000_000)
+            }
             Command::Upgrade { format } => write!(f, "upgrade to log format {format}"),
             Command::Delete { key } => write!(f, "delete {}", Printable(key)),
             Command::DeleteTree { key } => {
@@ -140,17 +154,17 @@ impl fmt::Display for LeaseText {
 }
 
 /// The text of an event that is shown without a command.
-pub(super) struct EventText<'a>(pub(super) &'a Event);
+pub(super) struct EventText<'a>(pub(super) &'a TreeEvent);
 
 impl fmt::Display for EventText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = Printable(&self.0.key);
         match &self.0.change {
-            Change::Set { value, .. } => write!(f, "set {key} = {value:?}"),
-            Change::Delete { .. } => write!(f, "delete {key}"),
-            Change::DeleteDir => write!(f, "delete directory {key}"),
-            Change::Expire { .. } => write!(f, "expire {key}"),
-            Change::Refresh { .. } => write!(f, "refresh {key}"),
+            TreeChange::Set { value, .. } => write!(f, "set {key} = {value:?}"),
+            TreeChange::Delete { .. } => write!(f, "delete {key}"),
+            TreeChange::DeleteDir => write!(f, "delete directory {key}"),
+            TreeChange::Expire { .. } => write!(f, "expire {key}"),
+            TreeChange::Refresh { .. } => write!(f, "refresh {key}"),
             change => unknown_variant(change),
         }
     }
@@ -159,7 +173,7 @@ impl fmt::Display for EventText<'_> {
 /// The text of a command's result or of one of its events, to append to the command.
 pub(super) struct ResultText<'a>(
     pub(super) &'a Result<Success, Refusal>,
-    pub(super) Option<&'a Event>,
+    pub(super) Option<&'a TreeEvent>,
 );
 
 impl fmt::Display for ResultText<'_> {
@@ -174,16 +188,16 @@ impl fmt::Display for ResultText<'_> {
 }
 
 /// The text of the value before an event, to append to the event.
-pub(super) struct PreviousText<'a>(pub(super) &'a Event);
+pub(super) struct PreviousText<'a>(pub(super) &'a TreeEvent);
 
 impl fmt::Display for PreviousText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.change {
-            Change::Set { prev: None, .. } => f.write_str(", new"),
-            Change::DeleteDir | Change::Refresh { .. } => Ok(()),
-            Change::Set { prev: Some(prev), .. }
-            | Change::Delete { prev, .. }
-            | Change::Expire { prev, .. } => write!(f, ", was {prev:?}"),
+            TreeChange::Set { prev: None, .. } => f.write_str(", new"),
+            TreeChange::DeleteDir | TreeChange::Refresh { .. } => Ok(()),
+            TreeChange::Set { prev: Some(prev), .. }
+            | TreeChange::Delete { prev, .. }
+            | TreeChange::Expire { prev, .. } => write!(f, ", was {prev:?}"),
             change => unknown_variant(change),
         }
     }
@@ -229,11 +243,11 @@ pub(super) fn write_json(out: &mut dyn Write, line: &impl Serialize) -> Result<(
 /// its own.
 pub(super) fn write_event(
     out: &mut dyn Write,
-    event: &Event,
+    event: &TreeEvent,
     origin: &Origin,
     style: OutputStyle,
 ) -> Result<(), ToolError> {
-    let is_expiry = matches!(event.change, Change::Expire { .. });
+    let is_expiry = matches!(event.change, TreeChange::Expire { .. });
     let index = (!is_expiry).then_some(event.index);
     let by = event.by.as_ref().map(|user| format!(", by {user}")).unwrap_or_default();
     let (event_text, origin, previous) =

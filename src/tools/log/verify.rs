@@ -207,8 +207,8 @@ fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Resul
         }
     }
     // Rings are not compared: their capacity is a setting of each machine.
-    let mut truth = expected.tree().iter();
-    for (key, node) in found.state.tree().iter() {
+    let mut truth = expected.tree().entries();
+    for (key, node) in found.state.tree().entries() {
         let expected = truth.next();
         if expected.as_ref() != Some(&(key.clone(), node)) {
             let expected =

@@ -4,6 +4,7 @@
 mod clocks;
 mod history;
 mod integrity;
+mod leases;
 mod members;
 mod progress;
 
@@ -18,7 +19,12 @@ const LONG: Duration = Duration::from_secs(20);
 impl Simulation {
     /// Starts three voters that accept writes, without any fault.
     fn at_rest() -> Self {
-        let mut simulation = Self::new(1);
+        Self::at_rest_with(1)
+    }
+
+    /// The same with a seed, which selects the kinds of clients.
+    fn at_rest_with(seed: u64) -> Self {
+        let mut simulation = Self::new(seed);
         simulation.lasting_from = None;
         simulation.run_until("all machines have a vote", Simulation::is_at_rest);
         simulation

@@ -11,7 +11,7 @@ use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::server::join::join;
 use etcd::storage::backfill::BackfillSource;
-use etcd::storage::checkpoint::{Checkpoint, CheckpointStore};
+use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::machine_storage::MachineStorage;
 use etcd::util::clock::Clock;
@@ -278,12 +278,12 @@ fn parts(
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
-        checkpoint_bytes: usize::MAX,
+        checkpoint_distance: CheckpointDistance::Fixed(u64::MAX),
         events: None,
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
-        ring_capacity: RING,
+        data_limit: u64::MAX,
     }
 }
 

@@ -55,7 +55,7 @@ use cluster::Cluster;
 use etcd::node::Freshness;
 use etcd::security::Principal;
 use etcd_log::{Command, KeyPath, NodeId};
-use etcd_projections::TreeNode;
+use etcd_projections::TreeEntry;
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
@@ -263,9 +263,9 @@ impl Runner {
         let freshness = if stale { Freshness::Stale } else { Freshness::Linearizable };
         Ok(tokio::spawn(async move {
             let found = server.client(Principal::Owner).read(&key, freshness, limit).await;
-            let found = found.map(|published| match published.state.tree().get(&key) {
-                Some(TreeNode::File { value, .. }) => value.to_string(),
-                Some(TreeNode::Directory) => "a directory".to_owned(),
+            let found = found.map(|published| match published.state.tree().entry(&key) {
+                Some(TreeEntry::File { value, .. }) => value.to_string(),
+                Some(TreeEntry::Directory) => "a directory".to_owned(),
                 None => "not there".to_owned(),
             });
             let found = found.unwrap_or_else(|error| error.to_string());

@@ -33,6 +33,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::Process
         | Request::Status
         | Request::Details
+        | Request::DataLimit
         | Request::StateAfter { .. }
         | Request::History(_)
         | Request::Entries { .. }

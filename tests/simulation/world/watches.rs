@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use etcd_log::EventNumber;
-use etcd_projections::Event;
+use etcd_projections::TreeEvent;
 
 use super::World;
 
@@ -37,7 +37,7 @@ impl WatchProgress {
 
     /// Records the next event, whose number must follow the last one, and which must equal that of
     /// all other watches.
-    pub(crate) fn note(&self, name: &str, event: &Event) {
+    pub(crate) fn note(&self, name: &str, event: &TreeEvent) {
         let mut seen = self.seen.lock().unwrap();
         if event.number != seen.next() {
             let (seen, number) = (*seen, event.number);

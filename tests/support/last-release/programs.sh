@@ -18,6 +18,9 @@ cp tests/support/last-release/oracle.rs "$old/projections/tests"
 mkdir "$old/projections/tests/random_log"
 cp projections/tests/support/random_log.rs "$old/projections/tests/random_log/mod.rs"
 
+# One message names the newest log format, which has risen since.
+sed -i 's/reads log formats up to 8/reads log formats up to 9/' "$old/log/tests/later_words.rs"
+
 # The libraries are those of today. The root package stays only for its examples and their tests.
 for crate in log projections follow; do
   rm -r "${old:?}/$crate/src"

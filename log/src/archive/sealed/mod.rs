@@ -4,7 +4,7 @@
 //! etcdseal │ format, 0 │ block │ block │ … │ footer, JSON │ its length │ its hash │ sealends
 //!    8          8                                              4           16          8
 //!
-//! block = zstd of: length │ entry header │ JSON │ length │ entry header │ JSON │ …
+//! block = zstd of: length │ entry │ length │ entry │ …
 //! ```
 //!
 //! * The bytes of an entry are copied unchanged from its frame in the segment.

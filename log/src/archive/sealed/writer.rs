@@ -128,10 +128,8 @@ impl<'d> SealedWriter<'d> {
             Damage::at(&self.draft, self.offset, next, what)
         };
         let header = EntryHeader::read(payload).map_err(wrong)?;
-        let summary = serde_json::from_slice(frame::json_of_entry(payload));
-        summary
-            .map(|summary| (header, summary))
-            .map_err(|error| wrong(format!("cannot read entry {}: {error}", header.id)))
+        let summary = frame::decode_body(header.id, payload);
+        summary.map(|summary| (header, summary)).map_err(|error| wrong(error.to_string()))
     }
 
     fn begin_block(&mut self, header: &EntryHeader) {

@@ -148,3 +148,42 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn key_that_is_no_path_lies_in_the_longest_path_before_it() {
+    let (deepest, longest) = ("/x".repeat(KeyPath::MAX_PARTS), "x".repeat(KeyPath::MAX_BYTES));
+    let slashes = "/".repeat(KeyPath::MAX_PARTS);
+    for (bytes, parent) in [
+        (b"\xff/a".to_vec(), None),
+        (b"/\xff".to_vec(), Some("/")),
+        (b"/a/b\xff/c".to_vec(), Some("/a")),
+        (format!("{deepest}/y/z").into_bytes(), Some(&*deepest)),
+        (format!("{longest}/y/z").into_bytes(), Some(&*longest)),
+        (format!("/{longest}/y").into_bytes(), Some("/")),
+        (format!("{slashes}//y").into_bytes(), Some(&*slashes)),
+    ] {
+        let key = KeyPath::from_bytes(&bytes).unwrap();
+        assert!(!key.is_path() && key.as_bytes() == bytes, "{key}");
+        assert_eq!(key.parent().as_ref().map(KeyPath::as_str), parent, "{key}");
+        assert_eq!(key.ancestors().nth(1), parent, "{key}");
+        assert!(
+            key.parent().is_none_or(|it| it.is_path() && it.is_parent_of(&key) && it.covers(&key))
+        );
+        assert!(!key.covers(&KeyPath::from_bytes(&[&bytes[..], b"/x"].concat()).unwrap()));
+
+        let json = serde_json::to_string(&key).unwrap();
+        assert!(json.starts_with(r#"{"escaped":"#), "{json}");
+        assert_eq!(serde_json::from_str::<KeyPath>(&json).unwrap(), key);
+        assert_eq!(
+            rmp_serde::from_slice::<KeyPath>(&rmp_serde::to_vec(&key).unwrap()).unwrap(),
+            key
+        );
+        assert_eq!(KeyPath::from_escaped(&key.to_string()), Some(key));
+    }
+}
+
+#[test]
+fn string_in_a_log_is_never_unescaped() {
+    let key: KeyPath = serde_json::from_str(r#""/␛FF""#).unwrap();
+    assert_eq!((key.as_bytes(), key.is_path()), ("/␛FF".as_bytes(), true));
+}

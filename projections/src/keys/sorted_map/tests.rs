@@ -57,7 +57,9 @@ fn apply(step: Step, value: u32, map: &mut Map, model: &mut Model) {
 fn compare(map: &Map, model: &Model) {
     assert_eq!(map.len(), model.len());
     assert!(map.iter().eq(model.iter()));
+    let keys: Vec<_> = model.keys().copied().collect();
     for key in (0..=KEYS).step_by(7) {
+        assert_eq!(map.rank(&key), keys.partition_point(|before| *before < key));
         assert_eq!(map.get_key_value(&key), model.get_key_value(&key));
         assert!(map.iter_from(&key).take(20).eq(model.range(key..).take(20)), "from {key}");
     }
@@ -71,7 +73,7 @@ fn depth(node: &Node<u32, u32>, keys: Range<u32>) -> usize {
             assert!(entries.len() <= LEAF && entries.iter().all(|(key, _)| keys.contains(key)));
             return 1;
         }
-        Node::Branch(children) => children,
+        Node::Branch(children, _) => children,
     };
     assert!(children.len() <= BRANCH);
     let inner = children[1..].iter().map(|(key, _)| *key);
@@ -86,7 +88,7 @@ fn depth(node: &Node<u32, u32>, keys: Range<u32>) -> usize {
 fn capacity(node: &Node<u32, u32>) -> usize {
     match node {
         Node::Leaf(entries) => entries.capacity(),
-        Node::Branch(children) => children.iter().map(|(_, child)| capacity(child)).sum(),
+        Node::Branch(children, _) => children.iter().map(|(_, child)| capacity(child)).sum(),
     }
 }
 

@@ -1,24 +1,21 @@
-//! The keys as clients of etcd v3 see them: with revisions and leases, in the byte order of their text, and
+//! The keys as clients of etcd v3 see them: with revisions and leases, in byte order, and
 //! without directories and the keys of the system.
 
-use std::sync::Arc;
+use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Revision, Value};
 
-use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Revision};
-
-use super::{File, KeyTree, TreeNode};
-use crate::model::event::Change;
+use super::{File, KeyTree, TreeEntry};
 use crate::model::key_change::KeyChange;
-use crate::model::key_value::{Key, KeyState, Value};
+use crate::model::key_value::{Key, KeyState};
 use crate::model::revisions::KeyRevisions;
-use crate::model::system_keys::is_reserved;
+use crate::model::system_keys::{SYSTEM_BOUNDS, is_reserved};
 
 /// A key with its value and revisions, as clients of etcd v3 see it.
 #[derive(Clone, Copy, Debug)]
-pub struct KeyValue<'a> {
+pub struct KeyRef<'a> {
     /// The key.
     pub key: &'a KeyPath,
-    /// The value, as the log stores it: see [`decode_value`](etcd_log::decode_value).
-    pub value: &'a Arc<str>,
+    /// The value.
+    pub value: &'a Value,
     /// The time at which the key expires, as logged time; `None` if it does not expire.
     pub deadline: Option<LogTime>,
     /// The lease; `None` if the key has none.
@@ -27,10 +24,10 @@ pub struct KeyValue<'a> {
     pub revisions: KeyRevisions,
 }
 
-impl From<&KeyValue<'_>> for KeyState {
-    fn from(found: &KeyValue<'_>) -> Self {
-        let KeyValue { deadline, lease, revisions, .. } = *found;
-        let (key, value) = (Key(found.key.clone()), Value::from_encoded(Arc::clone(found.value)));
+impl From<&KeyRef<'_>> for KeyState {
+    fn from(found: &KeyRef<'_>) -> Self {
+        let KeyRef { deadline, lease, revisions, .. } = *found;
+        let (key, value) = (Key(found.key.clone()), found.value.clone());
         Self { key, value, deadline, lease, revisions }
     }
 }
@@ -38,45 +35,51 @@ impl From<&KeyValue<'_>> for KeyState {
 impl KeyTree {
     /// Returns a key with its value and revisions; `None` if it has no value, or belongs to the
     /// system.
-    pub fn key_value(&self, key: &KeyPath) -> Option<KeyValue<'_>> {
-        let (key, file) = self.files.get_key_value(key)?;
-        self.to_key_value((key, file))
+    pub fn key_ref(&self, key: &KeyPath) -> Option<KeyRef<'_>> {
+        self.to_key_ref(self.files.get_key_value(key.as_bytes())?)
     }
 
-    /// Returns the keys of a range with their values, in the byte order of the keys, without those of
-    /// the system.
-    pub fn range<'a>(&'a self, range: &KeyRange) -> impl Iterator<Item = KeyValue<'a>> + use<'a> {
+    /// Returns the keys of a range with their values, in byte order, without those of the system.
+    pub fn keys_in<'a>(&'a self, range: &KeyRange) -> impl Iterator<Item = KeyRef<'a>> + use<'a> {
         // A single key, as most requests want, is looked up.
         let is_one = range.is_one_key();
-        let text = if is_one { std::str::from_utf8(range.start()).ok() } else { None };
-        let one = text.and_then(|text| self.key_value(&KeyPath::exact(text).ok()?));
-        let many = (!is_one).then(|| self.walk_range(range));
-        one.into_iter().chain(many.into_iter().flatten())
+        let one = if is_one { self.files.get_key_value(range.start()) } else { None };
+        let many = (!is_one).then(|| {
+            parts(range)
+                .map(|(start, end)| self.files.iter_from(start).take(self.between(start, end)))
+        });
+        one.into_iter()
+            .chain(many.into_iter().flatten().flatten())
+            .filter_map(|it| self.to_key_ref(it))
     }
 
-    fn walk_range<'a>(&'a self, range: &KeyRange) -> impl Iterator<Item = KeyValue<'a>> + use<'a> {
-        let (range, end) = (range.clone(), range.end().map(<[u8]>::to_vec));
-        let files = self.walk(&KeyPath::top(), &first_text(range.start()));
-        let files = files.until(range.end()).flatten();
-        // A walk starts at a text, and the start of the range can be any bytes.
-        let is_before_end = move |(key, _): &(&KeyPath, _)| {
-            end.as_deref().is_none_or(|end| key.as_str().as_bytes() < end)
-        };
-        let files = files.take_while(is_before_end).filter(move |(key, _)| range.holds(key));
-        files.filter_map(|file| self.to_key_value(file))
+    /// Returns the number of [`Self::keys_in`] a range, in logarithmic time.
+    pub fn count(&self, range: &KeyRange) -> usize {
+        if range.is_one_key() {
+            return self.keys_in(range).count();
+        }
+        parts(range).into_iter().map(|(start, end)| self.between(start, end)).sum()
+    }
+
+    /// Returns the number of files from one key up to another.
+    fn between(&self, start: &[u8], end: Option<&[u8]>) -> usize {
+        if end.is_some_and(|end| end <= start) {
+            return 0;
+        }
+        end.map_or(self.files.len(), |end| self.files.rank(end)) - self.files.rank(start)
     }
 
     /// Returns a file as clients of etcd v3 see it; `None` if it belongs to the system.
-    fn to_key_value<'a>(&self, (key, file): (&'a KeyPath, &'a File)) -> Option<KeyValue<'a>> {
+    fn to_key_ref<'a>(&self, (Key(key), file): (&'a Key, &'a File)) -> Option<KeyRef<'a>> {
         match &file.node {
-            TreeNode::File { value, deadline } if !is_reserved(key) => Some(KeyValue {
+            TreeEntry::File { value, deadline } if !is_reserved(key) => Some(KeyRef {
                 key,
                 value,
                 deadline: *deadline,
                 lease: self.attachments.lease_of(key),
                 revisions: file.revisions,
             }),
-            TreeNode::File { .. } | TreeNode::Directory => None,
+            TreeEntry::File { .. } | TreeEntry::Directory => None,
         }
     }
 
@@ -84,37 +87,34 @@ impl KeyTree {
     /// the keys before it, which then shows what a read after that change sees.
     pub fn redo(&mut self, change: &KeyChange) {
         let event = change.event();
-        let value = if let Change::Set { value, .. } = &event.change { Some(value) } else { None };
-        self.replace(&event.key, value.cloned(), change.revisions().lease, change.revision());
+        self.replace(
+            &event.key,
+            event.change.value().cloned(),
+            change.revisions().lease,
+            change.revision(),
+        );
     }
 
     /// Sets or removes the value and the lease of a key, without an event.
     pub(crate) fn replace(
         &mut self,
         key: &KeyPath,
-        value: Option<Arc<str>>,
+        value: Option<Value>,
         lease: Option<LeaseId>,
         revision: Revision,
     ) {
+        self.lent.clear();
         match value {
             Some(value) => drop(self.set(key, value, None, revision)),
-            None => drop(self.files.remove(key)),
+            None => drop(self.files.remove(key.as_bytes())),
         }
         self.attachments.set(key, lease);
     }
 }
 
-/// Returns the first text that is not before some bytes.
-fn first_text(bytes: &[u8]) -> String {
-    let mut chunks = bytes.utf8_chunks();
-    let Some(chunk) = chunks.next() else { return String::new() };
-    // The first character whose encoding does not begin before the invalid byte.
-    let next = chunk.invalid().first().map(|byte| match byte {
-        0x80..0xe0 => u32::from(byte & 0x1f) << 6,
-        0xe0..0xf0 => u32::from(byte & 0x0f) << 12,
-        0xf0..0xf5 => u32::from(byte & 0x07) << 18,
-        _ => u32::from(char::MAX),
-    });
-    let next = next.map(|next| char::from_u32(next.max(0x80)).unwrap_or(char::MAX));
-    chunk.valid().chars().chain(next).collect()
+/// Returns the bounds of a range before the keys of the system, and after them. Each may be empty.
+fn parts(range: &KeyRange) -> [(&[u8], Option<&[u8]>); 2] {
+    let [first, after] = SYSTEM_BOUNDS;
+    let before = range.end().map_or(first, |end| end.min(first));
+    [(range.start(), Some(before)), (range.start().max(after), range.end())]
 }

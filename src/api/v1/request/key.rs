@@ -66,17 +66,23 @@ impl Fields {
         let Some(bytes) = self.get("start").filter(|bytes| !bytes.is_empty()) else {
             return Ok(String::new());
         };
-        let (start, outside) = (key_in(bytes)?, "Start Must Be A Key Below The Directory");
+        let outside = "Start Must Be A Key Below The Directory";
         let written =
             if self.has("exact") { Some(bytes) } else { bytes.strip_prefix(AS_WRITTEN.as_bytes()) };
-        if let Some(written) = written.filter(|written| is_deep || !written.contains(&b'/')) {
-            let exact = KeyPath::exact(&String::from_utf8_lossy(written));
-            return exact.map(|start| start.to_string()).map_err(|_| Problem::invalid(outside));
+        if let Some(written) = written.filter(|written| is_deep || is_name(written)) {
+            let text =
+                str::from_utf8(written).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?;
+            return if text.is_empty() {
+                Err(Problem::invalid(outside))
+            } else {
+                Ok(text.to_owned())
+            };
         }
-        if start.is_root() || (!is_deep && start.parts().count() > 1) {
+        let start = key_in(bytes)?;
+        if start.is_root() || (!is_deep && start.parent().is_some_and(|it| !it.is_root())) {
             return Err(Problem::invalid(outside));
         }
-        Ok(start.as_str()[1..].to_owned())
+        Ok(start.escaped()[1..].to_owned())
     }
 }
 
@@ -84,16 +90,26 @@ impl Fields {
 /// `exact`.
 pub(in crate::api) fn start_field(path: &str, has_exact: bool) -> String {
     let is_normalized = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
-    if has_exact || is_normalized { path.to_owned() } else { format!("{AS_WRITTEN}{path}") }
+    if has_exact || (is_normalized && KeyPath::clean(path).is_ok()) {
+        path.to_owned()
+    } else {
+        format!("{AS_WRITTEN}{path}")
+    }
 }
 
-/// Parses a key that is taken as it is written.
+/// Returns whether a field is a single part. A slash after an escaped byte divides nothing.
+fn is_name(field: &[u8]) -> bool {
+    let key = str::from_utf8(field).ok().and_then(KeyPath::from_escaped);
+    !field.contains(&b'/') || key.is_some_and(|key| !key.is_path() && key.parent().is_none())
+}
+
+/// Parses a key that is taken as it is written, but for its escapes.
 fn exact_key(field: &[u8]) -> Result<KeyPath, Problem> {
     if field.is_empty() {
         return Ok(KeyPath::top());
     }
-    let key = str::from_utf8(field).ok().and_then(|text| KeyPath::exact(text).ok());
-    key.ok_or(Problem::invalid("Exact Must Be UTF-8, With At Most 4096 Bytes And 128 Parts"))
+    let key = str::from_utf8(field).ok().and_then(KeyPath::from_escaped);
+    key.ok_or(Problem::invalid("Exact Must Be UTF-8"))
 }
 
 /// Parses a key in a field.
@@ -102,7 +118,7 @@ fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
 }
 
 fn clean_key(text: &str) -> Result<KeyPath, Problem> {
-    KeyPath::clean(text).map_err(|_| {
+    KeyPath::clean_escaped(text).map_err(|_| {
         let (bytes, parts) = (KeyPath::MAX_BYTES, KeyPath::MAX_PARTS);
         Problem::invalid(format!("Key Must Have At Most {bytes} Bytes And {parts} Parts"))
     })

@@ -48,7 +48,7 @@ fn fuzzed_forms_and_keys_are_read_or_refused() {
             assert!(timeout <= Duration::from_secs_f64(MAX_TIMEOUT));
         }
         if let Ok(key) = key(&String::from_utf8_lossy(bytes)) {
-            assert_eq!(KeyPath::clean(key.as_str()).as_ref(), Ok(&key));
+            assert_eq!(KeyPath::clean_escaped(&key.escaped()).as_ref(), Ok(&key));
             assert!(key.as_str().len() <= KeyPath::MAX_BYTES);
         }
     });

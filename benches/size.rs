@@ -1,0 +1,223 @@
+//! Memory, bytes written and the cost of requests with much data, beside etcd 3.7.
+//!
+//! ```text
+//! ETCD_REFERENCE=PROGRAM cargo bench --bench size             300 MB; PROGRAM is an optimised build of etcd
+//! ETCD_REFERENCE=PROGRAM cargo bench --bench size -- 8GiB
+//! ```
+#![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "it prints results and progress")]
+#![expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    reason = "sizes are small"
+)]
+
+#[path = "size/client.rs"]
+mod client;
+#[path = "size/member.rs"]
+mod member;
+mod support;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+use client::{Client, Query};
+use member::{Member, Program};
+use support::thousands;
+use tempfile::TempDir;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+const DEFAULT_BYTES: u64 = 300_000_000;
+const PODS: &str = "/registry/pods/";
+const NAMESPACES: u64 = 100;
+const PAGE: u64 = 500;
+
+/// The names of the rows, and the results of one store.
+#[derive(Default)]
+struct Column(Vec<(String, String)>);
+
+impl Column {
+    fn add(&mut self, name: &str, result: String) {
+        eprintln!("{name}: {result}");
+        self.0.push((name.to_owned(), result));
+    }
+
+    /// Adds the duration of some requests, or their error.
+    async fn time<T>(&mut self, name: &str, requests: impl Future<Output = Result<T, String>>) {
+        let begun = Instant::now();
+        let result = requests.await.map(|_| milliseconds(begun.elapsed()));
+        self.add(name, result.unwrap_or_else(|error| error));
+    }
+
+    /// Adds the memory of a member once it is idle, and its peak since the last such row.
+    async fn memory(&mut self, name: &str, member: &Member, pods: Pods) {
+        let [resident, peak] = member.memory().await.map(|bytes| bytes as f64 / pods.bytes as f64);
+        self.add(&format!("memory: {name}"), format!("{resident:.2}, peak {peak:.2}"));
+    }
+}
+
+fn milliseconds(time: Duration) -> String {
+    format!("{:.2} ms", time.as_secs_f64() * 1e3)
+}
+
+/// Keys and values like those of the pods of Kubernetes.
+#[derive(Clone, Copy)]
+struct Pods {
+    count: u64,
+    /// The size of all keys and values.
+    bytes: u64,
+}
+
+impl Pods {
+    fn of_size(size: u64) -> Self {
+        let mut pods = Self { count: 0, bytes: 0 };
+        while pods.bytes < size {
+            pods.bytes += Self::size(pods.count);
+            pods.count += 1;
+        }
+        pods
+    }
+
+    fn key(number: u64) -> String {
+        format!("{PODS}ns-{:02}/pod-{:016x}", number % NAMESPACES, random(number, 0))
+    }
+
+    fn length(number: u64) -> u64 {
+        (2 << 10) + random(number, 1) % (18 << 10)
+    }
+
+    fn size(number: u64) -> u64 {
+        Self::key(number).len() as u64 + Self::length(number)
+    }
+
+    /// Returns a key with a new value, of which a quarter is random.
+    fn pair(number: u64, seed: u64) -> (String, Vec<u8>) {
+        let (length, seed) = (Self::length(number) as usize, random(number, seed));
+        let random = (0..).flat_map(|at| random(at, seed).to_le_bytes()).take(length / 4);
+        let repeated =
+            b"\x0a\x8f\x01managedFields:{f:spec:{f:containers:{}}}".iter().copied().cycle();
+        (Self::key(number), random.chain(repeated).take(length).collect())
+    }
+
+    /// Overwrites random keys, this many quarters of their number. Returns the bytes of keys and values.
+    async fn overwrite(self, client: &Client, quarters: u64) -> u64 {
+        let (puts, number) = (self.count * quarters / 4, |put| random(put, quarters) % self.count);
+        client.put_all(puts, |put| vec![Self::pair(number(put), put + 1)]).await;
+        (0..puts).map(number).map(Self::size).sum()
+    }
+}
+
+fn random(number: u64, seed: u64) -> u64 {
+    xxh3_64_with_seed(&number.to_le_bytes(), seed)
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let size = std::env::args().skip(1).find_map(|argument| argument.parse::<ByteSize>().ok());
+    let pods = Pods::of_size(size.map_or(DEFAULT_BYTES, |size| size.0));
+    let reference = std::env::var_os("ETCD_REFERENCE").map(Program::Etcd);
+    let mut columns = Vec::new();
+    for program in [Program::This].into_iter().chain(reference) {
+        let (mut column, dir) = (Column::default(), TempDir::new().unwrap());
+        with_pods(&mut column, &program, dir.path(), pods).await;
+        let member = Member::start(&program, &dir.path().join("small")).await;
+        with_watches(&mut column, &member.client).await;
+        // A million at the default size and above.
+        with_small_keys(&mut column, &member.client, pods.bytes.min(DEFAULT_BYTES) / 300).await;
+        columns.push(column.0);
+    }
+    let (keys, size) = (thousands(pods.count), ByteSize(pods.bytes).display().si());
+    println!("| {keys} keys, {size} | this store | etcd |\n|---|--:|--:|");
+    for (name, ours) in &columns[0] {
+        let theirs = columns.get(1).and_then(|rows| rows.iter().find(|row| row.0 == *name));
+        println!("| {name} | {ours} | {} |", theirs.map_or("", |row| &row.1));
+    }
+}
+
+async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pods) {
+    let mut member = Member::start(program, &dir.join("first")).await;
+    let empty = member.client.revision().await;
+    member.client.put_all(pods.count, |number| vec![Pods::pair(number, 0)]).await;
+    column.memory("load", &member, pods).await;
+    let (loaded, before) = (member.client.revision().await, member.bytes_written());
+    let overwritten = pods.overwrite(&member.client, 6).await;
+    column.memory("overwrite, with checkpoints", &member, pods).await;
+    let written = 143 * (member.bytes_written() - before) / overwritten;
+    column.add("written for 143 MiB of overwrites", format!("{written} MiB"));
+
+    let page = |revision| Query { revision, limit: PAGE, ..Query::prefix(PODS) };
+    let (client, early) = (&member.client, empty + pods.count.min(1000));
+    column.time("first page, before the overwrites", client.range(page(loaded))).await;
+    column.time("first page, after the first 1,000 keys", client.range(page(early))).await;
+    column.time("paged list with its count", client.list(page(0))).await;
+
+    // The first revision is readable once a gap in the event store is filled.
+    let oldest = Query { revision: empty + 1, ..Query::key(&Pods::key(0)) };
+    let took = member.kill_and_start(&[]).await;
+    column.add("start after SIGKILL", milliseconds(took));
+    member.client.until_readable(&oldest).await;
+    column.memory("SIGKILL and start", &member, pods).await;
+    pods.overwrite(&member.client, 3).await;
+    column.memory("overwrite after the start", &member, pods).await;
+    member.client.snapshot().await;
+    member.back_up(&dir.join("backup"));
+    column.memory("backup", &member, pods).await;
+    if matches!(program, Program::This) {
+        member.kill_and_start(&["events"]).await;
+        member.client.until_readable(&oldest).await;
+        column.memory("start without `events/`", &member, pods).await;
+    }
+    let second = member.add(&dir.join("second")).await;
+    second.client.until_readable(&oldest).await;
+    second.client.until_readable(&page(member.client.revision().await)).await;
+    column.memory("a new member", &second, pods).await;
+
+    let namespaces = (NAMESPACES * 220_000_000 / pods.bytes.max(DEFAULT_BYTES)).max(1);
+    let range = Query { end: format!("{PODS}ns-{namespaces:02}").into(), ..Query::prefix(PODS) };
+    let (client, size) = (&member.client, ByteSize(pods.bytes * namespaces / NAMESPACES));
+    let before = client.revision().await;
+    column.time(&format!("DeleteRange of {}", size.display().si()), client.delete(range)).await;
+    column.time("first page, before that deletion", client.range(page(before))).await;
+}
+
+async fn with_watches(column: &mut Column, client: &Client) {
+    let put = |key: String| vec![(key, b"value".to_vec())];
+    let revision = client.revision().await + 1;
+    client.put_all(30_000, |number| put(format!("/r/{}/{number}", number % 300))).await;
+    let resumed =
+        (0..300).map(|number| Query { revision, ..Query::prefix(&format!("/r/{number}/")) });
+    column.time("300 watches resume, 100 events each", client.watch(resumed, 30_000)).await;
+    for watches in [0, 20_000] {
+        let prefixes = (0..watches).map(|number| Query::prefix(&format!("/w/{number}-")));
+        let _watching = client.watch(prefixes, 0).await.unwrap();
+        let took = median(async || client.put(put("/w/other".to_owned())).await).await;
+        column.add(&format!("a put beside {} watches", thousands(watches)), took);
+    }
+}
+
+async fn with_small_keys(column: &mut Column, client: &Client, count: u64) {
+    let pair = |key: &str| (key.to_owned(), b"value".to_vec());
+    client.put(vec![pair("/h/changed"), pair("/h/neighbour")]).await.unwrap();
+    let (revision, shown) = (client.revision().await, thousands(count));
+    client.put_all(count, |_| vec![pair("/h/changed")]).await;
+    for (name, key) in [("one key", "/h/changed"), ("its neighbour", "/h/neighbour")] {
+        let name = format!("{name}, {shown} changes ago");
+        column.time(&name, client.range(Query { revision, ..Query::key(key) })).await;
+    }
+    let hundred = |first| (0..100).map(|number| pair(&format!("/d/{first}-{number}"))).collect();
+    client.put_all(count / 100, hundred).await;
+    column.time(&format!("DeleteRange of {shown} keys"), client.delete(Query::prefix("/d/"))).await;
+}
+
+/// Returns the median duration of a request.
+async fn median(request: impl AsyncFn() -> Result<(), String>) -> String {
+    let mut times = Vec::new();
+    for _ in 0..201 {
+        let begun = Instant::now();
+        request().await.unwrap();
+        times.push(begun.elapsed());
+    }
+    times.sort();
+    milliseconds(times[times.len() / 2])
+}

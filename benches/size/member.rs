@@ -1,0 +1,137 @@
+//! A process of this store or of etcd, with a connection to it.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::client::{Client, Query};
+use crate::support::others::{Process, free_address};
+use crate::support::{command, cpu_time, process_number, program, reset_peak};
+
+/// The store to measure.
+#[derive(Clone)]
+pub(crate) enum Program {
+    This,
+    Etcd(OsString),
+}
+
+/// A running member of a cluster.
+pub(crate) struct Member {
+    program: Program,
+    dir: PathBuf,
+    /// The address for other members.
+    peer: String,
+    url: String,
+    command: Command,
+    process: Process,
+    pub(crate) client: Client,
+}
+
+impl Member {
+    /// Creates a cluster.
+    pub(crate) async fn start(program: &Program, dir: &Path) -> Self {
+        let member = Self::launch(program, dir, free_address(), None).await;
+        member.until_ready().await;
+        member
+    }
+
+    /// Adds a member to the cluster. That of etcd remains a learner.
+    pub(crate) async fn add(&self, dir: &Path) -> Self {
+        let peer = free_address();
+        if matches!(self.program, Program::Etcd(_)) {
+            self.client.add_learner(&format!("http://{peer}")).await.unwrap();
+        }
+        Self::launch(&self.program, dir, peer, Some(&self.peer)).await
+    }
+
+    async fn launch(kind: &Program, dir: &Path, peer: String, first: Option<&str>) -> Self {
+        let url = format!("http://{}", free_address());
+        let mut command = match kind {
+            Program::This => {
+                let [url, peer] = [&url, &peer].map(|address| address.rsplit_once(':').unwrap().1);
+                let mut command = command(program());
+                command.args(["-c", url, "-s", peer]).args(first.iter().flat_map(|it| ["-C", it]));
+                command
+            }
+            Program::Etcd(program) => etcd(command(program), &url, &peer, first),
+        };
+        command.arg("--data-dir").arg(dir).stderr(Stdio::null());
+        let (program, (process, client)) = (kind.clone(), spawn(&mut command, &url).await);
+        Self { program, dir: dir.to_owned(), peer, url, command, process, client }
+    }
+
+    /// Waits for a linearizable read.
+    async fn until_ready(&self) {
+        while self.client.range(Query::key("/none")).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Kills the process, removes these folders of its data, and returns how long the next start takes.
+    pub(crate) async fn kill_and_start(&mut self, removed: &[&str]) -> Duration {
+        self.process.0.kill().unwrap();
+        self.process.0.wait().unwrap();
+        for folder in removed {
+            std::fs::remove_dir_all(self.dir.join(folder)).unwrap();
+        }
+        let begun = Instant::now();
+        (self.process, self.client) = spawn(&mut self.command, &self.url).await;
+        self.until_ready().await;
+        begun.elapsed()
+    }
+
+    /// Backs up the log of this store. etcd has only snapshots.
+    pub(crate) fn back_up(&self, to: &Path) {
+        if matches!(self.program, Program::This) {
+            let mut backup = command(program());
+            backup.args(["backup", "make"]).arg(to).arg("-d").arg(&self.dir);
+            assert!(backup.stdout(Stdio::null()).status().unwrap().success());
+        }
+    }
+
+    /// Waits until the process is idle. Returns its resident memory and the peak since the last call, in
+    /// bytes.
+    pub(crate) async fn memory(&self) -> [u64; 2] {
+        let pid = self.process.pid();
+        loop {
+            let before = cpu_time(pid);
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            if cpu_time(pid) < before + Duration::from_millis(100) {
+                break;
+            }
+        }
+        let memory = ["VmRSS:", "VmHWM:"].map(|name| process_number(pid, "status", name) << 10);
+        reset_peak(pid);
+        memory
+    }
+
+    /// Returns the bytes that the process has caused to be written to the disk.
+    pub(crate) fn bytes_written(&self) -> u64 {
+        process_number(self.process.pid(), "io", "write_bytes:")
+    }
+}
+
+/// Starts a process, and connects to it.
+async fn spawn(command: &mut Command, url: &str) -> (Process, Client) {
+    let mut process = Process(command.spawn().unwrap());
+    loop {
+        if let Some(client) = Client::connect(url).await {
+            return (process, client);
+        }
+        assert_eq!(process.0.try_wait().unwrap(), None, "{command:?} has ended");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Adds the flags of a member of etcd. Its name is its peer address.
+fn etcd(mut command: Command, url: &str, peer: &str, first: Option<&str>) -> Command {
+    let members: Vec<_> =
+        first.into_iter().chain([peer]).map(|it| format!("{it}=http://{it}")).collect();
+    let (state, peer_url) = (first.map_or("new", |_| "existing"), format!("http://{peer}"));
+    command.args(["--name", peer, "--quota-backend-bytes", &(64_u64 << 30).to_string()]);
+    command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
+    command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
+    command.args(["--initial-cluster", &members.join(","), "--initial-cluster-state", state]);
+    command
+}

@@ -1,0 +1,127 @@
+//! Binary values in commands (format 9).
+//!
+//! ```text
+//! with text                                  with bytes
+//! set, create, testAndSet                    setBytes
+//! put and the target value of a txn          putBytes, bytes
+//! set in a restore                           setBytes
+//! ```
+//!
+//! Earlier commands hold a binary value as a data URL (`value`). Each has a counterpart that holds the
+//! bytes, and does exactly the same. A machine chooses by the active format when it proposes a command.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::command::{Command, TestAndSet, Ttl};
+use super::key_path::KeyPath;
+use super::restore::RestoreChange;
+use super::txn::{Target, Txn, TxnStep};
+use super::value::{Value, binary_value};
+
+/// The fields of [`Command::SetBytes`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetBytes {
+    /// The key.
+    pub key: KeyPath,
+    /// The new value.
+    pub value: Value,
+    /// The lifetime in seconds; absent if the key does not expire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Ttl>,
+    /// What must hold; absent if the key is set in any case.
+    #[serde(rename = "if", default, skip_serializing_if = "Option::is_none")]
+    pub condition: Option<SetIf>,
+}
+
+/// The condition of a [`SetBytes`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum SetIf {
+    /// The key does not exist.
+    Absent,
+    /// The key has this value.
+    Value(Value),
+}
+
+impl SetBytes {
+    /// Returns the command that does the same, with text.
+    pub fn to_text(&self) -> Command {
+        let (key, value, ttl) = (self.key.clone(), Arc::from(&self.value), self.ttl);
+        match &self.condition {
+            None => Command::Set { key, value, ttl },
+            Some(SetIf::Absent) => Command::Create { key, value, ttl },
+            Some(SetIf::Value(prev)) => {
+                Command::TestAndSet(TestAndSet { key, prev_value: prev.into(), value, ttl })
+            }
+        }
+    }
+
+    /// Returns the counterpart of a command that sets a key, if it has a binary value.
+    fn of(command: &Command) -> Option<Self> {
+        let (key, text, ttl, condition) = match command {
+            Command::Set { key, value, ttl } => (key, value, ttl, None),
+            Command::Create { key, value, ttl } => (key, value, ttl, Some(SetIf::Absent)),
+            Command::TestAndSet(TestAndSet { key, prev_value, value, ttl }) => {
+                (key, value, ttl, Some(SetIf::Value(prev_value.into())))
+            }
+            _ => return None,
+        };
+        let expects_bytes = matches!(&condition, Some(SetIf::Value(prev)) if !prev.is_text());
+        let value = binary_value(text).or_else(|| expects_bytes.then(|| text.into()))?;
+        Some(Self { key: key.clone(), value, ttl: *ttl, condition })
+    }
+}
+
+impl Command {
+    /// Replaces the data URLs of the v1 API by their bytes. The command may then need format 9.
+    pub fn decode_values(&mut self) {
+        let inner = self.inner_mut();
+        if let Some(set) = SetBytes::of(inner) {
+            *inner = Self::SetBytes(set);
+        }
+    }
+
+    /// Replaces binary values by data URLs, which formats before 9 can hold.
+    pub fn encode_values(&mut self) {
+        let inner = self.inner_mut();
+        match inner {
+            Self::SetBytes(set) => *inner = set.to_text(),
+            Self::Txn(txn) => txn.encode_values(),
+            Self::Restore(restore) => {
+                restore.changes.iter_mut().for_each(RestoreChange::encode_value);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Txn {
+    fn encode_values(&mut self) {
+        for condition in &mut self.conditions {
+            if let Target::Bytes(value) = &condition.target {
+                condition.target = Target::Value(value.into());
+            }
+        }
+        for step in self.then.iter_mut().chain(&mut self.otherwise) {
+            match step {
+                TxnStep::PutBytes { key, value, lease } => {
+                    let value = Some(Arc::from(&*value));
+                    *step = TxnStep::Put { key: key.clone(), value, lease: *lease };
+                }
+                TxnStep::Txn(txn) => txn.encode_values(),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl RestoreChange {
+    fn encode_value(&mut self) {
+        if let Self::SetBytes { key, value, ttl } = self {
+            *self = Self::Set { key: key.clone(), value: Arc::from(&*value), ttl: *ttl };
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The sizes of commands, in memory and encoded. They bound queues, batches and messages.
+
+use super::binary::{SetBytes, SetIf};
+use super::command::{Command, TestAndSet};
+use super::json_text::written;
+use super::key_path::KeyPath;
+use super::value::Value;
+
+/// Which size is wanted.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Measure {
+    Memory,
+    /// In the log, and at most a third more in an exported one.
+    Written,
+}
+
+impl Measure {
+    pub(super) fn text(self, text: &str) -> usize {
+        match self {
+            Self::Memory => text.len(),
+            Self::Written => written(text),
+        }
+    }
+
+    pub(super) fn key(self, key: &KeyPath) -> usize {
+        match self {
+            Self::Memory => key.as_bytes().len(),
+            Self::Written if key.is_path() => written(key.as_str()),
+            // An exported log can have six bytes for each, and its lines four times a command's size.
+            Self::Written => 16 + 2 * key.as_bytes().len(),
+        }
+    }
+
+    pub(super) fn value(self, value: &Value) -> usize {
+        if value.is_text() { self.text(&value.encoded()) } else { value.len() }
+    }
+}
+
+impl Command {
+    /// Returns the approximate size of the command in memory, in bytes.
+    pub fn size(&self) -> usize {
+        64 + self.sum(Measure::Memory)
+    }
+
+    /// Returns the approximate encoded size of the command, in bytes. It is rarely too low.
+    ///
+    /// Reads every byte of the texts, because JSON needs six bytes for a control character.
+    pub fn written_size(&self) -> usize {
+        64 + self.sum(Measure::Written)
+    }
+
+    /// Sums up the sizes of all parts whose length is not bounded by a small constant.
+    fn sum(&self, size: Measure) -> usize {
+        match self {
+            Self::Set { key, value, .. }
+            | Self::Create { key, value, .. }
+            | Self::TestAndDelete { key, prev_value: value } => size.key(key) + size.text(value),
+            Self::TestAndSet(TestAndSet { key, prev_value, value, .. }) => {
+                size.key(key) + size.text(prev_value) + size.text(value)
+            }
+            Self::SetBytes(SetBytes { key, value, condition, .. }) => {
+                let prev =
+                    if let Some(SetIf::Value(prev)) = condition { size.value(prev) } else { 0 };
+                32 + size.key(key) + size.value(value) + prev
+            }
+            Self::Delete { key }
+            | Self::DeleteDir { key }
+            | Self::DeleteTree { key }
+            | Self::Quota { prefix: key, .. } => size.key(key),
+            Self::Refresh { key, prev_value, .. } => {
+                size.key(key) + size.text(prev_value.as_deref().unwrap_or_default())
+            }
+            Self::Sync { .. }
+            | Self::Upgrade { .. }
+            | Self::Compact { .. }
+            | Self::Lease { .. }
+            | Self::Skip {}
+            | Self::Alarm { .. }
+            | Self::ShiftLeases(_)
+            | Self::ExtendLeases { .. } => 0,
+            Self::Restore(restore) => restore.sum(size),
+            Self::Stage(stage) => {
+                let changes = stage.changes.iter().map(|change| change.sum(size));
+                64 + size.key(&stage.scope()) + changes.sum::<usize>()
+            }
+            Self::RestoreStaged(restore) => 128 + size.key(&restore.scope()),
+            Self::Txn(txn) => txn.sum(size),
+            Self::As(asked) => 128 + size.text(asked.id.as_str()) + asked.command.sum(size),
+            Self::By(authored) => {
+                32 + size.text(authored.user.as_str()) + authored.command.sum(size)
+            }
+            // As text, an address has at most 45 characters.
+            Self::From(addressed) => 80 + addressed.command.sum(size),
+            Self::User { .. } | Self::Token { .. } | Self::Auth { .. } => 512,
+            Self::Role { change, .. } => 128 + change.size(),
+            Self::Join(machine) => {
+                let texts = [&machine.name, &machine.peer_url, &machine.client_url];
+                texts.into_iter().map(|text| size.text(text)).sum()
+            }
+            Self::Leave { name } => size.text(name),
+        }
+    }
+}

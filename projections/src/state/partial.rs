@@ -1,0 +1,291 @@
+//! A state that holds only some of its long values, for replaying a log beside the live state.
+//!
+//! ```text
+//! before a batch:  too many long values in memory ─▶ all are evicted to the store
+//!                  evicted values that the batch may read ─▶ loaded again
+//! ```
+//!
+//! An evicted value is empty in the tree. The fold never reads it, so the commits and the digests are those
+//! of the whole state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use etcd_log::{Batch, Command, KeyPath, LeaseChange, RaftIndex, Target, Txn, TxnStep, Value};
+
+use super::State;
+use super::snapshot::{CheckpointItem, RestoreError, SnapshotHeader, check};
+use crate::accounts::quotas::{Quotas, ValueSize};
+use crate::keys::sorted_map::SortedMap;
+use crate::keys::tree::KeyTree;
+use crate::model::commit::Commit;
+use crate::model::key_value::Key;
+use crate::model::system_keys::{is_reserved, lease_of_key};
+
+/// Keeps the values that a [`PartialState`] has evicted.
+pub trait ValueStore {
+    /// Where a value is. It is no longer needed once all clones are dropped.
+    type Place: Clone;
+    /// Why a value cannot be stored or loaded.
+    type Error;
+
+    /// The length from which a value is long, in bytes.
+    const LONG_BYTES: usize;
+    /// The total length of the long values that stay in memory between batches, in bytes.
+    const RESIDENT_BYTES: usize;
+
+    /// Stores a value.
+    fn store(&self, value: &Value) -> Result<Self::Place, Self::Error>;
+
+    /// Returns a stored value.
+    fn load(&self, place: &Self::Place) -> Result<Value, Self::Error>;
+}
+
+/// A state whose long values are mostly in a store. Its ring has one event. Clones share the stored values.
+#[derive(Clone)]
+pub struct PartialState<S: ValueStore> {
+    state: State,
+    values: LongValues<S>,
+}
+
+#[derive(Clone)]
+struct LongValues<S: ValueStore> {
+    store: S,
+    evicted: SortedMap<Key, (ValueSize, S::Place)>,
+    /// The lengths of those in memory, and their sum.
+    resident: BTreeMap<KeyPath, usize>,
+    resident_bytes: usize,
+    empty: Value,
+}
+
+impl<S: ValueStore> LongValues<S> {
+    fn new(store: S) -> Self {
+        let (evicted, resident) = (SortedMap::default(), BTreeMap::new());
+        Self { store, evicted, resident, resident_bytes: 0, empty: Value::from("") }
+    }
+
+    /// Notes the value that a key has in memory.
+    fn note(&mut self, key: &KeyPath, value: Option<&Value>) {
+        let length = value.map(Value::len).filter(|it| *it >= S::LONG_BYTES && !is_reserved(key));
+        let before = match length {
+            Some(length) => self.resident.insert(key.clone(), length),
+            None => self.resident.remove(key),
+        };
+        self.resident_bytes = self.resident_bytes + length.unwrap_or(0) - before.unwrap_or(0);
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.resident_bytes > S::RESIDENT_BYTES
+    }
+
+    /// Stores a value that is in memory. Returns what replaces it there.
+    fn evict(&mut self, key: &KeyPath, value: &Value) -> Result<Value, S::Error> {
+        self.evicted.insert(Key(key.clone()), (ValueSize::of(value), self.store.store(value)?));
+        self.note(key, None);
+        Ok(self.empty.clone())
+    }
+
+    fn evicted_sizes(&self) -> Arc<[(KeyPath, ValueSize)]> {
+        self.evicted.iter().map(|(key, (size, _))| (key.0.clone(), *size)).collect()
+    }
+}
+
+impl<S: ValueStore> PartialState<S> {
+    /// Returns the state before the first command.
+    pub fn new(store: S) -> Self {
+        Self { state: State::new(1), values: LongValues::new(store) }
+    }
+
+    /// Restores the state after an entry, as [`State::from_checkpoint`]. The inner error is that of the store.
+    ///
+    /// # Errors
+    ///
+    /// If the items do not match the header, or are in a wrong order.
+    pub fn from_checkpoint(
+        header: &SnapshotHeader,
+        items: impl Iterator<Item = CheckpointItem>,
+        entry: Option<RaftIndex>,
+        store: S,
+    ) -> Result<Result<Self, S::Error>, RestoreError> {
+        let (mut values, mut events, mut failure) = (LongValues::new(store), 0, None);
+        let items = items.filter(|item| {
+            let is_event = matches!(item, CheckpointItem::Event(_));
+            events += usize::from(is_event);
+            !is_event
+        });
+        let items = items.map_while(|mut item| {
+            if let CheckpointItem::File { key, value, .. } = &mut item {
+                values.note(key, Some(value));
+                if values.is_over_limit() {
+                    *value =
+                        values.evict(key, value).map_err(|error| failure = Some(error)).ok()?;
+                }
+            }
+            Some(item)
+        });
+        let state = State::from_checkpoint(&SnapshotHeader { events: 0, ..*header }, items, 1);
+        if let Some(error) = failure {
+            return Ok(Err(error));
+        }
+        let mut state = state?.after_entry(entry);
+        check("events of the ring", events, header.events)?;
+        state.quotas = Quotas::restore_with(&state.tree, Some(values.evicted_sizes()));
+        state.quotas.evicted = None;
+        Ok(Ok(Self { state, values }))
+    }
+
+    /// Returns the state. Evicted values are empty in it.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Applies the next entry, as [`State::commit_entry`].
+    ///
+    /// # Errors
+    ///
+    /// If the store fails. The entry is not applied then.
+    pub fn commit_entry(
+        &mut self,
+        entry: RaftIndex,
+        batch: Option<&Batch>,
+    ) -> Result<Vec<Commit>, S::Error> {
+        if self.values.is_over_limit() {
+            self.evict_all()?;
+        }
+        if let Some(batch) = batch.filter(|_| self.values.evicted.len() > 0) {
+            self.load_for(batch)?;
+        }
+        let commits = self.state.commit_entry(entry, batch);
+        self.state.quotas.evicted = None;
+        for change in commits.iter().flat_map(|commit| &commit.changes) {
+            let key = &change.event().key;
+            // A key can be a directory, too, whose deletion leaves its value.
+            if self.values.evicted.get(key.as_bytes()).is_none() {
+                self.values.note(key, self.state.tree.value(key));
+            }
+        }
+        Ok(commits)
+    }
+
+    /// Shares the memory of a key's value with other keys, if it is equal there.
+    pub fn share(&mut self, key: &KeyPath, other: &KeyTree) {
+        if let Some(value) = other.value(key).filter(|it| Some(*it) == self.state.tree.value(key)) {
+            self.state.tree.swap_value(key, value.clone());
+        }
+    }
+
+    fn evict_all(&mut self) -> Result<(), S::Error> {
+        while let Some(key) = self.values.resident.keys().next().cloned() {
+            let value = self.state.tree.value(&key).expect("a resident value is in the tree");
+            let empty = self.values.evict(&key, value)?;
+            self.state.tree.swap_value(&key, empty);
+        }
+        Ok(())
+    }
+
+    fn load_for(&mut self, batch: &Batch) -> Result<(), S::Error> {
+        let (Self { state, values }, mut needed) = (self, Vec::new());
+        keys_read(state, batch, &mut |key| {
+            needed.extend(values.evicted.get(key.as_bytes()).map(|_| key.clone()));
+        });
+        for key in needed {
+            let Some((_, place)) = values.evicted.get(key.as_bytes()) else { continue };
+            let value = values.store.load(place)?;
+            values.evicted.remove(key.as_bytes());
+            values.note(&key, Some(&value));
+            state.tree.swap_value(&key, value);
+        }
+        let recounts = |command: &Command| {
+            matches!(
+                command.inner(),
+                Command::Quota { .. } | Command::Sync { .. } | Command::Upgrade { .. }
+            )
+        };
+        if batch.commands.iter().any(recounts) {
+            state.quotas.evicted = Some(values.evicted_sizes());
+        }
+        Ok(())
+    }
+}
+
+/// Passes on all existing keys whose values a batch may read or replace.
+fn keys_read(state: &State, batch: &Batch, found: &mut dyn FnMut(&KeyPath)) {
+    let tree = &state.tree;
+    for key in state.expiry.due_keys(batch.time.max(state.position.time)) {
+        found(key);
+        let leased = lease_of_key(key).into_iter().flat_map(|id| tree.leases().unsorted_keys(id));
+        leased.for_each(|key| found(&key));
+    }
+    for command in &batch.commands {
+        keys_of_command(tree, command.inner(), found);
+    }
+}
+
+fn keys_of_command(tree: &KeyTree, command: &Command, found: &mut dyn FnMut(&KeyPath)) {
+    match command {
+        Command::Set { key, .. }
+        | Command::Create { key, .. }
+        | Command::Delete { key }
+        | Command::TestAndDelete { key, .. }
+        | Command::Refresh { key, .. } => found(key),
+        Command::TestAndSet(command) => found(&command.key),
+        Command::SetBytes(command) => found(&command.key),
+        Command::DeleteTree { key } => {
+            found(key);
+            tree.files_below(key).for_each(|(key, _)| found(key));
+        }
+        Command::Restore(restore) => restore.changes.iter().for_each(|step| found(step.key())),
+        Command::RestoreStaged(restore) => {
+            found(&restore.scope());
+            tree.files_below(&restore.scope()).for_each(|(key, _)| found(key));
+        }
+        Command::Txn(txn) => keys_of_txn(tree, txn, found),
+        Command::Lease { id, change: LeaseChange::Revoke, .. } => {
+            tree.leases().unsorted_keys(*id).for_each(|key| found(&key));
+        }
+        Command::DeleteDir { .. }
+        | Command::Lease { .. }
+        | Command::ExtendLeases { .. }
+        | Command::ShiftLeases(_)
+        | Command::Stage(_)
+        | Command::Sync { .. }
+        | Command::Upgrade { .. }
+        | Command::Quota { .. }
+        | Command::User { .. }
+        | Command::Role { .. }
+        | Command::Token { .. }
+        | Command::Auth { .. }
+        | Command::Compact { .. }
+        | Command::Skip {}
+        | Command::Alarm { .. }
+        | Command::Join(_)
+        | Command::Leave { .. } => {}
+        // This is always right, and takes the memory of all values.
+        Command::As(_) | Command::By(_) | Command::From(_) | _ => all_keys(tree, found),
+    }
+}
+
+fn keys_of_txn(tree: &KeyTree, txn: &Txn, found: &mut dyn FnMut(&KeyPath)) {
+    for condition in &txn.conditions {
+        let is_number = matches!(
+            condition.target,
+            Target::Version(_) | Target::Created(_) | Target::Modified(_) | Target::Lease(_)
+        );
+        if !is_number {
+            tree.keys_in(&condition.range).for_each(|it| found(it.key));
+        }
+    }
+    for step in txn.steps() {
+        match step {
+            TxnStep::Put { key, .. } | TxnStep::PutBytes { key, .. } => found(key),
+            TxnStep::Delete(range) => tree.keys_in(range).for_each(|it| found(it.key)),
+            TxnStep::Txn(txn) => keys_of_txn(tree, txn, found),
+            TxnStep::Read | TxnStep::ReadAt(_) => {}
+            _ => all_keys(tree, found),
+        }
+    }
+}
+
+fn all_keys(tree: &KeyTree, found: &mut dyn FnMut(&KeyPath)) {
+    tree.files().for_each(|(key, _)| found(key));
+}

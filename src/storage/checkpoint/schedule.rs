@@ -1,0 +1,174 @@
+//! When checkpoints are due.
+//!
+//! ```text
+//! log         ├──────┼──────┼──────┼──────┼──────┼──────┼──▶
+//! sealed             ▲      ▲      ▲      ▲      ▲      ▲     after the minimum distance
+//! checkpoint  ▲                    ▲                    ▲     after 3/4 of the size of the keys
+//! ```
+//!
+//! A checkpoint has the whole state. With a distance in proportion to that, each byte of log causes the
+//! same writes in a store of any size. A longer distance would write less, and a start would replay more.
+//!
+//! Sealing does not wait that long: the files of segments are reused, and a new one is written twice.
+
+use etcd_log::{Batch, LogTime, Retain};
+
+use super::thinning::MAX_REPLAY;
+
+/// The amount of log between two checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckpointDistance {
+    /// This size of batches, in bytes.
+    Fixed(u64),
+    /// It grows with the size of the keys and values.
+    Growing {
+        /// The minimum size of batches, in bytes.
+        min_bytes: u64,
+        /// The retention, which limits the distance: it keeps the log after the newest checkpoints.
+        retain: Retain,
+    },
+}
+
+impl CheckpointDistance {
+    /// Returns the default: a growing distance of at least 64 MiB.
+    pub fn growing(retain: Retain) -> Self {
+        Self::Growing { min_bytes: 64 << 20, retain }
+    }
+
+    /// Returns the distance in bytes, for keys and values of this size.
+    pub fn bytes(self, data_bytes: u64) -> u64 {
+        match self {
+            Self::Fixed(bytes) => bytes,
+            Self::Growing { min_bytes, retain } => {
+                let max = if let Retain::Bytes(kept) = retain { kept / 2 } else { u64::MAX };
+                (data_bytes / 4 * 3).min(max).max(min_bytes)
+            }
+        }
+    }
+}
+
+/// The log that was applied since the last checkpoint.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    distance: CheckpointDistance,
+    bytes: u64,
+    commands: u64,
+    /// The logged times of the first and the last batch.
+    times: Option<(LogTime, LogTime)>,
+    /// How many of the bytes may be sealed.
+    sealable_bytes: u64,
+}
+
+impl Schedule {
+    pub(super) fn new(distance: CheckpointDistance) -> Self {
+        Self { distance, bytes: 0, commands: 0, times: None, sealable_bytes: 0 }
+    }
+
+    pub(super) fn distance(&self) -> CheckpointDistance {
+        self.distance
+    }
+
+    /// Counts an applied batch.
+    pub(super) fn add(&mut self, batch: &Batch) {
+        self.bytes += batch.size() as u64;
+        self.commands += batch.commands.len() as u64;
+        self.times.get_or_insert((batch.time, batch.time)).1 = batch.time;
+    }
+
+    /// Starts again after a checkpoint.
+    pub(super) fn reset(&mut self) {
+        *self = Self::new(self.distance);
+    }
+
+    /// Returns whether a checkpoint is due, for keys and values of this size.
+    pub(super) fn is_due(&self, data_bytes: u64) -> bool {
+        let is_overdue = match self.distance {
+            CheckpointDistance::Fixed(_) => false,
+            CheckpointDistance::Growing { min_bytes, retain } => {
+                self.bytes >= min_bytes && (self.commands >= MAX_REPLAY || self.is_old(retain))
+            }
+        };
+        is_overdue || self.bytes >= self.distance.bytes(data_bytes)
+    }
+
+    /// Returns whether the batches span a quarter of the retained age.
+    fn is_old(&self, retain: Retain) -> bool {
+        let (Retain::Age(age), Some((first, last))) = (retain, self.times) else { return false };
+        u128::from(last.0.saturating_sub(first.0)) >= age.as_nanos() / 4
+    }
+
+    /// Returns whether the applied entries are to be sealed without a checkpoint, once for each minimum
+    /// distance.
+    pub(super) fn take_sealing(&mut self) -> bool {
+        let CheckpointDistance::Growing { min_bytes, .. } = self.distance else { return false };
+        let is_due = self.bytes - self.sealable_bytes >= min_bytes;
+        if is_due {
+            self.sealable_bytes = self.bytes;
+        }
+        is_due
+    }
+
+    /// Returns whether entries after the last checkpoint may be in sealed files.
+    pub(super) fn has_sealed(&self) -> bool {
+        self.sealable_bytes > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use etcd_log::{Command, KeyPath};
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Returns a batch of about a mebibyte.
+    fn batch(commands: usize) -> Batch {
+        let value = "v".repeat((1 << 20) / commands);
+        let set = Command::Set { key: KeyPath::root(), value: value.as_str().into(), ttl: None };
+        Batch::new(LogTime(0), vec![set; commands])
+    }
+
+    /// Returns the number of batches, a minute apart, until a checkpoint is due; and how often the log is
+    /// sealed before.
+    fn until_due(distance: CheckpointDistance, data_bytes: u64, mut batch: Batch) -> (u64, u64) {
+        let (mut schedule, mut sealings) = (Schedule::new(distance), 0);
+        let is_due = |_: &u64| {
+            batch.time = batch.time.plus_seconds(60);
+            schedule.add(&batch);
+            let is_due = schedule.is_due(data_bytes);
+            sealings += u64::from(!is_due && schedule.take_sealing());
+            is_due
+        };
+        ((1..u64::MAX).find(is_due).unwrap(), sealings)
+    }
+
+    #[test]
+    fn distance_is_in_proportion_to_large_data() {
+        let due = |mebibytes| {
+            until_due(CheckpointDistance::growing(Retain::Forever), mebibytes * MIB, batch(1))
+        };
+        assert_eq!([0, 80, 256, 8192].map(due), [(64, 0), (64, 0), (192, 2), (6144, 95)]);
+    }
+
+    #[test]
+    fn fixed_distance_does_not_grow() {
+        assert_eq!(until_due(CheckpointDistance::Fixed(100 * MIB), 8192 * MIB, batch(1)), (100, 0));
+    }
+
+    #[test]
+    fn retention_limits_the_distance() {
+        let due = |retain| until_due(CheckpointDistance::growing(retain), 8192 * MIB, batch(1)).0;
+        assert_eq!([0, 400 * MIB].map(Retain::Bytes).map(due), [64, 200]);
+        assert_eq!([1, 8].map(Duration::from_hours).map(Retain::Age).map(due), [64, 121]);
+    }
+
+    #[test]
+    fn replay_of_small_commands_is_limited() {
+        let (batches, _) =
+            until_due(CheckpointDistance::growing(Retain::Forever), 8192 * MIB, batch(10_000));
+        assert_eq!(batches * 10_000, MAX_REPLAY);
+    }
+}

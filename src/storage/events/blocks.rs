@@ -1,0 +1,138 @@
+//! Reading blocks through the cache, and completing their records with the previous values that other
+//! blocks hold. A block that cannot be read is logged and becomes a gap.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use etcd_log::{KeyPath, Value};
+use etcd_projections::Position;
+
+use super::block::BlockPlace;
+use super::block_cache::Caching;
+use super::decoded::DecodedBlock;
+use super::file::{EventFile, FileFault};
+use super::record::{Interest, Record};
+use super::store::{EventStore, repair};
+use super::value_ref::ValueRef;
+use crate::util::error_chain::ErrorChain;
+
+/// A decoded block, and where it is from.
+pub(super) struct OpenBlock {
+    pub(super) file: EventFile,
+    pub(super) place: BlockPlace,
+    pub(super) decoded: Arc<DecodedBlock>,
+}
+
+impl EventStore {
+    /// Decodes a block; `None` if it is damaged.
+    pub(super) fn open_block(
+        &self,
+        file: &EventFile,
+        place: &BlockPlace,
+        caching: Caching,
+    ) -> Option<OpenBlock> {
+        let decode = || self.or_discard(file, place, file.decode(place)).map(Arc::new);
+        let decoded = match caching {
+            Caching::Use => {
+                if self.cache.is_empty() {
+                    self.note_upkeep();
+                }
+                self.cache.get((file.id(), place.offset), decode)
+            }
+            Caching::Bypass => decode(),
+        };
+        Some(OpenBlock { file: file.clone(), place: *place, decoded: decoded? })
+    }
+
+    /// Reads the records of interest between two positions from a block, each with the position before
+    /// it; `None` if the block is damaged. The body is not read if the filter excludes their keys.
+    pub(super) fn read(
+        &self,
+        file: &EventFile,
+        place: &BlockPlace,
+        interest: &Interest,
+        between: Range<Position>,
+    ) -> Option<Vec<(Position, Record)>> {
+        if let Some(directory) = interest.directory()
+            && !self.may_hold(file, place, directory)?
+        {
+            return Some(Vec::new());
+        }
+        let block = self.open_block(file, place, Caching::Use)?;
+        let is_between = |at: &usize| {
+            let position = block.decoded.heads()[*at].position;
+            between.start < position && position <= between.end
+        };
+        let selected = block.decoded.select(interest).into_iter().filter(is_between);
+        selected.map(|at| Some((block.decoded.before(at), self.record(&block, at)?))).collect()
+    }
+
+    /// Returns a record of a block; `None` if it is damaged, or its previous value is lost.
+    pub(super) fn record(&self, block: &OpenBlock, at: usize) -> Option<Record> {
+        let OpenBlock { file, place, decoded } = block;
+        let entry = decoded.entry(at);
+        let mut previous = None;
+        if let Some(reference) = entry.previous() {
+            // The second attempt finds a value that retention has moved meanwhile.
+            previous = self.value(&reference).or_else(|| self.value(&reference));
+            if previous.is_none() {
+                let what = format!("the value of revision {} is lost", reference.revision.0);
+                if self.discard_damaged(file, place, &file.damaged(place.offset, what)) {
+                    self.files().stop_referring_to(reference.revision);
+                }
+                return None;
+            }
+        }
+        let malformed = |_| file.damaged(place.offset, format!("cannot read record {at}"));
+        self.or_discard(file, place, entry.record(previous).map_err(malformed))
+    }
+
+    /// Finds a value in the record that has set it; `None` if that is not stored.
+    pub(super) fn value(&self, reference: &ValueRef) -> Option<Value> {
+        let blocks = self.files().with_revision(reference.revision);
+        blocks.iter().find_map(|(file, place)| {
+            self.may_hold(file, place, &reference.key).filter(|may_hold| *may_hold)?;
+            let decoded = self.open_block(file, place, Caching::Use)?.decoded;
+            let heads = decoded.heads().iter().enumerate();
+            let mut changes = heads.filter(|(_, head)| {
+                head.revision == reference.revision && head.key.as_ref() == Some(&reference.key)
+            });
+            changes.find_map(|(at, _)| decoded.entry(at).value().filter(|it| reference.is_to(it)))
+        })
+    }
+
+    /// Returns whether a block may have events at or below a key; `None` if it is damaged.
+    fn may_hold(&self, file: &EventFile, place: &BlockPlace, key: &KeyPath) -> Option<bool> {
+        if self.cache.contains((file.id(), place.offset)) {
+            return Some(true);
+        }
+        self.or_discard(file, place, file.may_hold(place, key))
+    }
+
+    fn or_discard<T>(
+        &self,
+        file: &EventFile,
+        place: &BlockPlace,
+        read: Result<T, FileFault>,
+    ) -> Option<T> {
+        read.map_err(|error| self.discard_damaged(file, place, &error)).ok()
+    }
+
+    /// Discards a block and the later ones in its file, which leaves a gap. Returns `false` if it was
+    /// discarded already.
+    pub(super) fn discard_damaged(
+        &self,
+        file: &EventFile,
+        block: &BlockPlace,
+        why: &FileFault,
+    ) -> bool {
+        let Some(cut) = self.files().cut(file, block) else { return false };
+        tracing::warn!(
+            "discarding damaged events, they will be restored from the log: {}",
+            ErrorChain(why)
+        );
+        self.remove_dropped_runs();
+        repair(cut);
+        true
+    }
+}

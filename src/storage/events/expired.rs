@@ -1,0 +1,181 @@
+//! Expired files: those that retention has dropped, while kept records still refer to values in them.
+//!
+//! ```text
+//! base file │ expired │ expired │ kept │ kept │ kept          compaction    base file │ kept │ kept │ kept
+//!     ▲          ▲         ▲       │      │                   ─────────▶        ▲       │      │
+//!     └──────────┴─────────┴───────┴──────┘ previous values                     └───────┴──────┘
+//! ```
+//!
+//! Such a file is deleted once nothing refers to it. If the expired files grow large before that, the
+//! values that are still needed are copied to a new *base file*, `events/base-….values`. It has at most
+//! one value for each key. Its format is that of an event file, with a set for each value, in the order
+//! of revisions, at positions that mean nothing.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use etcd_log::{ClusterId, IoError, LogTime, NodeId, Revision, Value};
+use etcd_projections::{EventRevisions, KeyChange, Position, TreeChange, TreeEvent, Undo};
+
+use super::block::BlockBuilder;
+use super::block_cache::Caching;
+use super::file::{EventFile, end_of};
+use super::files::{Repair, Run};
+use super::open_files::OpenFiles;
+use super::origin::Origin;
+use super::record::{Record, RecordKind};
+use super::recorder::MARGIN;
+use super::store::{EventStore, repair};
+use super::value_ref::ValueRef;
+use crate::storage::disk_space::DiskSpace;
+
+/// The extension of a base file, and of one that is being written.
+const BASE: &str = "values";
+const DRAFT: &str = "draft";
+
+/// The files that are only kept for their values.
+#[derive(Debug, Default)]
+pub(super) struct Expired {
+    pub(super) base: Option<Run>,
+    /// The expired event files, oldest first.
+    pub(super) files: Vec<Run>,
+}
+
+impl Expired {
+    /// Opens the newest base file among some files, and removes the others.
+    pub(super) fn open(paths: &[PathBuf], open_files: &OpenFiles, cluster: ClusterId) -> Self {
+        let has = |path: &Path, extension: &str| path.extension().is_some_and(|it| it == extension);
+        let bases = paths.iter().filter(|path| has(path, BASE));
+        let bases = bases.filter_map(|path| open_base(path, open_files, cluster));
+        let base = bases.max_by_key(Run::revision);
+        let is_used = |path: &Path| base.as_ref().is_some_and(|base| base.file.path() == path);
+        for path in paths.iter().filter(|it| (has(it, BASE) || has(it, DRAFT)) && !is_used(it)) {
+            // The next start tries again.
+            let _removed = fs::remove_file(path);
+        }
+        Self { base, files: Vec::new() }
+    }
+
+    /// Returns the approximate size of all files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.base.iter().chain(&self.files).map(Run::bytes).sum()
+    }
+
+    /// Drops the files that end before the oldest revision that is referred to, if there is one.
+    pub(super) fn release(&mut self, referred: Option<Revision>) -> Vec<Repair> {
+        let is_unused = |run: &mut Run| referred.is_none_or(|oldest| run.revision() < oldest);
+        let unused = self.base.take_if(is_unused).into_iter();
+        let unused = unused.chain(self.files.extract_if(.., is_unused));
+        unused.map(|run| Repair::Remove(run.file)).collect()
+    }
+
+    /// Returns whether a compaction is worth its writes, beside kept files of this size.
+    fn is_due(&self, kept: u64) -> bool {
+        let base = self.base.as_ref().map_or(0, Run::bytes);
+        self.bytes() - base > (kept / 4).max(base / 2)
+    }
+}
+
+fn open_base(path: &Path, open_files: &OpenFiles, cluster: ClusterId) -> Option<Run> {
+    let opened = EventFile::open(path, open_files, cluster).ok()?;
+    (!opened.blocks.is_empty()).then_some(Run { file: opened.file, blocks: opened.blocks })
+}
+
+impl EventStore {
+    /// Replaces the expired files by a new base file, if that is due and there is space. Returns whether
+    /// it did. Gives up soon once `must_stop` holds.
+    pub(super) fn compact_expired(
+        &self,
+        disk: &DiskSpace,
+        must_stop: &dyn Fn() -> bool,
+    ) -> Result<bool, IoError> {
+        let (replaced, newest, referring) = {
+            let files = self.files();
+            let expired = &files.expired;
+            if !expired.is_due(files.kept_bytes())
+                || !disk.has_space_besides_reserve(MARGIN + expired.bytes())
+            {
+                return Ok(false);
+            }
+            let all = || expired.base.iter().chain(&expired.files);
+            let newest = all().map(Run::revision).max().unwrap_or_default();
+            let replaced: Vec<_> = all().map(|run| run.file.clone()).collect();
+            (replaced, newest, files.referring_upto(newest))
+        };
+        let mut needed = BTreeSet::new();
+        for (file, place) in referring {
+            if must_stop() {
+                return Ok(false);
+            }
+            let Some(block) = self.open_block(&file, &place, Caching::Bypass) else { continue };
+            let entries = (0..block.decoded.heads().len()).map(|at| block.decoded.entry(at));
+            let references = entries.filter_map(|entry| entry.previous());
+            needed.extend(references.filter(|reference| reference.revision <= newest));
+        }
+        let path = self.dir.join(format!("base-{:016x}.{BASE}", NodeId::random().0));
+        let draft = path.with_extension(DRAFT);
+        let written = self.write_base(&draft, needed, must_stop).and_then(|is_complete| {
+            let rename = || fs::rename(&draft, &path).map_err(IoError::at("rename", &draft));
+            is_complete.then(rename).transpose()
+        });
+        if !matches!(written, Ok(Some(()))) {
+            // The next start tries again.
+            let _removed = fs::remove_file(&draft);
+            return written.map(|_| false);
+        }
+        let base = open_base(&path, &self.open_files, self.cluster);
+        if base.is_none() {
+            let _removed = fs::remove_file(&path);
+        }
+        {
+            let expired = &mut self.files().expired;
+            expired.files.retain(|run| !replaced.iter().any(|file| file.is(&run.file)));
+            expired.base = base;
+        }
+        replaced.into_iter().map(Repair::Remove).for_each(repair);
+        Ok(true)
+    }
+
+    /// Writes a base file. Returns `false` if it had to stop.
+    fn write_base(
+        &self,
+        path: &Path,
+        needed: BTreeSet<ValueRef>,
+        must_stop: &dyn Fn() -> bool,
+    ) -> Result<bool, IoError> {
+        let mut position = Position::default();
+        let file = EventFile::create_at(path, &self.open_files, self.cluster, position)?;
+        let mut builder = BlockBuilder::new().map_err(IoError::at("compress", path))?;
+        // A lost value is left out: the record that refers to it is restored when it is read.
+        let values = needed.into_iter().filter_map(|it| self.value(&it).map(|value| (it, value)));
+        let (mut values, mut blocks) = (values.peekable(), Vec::new());
+        while values.peek().is_some() {
+            if must_stop() {
+                return Ok(false);
+            }
+            builder.begin(position);
+            while let Some((reference, value)) = values.next_if(|_| !builder.is_full()) {
+                position = position.after_command(LogTime(0), true);
+                builder.push(&set(position, reference, value), None);
+            }
+            let finished = builder.finish(end_of(&blocks));
+            let (bytes, place) = finished.map_err(IoError::at("compress", path))?;
+            file.write(bytes, place.offset)?;
+            blocks.push(place);
+        }
+        file.close(&blocks)?;
+        Ok(true)
+    }
+}
+
+/// Returns the record that holds a value in a base file.
+fn set(position: Position, ValueRef { revision, key, .. }: ValueRef, value: Value) -> Record {
+    let Position { index, event: number, time } = position;
+    let change = TreeChange::Set { value, prev: None, deadline: None };
+    let event = Arc::new(TreeEvent { number, index, time, key, change, by: None });
+    let revisions = EventRevisions { revision, ..EventRevisions::default() };
+    let kind = RecordKind::Change(KeyChange::new(event, Undo::default(), revisions));
+    Record { position, kind, origin: Origin::default() }
+}

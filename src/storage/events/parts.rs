@@ -1,0 +1,166 @@
+//! Access to single events by their numbers and revisions, in a block or in a pending batch.
+
+use std::sync::Arc;
+
+use etcd_log::{EventNumber, KeyPath, KeyRange, Revision};
+use etcd_projections::{KeyState, Position};
+
+use super::block_cache::Caching;
+use super::blocks::OpenBlock;
+use super::index::{Effect, EventSpan};
+use super::pending::Batch;
+use super::store::EventStore;
+
+/// Consecutive records.
+pub(super) enum StoredPart {
+    Memory(Arc<Batch>),
+    /// A block, and the last event up to which files are used.
+    File(OpenBlock, EventNumber),
+}
+
+/// An event without its key and its values.
+struct EventHead {
+    position: Position,
+    revision: Revision,
+    is_internal: bool,
+}
+
+impl StoredPart {
+    pub(super) fn last_event(&self) -> EventNumber {
+        match self {
+            Self::Memory(batch) => batch.after.event,
+            Self::File(block, limit) => block.place.after.event.min(*limit),
+        }
+    }
+
+    /// Visits the changes of a range that clients of etcd v3 see among some events, in order. Returns
+    /// the event up to which it has looked.
+    pub(super) fn visit_changes(
+        &self,
+        span: EventSpan,
+        range: &KeyRange,
+        mut visit: impl FnMut(&KeyPath, EventNumber, Effect),
+    ) -> EventNumber {
+        let span = EventSpan { upto: span.upto.min(self.last_event()), ..span };
+        let mut visit = |key, position: Position, effect: Option<Effect>| {
+            if let (Some(key), Some(effect), true) = (key, effect, span.contains(position.event)) {
+                visit(key, position.event, effect);
+            }
+        };
+        match self {
+            Self::Memory(batch) => {
+                let changes = batch.records().iter().filter_map(|record| record.change());
+                for change in changes.filter(|change| range.holds(&change.event().key)) {
+                    let event = change.event();
+                    visit(Some(&event.key), event.position(), Effect::of(change));
+                }
+            }
+            Self::File(block, _) => {
+                for at in block.decoded.within(range) {
+                    let head = &block.decoded.heads()[at];
+                    visit(head.key.as_ref(), head.position, head.effect);
+                }
+            }
+        }
+        span.upto
+    }
+
+    /// Returns the place of an event's record.
+    fn find(&self, number: EventNumber) -> usize {
+        let is_before = |position: Position| position.event < number;
+        match self {
+            Self::Memory(batch) => batch.records().partition_point(|it| is_before(it.position)),
+            Self::File(block, _) => {
+                block.decoded.heads().partition_point(|it| is_before(it.position))
+            }
+        }
+    }
+}
+
+impl EventStore {
+    /// Returns the records around an event; `None` if it is not in the store.
+    pub(super) fn part_with(&self, number: EventNumber, caching: Caching) -> Option<StoredPart> {
+        let (batch, limit) = {
+            let pending = self.pending();
+            (pending.first_that(|batch| batch.after.event >= number), pending.first().event)
+        };
+        if let Some(batch) = batch.filter(|batch| batch.before.event < number) {
+            return Some(StoredPart::Memory(batch));
+        }
+        let (file, place) = self.files().at_event(number).filter(|_| number <= limit)?;
+        Some(StoredPart::File(self.open_block(&file, &place, caching)?, limit))
+    }
+
+    /// Returns the key that an event has changed, as it was before; `None` if the event is not in the
+    /// store, or has created the key. Unless `needs_value`, the value may be left empty.
+    pub fn replaced_by(&self, number: EventNumber, needs_value: bool) -> Option<KeyState> {
+        let part = self.part_with(number, Caching::Use)?;
+        let at = part.find(number);
+        match &part {
+            StoredPart::Memory(batch) => batch.records()[at].change()?.before(),
+            StoredPart::File(block, _) if needs_value => self.record(block, at)?.change()?.before(),
+            StoredPart::File(block, _) => {
+                block.decoded.entry(at).record(Some("".into())).ok()?.change()?.before()
+            }
+        }
+    }
+
+    /// Returns the position after the last event up to a revision; `None` if it is not in the store.
+    /// The search is between `oldest`, after which all events must be stored, and `newest`, an event with
+    /// a later revision. Reads at most two blocks, except in files of format 0.
+    pub fn position_at_revision(
+        &self,
+        revision: Revision,
+        oldest: Position,
+        newest: (EventNumber, Revision),
+    ) -> Option<Position> {
+        let compared = self.pending().first();
+        let (earlier, later) = self.files().around_revision(revision, compared);
+        let mut low = earlier.map_or(oldest.event, |event| event.max(oldest.event)).0;
+        let (EventNumber(mut high), mut high_revision) = later.map_or(newest, |it| it.min(newest));
+        let mut is_estimate = true;
+        while low + 1 < high {
+            let middle = if is_estimate {
+                // Each of the revisions in between has at least one event, and most have only that.
+                high.saturating_sub(high_revision.0 - revision.0).max(low + 1)
+            } else {
+                low.midpoint(high)
+            };
+            let found = self.event_head(EventNumber(middle))?.revision;
+            if found <= revision {
+                // If the estimate was right, the next one confirms it.
+                (low, is_estimate) =
+                    (middle, !is_estimate || found == revision && middle > low + 1);
+            } else {
+                (high, high_revision, is_estimate) = (middle, found, !is_estimate);
+            }
+        }
+        if low == oldest.event.0 {
+            return Some(oldest);
+        }
+        Some(self.event_head(EventNumber(low))?.position)
+    }
+
+    /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
+    /// not in the store. It must be the first of its command.
+    pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
+        let EventHead { revision, is_internal, .. } = self.event_head(number)?;
+        Some(if is_internal { revision.next() } else { revision })
+    }
+
+    fn event_head(&self, number: EventNumber) -> Option<EventHead> {
+        let part = self.part_with(number, Caching::Use)?;
+        let at = part.find(number);
+        let (position, revision, is_internal) = match &part {
+            StoredPart::Memory(batch) => {
+                let change = batch.records()[at].change()?;
+                (change.event().position(), change.revision(), change.is_internal())
+            }
+            StoredPart::File(block, _) => {
+                let head = &block.decoded.heads()[at];
+                (head.position, head.revision, head.effect.is_none())
+            }
+        };
+        Some(EventHead { position, revision, is_internal })
+    }
+}

@@ -1,0 +1,221 @@
+//! The data limit, with processes whose memory is limited by `ulimit -d`; and the status that shows it.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::caller::{Caller, bytes, list, number};
+use crate::support::cluster::Cluster;
+use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually, last_release};
+
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const MIB: u64 = 1 << 20;
+const VALUE_BYTES: u64 = MIB / 2;
+
+fn start_with_memory(dir: &Path, mebibytes: u64) -> Server {
+    Server::start_command(etcd_with_memory(mebibytes, &["-c", "0", "-s", "0"]).arg("-d").arg(dir))
+}
+
+fn start_with_limit(dir: &Path, limit: &str) -> Server {
+    Server::start_with(dir, &["-c", "0", "-s", "0", "--data-limit", limit])
+}
+
+/// Sets a key to a large value. Returns `false` if there is no space.
+fn set_large(server: &Server, key: &str) -> bool {
+    let (value, mut status) = ("x".repeat(VALUE_BYTES.try_into().unwrap()), 0);
+    eventually("a write that is not shed", || {
+        status = server.post(&format!("/v1/keys{key}"), &[("value", &value)]).status;
+        ![503, 504].contains(&status)
+    });
+    assert!([200, 507].contains(&status), "{status}");
+    status == 200
+}
+
+/// Writes new keys below a directory, with four clients at once, until all are refused. Returns the keys.
+fn fill(server: &Server, directory: &str) -> Vec<String> {
+    thread::scope(|scope| {
+        let write = |client| {
+            let keys = (0..200).map(move |number| format!("{directory}/{client}-{number}"));
+            scope.spawn(move || keys.take_while(|key| set_large(server, key)).collect::<Vec<_>>())
+        };
+        [0, 1, 2, 3].map(write).into_iter().flat_map(|client| client.join().unwrap()).collect()
+    })
+}
+
+/// Returns the error of a put of a new key, if it fails.
+fn put_error(server: &Server) -> Value {
+    let put = json!({"key": bytes("/new"), "value": bytes("1")});
+    Caller::of(&server.url).call("kv/put", &put).1["error"].take()
+}
+
+fn delete_below(server: &Server, directory: &str) -> u64 {
+    let range = json!({"key": bytes(&format!("{directory}/")), "range_end": bytes(&format!("{directory}0"))});
+    number(&Caller::of(&server.url).succeed("kv/deleterange", &range)["deleted"])
+}
+
+fn alarms(server: &Server) -> Vec<Value> {
+    list(&Caller::of(&server.url).succeed("maintenance/alarm", &json!({}))["alarms"]).to_vec()
+}
+
+fn metric(server: &Server, name: &str) -> u64 {
+    let text = server.get("/metrics").body;
+    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
+}
+
+/// Runs a command. Returns its exit status, and its output followed by its errors.
+fn run(server: &Server, args: &[&str]) -> (Option<i32>, String) {
+    let done = etcd(args).args(["-u", &server.url]).output().unwrap();
+    (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+}
+
+#[test]
+fn full_store_refuses_restarts_and_can_be_emptied() {
+    let dir = TempDir::new().unwrap();
+    let mut server = start_with_memory(dir.path(), 320);
+    assert_eq!(metric(&server, "etcd_data_limit_bytes"), 64 * MIB);
+    let keys = fill(&server, "/a");
+    let footprint = metric(&server, "etcd_data_footprint_bytes");
+    assert!((64 * MIB..65 * MIB).contains(&footprint), "{footprint}");
+    server.wait_for_log("WARN data limit nearly reached: ");
+    server.wait_for_log("WARN data limit reached: ");
+    assert!(keys.iter().all(|key| set_large(&server, key)), "overwrites add nothing");
+    server.kill();
+    let server = start_with_memory(dir.path(), 320);
+    assert_eq!(put_error(&server), NO_SPACE);
+    assert_eq!(delete_below(&server, "/a"), keys.len() as u64);
+    assert!(alarms(&server).is_empty());
+    assert!(fill(&server, "/b").len() >= 127);
+}
+
+#[test]
+fn store_above_its_limit_opens_and_refuses_only_what_adds_data() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let (caller, lease) = (Caller::of(&server.url), json!({"ID": 7, "TTL": 600}));
+    caller.succeed("lease/grant", &lease);
+    assert!(set_large(&server, "/a/1") && set_large(&server, "/a/2"));
+    caller.put("/pod", "old");
+    server.kill();
+    let server = start_with_limit(dir.path(), "256KiB");
+    let caller = Caller::of(&server.url);
+    let (_, refused) = caller.call("kv/put", &json!({"key": bytes("/new")}));
+    assert_eq!((&refused["code"], &refused["error"]), (&json!(8), &json!(NO_SPACE)));
+    assert_eq!(caller.fail("lease/grant", &json!({"TTL": 600})), NO_SPACE);
+    let (refused, text) = (
+        server.post("/v1/keys/new", &[("value", "1")]),
+        "Data Limit Reached: Delete Keys, Or Give The Machines More Memory\n",
+    );
+    assert_eq!((refused.status, &*refused.body), (507, text));
+    let (status, output) = run(&server, &["set", "/new", "1"]);
+    assert!(status == Some(1) && output.to_lowercase().contains("data limit reached"), "{output}");
+    let (status, output) = run(&server, &["status"]);
+    assert!(
+        status == Some(9) && output.contains("limit reached: 1.0 MiB of 256.0 KiB"),
+        "{output}"
+    );
+    let health = ["/health", "/health?exclude=NOSPACE", "/readyz"].map(|it| server.get(it).status);
+    assert_eq!(health, [503, 200, 200]);
+    // Kubernetes updates and deletes like this.
+    let (pod, put) =
+        (json!({"key": bytes("/pod")}), json!({"key": bytes("/pod"), "value": bytes("new")}));
+    for (version, step) in
+        [(1, json!({"request_put": put})), (2, json!({"request_delete_range": pod}))]
+    {
+        let compare = json!({"key": bytes("/pod"), "target": "VERSION", "version": version});
+        let txn =
+            json!({"compare": [compare], "success": [step], "failure": [{"request_range": pod}]});
+        assert_eq!(caller.succeed("kv/txn", &txn)["succeeded"], true);
+    }
+    assert!(caller.first_line("lease/keepalive", &lease).contains(r#""TTL":"600""#));
+    caller.succeed("kv/compaction", &json!({"revision": 3}));
+    assert_eq!(server.delete("/v1/keys/a/1").status, 200);
+    assert_eq!((alarms(&server).len(), delete_below(&server, "/a")), (1, 1));
+    assert_eq!((put_error(&server), run(&server, &["status"]).0), (Value::Null, Some(0)));
+}
+
+#[test]
+fn follower_with_little_memory_limits_the_cluster() {
+    let mut cluster = Cluster::start(3, &[]);
+    let small = (cluster.leader() + 1) % 3;
+    cluster.kill(small);
+    cluster.memory.insert(small, 192);
+    cluster.launch(small, &[]);
+    cluster.wait(small);
+    eventually("all machines know the limit", || {
+        cluster.running().all(|server| metric(server, "etcd_data_limit_bytes") == 24 * MIB)
+    });
+    let (leader, other) = (cluster.leader(), (small + 1) % 3);
+    let keys = fill(cluster.server(leader), "/a");
+    assert!((47..=49).contains(&keys.len()), "{} keys", keys.len());
+    let alarm = json!({"memberID": cluster.id(small).to_string(), "alarm": "NOSPACE"});
+    for server in cluster.running() {
+        assert_eq!((put_error(server), alarms(server)), (json!(NO_SPACE), vec![alarm.clone()]));
+    }
+    // A follower forwards these in the same messages, and each gets its own response.
+    let (follower, is_over) = (cluster.server((leader + 1) % 3), AtomicBool::new(false));
+    thread::scope(|scope| {
+        let _over = StopOnDrop(&is_over);
+        for _ in 0..3 {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    assert_ne!(put_error(follower), Value::Null);
+                }
+            });
+        }
+        for _ in 0..50 {
+            eventually("a deletion", || {
+                let status = follower.delete("/v1/keys/none").status;
+                assert_ne!(status, 507);
+                status == 404
+            });
+        }
+    });
+    // Its limit counts while it is down, and for a new leader.
+    for stopped in [small, leader] {
+        cluster.kill(stopped);
+        eventually("a refusal", || put_error(cluster.running().next().unwrap()) == NO_SPACE);
+        cluster.launch(stopped, &[]);
+        cluster.wait(stopped);
+    }
+    assert_eq!(delete_below(cluster.server(small), "/a"), keys.len() as u64);
+    assert!(set_large(cluster.server(small), "/b") && alarms(cluster.server(other)).is_empty());
+}
+
+#[test]
+#[ignore = "builds the last release first"]
+fn machines_of_the_last_release_report_no_limit_and_get_its_refusal() {
+    let Some(released) = last_release::program() else { return };
+    let mut cluster = Cluster::start_programs(&[None], &[]);
+    cluster.kill(0);
+    // The format must stay one that the last release reads.
+    std::fs::remove_dir_all(cluster.dir(0)).unwrap();
+    cluster.launch(0, &["--plays-format", "8", "--data-limit", "2MiB"]);
+    cluster.wait(0);
+    cluster.set_program(1, Some(released));
+    cluster.add();
+    assert_eq!(cluster.leader(), 0);
+    let old = cluster.server(1);
+    let written = (0..10).take_while(|number| set_large(old, &format!("/a/{number}"))).count();
+    assert_eq!((written, put_error(old)), (4, json!(NO_SPACE)));
+    assert_eq!((delete_below(old, "/a"), put_error(old)), (4, Value::Null));
+}
+
+#[test]
+fn status_has_the_fields_of_etcd() {
+    let dir = TempDir::new().unwrap();
+    let server = start_with_limit(dir.path(), "1MiB");
+    let status = || Caller::of(&server.url).succeed("maintenance/status", &json!({}));
+    let empty = status();
+    let fields = ["storageVersion", "dbSizeQuota", "downgradeInfo", "errors"].map(|it| &empty[it]);
+    assert_eq!(fields, [&json!("3.6.0"), &json!("1048576"), &json!({}), &Value::Null]);
+    assert_eq!(fill(&server, "/a").len(), 2);
+    let (full, id) = (status(), number(&empty["header"]["member_id"]));
+    assert_eq!(full["errors"], json!([format!("memberID:{id} alarm:NOSPACE")]));
+    assert!(number(&full["dbSize"]) >= number(&full["dbSizeQuota"]));
+    assert_eq!(run(&server, &["quota", "set", "100KiB"]).0, Some(0));
+    assert_eq!(status()["dbSizeQuota"], "102400");
+}
