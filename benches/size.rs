@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! ETCD_REFERENCE=PROGRAM cargo bench --bench size             300 MB; PROGRAM is an optimised build of etcd
-//! ETCD_REFERENCE=PROGRAM cargo bench --bench size -- 8GiB
+//! ETCD_REFERENCE=PROGRAM cargo bench --bench size -- 8GiB     only the rows that depend on the size
 //! ```
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "it prints results and progress")]
@@ -22,6 +22,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
+use chrono::Utc;
 use client::{Client, Query};
 use member::{Member, Program};
 use support::thousands;
@@ -32,6 +33,7 @@ const DEFAULT_BYTES: u64 = 300_000_000;
 const PODS: &str = "/registry/pods/";
 const NAMESPACES: u64 = 100;
 const PAGE: u64 = 500;
+const MILLION: u64 = 1_000_000;
 
 /// The names of the rows, and the results of one store.
 #[derive(Default)]
@@ -121,10 +123,17 @@ async fn main() {
     for program in [Program::This].into_iter().chain(reference) {
         let (mut column, dir) = (Column::default(), TempDir::new().unwrap());
         with_pods(&mut column, &program, dir.path(), pods).await;
-        let member = Member::start(&program, &dir.path().join("small")).await;
-        with_watches(&mut column, &member.client).await;
-        // A million at the default size and above.
-        with_small_keys(&mut column, &member.client, pods.bytes.min(DEFAULT_BYTES) / 300).await;
+        // The other rows do not depend on the size.
+        if size.is_none() {
+            let member = Member::start(&program, &dir.path().join("small"), &[]).await;
+            with_watches(&mut column, &member.client).await;
+            with_one_busy_key(&mut column, &member.client).await;
+            drop(member);
+            with_many_keys(&mut column, &program, dir.path()).await;
+            if matches!(program, Program::This) {
+                with_retention(&mut column, &dir.path().join("retained")).await;
+            }
+        }
         columns.push(column.0);
     }
     let (keys, size) = (thousands(pods.count), ByteSize(pods.bytes).display().si());
@@ -136,7 +145,7 @@ async fn main() {
 }
 
 async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pods) {
-    let mut member = Member::start(program, &dir.join("first")).await;
+    let mut member = Member::start(program, &dir.join("first"), &[]).await;
     let empty = member.client.revision().await;
     member.client.put_all(pods.count, |number| vec![Pods::pair(number, 0)]).await;
     column.memory("load", &member, pods).await;
@@ -196,18 +205,47 @@ async fn with_watches(column: &mut Column, client: &Client) {
     }
 }
 
-async fn with_small_keys(column: &mut Column, client: &Client, count: u64) {
+async fn with_one_busy_key(column: &mut Column, client: &Client) {
     let pair = |key: &str| (key.to_owned(), b"value".to_vec());
     client.put(vec![pair("/h/changed"), pair("/h/neighbour")]).await.unwrap();
-    let (revision, shown) = (client.revision().await, thousands(count));
-    client.put_all(count, |_| vec![pair("/h/changed")]).await;
+    let revision = client.revision().await;
+    client.put_all(MILLION, |_| vec![pair("/h/changed")]).await;
     for (name, key) in [("one key", "/h/changed"), ("its neighbour", "/h/neighbour")] {
-        let name = format!("{name}, {shown} changes ago");
+        let name = format!("{name}, a million changes ago");
         column.time(&name, client.range(Query { revision, ..Query::key(key) })).await;
     }
-    let hundred = |first| (0..100).map(|number| pair(&format!("/d/{first}-{number}"))).collect();
-    client.put_all(count / 100, hundred).await;
-    column.time(&format!("DeleteRange of {shown} keys"), client.delete(Query::prefix("/d/"))).await;
+}
+
+/// Deletes a million keys in a cluster of three, and brings them back.
+async fn with_many_keys(column: &mut Column, program: &Program, dir: &Path) {
+    let member = Member::start(program, &dir.join("many"), &[]).await;
+    let (client, is_this) = (&member.client, matches!(program, Program::This));
+    let pair = |number: u64| (format!("/d/{number:07}"), format!("{number:0100}").into_bytes());
+    client.put_all(MILLION / 100, |at| (at * 100..at * 100 + 100).map(pair).collect()).await;
+    let [resident, _] = member.memory().await;
+    column.add("memory: a million keys of 100 bytes", format!("{} MiB", resident >> 20));
+    let mut others = Vec::new();
+    for name in ["many-2", "many-3"].into_iter().filter(|_| is_this) {
+        let other = member.add(&dir.join(name)).await;
+        other.until_ready().await;
+        other.memory().await;
+        others.push(other);
+    }
+    let (term, before) = (client.term().await, Utc::now());
+    column.time("DeleteRange of these", client.delete(Query::prefix("/d/"))).await;
+    if is_this {
+        column.time("their revert", async { member.revert("/d", before) }).await;
+        column.add("elections meanwhile", (client.term().await - term).to_string());
+    }
+}
+
+async fn with_retention(column: &mut Column, dir: &Path) {
+    let member = Member::start(&Program::This, dir, &["--retain", "64MiB"]).await;
+    // Fifty times all keys.
+    Pods::of_size(DEFAULT_BYTES / 10).overwrite(&member.client, 200).await;
+    member.memory().await;
+    let [archive, events] = ["archive", "events"].map(|folder| member.bytes_in(folder) >> 20);
+    column.add("`--retain 64MiB`: archive, events", format!("{archive} MiB, {events} MiB"));
 }
 
 /// Returns the median duration of a request.

@@ -52,6 +52,8 @@ impl Query {
 struct Header {
     #[prost(uint64, tag = "3")]
     revision: u64,
+    #[prost(uint64, tag = "4")]
+    term: u64,
 }
 
 #[derive(Message)]
@@ -191,6 +193,10 @@ impl Client {
 
     pub(crate) async fn revision(&self) -> u64 {
         self.range(Query::key("/none")).await.unwrap().header.revision
+    }
+
+    pub(crate) async fn term(&self) -> u64 {
+        self.range(Query::key("/none")).await.unwrap().header.term
     }
 
     /// Waits until this member has what a range needs.

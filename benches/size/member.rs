@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use chrono::{DateTime, Utc};
+
 use crate::client::{Client, Query};
 use crate::support::others::{Process, free_address};
 use crate::support::{command, cpu_time, process_number, program, reset_peak};
@@ -29,9 +31,9 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Creates a cluster.
-    pub(crate) async fn start(program: &Program, dir: &Path) -> Self {
-        let member = Self::launch(program, dir, free_address(), None).await;
+    /// Creates a cluster, with further flags.
+    pub(crate) async fn start(program: &Program, dir: &Path, flags: &[&str]) -> Self {
+        let member = Self::launch(program, dir, (free_address(), None), flags).await;
         member.until_ready().await;
         member
     }
@@ -42,10 +44,15 @@ impl Member {
         if matches!(self.program, Program::Etcd(_)) {
             self.client.add_learner(&format!("http://{peer}")).await.unwrap();
         }
-        Self::launch(&self.program, dir, peer, Some(&self.peer)).await
+        Self::launch(&self.program, dir, (peer, Some(&self.peer)), &[]).await
     }
 
-    async fn launch(kind: &Program, dir: &Path, peer: String, first: Option<&str>) -> Self {
+    async fn launch(
+        kind: &Program,
+        dir: &Path,
+        (peer, first): (String, Option<&str>),
+        flags: &[&str],
+    ) -> Self {
         let url = format!("http://{}", free_address());
         let mut command = match kind {
             Program::This => {
@@ -56,13 +63,13 @@ impl Member {
             }
             Program::Etcd(program) => etcd(command(program), &url, &peer, first),
         };
-        command.arg("--data-dir").arg(dir).stderr(Stdio::null());
+        command.arg("--data-dir").arg(dir).args(flags).stderr(Stdio::null());
         let (program, (process, client)) = (kind.clone(), spawn(&mut command, &url).await);
         Self { program, dir: dir.to_owned(), peer, url, command, process, client }
     }
 
     /// Waits for a linearizable read.
-    async fn until_ready(&self) {
+    pub(crate) async fn until_ready(&self) {
         while self.client.range(Query::key("/none")).await.is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -88,6 +95,21 @@ impl Member {
             backup.args(["backup", "make"]).arg(to).arg("-d").arg(&self.dir);
             assert!(backup.stdout(Stdio::null()).status().unwrap().success());
         }
+    }
+
+    /// Restores a directory of this store as it was at a time.
+    pub(crate) fn revert(&self, key: &str, at: DateTime<Utc>) -> Result<(), String> {
+        let mut revert = command(program());
+        revert.args(["revert", key, "--at", &at.to_rfc3339(), "-u", &self.url]);
+        let output = revert.stdout(Stdio::null()).output().unwrap();
+        let error = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        output.status.success().then_some(()).ok_or_else(error)
+    }
+
+    /// Returns the size of the files in a folder of its data.
+    pub(crate) fn bytes_in(&self, folder: &str) -> u64 {
+        let files = std::fs::read_dir(self.dir.join(folder)).unwrap();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
     }
 
     /// Waits until the process is idle. Returns its resident memory and the peak since the last call, in

@@ -100,6 +100,7 @@ impl Node {
             consensus: consensus.clone(),
             peers: peers.clone(),
             shutdown: closes.clone().into(),
+            data_limit: parts.data_limit,
         });
         let members = Members::start(MembersContext {
             identity: parts.identity,

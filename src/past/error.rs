@@ -58,6 +58,9 @@ pub enum PastError {
         /// The limit in bytes.
         max: usize,
     },
+    /// The restore is large, and another large one is in progress on this machine.
+    #[error("another large restore is in progress")]
+    OtherLargeRestore,
     /// The restore has more changes than one command may have.
     #[error("{found} {what} exceed the limit of one batch, {max}")]
     TooLarge {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_log::{EventNumber, Index, LogStorage, RaftIndex};
 use etcd_projections::Position;
 
+use super::budget::LargeTurn;
 use super::cache::ViewCache;
 use super::confirm::WrongCheckpoints;
 use super::cursor::Cursor;
@@ -52,6 +53,8 @@ pub struct PastOptions<L> {
     pub peers: Peers,
     /// The signal that the machine is shutting down.
     pub shutdown: Shutdown,
+    /// The data limit of this machine, in bytes.
+    pub data_limit: u64,
 }
 
 /// Access to earlier events and states. Clones share it.
@@ -73,6 +76,8 @@ pub struct PastParts {
     pub(super) published: StateReader,
     pub(super) views: Views,
     pub(super) cached_views: ViewCache,
+    pub(super) large_turn: LargeTurn,
+    pub(super) data_limit: u64,
     pub(super) consensus: Consensus,
     pub(super) others: OtherMachines,
     pub(super) shutdown: Shutdown,
@@ -99,6 +104,8 @@ impl Past {
             disk,
             views: Views::new(published.clone(), options.clock),
             cached_views: ViewCache::default(),
+            large_turn: LargeTurn::default(),
+            data_limit: options.data_limit,
             others: OtherMachines::new(consensus.me(), peers, published.clone()),
             published,
             consensus,

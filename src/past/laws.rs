@@ -13,6 +13,7 @@ use proptest::prelude::*;
 use proptest::sample::Index as Any;
 use tempfile::TempDir;
 
+use super::budget::Budget;
 use super::deadline::Deadline;
 use super::history::{HistoryQuery, PastEvents};
 use super::net::{NetChange, net, touched};
@@ -73,14 +74,16 @@ impl World {
     /// Returns the keys at a position, valid at and below a key.
     fn view(&self, then: Position, key: &KeyPath) -> KeyTree {
         let (now, tree) = self.states.last().unwrap();
-        take_back(&self.store, tree.clone(), (*now, then), key, in_time()).unwrap().0
+        take_back(&self.store, tree.clone(), (*now, then), key, in_time(), &mut Budget::default())
+            .unwrap()
+            .0
     }
 
     fn plan(&self, key: &KeyPath, at: usize, ttl: TtlPolicy) -> Result<Plan, PastError> {
         let (then, base) = (self.states[at].0, self.state.position());
         let moment = PointInTime::Index(then.index);
         let query = RestoreQuery { key: key.clone(), at: moment, if_index: None, ttl };
-        let touched = touched(&self.store, (then, base), key, in_time())?;
+        let touched = touched(&self.store, (then, base), key, in_time(), &mut Budget::default())?;
         let tree = self.view(then, &examined(self.state.tree(), key));
         plan(&query, &touched, (then, &tree), (base, self.state.tree()))
     }

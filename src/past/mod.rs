@@ -23,6 +23,7 @@
 //! Events before the oldest kept entry of the log are gone, even if the store still has them.
 
 mod backfill;
+mod budget;
 mod cache;
 mod commits;
 mod confirm;

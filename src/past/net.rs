@@ -7,13 +7,13 @@
 //!
 //! Time and memory depend on the events in between, not on the size of the tree.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use etcd_log::{KeyPath, LogId, LogTime, Value};
 use etcd_projections::{Position, TreeChange, TreeEvent, unknown_variant};
 
+use super::budget::Budget;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
@@ -24,8 +24,8 @@ use crate::storage::events::{EventStore, Interest};
 /// The approximate size of the events to read at once.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The approximate limit of the changed keys and values, in bytes.
-const MAX_BYTES: usize = 256 << 20;
+/// The approximate memory for a key in a set, besides its bytes.
+const KEY_BYTES: usize = 80;
 
 /// The net change of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,73 +106,77 @@ pub(super) fn net(
     key: &KeyPath,
     deadline: Deadline,
 ) -> Result<Vec<NetChange>, PastError> {
-    let touched = touched(events, between, key, deadline)?;
-    let changes = touched.into_iter().filter_map(|(key, values)| {
-        let (from, to) = values?;
-        (from != to).then_some(NetChange { key, from, to })
-    });
-    let mut changes: Vec<_> = changes.collect();
+    let (mut values, mut bytes, mut budget) = (HashMap::new(), 0, Budget::default());
+    visit(events, between, key, deadline, |event| {
+        note(&mut values, &mut bytes, event);
+        budget.check(bytes)
+    })?;
+    let changes = values.into_iter().filter(|(_, (from, to))| from != to);
+    let mut changes: Vec<_> =
+        changes.map(|(key, (from, to))| NetChange { key, from, to }).collect();
     changes.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
     Ok(changes)
 }
 
 /// Returns every key at or below a key that was set, refreshed, deleted or expired between two
-/// positions, even if it has its old value again.
+/// positions, even if it has its old value again. The keys are in the order of their bytes.
 pub(super) fn touched(
+    events: &EventStore,
+    between: (Position, Position),
+    key: &KeyPath,
+    deadline: Deadline,
+    budget: &mut Budget,
+) -> Result<Vec<KeyPath>, PastError> {
+    let (mut keys, mut bytes) = (HashSet::new(), 0);
+    visit(events, between, key, deadline, |event| {
+        if event.change != TreeChange::DeleteDir && keys.insert(event.key.clone()) {
+            bytes += KEY_BYTES + event.key.as_bytes().len();
+        }
+        budget.check(bytes)
+    })?;
+    let mut keys = Vec::from_iter(keys);
+    keys.sort_unstable_by(|left, right| left.as_bytes().cmp(right.as_bytes()));
+    Ok(keys)
+}
+
+/// Passes the events at and below a key between two positions to a function, until that fails.
+fn visit(
     events: &EventStore,
     (from, to): (Position, Position),
     key: &KeyPath,
     deadline: Deadline,
-) -> Result<Touched, PastError> {
-    let mut changes = Touched::new();
-    let mut bytes = 0;
+    mut each: impl FnMut(&TreeEvent) -> Result<(), PastError>,
+) -> Result<(), PastError> {
     let mut reader = events.after(from, Interest::Below(key.clone()));
     let mut reached = from;
     while reached < to {
         deadline.check()?;
         let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
-        for stored in chunk.stored.iter().take_while(|stored| stored.position <= to) {
-            if let Some(event) = stored.event() {
-                note(&mut changes, &mut bytes, event);
-            }
-        }
-        if bytes > MAX_BYTES {
-            return Err(PastError::TooMuch { max: MAX_BYTES });
-        }
+        let since = chunk.stored.iter().take_while(|stored| stored.position <= to);
+        since.filter_map(|stored| stored.event()).try_for_each(|event| each(event))?;
         reached = chunk.reached;
     }
-    Ok(changes)
+    Ok(())
 }
-
-/// The first and the last value of each key; `None` if only its deadline was moved.
-pub(super) type Touched = HashMap<KeyPath, Option<FromTo>>;
 
 /// The first and the last value of a key.
 type FromTo = (Option<Value>, Option<Value>);
 
 /// Adds an event, and updates the approximate size of all changes.
-fn note(changes: &mut Touched, bytes: &mut usize, event: &TreeEvent) {
+fn note(changes: &mut HashMap<KeyPath, FromTo>, bytes: &mut usize, event: &TreeEvent) {
     let (from, to) = match &event.change {
         TreeChange::Set { value, prev, .. } => (prev.clone(), Some(value.clone())),
         TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => {
             (Some(prev.clone()), None)
         }
-        TreeChange::DeleteDir => return,
-        TreeChange::Refresh { .. } => {
-            if let Entry::Vacant(new) = changes.entry(event.key.clone()) {
-                new.insert(None);
-                *bytes += event.size();
-            }
-            return;
-        }
+        TreeChange::DeleteDir | TreeChange::Refresh { .. } => return,
         change => unknown_variant(change),
     };
-    let known = changes.entry(event.key.clone()).or_default();
-    if let Some((_, last)) = known {
+    if let Some((_, last)) = changes.get_mut(&event.key) {
         *bytes = (*bytes + length(to.as_ref())).saturating_sub(length(last.as_ref()));
         *last = to;
     } else {
-        *known = Some((from, to));
+        changes.insert(event.key.clone(), (from, to));
         *bytes += event.size();
     }
 }

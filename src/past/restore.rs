@@ -36,6 +36,7 @@ use etcd_log::{
 use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
 use serde::{Deserialize, Serialize};
 
+use super::budget::Budget;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
@@ -168,6 +169,7 @@ struct Planned {
     applied: Option<LogId>,
     /// The view of the past state, which keeps the permit.
     view: View,
+    budget: Budget,
 }
 
 impl Past {
@@ -183,7 +185,7 @@ impl Past {
         now: LogTime,
         timeout: Duration,
     ) -> Result<Diff, PastError> {
-        let Planned { plan, base, applied, view } =
+        let Planned { plan, base, applied, view, .. } =
             self.plan(&query, now, Deadline::after(timeout)).await?;
         Ok(Diff { changes: plan.diff, position: base, applied, place: view.into_permit() })
     }
@@ -282,7 +284,7 @@ impl Past {
         by: Option<&UserName>,
         deadline: Deadline,
     ) -> Result<ComputedRestore, PastError> {
-        let Planned { plan: Plan { command, fits, diff }, base, view, .. } =
+        let Planned { plan: Plan { command, fits, diff }, base, view, budget: _kept, .. } =
             self.plan(query, now, deadline).await?;
         let changed = diff.len();
         busy(!fits, || drop((view, diff)));
@@ -328,14 +330,17 @@ impl Past {
     ) -> Result<Planned, PastError> {
         let Present { events, view } = self.present(deadline).await?;
         let (past, base, applied) = (self.clone(), view.position, view.applied);
+        let room = self.data_limit.saturating_sub(self.published.now().state.footprint());
+        let mut budget = Budget::of_restore(&self.large_turn, room);
         let planning = deadline.within(move || {
             let then = past.position_at(&events, query.at, Reached::new(base, now))?;
             // A time that is too early would delete everything. Index 0 requests that explicitly.
             if then.index == Index(0) && !matches!(query.at, PointInTime::Index(_)) {
                 return Err(PastError::BeforeFirst { moment: query.at });
             }
-            let (plan, view) = past.plan_from(&query, then, (&events, view), deadline)?;
-            Ok(Planned { plan, base, applied, view })
+            let (plan, view) =
+                past.plan_from(&query, then, (&events, view), deadline, &mut budget)?;
+            Ok(Planned { plan, base, applied, view, budget })
         });
         planning.await
     }
@@ -346,13 +351,15 @@ impl Past {
         then: Position,
         (events, view): (&EventStore, View),
         deadline: Deadline,
+        budget: &mut Budget,
     ) -> Result<(Plan, View), PastError> {
         let (now, base) = (view.tree.clone(), view.position);
         if let Some(index) = query.if_index {
             self.check_unchanged(events, (index, base), &query.key, deadline)?;
         }
-        let touched = touched(events, (then, base), &query.key, deadline)?;
-        let view = self.take_back(events, view, then, &examined(&now, &query.key), deadline)?;
+        let touched = touched(events, (then, base), &query.key, deadline, budget)?;
+        let examined = examined(&now, &query.key);
+        let view = self.take_back(events, view, then, &examined, deadline, budget)?;
         let plan = plan(query, &touched, (then, &view.tree), (base, &now))?;
         Ok((plan, view))
     }

@@ -6,7 +6,7 @@ use etcd_log::{Command, KeyPath, LogFormat, LogTime, Restore, RestoreChange, Ttl
 use etcd_projections::{KeyTree, Position, Refusal, TreeEntry, is_reserved};
 
 use super::error::PastError;
-use super::net::{NetChange, Touched};
+use super::net::NetChange;
 use super::restore::{RestoreQuery, TtlPolicy};
 
 /// The command of a restore, and its net changes.
@@ -23,15 +23,14 @@ pub(super) fn examined(now: &KeyTree, key: &KeyPath) -> KeyPath {
 }
 
 /// Computes the changes that restore a key and everything below it, given the keys that were
-/// touched since.
+/// touched since, in order.
 pub(super) fn plan(
     query: &RestoreQuery,
-    touched: &Touched,
+    touched: &[KeyPath],
     (then, tree): (Position, &KeyTree),
     (base, now): (Position, &KeyTree),
 ) -> Result<Plan, PastError> {
-    let mut keys: Vec<_> = touched.keys().filter(|key| !is_reserved(key)).collect();
-    keys.sort_by(|left, right| left.as_bytes().cmp(right.as_bytes()));
+    let keys: Vec<_> = touched.iter().filter(|key| !is_reserved(key)).collect();
     let planner = Planner { now, then: tree, ttl: query.ttl, times: (then.time, base.time) };
     let targets: Vec<_> = keys.iter().filter_map(|key| planner.target(key)).collect();
     let is_restored = |target: &Target<'_>| target.set.is_some();

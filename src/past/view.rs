@@ -12,6 +12,7 @@ use std::time::Duration;
 use etcd_log::{KeyPath, LogTime, Value};
 use etcd_projections::{KeyTree, Position, TreeEvent};
 
+use super::budget::Budget;
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
@@ -21,9 +22,6 @@ use crate::storage::events::{EventStore, Interest, RecordKind};
 
 /// The approximate size of the events to undo at once.
 const CHUNK_BYTES: usize = 1 << 20;
-
-/// The approximate limit in bytes by which a view may grow.
-const MAX_BYTES: i64 = 256 << 20;
 
 /// The maximum growth of a view that is cached.
 const KEPT_BYTES: i64 = 32 << 20;
@@ -58,7 +56,7 @@ impl Past {
         let past = self.clone();
         let looking = deadline.within(move || {
             let then = past.position_at(&events, moment, Reached::new(view.position, now))?;
-            past.take_back(&events, view, then, &key, deadline)
+            past.take_back(&events, view, then, &key, deadline, &mut Budget::default())
         });
         looking.await
     }
@@ -71,13 +69,14 @@ impl Past {
         then: Position,
         key: &KeyPath,
         deadline: Deadline,
+        budget: &mut Budget,
     ) -> Result<View, PastError> {
         if then == view.position {
             return Ok(view);
         }
         let kept = self.cached_views.find(then, view.position, key);
         let (from, tree) = kept.unwrap_or_else(|| (view.position, view.tree.clone()));
-        let (tree, grown) = take_back(events, tree, (from, then), key, deadline)?;
+        let (tree, grown) = take_back(events, tree, (from, then), key, deadline, budget)?;
         if grown <= KEPT_BYTES {
             self.cached_views.keep(then, key, &tree);
         }
@@ -93,6 +92,7 @@ pub(super) fn take_back(
     (from, then): (Position, Position),
     key: &KeyPath,
     deadline: Deadline,
+    budget: &mut Budget,
 ) -> Result<(KeyTree, i64), PastError> {
     let mut grown = 0;
     let mut reader = events.before(from, Interest::below(key));
@@ -111,11 +111,7 @@ pub(super) fn take_back(
                 RecordKind::Command | RecordKind::Tick => {}
             }
         }
-        if grown > MAX_BYTES {
-            return Err(PastError::TooMuch {
-                max: usize::try_from(MAX_BYTES).unwrap_or(usize::MAX),
-            });
-        }
+        budget.check(usize::try_from(grown).unwrap_or(0))?;
         reached = chunk.reached;
     }
     Ok((tree, grown))

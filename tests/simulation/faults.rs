@@ -162,7 +162,9 @@ impl Simulation {
             return false;
         }
         match fault {
-            Fault::LosesKey(_) => self.faults.is_empty() && self.world.compares_states(),
+            Fault::LosesKey(name) => {
+                self.faults.is_empty() && self.world.compares_states() && !self.is_any_behind(name)
+            }
             // If a machine is replaced by an older copy, acknowledged entries are lost. So the
             // original must be up as long as the copy runs.
             Fault::MachineCopy(name) => self.faults.is_empty() && self.world.is_ready(name),
@@ -172,6 +174,12 @@ impl Simulation {
             }
             _ => true,
         }
+    }
+
+    /// Whether a machine lacks entries of another one's newest checkpoint, and might install it.
+    fn is_any_behind(&self, name: &str) -> bool {
+        let (newest, up) = (self.world.stored(name).newest_checkpoint(), self.world.machines_up());
+        up.iter().any(|(_, node, _)| node.now().applied.map(|id| id.index) < newest)
     }
 
     /// Whether a machine other than the damaged one may fall so far behind that it needs a

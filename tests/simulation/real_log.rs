@@ -68,11 +68,11 @@ impl RealDisk {
     /// Returns all entries; `None` while history from before a checkpoint is missing.
     pub(crate) fn history(&self) -> Option<Vec<Arc<Entry>>> {
         let (_, reader) = self.now.as_ref()?;
-        if reader.state().missing.is_some() {
-            return None;
-        }
-        let all = reader.iter(RaftIndex(0)..RaftIndex(u64::MAX));
-        Some(all.collect::<Result<_, _>>().unwrap())
+        let is_whole = || reader.state().missing.is_none();
+        let all = is_whole().then(|| reader.iter(RaftIndex(0)..RaftIndex(u64::MAX)))?;
+        let all = all.collect::<Result<_, _>>();
+        // The log's thread may have installed a checkpoint meanwhile.
+        is_whole().then(|| all.unwrap())
     }
 
     /// The number of sealed files.

@@ -152,6 +152,10 @@ impl Problem {
                 let advice = "Choose A Shorter Span Or A Smaller Directory";
                 Self::new(ErrorCode::TooMuch, format!("{text}; {advice}"))
             }
+            PastError::OtherLargeRestore => Self::unavailable(
+                ErrorCode::Overloaded,
+                "Restore: Another Large One Is In Progress; Retry Later",
+            ),
             PastError::TooLarge { what, found, max } => {
                 let text =
                     format!("{subject}: {found} {what} Exceed The Limit Of One Batch, {max}");

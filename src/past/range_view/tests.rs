@@ -92,6 +92,7 @@ fn step() -> impl Strategy<Value = Step> {
             Command::Set { key, value: value.into(), ttl: Ttl::new(ttl) }
         }),
         1 => path().prop_map(|key| Command::Delete { key }),
+        1 => path().prop_map(|key| Command::DeleteTree { key }),
         3 => select(vec![grant, LeaseChange::KeepAlive]).prop_map(|change| {
             Command::Lease { id: LeaseId(1), change, from: None }
         }),

@@ -281,10 +281,9 @@ impl Task {
                     () = wait_until_due(&self.context, &self.leases) => is_due = true,
                     () = self.checks.until_outvoted(&self.context) => is_due = true,
                 }
-            } else {
-                let room = BATCH_COMMANDS.saturating_sub(self.waiting.len());
-                self.fill_up(room);
             }
+            // Also if a tick is due: requests would wait a whole batch behind an empty one.
+            self.fill_up();
             self.leases.work();
             let role = self.context.consensus.role();
             if role != Role::Leader {
@@ -300,8 +299,8 @@ impl Task {
     }
 
     /// Takes further requests from the queue.
-    fn fill_up(&mut self, room: usize) {
-        for _ in 0..room {
+    fn fill_up(&mut self) {
+        for _ in self.waiting.len()..BATCH_COMMANDS {
             match self.requests.try_recv() {
                 Ok(request) => self.waiting.push(request),
                 Err(_) => return,

@@ -23,6 +23,9 @@ pub(crate) struct TestStore {
     pub(crate) history: History,
     recorder: Recorder,
     file_bytes: u64,
+    /// The oldest position before the last restart. Expired files count as kept again until the next flush,
+    /// but the log has deleted their commands.
+    retained: Position,
 }
 
 impl TestStore {
@@ -33,7 +36,8 @@ impl TestStore {
         let mut recorder = recorder(&store);
         recorder.close_at(file_bytes);
         let (state, history) = (State::new(1), Vec::new());
-        let mut this = Self { dir, store, state, history, recorder, file_bytes };
+        let retained = Position::default();
+        let mut this = Self { dir, store, state, history, recorder, file_bytes, retained };
         this.apply(vec![Command::Sync { cluster: CLUSTER, format: LogFormat::NEWEST }]);
         this
     }
@@ -64,6 +68,7 @@ impl TestStore {
 
     /// Restarts like a machine that was killed, and applies its last batches again: at least `replayed`.
     pub(crate) fn restart(&mut self, replayed: usize) {
+        self.retained = self.oldest();
         let written = self.store.pending().first();
         let first = self.history.partition_point(|(before, _)| *before < written);
         let again = &self.history[first.min(self.history.len().saturating_sub(replayed))..];
@@ -85,7 +90,8 @@ impl TestStore {
 
     /// Returns the position from which all records are stored.
     pub(crate) fn oldest(&self) -> Position {
-        self.store.ranges().pop().map_or(self.state.position(), |range| range.start)
+        let stored = self.store.ranges().pop().map_or(self.state.position(), |range| range.start);
+        stored.max(self.retained)
     }
 
     /// Returns the files with an extension, sorted by name.
