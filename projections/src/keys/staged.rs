@@ -43,6 +43,11 @@ impl Staged {
         self.0.get(scope).into_iter().flatten().map(|part| part.bytes).sum()
     }
 
+    /// Returns the approximate size of all staged changes, in bytes.
+    pub fn total_bytes(&self) -> u64 {
+        self.parts().map(|part| part.bytes).sum()
+    }
+
     /// Returns the parts for a directory, if the last one has this index.
     pub(crate) fn ending_with(&self, scope: &KeyPath, last: Index) -> Result<Parts, Refusal> {
         let parts =

@@ -5,20 +5,24 @@
 //! | adds nothing | always |
 //! | makes existing keys a little larger | up to a sixteenth above the limit |
 //! | adds more | while the footprint is below the limit, up to a sixteenth above it |
+//! | stages changes | while they and the footprint are at most a half above the limit |
 //!
 //! So writes are refused from the same footprint on at which the alarm is listed. Existing keys may
-//! still grow because Kubernetes adds a field to an object before it deletes it.
+//! still grow because Kubernetes adds a field to an object before it deletes it. Only the last
+//! command of a staged restore shows whether that adds data, or makes a full store smaller.
 //!
 //! All commands of a batch are compared with the state before it, and the larger branch of a
 //! transaction counts. What a command frees makes room only for its own writes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use etcd_log::{
-    Command, KeyPath, KeyRange, LeaseChange, PutLease, RestoreChange, SetBytes, TestAndSet, Txn,
-    TxnStep, Value,
+    Command, KeyPath, KeyRange, LeaseChange, PutLease, RestoreChange, SetBytes, Stage, TestAndSet,
+    Txn, TxnStep, Value,
 };
 use etcd_projections::{KeyTree, State};
+
+use crate::util::blocking::busy;
 
 const ENTRY: u64 = State::ENTRY_FOOTPRINT;
 
@@ -56,17 +60,11 @@ impl Growth {
             }
             Command::Txn(txn) => return Self::of_txn(state.tree(), txn),
             Command::Restore(restore) => restore.changes.iter().for_each(|it| writes.restore(it)),
-            // Staged changes take memory before they count for the footprint, so each part is compared
-            // together with those before it.
-            Command::Stage(part) => {
-                let before = part.after.map(|_| state.staged().bytes(&part.scope()));
-                part.changes.iter().for_each(|it| writes.restore(it));
-                let growth = writes.growth();
-                let before = before.filter(|_| growth.bytes > 0).unwrap_or(0);
-                return Self { bytes: growth.bytes + before, ..growth };
-            }
             Command::RestoreStaged(restore) => {
-                state.staged().changes(&restore.scope()).for_each(|it| writes.restore(it));
+                return busy(true, || {
+                    state.staged().changes(&restore.scope()).for_each(|it| writes.restore(it));
+                    writes.growth()
+                });
             }
             Command::Lease { change: LeaseChange::Grant(_), .. } => {
                 return Self { bytes: 3 * ENTRY, creates: true };
@@ -97,11 +95,18 @@ struct Writes<'t> {
     /// What its overwrites free.
     freed: u64,
     deleted: Vec<KeyRange>,
+    new_directories: HashSet<KeyPath>,
 }
 
 impl<'t> Writes<'t> {
     fn to(tree: &'t KeyTree) -> Self {
-        Self { tree, added: Growth::default(), freed: 0, deleted: Vec::new() }
+        Self {
+            tree,
+            added: Growth::default(),
+            freed: 0,
+            deleted: Vec::new(),
+            new_directories: HashSet::new(),
+        }
     }
 
     fn step(&mut self, step: &TxnStep) {
@@ -148,9 +153,13 @@ impl<'t> Writes<'t> {
         if found.is_none() {
             self.added.creates = true;
             self.added.bytes += ENTRY + key_bytes;
-            if key.parent().is_some_and(|parent| !self.tree.is_directory(&parent)) {
-                let directories = memchr::memchr_iter(b'/', name).count() as u64;
-                self.added.bytes += directories * ENTRY + key_bytes;
+            let mut above = key.parent();
+            while let Some(directory) = above
+                && !self.tree.is_directory(&directory)
+                && self.new_directories.insert(directory.clone())
+            {
+                self.added.bytes += ENTRY + directory.as_bytes().len() as u64;
+                above = directory.parent();
             }
         }
     }
@@ -179,24 +188,27 @@ pub(super) struct Room<'s> {
     /// The footprint, with the growth of all commands that are not applied yet.
     used: u64,
     limit: u64,
+    /// Whether the commands fit whatever they contain, so that no key has to be looked up.
+    is_ample: bool,
 }
 
 impl<'s> Room<'s> {
-    /// Returns the room for commands with this encoded size; `None` if they fit whatever they do, so
-    /// that no key has to be looked up.
-    pub(super) fn scarce(
-        state: &'s State,
-        in_flight: u64,
-        limit: u64,
-        bytes: usize,
-    ) -> Option<Self> {
+    /// Returns the room for commands with this encoded size.
+    pub(super) fn new(state: &'s State, in_flight: u64, limit: u64, bytes: usize) -> Self {
         let used = state.footprint().saturating_add(in_flight);
         let max = (bytes as u64).saturating_mul(MAX_GROWTH_PER_BYTE);
-        (used.saturating_add(max) > limit).then_some(Self { state, used, limit })
+        Self { state, used, limit, is_ample: used.saturating_add(max) <= limit }
     }
 
     /// Takes the room that a command needs. Returns whether there is enough.
     pub(super) fn take(&mut self, command: &Command) -> bool {
+        match command.inner() {
+            Command::Stage(part) => return self.can_stage(part),
+            // It does not contain its changes.
+            Command::RestoreStaged(_) => {}
+            _ if self.is_ample => return true,
+            _ => {}
+        }
         let Growth { bytes, creates } = Growth::of(self.state, command);
         let is_little = !creates && bytes <= LITTLE_BYTES;
         let (after, ceiling) = (self.used + bytes, self.limit.saturating_add(self.limit / 16));
@@ -206,13 +218,21 @@ impl<'s> Room<'s> {
         }
         fits
     }
+
+    fn can_stage(&self, part: &Stage) -> bool {
+        let staged = self.state.staged();
+        let replaced = if part.after.is_none() { staged.bytes(&part.scope()) } else { 0 };
+        let added: usize = part.changes.iter().map(RestoreChange::written_size).sum();
+        let after = self.used + staged.total_bytes() - replaced + added as u64;
+        after <= self.limit.saturating_add(self.limit / 2)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use etcd_log::{
         Batch, ClusterId, IdempotentCommand, Index, LeaseId, LogFormat, LogTime, Restore, Revision,
-        Ttl,
+        StagedRestore, Ttl,
     };
 
     use super::*;
@@ -309,7 +329,7 @@ mod tests {
     #[test]
     fn full_store_refuses_what_adds_data() {
         let state = state();
-        let mut room = Room::scarce(&state, 0, state.footprint(), 1).unwrap();
+        let mut room = Room::new(&state, 0, state.footprint(), 1);
         for command in adding() {
             assert!(!room.take(&command), "{command:?}");
         }
@@ -318,7 +338,7 @@ mod tests {
     #[test]
     fn what_adds_nothing_is_accepted_far_above_the_limit() {
         let state = state();
-        let mut room = Room::scarce(&state, 0, 1, 1).unwrap();
+        let mut room = Room::new(&state, 0, 1, 1);
         for command in [
             set("/a", 50_000, 0),
             // Before log format 9, a binary value is a longer text in the command.
@@ -339,7 +359,7 @@ mod tests {
     #[test]
     fn existing_keys_grow_a_little_up_to_the_ceiling() {
         let state = state();
-        let mut room = Room::scarce(&state, 0, state.footprint(), 1).unwrap();
+        let mut room = Room::new(&state, 0, state.footprint(), 1);
         let accepted = (0..100).filter(|_| room.take(&set("/a", 51_000, 0))).count();
         assert_eq!(accepted as u64, state.footprint() / 16 / 1000);
     }
@@ -349,10 +369,54 @@ mod tests {
         let state = state();
         let (limit, new) = (state.footprint() + 2500, set("/c", 1000 - 258, 0));
         for (in_flight, expected) in [(0, 3), (1000, 2), (2500, 0)] {
-            let mut room = Room::scarce(&state, in_flight, limit, 1000).unwrap();
+            let mut room = Room::new(&state, in_flight, limit, 1000);
             assert_eq!((0..10).filter(|_| room.take(&new)).count(), expected);
         }
-        assert!(!Room::scarce(&state, 0, limit, 1000).unwrap().take(&set("/c", 50_000, 0)));
-        assert!(Room::scarce(&state, 0, 1 << 30, 1000).is_none());
+        assert!(!Room::new(&state, 0, limit, 1000).take(&set("/c", 50_000, 0)));
+        assert!(Room::new(&state, 0, 1 << 30, 1000).is_ample);
+    }
+
+    /// Stages a restore, and returns whether it fits into a limit, and the footprint after it.
+    fn restore_fits(mut state: State, changes: &[RestoreChange], limit: u64) -> (bool, u64) {
+        let (mut after, mut fits) = (None, true);
+        let mut propose = |command: Command| {
+            fits &= Room::new(&state, 0, limit, command.written_size()).take(&command);
+            let commits = state.commit(&Batch::new(LogTime(2), vec![command]));
+            assert!(commits[0].result.is_ok(), "{:?}", commits[0].result);
+            commits[0].position.index
+        };
+        for part in changes.chunks(2) {
+            after = Some(propose(Command::Stage(Stage { key: None, after, changes: part.into() })));
+        }
+        let (at, after) = (Index(1), after.unwrap());
+        propose(Command::RestoreStaged(StagedRestore {
+            key: None,
+            at,
+            base: after,
+            after,
+            lag: 0,
+        }));
+        (fits, state.footprint())
+    }
+
+    fn restored(number: usize) -> RestoreChange {
+        RestoreChange::set(key(&format!("/r/a/b/c/{}/{number}", number % 7)), binary(9), None)
+    }
+
+    #[test]
+    fn staged_restore_is_accepted_if_its_result_fits() {
+        let changes: Vec<_> = (0..1000).map(restored).collect();
+        let (_, footprint) = restore_fits(state(), &changes, u64::MAX);
+        assert!(restore_fits(state(), &changes, footprint).0);
+        assert!(!restore_fits(state(), &changes, footprint / 10 * 9).0);
+    }
+
+    #[test]
+    fn staged_restore_makes_a_full_store_smaller() {
+        let deletions = ["/a", "/b"].map(|path| RestoreChange::Delete(key(path)));
+        let changes: Vec<_> = deletions.into_iter().chain((0..100).map(restored)).collect();
+        let full = state().footprint();
+        assert!(restore_fits(state(), &changes, full).0);
+        assert!(!restore_fits(state(), &changes, full / 2).0, "staged changes are limited too");
     }
 }

@@ -22,7 +22,11 @@ use super::clock_reading::Reading;
 const GRACE_SECONDS: u64 = 5;
 
 /// The time between two ticks: the most that an outage adds to a lease besides its length.
-const MAX_TICK_INTERVAL: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The most ticks in the time until the next deadline. Ticks are only sealed along with a command, so a long
+/// lease in an idle cluster must not cause many.
+const MAX_TICKS: u32 = 1000;
 
 /// The same right after an outage, which another one may follow soon.
 const MIN_TICK_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,13 +37,14 @@ pub(super) struct Shifts {
     /// The lease clock after the last shift.
     clock: LeaseClock,
     outage_ended: Instant,
-    next_tick: Instant,
+    /// When the logged time was last advanced.
+    last_batch: Option<Instant>,
 }
 
 impl Shifts {
     /// Begins after an outage, with the lease clock of the state.
     pub(super) fn new(clock: LeaseClock) -> Self {
-        Self { clock, outage_ended: Instant::now(), next_tick: Instant::now() }
+        Self { clock, outage_ended: Instant::now(), last_batch: None }
     }
 
     /// Returns the shift for an outage that began at the logged time.
@@ -68,12 +73,36 @@ impl Shifts {
 
     /// Notes a batch that advances the logged time.
     pub(super) fn note_batch(&mut self) {
-        let interval = self.outage_ended.elapsed().clamp(MIN_TICK_INTERVAL, MAX_TICK_INTERVAL);
-        self.next_tick = Instant::now() + interval;
+        self.last_batch = Some(Instant::now());
     }
 
-    /// Returns the time until a tick is due, if there are leases.
-    pub(super) fn until_tick(&self) -> Duration {
-        self.next_tick.saturating_duration_since(Instant::now())
+    /// Returns the time until a tick is due, given the time that is left until the next deadline.
+    pub(super) fn until_tick(&self, left: Duration) -> Duration {
+        self.last_batch.map_or(Duration::ZERO, |last| {
+            let max = TICK_INTERVAL.max(left / MAX_TICKS);
+            (last - self.outage_ended).clamp(MIN_TICK_INTERVAL, max).saturating_sub(last.elapsed())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::util::timeout;
+
+    #[tokio::test(start_paused = true)]
+    async fn ticks_get_rarer_after_an_outage_as_far_as_the_deadlines_permit() {
+        timeout::begin();
+        for (left, expected) in
+            [(60, [0, 200, 200, 400, 800, 1000]), (1500, [0, 200, 200, 400, 800, 1500])]
+        {
+            let mut shifts = Shifts::new(LeaseClock { shifted_to: LogTime(0), is_fast: false });
+            for millis in expected {
+                let pause = shifts.until_tick(Duration::from_secs(left));
+                assert_eq!(pause, Duration::from_millis(millis));
+                tokio::time::advance(pause).await;
+                shifts.note_batch();
+            }
+        }
     }
 }

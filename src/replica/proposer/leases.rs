@@ -111,9 +111,11 @@ impl LeaseGuard {
         if self.is_due_in(consensus.leads_in().filter(|_| consensus.leads())?) {
             return Some(Duration::ZERO);
         }
+        let left = state.expiry().next()?.0.0.saturating_sub(state.position().time.0);
+        let until_tick = |shifts: &Shifts| shifts.until_tick(Duration::from_nanos(left));
         // The reserve of the disk is for ticks as far as for keep-alives.
         (state.format() >= SHIFT_FORMAT && disk.has_half_reserve())
-            .then(|| self.shifts.as_ref().map_or(Duration::ZERO, Shifts::until_tick))
+            .then(|| self.shifts.as_ref().map_or(Duration::ZERO, until_tick))
     }
 
     /// Notes a batch that advances the logged time.

@@ -63,8 +63,7 @@ impl Task {
         let in_flight = self.growth_in_flight();
         let (published, bytes) =
             (self.context.published.now(), selected.iter().map(|it| it.size().1).sum());
-        let mut room =
-            data_limit.and_then(|limit| Room::scarce(&published.state, in_flight, limit, bytes));
+        let mut room = data_limit.map(|limit| Room::new(&published.state, in_flight, limit, bytes));
         let mut fits = |command: &Command| room.as_mut().is_none_or(|room| room.take(command));
         for request in selected {
             let counts = request.counts_in(term);
