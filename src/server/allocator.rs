@@ -5,8 +5,16 @@
 //! keys after a start would double the memory. Without unsafe code, only the environment can change that.
 
 use std::env;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use rustix::param::linux_execfn;
+use tokio::signal::unix::SignalKind;
+
+use super::signals::survive;
 
 const ARENAS: &str = "MALLOC_ARENA_MAX";
 
@@ -16,17 +24,24 @@ const EXECUTED_AGAIN: &str = "_ETCD_EXECUTED_AGAIN";
 /// Executes this program again with one arena, unless the environment sets their number. Returns if that
 /// is not needed or not possible. No other thread may run yet.
 pub fn use_one_arena() {
-    let is_set = [ARENAS, EXECUTED_AGAIN].iter().any(|name| env::var_os(name).is_some());
-    if is_set || !cfg!(all(target_os = "linux", target_env = "gnu")) {
+    if [ARENAS, EXECUTED_AGAIN].iter().any(|name| env::var_os(name).is_some()) {
         return;
     }
     let mut arguments = env::args_os();
-    let (Ok(program), Some(name)) = (env::current_exe(), arguments.next()) else { return };
-    // If the loader was called with this program, it is the executable.
-    if program.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"ld-")) {
-        return;
-    }
+    let (Some(program), Some(name)) = (invoked_path(), arguments.next()) else { return };
     let mut again = Command::new(program);
     let _failed =
         again.arg0(name).args(arguments).envs([(ARENAS, "1"), (EXECUTED_AGAIN, "1")]).exec();
+    // `exec` has made SIGPIPE end the process.
+    let _unhandled = survive(SignalKind::pipe());
+}
+
+/// Returns the path by which this program was executed, if that still leads to it. The name of the process
+/// follows from it, also if it is a link.
+fn invoked_path() -> Option<PathBuf> {
+    let invoked = Path::new(".").join(OsStr::from_bytes(linux_execfn().to_bytes()));
+    let program = env::current_exe().ok()?;
+    // If the loader was called with this program, it is the executable.
+    let is_loader = program.file_name()?.as_bytes().starts_with(b"ld-");
+    (!is_loader && invoked.canonicalize().ok()? == program).then_some(invoked)
 }

@@ -12,6 +12,7 @@
 //! A failed write to the log ends the process immediately: see `end_process`.
 
 mod admin_socket;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod allocator;
 mod auto_tls;
 mod bootstrap;
@@ -70,6 +71,7 @@ use recovery::{Recovery, open_log};
 use security::{Security, client_tls};
 use signals::{log_reloads, stop_signal};
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
 pub use allocator::use_one_arena;
 pub use error::ServeError;
 pub(crate) use error::end_process;

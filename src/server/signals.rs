@@ -16,9 +16,14 @@ use super::error::{ServeError, system};
 ///
 /// If the operating system refuses.
 pub fn survive_hangup() -> io::Result<()> {
+    survive(SignalKind::hangup())
+}
+
+/// Keeps a signal from ending this process.
+pub(super) fn survive(kind: SignalKind) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_io().build()?;
     let _entered = runtime.enter();
-    signal(SignalKind::hangup()).map(drop)
+    signal(kind).map(drop)
 }
 
 /// Logs each SIGHUP. Every component that reloads a file has a handler of its own.

@@ -20,16 +20,21 @@ const OTHER_THREADS: u64 = 16;
 /// Returns the memory limit of this process, in bytes: the lowest of the memory of the computer, the
 /// limits of its control group and the groups above it, `ulimit -d`, and what `ulimit -v` leaves.
 pub(crate) fn limit() -> u64 {
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     let of_system = of_system(|path| fs::read_to_string(path).unwrap_or_default());
     let of_data = getrlimit(Resource::Data).current;
-    let of_addresses = getrlimit(Resource::As).current.map(|bytes| usable(bytes, cores));
+    let of_addresses = getrlimit(Resource::As).current.map(|bytes| usable(bytes, arenas()));
     [of_data, of_addresses].into_iter().flatten().fold(of_system.unwrap_or(UNKNOWN), u64::min)
 }
 
+/// Returns the most arenas that the allocator may use.
+fn arenas() -> u64 {
+    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    let set = std::env::var("MALLOC_ARENA_MAX").ok().and_then(|text| text.parse().ok());
+    set.filter(|set| *set > 0).unwrap_or(ARENAS_PER_CORE * cores).min(cores + OTHER_THREADS)
+}
+
 /// Returns how much of an address space can hold data. Arenas take addresses that they may never use.
-fn usable(addresses: u64, cores: u64) -> u64 {
-    let arenas = (ARENAS_PER_CORE * cores).min(cores + OTHER_THREADS);
+fn usable(addresses: u64, arenas: u64) -> u64 {
     addresses.saturating_sub(arenas * ARENA_BYTES).max(addresses / 8)
 }
 
@@ -104,8 +109,8 @@ mod tests {
 
     #[test]
     fn arenas_take_a_part_of_the_address_space() {
-        assert_eq!(usable(4 << 30, 2), 3 << 30);
-        assert_eq!(usable(16 << 30, 16), 14 << 30);
-        assert_eq!(usable(1 << 30, 2), 128 << 20);
+        assert_eq!(usable(4 << 30, 16), 3 << 30);
+        assert_eq!(usable(1 << 30, 1), 960 << 20);
+        assert_eq!(usable(1 << 30, 16), 128 << 20);
     }
 }
