@@ -201,7 +201,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             StorageIOError::read_snapshot(Some(meta.signature()), &too_new)
         })?;
         self.membership = membership;
-        self.writer.note_covered();
+        self.writer.note_covered(&state);
         self.publisher.install(state, applied);
         let mut data = SnapshotData { checkpoint: None, ..*snapshot };
         // The file gets this name once the log continues after it.

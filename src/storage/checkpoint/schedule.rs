@@ -9,6 +9,9 @@
 //! A checkpoint has the whole state. With a distance in proportion to that, each byte of log causes the
 //! same writes in a store of any size. A longer distance would write less, and a start would replay more.
 //!
+//! After a large deletion, a checkpoint is due at once: a start or a new machine would still need the memory
+//! for what was deleted.
+//!
 //! Sealing does not wait that long: the files of segments are reused, and a new one is written twice.
 
 use etcd_log::{Batch, LogTime, Retain};
@@ -57,11 +60,13 @@ pub(super) struct Schedule {
     times: Option<(LogTime, LogTime)>,
     /// How many of the bytes may be sealed.
     sealable_bytes: u64,
+    /// The largest size of the keys and values.
+    peak_bytes: u64,
 }
 
 impl Schedule {
     pub(super) fn new(distance: CheckpointDistance) -> Self {
-        Self { distance, bytes: 0, commands: 0, times: None, sealable_bytes: 0 }
+        Self { distance, bytes: 0, commands: 0, times: None, sealable_bytes: 0, peak_bytes: 0 }
     }
 
     pub(super) fn distance(&self) -> CheckpointDistance {
@@ -75,17 +80,20 @@ impl Schedule {
         self.times.get_or_insert((batch.time, batch.time)).1 = batch.time;
     }
 
-    /// Starts again after a checkpoint.
-    pub(super) fn reset(&mut self) {
-        *self = Self::new(self.distance);
+    /// Starts again after a checkpoint with keys and values of this size.
+    pub(super) fn reset(&mut self, data_bytes: u64) {
+        *self = Self { peak_bytes: data_bytes, ..Self::new(self.distance) };
     }
 
     /// Returns whether a checkpoint is due, for keys and values of this size.
-    pub(super) fn is_due(&self, data_bytes: u64) -> bool {
+    pub(super) fn is_due(&mut self, data_bytes: u64) -> bool {
+        self.peak_bytes = self.peak_bytes.max(data_bytes);
         let is_overdue = match self.distance {
             CheckpointDistance::Fixed(_) => false,
             CheckpointDistance::Growing { min_bytes, retain } => {
-                self.bytes >= min_bytes && (self.commands >= MAX_REPLAY || self.is_old(retain))
+                let has_shrunk = self.peak_bytes - data_bytes >= data_bytes.max(min_bytes);
+                let is_long = self.commands >= MAX_REPLAY || self.is_old(retain);
+                has_shrunk || (self.bytes >= min_bytes && is_long)
             }
         };
         is_overdue || self.bytes >= self.distance.bytes(data_bytes)
@@ -151,6 +159,19 @@ mod tests {
             until_due(CheckpointDistance::growing(Retain::Forever), mebibytes * MIB, batch(1))
         };
         assert_eq!([0, 80, 256, 8192].map(due), [(64, 0), (64, 0), (192, 2), (6144, 95)]);
+    }
+
+    #[test]
+    fn checkpoint_is_due_once_half_of_large_data_is_deleted() {
+        let due = |before: u64, after: u64| {
+            let mut schedule = Schedule::new(CheckpointDistance::growing(Retain::Forever));
+            schedule.reset(before * MIB);
+            schedule.is_due(after * MIB)
+        };
+        assert_eq!(
+            [due(1000, 500), due(1000, 501), due(64, 0), due(63, 0)],
+            [true, false, true, false]
+        );
     }
 
     #[test]

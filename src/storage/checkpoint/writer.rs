@@ -106,10 +106,10 @@ impl CheckpointWriter {
         self.schedule.add(batch);
     }
 
-    /// Notes that a checkpoint contains all applied entries.
-    pub fn note_covered(&mut self) {
+    /// Notes that a checkpoint contains all applied entries, and has this state.
+    pub fn note_covered(&mut self, state: &State) {
         self.first_uncovered = None;
-        self.schedule.reset();
+        self.schedule.reset(state.quotas().total());
     }
 
     /// Starts to write a checkpoint of the state after an entry, or lets the log be sealed, if that is due.
@@ -121,7 +121,7 @@ impl CheckpointWriter {
     ) {
         let is_due = self.schedule.is_due(state.quotas().total()) || self.is_replay_damaged();
         if is_due && self.offer(checkpoint) {
-            self.note_covered();
+            self.note_covered(state);
         } else if self.schedule.take_sealing() {
             (self.allow_sealing)(applied);
         } else {
