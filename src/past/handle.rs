@@ -111,6 +111,11 @@ impl Past {
             consensus,
             shutdown,
         };
+        if let Some(events) = parts.events.as_ref().filter(|_| parts.log.missing().is_none()) {
+            // Files that had expired before the start may refer to values that are deleted. A reader would
+            // take that for damage.
+            events.remove_before(parts.log.oldest().1);
+        }
         let past = Self { parts: Arc::new(parts) };
         task::spawn(past.clone().backfill(options.backfill));
         task::spawn(past.clone().fill_gaps());

@@ -186,16 +186,27 @@ pub(super) struct EventSource {
     /// The range whose complete changes are wanted instead of events. Only this machine's own store has
     /// them.
     range: Option<KeyRange>,
+    /// Whether those changes need their previous values.
+    needs_previous: bool,
 }
 
 impl EventSource {
     pub(super) fn new(past: Past, prefix: KeyPath, from: Index) -> Self {
-        Self { past, prefix, from, reached: None, free_at: None, has_refreshes: false, range: None }
+        Self {
+            past,
+            prefix,
+            from,
+            reached: None,
+            free_at: None,
+            has_refreshes: false,
+            range: None,
+            needs_previous: true,
+        }
     }
 
     /// Returns the complete changes of a range below the prefix instead of events.
-    pub(super) fn of_changes(self, range: KeyRange) -> Self {
-        Self { range: Some(range), ..self }
+    pub(super) fn of_changes(self, range: KeyRange, needs_previous: bool) -> Self {
+        Self { range: Some(range), needs_previous, ..self }
     }
 
     /// Also returns refreshes, and starts after a position, or at the cursor without one.
@@ -249,7 +260,11 @@ impl EventSource {
 
     fn interest(&self) -> Interest {
         match self.range.clone() {
-            Some(range) => Interest::Range { range, directory: self.prefix.clone() },
+            Some(range) => Interest::Range {
+                range,
+                directory: self.prefix.clone(),
+                needs_previous: self.needs_previous,
+            },
             None => Interest::below(&self.prefix),
         }
     }
@@ -271,12 +286,12 @@ impl EventSource {
         let (interest, begun) = (self.interest(), Instant::now());
         let is_range = self.range.is_some();
         let reading = move || {
-            let after = after.or_else(|| position_before(&events, cursor))?;
-            let is_kept = is_all_kept || after.index >= oldest;
+            let after = after.or_else(|| position_before(&events, cursor));
+            let after = after.filter(|after| is_all_kept || after.index >= oldest)?;
             let mut reader = events.after(after, interest);
             // The first event may be all that a watch of the v1 API waits for.
             let chunk = if is_range { reader.next_many(max_bytes) } else { reader.next(max_bytes) };
-            chunk.ok().flatten().filter(|_| is_kept)
+            chunk.ok().flatten()
         };
         let (chunk, work) = blocking(|| with_cpu_time(reading)).await;
         let (chunk, newest) = (chunk?, past.published.index());

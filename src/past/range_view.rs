@@ -235,6 +235,8 @@ fn failed(events: &EventStore, error: LookupError) -> PastError {
             let index = last_missing(events).unwrap_or_default();
             PastError::NotStored { at: Position { index, ..Position::default() } }
         }
+        // No gap has the newest position, so the request is tried again at once.
+        LookupError::IndexDamaged => PastError::NotStored { at: events.newest() },
         LookupError::TooMuch { max } => PastError::TooMuch { max },
         LookupError::Cancelled => Unavailable::Late.into(),
     }

@@ -52,6 +52,7 @@ pub struct RangeWatch {
     reached: Revision,
     /// Whether the last commit that was returned continues.
     continues: bool,
+    needs_previous: bool,
 }
 
 impl Past {
@@ -83,12 +84,19 @@ impl Past {
             size: self.limits.count(0),
             reached: Revision(0),
             continues: false,
+            needs_previous: true,
         };
         (watch, revision)
     }
 }
 
 impl RangeWatch {
+    /// Unless previous values are needed, those of old changes may be left empty, which is faster.
+    #[must_use]
+    pub fn with_previous_values(self, needs_previous: bool) -> Self {
+        Self { needs_previous, ..self }
+    }
+
     /// Returns the first revision of interest.
     pub fn first(&self) -> Revision {
         self.first
@@ -221,7 +229,7 @@ impl RangeWatch {
         cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
         let old_events = self.old_events.get_or_insert_with(|| {
             let source = EventSource::new(self.past.clone(), self.directory.clone(), Index(0));
-            Box::new(OldEvents::new(source.of_changes(self.range.clone())))
+            Box::new(OldEvents::new(source.of_changes(self.range.clone(), self.needs_previous)))
         });
         let part = old_events.next(cursor).await?;
         for change in &part.changes {

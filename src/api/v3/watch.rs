@@ -191,7 +191,7 @@ impl WatchStream<'_> {
         };
         let first = (first > 0).then_some(Revision(first));
         let (watch, revision) = match self.begin(range, first).await {
-            Ok(begun) => begun,
+            Ok((watch, revision)) => (watch.with_previous_values(request.prev_kv), revision),
             // A new stream has new credentials.
             Err(_) if self.client.has_outdated_credentials() => {
                 return Err(error::AUTHENTICATE_AGAIN);

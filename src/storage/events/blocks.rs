@@ -64,15 +64,23 @@ impl EventStore {
             between.start < position && position <= between.end
         };
         let selected = block.decoded.select(interest).into_iter().filter(is_between);
-        selected.map(|at| Some((block.decoded.before(at), self.record(&block, at)?))).collect()
+        let needs_previous = !matches!(interest, Interest::Range { needs_previous: false, .. });
+        let record = |at| self.record(&block, at, needs_previous);
+        selected.map(|at| Some((block.decoded.before(at), record(at)?))).collect()
     }
 
-    /// Returns a record of a block; `None` if it is damaged, or its previous value is lost.
-    pub(super) fn record(&self, block: &OpenBlock, at: usize) -> Option<Record> {
+    /// Returns a record of a block; `None` if it is damaged, or its previous value is lost. Unless that
+    /// is needed, it may be left empty.
+    pub(super) fn record(
+        &self,
+        block: &OpenBlock,
+        at: usize,
+        needs_previous: bool,
+    ) -> Option<Record> {
         let OpenBlock { file, place, decoded } = block;
         let entry = decoded.entry(at);
-        let mut previous = None;
-        if let Some(reference) = entry.previous() {
+        let mut previous = (!needs_previous).then(|| "".into());
+        if let Some(reference) = entry.previous().filter(|_| needs_previous) {
             // The second attempt finds a value that retention has moved meanwhile.
             previous = self.value(&reference).or_else(|| self.value(&reference));
             if previous.is_none() {

@@ -98,10 +98,7 @@ impl EventStore {
         let at = part.find(number);
         match &part {
             StoredPart::Memory(batch) => batch.records()[at].change()?.before(),
-            StoredPart::File(block, _) if needs_value => self.record(block, at)?.change()?.before(),
-            StoredPart::File(block, _) => {
-                block.decoded.entry(at).record(Some("".into())).ok()?.change()?.before()
-            }
+            StoredPart::File(block, _) => self.record(block, at, needs_value)?.change()?.before(),
         }
     }
 

@@ -147,6 +147,8 @@ pub enum Interest {
         range: KeyRange,
         /// A directory that contains it, by which blocks are skipped.
         directory: KeyPath,
+        /// Whether previous values are needed. If not, they may be left empty: each may be in another block.
+        needs_previous: bool,
     },
 }
 

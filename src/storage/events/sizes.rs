@@ -105,6 +105,37 @@ fn record_whose_previous_value_is_lost_is_restored_with_it() {
 }
 
 #[test]
+fn runs_of_very_different_sizes_are_merged_too() {
+    let mut test = TestStore::new(1 << 20);
+    for keys in [100, 1, 1, 1, 1, 1].repeat(20) {
+        test.apply((0..keys).map(|key| put(&format!("/{key}"), "v")).collect());
+        test.flush(Index(0));
+        test.keep_up(1);
+    }
+    assert!((2..=48).contains(&test.files("keys").len()), "{:?}", test.files("keys"));
+}
+
+#[test]
+fn reader_without_previous_values_reads_no_earlier_blocks() {
+    let mut test = TestStore::new(1 << 20);
+    let round = |test: &mut TestStore, step: usize| {
+        for number in (0..1000).step_by(step) {
+            test.apply(vec![put(&format!("/{number}"), &noise(number + step, 1024))]);
+        }
+        test.flush(Index(0));
+        test.state.position()
+    };
+    let loaded = round(&mut test, 1);
+    round(&mut test, 100);
+    let blocks = [false, true].map(|needs_previous| {
+        let (range, directory) = (KeyRange::all(), KeyPath::top());
+        let reader = test.store.after(loaded, Interest::Range { range, directory, needs_previous });
+        test.cost_of(|| assert_eq!(read_all(reader, 1 << 20).0.len(), 10)).0
+    });
+    assert!(blocks[0] == 1 && blocks[1] > 5, "{blocks:?}");
+}
+
+#[test]
 fn many_readers_decode_each_block_once() {
     let mut test = TestStore::new(1 << 20);
     for round in 0..40 {
@@ -121,7 +152,11 @@ fn many_readers_decode_each_block_once() {
         let after = store.position_at_revision(Revision(1 + round * 300), test.oldest(), newest);
         let (start, end) = (format!("/w/{watch}-"), format!("/w/{watch}."));
         let range = KeyRange::new(start.as_bytes(), Some(end.as_bytes())).unwrap();
-        let interest = Interest::Range { range, directory: KeyPath::clean("/w").unwrap() };
+        let interest = Interest::Range {
+            range,
+            directory: KeyPath::clean("/w").unwrap(),
+            needs_previous: true,
+        };
         let (mut reader, mut revisions) = (store.after(after.unwrap(), interest), Vec::new());
         while let Some(chunk) = reader.next_many(1 << 20).unwrap() {
             revisions.extend(chunk.stored.iter().map(|it| it.change().unwrap().revision().0));

@@ -37,6 +37,9 @@ pub enum LookupError {
     /// Some events are not in the store, or a damaged part was just discarded.
     #[error("some events are not stored")]
     NotStored,
+    /// A damaged part of the index was just discarded. The next lookup does without it.
+    #[error("a part of the key index was damaged")]
+    IndexDamaged,
     /// Too many changes are not in the index.
     #[error("more than {max} bytes of changed keys are not indexed yet")]
     TooMuch {
@@ -174,7 +177,7 @@ impl EventStore {
 
     fn lookup_failed(&self, damaged: &DamagedRun) -> LookupError {
         self.discard_run(damaged);
-        LookupError::NotStored
+        LookupError::IndexDamaged
     }
 }
 

@@ -15,6 +15,9 @@ use super::run::{self, EXTENSION, Run};
 /// The number of runs that are merged at once.
 const FAN_IN: usize = 8;
 
+/// Beyond this number of runs, even those of very different sizes are merged. Each is an open file.
+const MANY_RUNS: usize = 48;
+
 /// The maximum number of entries in a merged run: merging them takes some seconds.
 const MAX_ENTRIES: u64 = 64 << 20;
 
@@ -122,14 +125,14 @@ impl Runs {
     }
 
     /// Returns the adjacent runs to merge next. None of them has more than a third of their entries,
-    /// so each entry is rewritten only a few times.
+    /// so each entry is rewritten only a few times; unless there are too many runs.
     pub(super) fn next_merge(&self) -> Option<&[Arc<Run>]> {
         let size = |run: &Arc<Run>| run.entries.max(1);
         let total = |runs: &&[Arc<Run>]| runs.iter().map(size).sum::<u64>();
         let is_mergeable = |runs: &&[Arc<Run>]| {
             let total = total(runs);
             total <= MAX_ENTRIES
-                && runs.iter().all(|run| size(run) <= total / 3)
+                && (self.by_age.len() > MANY_RUNS || runs.iter().all(|run| size(run) <= total / 3))
                 && runs.is_sorted_by(|one, next| one.span.upto == next.span.after)
         };
         self.by_age.windows(FAN_IN).filter(is_mergeable).min_by_key(total)
