@@ -8,7 +8,7 @@ use std::sync::Arc;
 use etcd_log::{
     Batch, ClusterId, Command, Comparison, Condition, IdempotentCommand, Index, KeyPath, KeyRange,
     LeaseChange, LeaseId, LogFormat, LogTime, PutLease, RaftIndex, Restore, RestoreChange,
-    SetBytes, SetIf, Target, TestAndSet, Ttl, Txn, TxnStep, Value,
+    SetBytes, SetIf, Stage, StagedRestore, Target, TestAndSet, Ttl, Txn, TxnStep, Value,
 };
 use etcd_projections::{CheckpointItem, PartialState, State, ValueStore};
 use proptest::collection::vec;
@@ -153,6 +153,35 @@ proptest! {
             prop_assert_eq!(state.quotas().total(), whole.quotas().total());
         }
     }
+}
+
+#[test]
+fn staged_restore_loads_only_the_values_that_it_replaces() {
+    let path = |key: &str| KeyPath::clean(key).unwrap();
+    let set = |key| Command::Set { key: path(key), value: "old".into(), ttl: None };
+    let part = |key, after| {
+        Command::Stage(Stage {
+            key: None,
+            after,
+            changes: [RestoreChange::Delete(path(key))].into(),
+        })
+    };
+    let sync = Command::Sync { cluster: ClusterId(1), format: LogFormat::NEWEST };
+    let restore =
+        StagedRestore { key: None, at: Index(1), base: Index(6), after: Index(6), lag: 0 };
+    let (mut whole, mut partial) = (State::new(8), PartialState::new(EvictAll));
+    for (entry, commands) in (0..).map(RaftIndex).zip([
+        vec![sync, set("/a"), set("/b"), set("/c"), part("/a", None)],
+        vec![part("/b", Some(Index(5))), Command::RestoreStaged(restore)],
+    ]) {
+        let batch = Batch::new(LogTime(1), commands);
+        let Ok(commits) = partial.commit_entry(entry, Some(&batch));
+        assert_eq!(commits, whole.commit_entry(entry, Some(&batch)));
+    }
+    let (state, all) = (partial.state(), KeyRange::all());
+    let left: Vec<_> =
+        state.tree().keys_in(&all).map(|it| (it.key.as_str(), it.value.len())).collect();
+    assert_eq!(left, [("/c", 0)]);
 }
 
 #[test]

@@ -217,11 +217,17 @@ fn keys_read(state: &State, batch: &Batch, found: &mut dyn FnMut(&KeyPath)) {
         leased.for_each(|key| found(&key));
     }
     for command in &batch.commands {
-        keys_of_command(tree, command.inner(), found);
+        keys_of_command(state, batch, command.inner(), found);
     }
 }
 
-fn keys_of_command(tree: &KeyTree, command: &Command, found: &mut dyn FnMut(&KeyPath)) {
+fn keys_of_command(
+    state: &State,
+    batch: &Batch,
+    command: &Command,
+    found: &mut dyn FnMut(&KeyPath),
+) {
+    let tree = &state.tree;
     match command {
         Command::Set { key, .. }
         | Command::Create { key, .. }
@@ -236,8 +242,12 @@ fn keys_of_command(tree: &KeyTree, command: &Command, found: &mut dyn FnMut(&Key
         }
         Command::Restore(restore) => restore.changes.iter().for_each(|step| found(step.key())),
         Command::RestoreStaged(restore) => {
-            found(&restore.scope());
-            tree.files_below(&restore.scope()).for_each(|(key, _)| found(key));
+            state.staged.changes(&restore.scope()).for_each(|step| found(step.key()));
+            for command in &batch.commands {
+                if let Command::Stage(part) = command.inner() {
+                    part.changes.iter().for_each(|step| found(step.key()));
+                }
+            }
         }
         Command::Txn(txn) => keys_of_txn(tree, txn, found),
         Command::Lease { id, change: LeaseChange::Revoke, .. } => {
