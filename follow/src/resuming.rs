@@ -204,7 +204,9 @@ impl Source {
     }
 
     async fn check_health(&mut self) -> Result<(), Fault> {
-        match self.send(Request::new(Method::GET, "/health")).await {
+        // A machine without space still streams, and at the data limit all of them have none.
+        let request = Request::new(Method::GET, "/health").query("exclude", "NOSPACE");
+        match self.send(request).await {
             Err(Fault::Unavailable { .. } | Fault::Refused { .. }) => return Err(Fault::Unhealthy),
             response => response?,
         };

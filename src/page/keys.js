@@ -13,7 +13,9 @@ export const below = (directory) => (isSlashes(directory) ? directory : `${direc
 
 export function parent(key) {
   if (isSlashes(key)) return key.slice(1);
-  const beginning = key.slice(0, key.lastIndexOf("/") + 1);
+  // No directory has bytes that are not UTF-8. An escaped ␛ is text.
+  const binary = key.replaceAll("␛E2␛90␛9B", "_________").search(/␛[89A-F][0-9A-F]/);
+  const beginning = key.slice(0, key.lastIndexOf("/", binary < 0 ? key.length : binary) + 1);
   return isSlashes(beginning) ? beginning : beginning.slice(0, -1);
 }
 

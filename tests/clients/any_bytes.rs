@@ -59,7 +59,9 @@ fn stored(caller: &Caller, range: &Value) -> Vec<Vec<u8>> {
 fn with_keys(dir: &Path, args: &[&str]) -> (Server, Caller) {
     let server = Server::start_with(dir, args);
     let caller = Caller::of(&server.url);
-    keys().iter().for_each(|key| put(&caller, key, 0));
+    for key in keys() {
+        put(&caller, &key, 0);
+    }
     (server, caller)
 }
 
@@ -123,6 +125,18 @@ async fn text_apis_show_and_take_the_escaped_form() {
     assert!(stored(&caller, &json!({"key": "L2Iv", "range_end": "L2Iw"})).is_empty());
     assert_eq!(server.put("/v1/keys/b/%E2%90%9B80", &[("value", "text")]).status, 200);
     assert_eq!(caller.succeed("kv/range", &json!({"key": "L2IvgA=="}))["count"], "1");
+}
+
+#[test]
+fn any_key_is_listed_and_imported() {
+    let dirs = [(); 3].map(|()| TempDir::new().unwrap());
+    let (server, _) = with_keys(dirs[0].path(), &["-c", "0", "-s", "0"]);
+    let listed = String::from_utf8(run(&["ls", "/", "-u", &server.url])).unwrap();
+    assert!(["/", "/b/", "/d/"].iter().all(|key| listed.lines().any(|it| it == *key)), "{listed}");
+    let (copy, file) = (Server::start(dirs[1].path()), dirs[2].path().join("keys"));
+    fs::write(&file, run(&["ls", "--recursive", "--json", "-u", &server.url])).unwrap();
+    run(&["import", file.to_str().unwrap(), "-u", &copy.url]);
+    assert_eq!(stored(&Caller::of(&copy.url), &all()), keys());
 }
 
 #[test]

@@ -87,8 +87,9 @@ impl Checker {
         now: DateTime<Utc>,
     ) -> Result<(Write, bool), SkipReason> {
         let write = self.to_write(key, content, now)?;
-        let path = write.key.as_str();
-        if !self.is_exact && self.directories.contains(path) {
+        let path = write.key.escaped().into_owned();
+        let path = path.as_str();
+        if !self.is_exact && self.directories.contains(write.key.as_str()) {
             return Err(SkipReason::IsDirectory);
         }
         let is_new = self.keys.insert(path);
@@ -139,7 +140,7 @@ impl Checker {
         let below = [prefix, b"/", key.strip_prefix(b"/").unwrap_or(key)].concat();
         if self.is_exact {
             let path = KeyPath::from_bytes(if prefix.is_empty() { key } else { &below });
-            return path.filter(|path| path.parts().next().is_some()).ok_or(SkipReason::NotAKey);
+            return path.filter(|path| !path.is_top()).ok_or(SkipReason::NotAKey);
         }
         let (Ok(key), Ok(text)) = (str::from_utf8(key), String::from_utf8(below)) else {
             return Err(SkipReason::KeyNotUtf8);
@@ -215,7 +216,7 @@ mod tests {
         for key in ["foo", "/foo", "/a//b", "a/", "a/..", "_etcd/x"] {
             assert_eq!(path(&mut exact, key).as_deref(), Ok(key));
         }
-        assert_eq!(path(&mut exact, "//"), Err(SkipReason::NotAKey));
+        assert_eq!(path(&mut exact, ""), Err(SkipReason::NotAKey));
         let mut below = Checker { is_exact: true, ..checker("/old") };
         assert_eq!(path(&mut below, "/a//b").as_deref(), Ok("/old/a//b"));
         assert_eq!(path(&mut below, "a//b"), Err(SkipReason::SamePath));

@@ -95,7 +95,9 @@ async fn write(
         .query("raw", true)
         .query_some("ttl", write.ttl)
         .query_some("prevExist", if_absent.then_some(false));
-    let mut is_for_gateway = write.value.len() > MAX_VALUE_BYTES;
+    // A key that is no path may be too long for a URL.
+    let mut is_for_gateway =
+        write.value.len() > MAX_VALUE_BYTES || !write.key.is_path() || write.key.is_root();
     loop {
         let response = if is_for_gateway {
             let put = gateway::put(client, (&write.key, &write.value), write.ttl, if_absent);

@@ -109,7 +109,7 @@ pub async fn list(
             write_children(nodes, query, out).await?;
         } else if let Some(value) = nodes.next().await? {
             write_node(&value, query, out)?;
-            list_below_value(client, query, out).await?;
+            list_below_value(client, directory, query, out).await?;
         }
     }
     Ok(())
@@ -131,10 +131,11 @@ async fn list_subtree(
 /// Prints the children of a key that has a value, too. The API returns them only with the subtree.
 async fn list_below_value(
     client: &mut Client,
+    parent: &KeyPath,
     query: &ListQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
-    let request = Request::for_key(Method::GET, "/v1/keys", &query.key).query("recursive", true);
+    let request = Request::for_key(Method::GET, "/v1/keys", parent).query("recursive", true);
     let mut nodes = match lines(client, request.query_some("at", query.at)).await {
         // The key was deleted meanwhile, or the user may read only its value.
         Err(ClientError::Refused {
@@ -143,17 +144,17 @@ async fn list_below_value(
         }) => return Ok(()),
         nodes => nodes?,
     };
-    let (prefix, mut last) = (format!("{}/", query.key), None);
+    let (prefix, mut last) = (parent.before_children(), None);
     while let Some(line) = nodes.next().await? {
         let ListedKey { key, index, .. } =
             serde_json::from_slice(&line).map_err(|error| ending(&line, error))?;
-        let Some(below) = key.as_str().strip_prefix(&prefix) else { continue };
-        let Some((name, _)) = below.split_once('/').filter(|_| !query.key.is_parent_of(&key))
-        else {
+        let below = key.as_str().strip_prefix(prefix.as_str()).filter(|_| key != *parent);
+        let Some(below) = below else { continue };
+        let Some((name, _)) = below.split_once('/').filter(|_| !parent.is_parent_of(&key)) else {
             write_node(&line, query, out)?;
             continue;
         };
-        let directory = query.key.child(name);
+        let directory = parent.child(name);
         if last.as_ref() != Some(&directory) {
             let line =
                 json::listed_node(&directory, &TreeEntry::Directory, Index(index), LogTime(0));
@@ -220,7 +221,7 @@ fn write_node(json: &[u8], query: &ListQuery, out: &mut dyn Write) -> Result<(),
     let ListedKey { key, value, .. } =
         serde_json::from_slice(json).map_err(|error| ending(json, error))?;
     // The children of the root are listed in its place.
-    if is_hidden(&query.key, &key) || key.is_root() {
+    if is_hidden(&query.key, &key) || (key.is_root() && value.is_none()) {
         return Ok(());
     }
     if query.json {
