@@ -8,7 +8,8 @@ use bytes::{Buf as _, Bytes};
 use flate2::Compression;
 use flate2::bufread::GzEncoder;
 use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::Frame;
+use hyper::Response;
+use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::Builder;
 use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
@@ -224,13 +225,18 @@ async fn streamed_range_has_messages_of_a_megabyte() {
         let message = framed(&[KEY, b"\x12\x01b", options].concat());
         client.send_request(request(&server, "/etcdserverpb.KV/RangeStream", &[], message))
     };
-    let (mut body, mut keys) =
-        (stream(b"").await.unwrap().collect().await.unwrap().to_bytes(), vec![]);
-    while body.has_remaining() {
-        let (_, length) = (body.get_u8(), body.get_u32() as usize);
-        keys.push(body.split_to(length).len() / 400_000);
-    }
-    assert_eq!(keys, [3, 3, 1]);
+    let keys_in_messages = async |response: Response<Incoming>| {
+        let (mut body, mut keys) = (response.collect().await.unwrap().to_bytes(), vec![]);
+        while body.has_remaining() {
+            let (_, length) = (body.get_u8(), body.get_u32() as usize);
+            keys.push(body.split_to(length).len() / 400_000);
+        }
+        keys
+    };
+    assert_eq!(keys_in_messages(stream(b"").await.unwrap()).await, [3, 3, 1]);
+    // At revision 6, there were five keys.
+    Caller::of(&server.url).put("a0", "short");
+    assert_eq!(keys_in_messages(stream(b"\x20\x06").await.unwrap()).await, [3, 2]);
     for (name, option) in [("descending", b"\x28\x02"), ("a first revision", b"\x50\x02")] {
         assert_eq!(status(stream(option).await.unwrap()).await, "12", "{name}");
     }

@@ -1,5 +1,4 @@
 //! Deletions and restores of more keys and bytes than one entry holds.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -2,22 +2,26 @@
 //! clusters.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::path::Path;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use etcd_follow::Follower;
-use tempfile::TempDir;
 
 use crate::following::Received;
 use crate::support::cluster::Cluster;
-use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, eventually, last_release, program};
-use crate::upgrade::write;
+use crate::support::{
+    Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, last_release, program,
+};
+use crate::upgrade::{NEWEST, format, write};
 
 /// More writes than there are between two state digests in the log.
 const WRITES: usize = 1100;
+
+/// A text that looks like a binary value.
+const URL: &str = "data:;base64,/w==";
 
 fn ok(reply: Reply) -> Reply {
     assert_eq!(reply.status, 200, "{}", reply.body);
@@ -26,6 +30,25 @@ fn ok(reply: Reply) -> Reply {
 
 fn set(server: &Server, key: &str, value: &str) {
     ok(server.post(&format!("/v1/keys/{key}"), &[("value", value)]));
+}
+
+/// Calls a method of etcd v3, and returns the response if it succeeds.
+fn v3(url: &str, method: &str, request: &str) -> Option<String> {
+    let response = agent(WAIT_TIMEOUT).post(format!("{url}/v3/{method}")).send(request).ok();
+    response.filter(|it| it.status() == 200)?.body_mut().read_to_string().ok()
+}
+
+/// Puts binary values on all machines in turn. Returns the acknowledged keys and values, in Base64.
+fn write_binary(urls: &[String], ends: &AtomicBool) -> Vec<(String, String)> {
+    let put = |(number, url): (usize, &String)| {
+        let key = STANDARD.encode(format!("/binary/{number}"));
+        let value = STANDARD.encode([&[0xFF; 600][..], &number.to_le_bytes()].concat());
+        let done = v3(url, "kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#));
+        thread::sleep(Duration::from_millis(10));
+        done.map(|_| (key, value))
+    };
+    let turns = urls.iter().cycle().enumerate();
+    turns.take_while(|_| !ends.load(Ordering::Relaxed)).filter_map(put).collect()
 }
 
 /// Acknowledged writes are kept, new ones succeed, and a watch receives each event once.
@@ -37,11 +60,13 @@ fn rolling_upgrade_from_the_last_release_under_load() {
     let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
     let received = Received::by(Follower::new(&urls));
     let ends = AtomicBool::new(false);
-    let acknowledged: Vec<_> = thread::scope(|scope| {
+    set(cluster.server(0), "text", URL);
+    let (acknowledged, binary): (Vec<_>, _) = thread::scope(|scope| {
         let writing = StopOnDrop(&ends);
         let (urls, ends) = (&urls, &ends);
         let writers = (0..3).map(|writer| scope.spawn(move || write(urls, writer, ends)));
         let writers: Vec<_> = writers.collect();
+        let binary = scope.spawn(move || write_binary(urls, ends));
         for at in 0..3 {
             received.wait_for(received.last() + 50);
             let stopped = cluster.servers[at].take().unwrap().stop("-TERM");
@@ -50,10 +75,19 @@ fn rolling_upgrade_from_the_last_release_under_load() {
             cluster.launch(at, &[]);
             cluster.wait(at);
         }
+        eventually("the upgrade", || format(cluster.server(0)) == NEWEST);
         received.wait_for(received.last() + 50);
         drop(writing);
-        writers.into_iter().map(|writer| writer.join().unwrap()).collect()
+        (writers.into_iter().map(|writer| writer.join().unwrap()).collect(), binary.join().unwrap())
     });
+    assert!(!binary.is_empty());
+    for (server, (key, value)) in (0..3).cycle().map(|at| cluster.server(at)).zip(&binary) {
+        let read = v3(&server.url, "kv/range", &format!(r#"{{"key":"{key}"}}"#)).unwrap();
+        assert!(read.contains(&format!(r#""value":"{value}""#)), "{read}");
+    }
+    for server in cluster.running() {
+        assert!(ok(server.get("/v1/keys/text")).body.contains(&format!(r#""value":"{URL}""#)));
+    }
     let last = ok(cluster.server(0).post("/v1/keys/end", &[("value", "x")]));
     for (key, value) in acknowledged.iter().flatten() {
         let read = cluster.server(0).get(&format!("/v1/keys{key}"));
@@ -68,38 +102,41 @@ fn rolling_upgrade_from_the_last_release_under_load() {
     assert!(last.body.contains("/end"));
 }
 
-/// Both versions have the same formats, so a machine can return to the last release.
+/// Until all machines run this version, each can return to the last release.
 #[test]
 #[ignore = "builds the last release first"]
 fn last_release_reads_the_data_of_this_version() {
     let Some(released) = last_release::program() else { return };
-    let dir = TempDir::new().unwrap();
-    let dir = dir.path().join("node1");
-    let start = |released: &Path| {
-        Server::start_command(program(released, &["-c", "0", "-s", "0"]).arg("-d").arg(&dir))
+    let mut cluster =
+        Cluster::start_programs(&[Some(released); 2], &["--checkpoint-bytes", "20000"]);
+    let restart = |cluster: &mut Cluster, program| {
+        assert!(cluster.servers[0].take().unwrap().stop("-TERM").0.success());
+        cluster.set_program(0, program);
+        cluster.launch(0, &[]);
+        cluster.wait(0);
     };
-    let server = start(released);
-    set(&server, "before", "released");
-    assert!(server.stop("-TERM").0.success());
+    set(cluster.server(0), "before", "released");
 
-    let server = Server::start(&dir);
-    write_all_kinds(&server, "new");
+    restart(&mut cluster, None);
+    let server = cluster.server(0);
+    write_all_kinds(server, "new");
     for number in 0..WRITES {
-        set(&server, &format!("many/{number}"), &format!("{number}"));
+        set(server, &format!("many/{number}"), &format!("{number}"));
     }
     let all = ok(server.get("/v1/keys/?recursive=true")).body;
     let history = ok(server.get("/v1/history/new?recursive=true")).body;
-    assert!(server.stop("-TERM").0.success());
 
-    let server = start(released);
+    restart(&mut cluster, Some(released));
+    let server = cluster.server(0);
     assert_eq!(keys(&ok(server.get("/v1/keys/?recursive=true")).body), keys(&all));
-    assert_eq!(ok(server.get("/v1/history/new?recursive=true")).body, history);
-    write_all_kinds(&server, "again");
-    assert!(server.stop("-TERM").0.success());
-    let verified = program(released, &["log", "verify", "-d"]).arg(&dir).output().unwrap();
+    let restored = ok(server.get("/v1/history/new?recursive=true&timeout=60")).body;
+    assert_eq!(restored, history);
+    write_all_kinds(server, "again");
+    let verified =
+        program(released, &["log", "verify", "-d"]).arg(cluster.dir(0)).output().unwrap();
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
-    let server = Server::start(&dir);
-    assert!(server.get("/v1/keys/again/set").body.contains("\"value\":\"x\""));
+    restart(&mut cluster, None);
+    assert!(cluster.server(0).get("/v1/keys/again/set").body.contains("\"value\":\"x\""));
 }
 
 /// The keys and values of a listing, without the index of the read, and without the machine's own
@@ -157,16 +194,15 @@ fn write_all_kinds(server: &Server, below: &str) {
     }
     ok(server.put(&format!("/v1/quotas/{below}"), &[("bytes", "1MiB")]));
     ok(server.post(&format!("/v1/auth/roles/{below}"), &[]));
-    let v3 = |method: &str, request: String| {
-        let call = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/{method}", server.url));
-        let body = call.send(request).unwrap().body_mut().read_to_string().unwrap();
+    let call = |method: &str, request: String| {
+        let body = v3(&server.url, method, &request).unwrap_or_default();
         assert!(body.contains("header"), "{method}: {body}");
     };
     let (lease, key) = (before.number("x-etcd-index"), STANDARD.encode(format!("{below}/leased")));
-    v3("lease/grant", format!(r#"{{"ID":{lease},"TTL":3600}}"#));
-    v3("kv/put", format!(r#"{{"key":"{key}","lease":{lease}}}"#));
+    call("lease/grant", format!(r#"{{"ID":{lease},"TTL":3600}}"#));
+    call("kv/put", format!(r#"{{"key":"{key}","value":"/wD+","lease":{lease}}}"#));
     for method in ["lease/keepalive", "lease/revoke"] {
-        v3(method, format!(r#"{{"ID":{lease}}}"#));
+        call(method, format!(r#"{{"ID":{lease}}}"#));
     }
     let index = before.header("x-etcd-index").to_owned();
     ok(server.post(&format!("/v1/restore/{below}/new"), &[("at", &index)]));

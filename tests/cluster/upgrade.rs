@@ -18,14 +18,14 @@ use crate::support::{
 const OLD: [&str; 2] = ["--plays-format", "1"];
 
 /// The log format of a new cluster.
-const NEWEST: u32 = 9;
+pub(crate) const NEWEST: u32 = 9;
 
 fn create(server: &Server, key: &str) -> Reply {
     server.post(&format!("/v1/keys/{key}"), &[("value", "me"), ("prevExist", "false")])
 }
 
 /// The log format in force, as a machine sees it.
-fn format(server: &Server) -> u32 {
+pub(crate) fn format(server: &Server) -> u32 {
     let cluster = server.get("/v1/keys/_etcd/cluster?stale=true").body;
     let format = cluster.split_once(" format=").map(|(_, rest)| rest.split('"').next().unwrap());
     format.map_or(1, |format| format.parse().unwrap())
