@@ -250,9 +250,13 @@ impl Planner<'_> {
     }
 
     fn delete(&mut self, range: &KeyRange) -> Result<(), Refusal> {
-        // The count spares collecting millions of changes in vain.
-        if self.tree.format() >= LogFormat::BYTES && self.tree.count(range) > Command::MAX_CHANGES {
-            return Err(Refusal::TreeTooLarge(KeyPath::root()));
+        if self.tree.format() >= LogFormat::BYTES {
+            // The count spares collecting millions of changes in vain.
+            let count = self.tree.count(range);
+            if count > Command::MAX_CHANGES {
+                return Err(Refusal::TreeTooLarge(KeyPath::root()));
+            }
+            self.changes.reserve(count);
         }
         let mut last = &b""[..];
         for KeyRef { key, value, deadline, .. } in keys_in(self.tree, range) {

@@ -292,9 +292,11 @@ impl<'s> Fold<'s> {
         self.advance_to(position, Item::Event(&event, secret.as_ref(), counted));
         let change = KeyChange::new(event, undo, revisions);
         self.state.ring.apply(change.clone());
-        // Most commits have one change, and a vector would start with room for four.
-        if self.changes.is_empty() {
-            self.changes.reserve_exact(1);
+        // Most commits have one change, and a vector would start with room for four. One with millions must
+        // not double.
+        if self.changes.len() == self.changes.capacity() {
+            let count = self.changes.len();
+            self.changes.reserve_exact(count.clamp(1, 1024).max(count / 16));
         }
         self.changes.push(change);
     }

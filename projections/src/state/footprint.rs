@@ -7,8 +7,9 @@ use super::State;
 
 impl State {
     /// What each key, directory and deadline adds to the footprint besides its bytes. That covers its
-    /// place in an index, and a part of the event that deletes it.
-    pub const ENTRY_FOOTPRINT: u64 = 256;
+    /// place in an index, and half of what deleting or restoring it takes for a moment: the data limit leaves
+    /// as much memory again.
+    pub const ENTRY_FOOTPRINT: u64 = 384;
 
     /// Returns the footprint in bytes, in constant time.
     pub fn footprint(&self) -> u64 {
@@ -47,11 +48,11 @@ mod tests {
         let (mut state, id) = (State::new(1), LeaseId(1));
         growth(&mut state, Command::Sync { cluster: ClusterId(1), format: LogFormat::NEWEST });
         let change = LeaseChange::Grant(Ttl::MIN);
-        assert!(growth(&mut state, Command::Lease { id, change, from: None }) > 2 * 256);
+        assert!(growth(&mut state, Command::Lease { id, change, from: None }) > 2 * 384);
         let empty = state.footprint();
-        assert_eq!(growth(&mut state, put("/a", PutLease::None)), 256 + 7);
+        assert_eq!(growth(&mut state, put("/a", PutLease::None)), 384 + 7);
         assert_eq!(growth(&mut state, put("/a", PutLease::None)), 0);
-        assert_eq!(growth(&mut state, put("/dir/a", PutLease::None)), 2 * 256 + 3 + 11);
+        assert_eq!(growth(&mut state, put("/dir/a", PutLease::None)), 2 * 384 + 3 + 11);
         assert!(growth(&mut state, put(&"k".repeat(3000), PutLease::Lease(id))) > 3 * 3000);
         growth(&mut state, Command::Txn(Txn::of(vec![TxnStep::Delete(KeyRange::all())])));
         assert_eq!(state.footprint(), empty);

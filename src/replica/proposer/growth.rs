@@ -367,7 +367,7 @@ mod tests {
     #[test]
     fn commands_in_flight_count() {
         let state = state();
-        let (limit, new) = (state.footprint() + 2500, set("/c", 1000 - 258, 0));
+        let (limit, new) = (state.footprint() + 2500, set("/c", 1000 - 386, 0));
         for (in_flight, expected) in [(0, 3), (1000, 2), (2500, 0)] {
             let mut room = Room::new(&state, in_flight, limit, 1000);
             assert_eq!((0..10).filter(|_| room.take(&new)).count(), expected);

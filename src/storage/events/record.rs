@@ -29,6 +29,13 @@ pub struct Record {
     pub origin: Origin,
 }
 
+// A command may delete or restore all keys. Each then takes these at once, and about 256 bytes in the tree
+// and among the staged changes. The data limit leaves twice its footprint for that.
+const _: () = {
+    let bytes = size_of::<TreeEvent>() + size_of::<KeyChange>() + size_of::<Record>();
+    assert!(bytes as u64 + 256 <= 2 * State::ENTRY_FOOTPRINT);
+};
+
 /// The kinds of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordKind {
@@ -46,13 +53,15 @@ impl Record {
     /// Returns the records of the commits of a batch that `proposer` has proposed. `state` must include
     /// them.
     pub fn of_batch<'c>(
-        commits: impl IntoIterator<Item = &'c Commit>,
+        commits: impl IntoIterator<Item = &'c Commit> + Clone,
         batch: &Batch,
         proposer: NodeId,
         state: &State,
     ) -> Vec<Self> {
-        let (mut commands, mut records) =
-            (batch.commands.iter(), Vec::with_capacity(batch.commands.len()));
+        // A vector with millions of records must not double.
+        let count = |commit| Self::of(commit, Origin::default()).size_hint().0;
+        let mut records = Vec::with_capacity(commits.clone().into_iter().map(count).sum());
+        let mut commands = batch.commands.iter();
         for commit in commits {
             let command = if commit.is_of_command() { commands.next() } else { None };
             let origin = command.map(|command| Origin::of(command, proposer, state));
