@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::io::Write;
+use std::time::Duration;
 
 use etcd_follow::{Client, Method, Request, Response};
 use etcd_log::{KeyPath, decode_value, encode_value};
@@ -9,9 +10,11 @@ use serde::Deserialize;
 
 use super::error::KeyError;
 use super::lookup::never_existed;
-use crate::tools::client::{LONG_TIMEOUT, SERVER_TIMEOUT_SECONDS};
 use crate::tools::log::{DiffQuery, write_json_lines, write_net_change};
 use crate::util::printable::Printable;
+
+/// Longer than the minute that a machine gives a restore.
+const REVERT_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The maximum size of a form. Percent-encoding makes a value up to three times as long.
 const FORM_BYTES: usize = 1 << 20;
@@ -182,9 +185,8 @@ pub async fn revert(
         .query_some("all", key.is_top().then_some(true))
         .query("at", query.from)
         .query_some("dry_run", preview.then_some(true))
-        .query_some("if_index", if_index)
-        .query("timeout", SERVER_TIMEOUT_SECONDS);
-    let response = client.send(request.timeout(LONG_TIMEOUT)).await?;
+        .query_some("if_index", if_index);
+    let response = client.send(request.timeout(REVERT_TIMEOUT)).await?;
     if !preview || !response.is_ok() {
         return write_report(&response, key, (report, out), |it| {
             let keys = if it.changed == 1 { "key" } else { "keys" };
