@@ -111,16 +111,22 @@ impl Past {
             consensus,
             shutdown,
         };
-        if let Some(events) = parts.events.as_ref().filter(|_| parts.log.missing().is_none()) {
+        let past = Self { parts: Arc::new(parts) };
+        if let Some(events) = &past.events {
             // Files that had expired before the start may refer to values that are deleted. A reader would
             // take that for damage.
-            events.remove_before(parts.log.oldest().1);
+            events.remove_before(past.expired_before());
         }
-        let past = Self { parts: Arc::new(parts) };
         task::spawn(past.clone().backfill(options.backfill));
         task::spawn(past.clone().fill_gaps());
         task::spawn(past.clone().maintain_store());
         past
+    }
+
+    /// Returns the command before which retention has deleted the log.
+    fn expired_before(&self) -> Index {
+        let oldest = self.log.oldest().1;
+        if self.log.missing().is_some() { Index(0) } else { oldest }
     }
 
     /// Does the background work of the event store until the machine shuts down.
@@ -131,7 +137,7 @@ impl Past {
             // Timers must not be polled while the runtime shuts down.
             biased;
             () = shutdown.begun() => {}
-            () = events.keep_up(self.disk.clone(), move || stop.has_begun()) => {}
+            () = events.keep_up(self.disk.clone(), || self.expired_before(), move || stop.has_begun()) => {}
         }
     }
 

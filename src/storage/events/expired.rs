@@ -74,7 +74,7 @@ impl Expired {
     /// Returns whether a compaction is worth its writes, beside kept files of this size.
     fn is_due(&self, kept: u64) -> bool {
         let base = self.base.as_ref().map_or(0, Run::bytes);
-        self.bytes() - base > (kept / 4).max(base / 2)
+        self.bytes() - base > (kept / 8).max(base / 2)
     }
 }
 

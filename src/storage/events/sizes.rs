@@ -112,7 +112,7 @@ fn runs_of_very_different_sizes_are_merged_too() {
         test.flush(Index(0));
         test.keep_up(1);
     }
-    assert!((2..=48).contains(&test.files("keys").len()), "{:?}", test.files("keys"));
+    assert!((2..=48).contains(&test.files("index").len()), "{:?}", test.files("index"));
 }
 
 #[test]
