@@ -30,6 +30,8 @@ use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const DEFAULT_BYTES: u64 = 300_000_000;
+/// Beyond this size, no second member shares the memory and the disk of the computer.
+const MAX_BYTES_FOR_TWO: u64 = 4 << 30;
 const PODS: &str = "/registry/pods/";
 const NAMESPACES: u64 = 100;
 const PAGE: u64 = 500;
@@ -177,10 +179,12 @@ async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pod
         member.client.until_readable(&oldest).await;
         column.memory("start without `events/`", &member, pods).await;
     }
-    let second = member.add(&dir.join("second")).await;
-    second.client.until_readable(&oldest).await;
-    second.client.until_readable(&page(member.client.revision().await)).await;
-    column.memory("a new member", &second, pods).await;
+    if matches!(program, Program::This) && pods.bytes < MAX_BYTES_FOR_TWO {
+        let second = member.add(&dir.join("second")).await;
+        second.client.until_readable(&oldest).await;
+        second.client.until_readable(&page(member.client.revision().await)).await;
+        column.memory("a new member", &second, pods).await;
+    }
 
     let namespaces = (NAMESPACES * 220_000_000 / pods.bytes.max(DEFAULT_BYTES)).max(1);
     let range = Query { end: format!("{PODS}ns-{namespaces:02}").into(), ..Query::prefix(PODS) };

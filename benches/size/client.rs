@@ -256,11 +256,4 @@ impl Client {
         let mut responses = responses.unwrap();
         while responses.next::<()>().await.unwrap().is_some() {}
     }
-
-    /// Announces a learner to etcd.
-    pub(crate) async fn add_learner(&self, peer_url: &str) -> Result<(), String> {
-        let mut request = nested(1, &peer_url.into());
-        uint64::encode(2, &1, &mut request);
-        self.call("Cluster/MemberAdd", request).await
-    }
 }

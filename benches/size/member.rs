@@ -33,35 +33,26 @@ pub(crate) struct Member {
 impl Member {
     /// Creates a cluster, with further flags.
     pub(crate) async fn start(program: &Program, dir: &Path, flags: &[&str]) -> Self {
-        let member = Self::launch(program, dir, (free_address(), None), flags).await;
+        let member = Self::launch(program, dir, flags).await;
         member.until_ready().await;
         member
     }
 
-    /// Adds a member to the cluster. That of etcd remains a learner.
+    /// Adds a member to a cluster of this store.
     pub(crate) async fn add(&self, dir: &Path) -> Self {
-        let peer = free_address();
-        if matches!(self.program, Program::Etcd(_)) {
-            self.client.add_learner(&format!("http://{peer}")).await.unwrap();
-        }
-        Self::launch(&self.program, dir, (peer, Some(&self.peer)), &[]).await
+        Self::launch(&Program::This, dir, &["-C", &self.peer]).await
     }
 
-    async fn launch(
-        kind: &Program,
-        dir: &Path,
-        (peer, first): (String, Option<&str>),
-        flags: &[&str],
-    ) -> Self {
-        let url = format!("http://{}", free_address());
+    async fn launch(kind: &Program, dir: &Path, flags: &[&str]) -> Self {
+        let (url, peer) = (format!("http://{}", free_address()), free_address());
         let mut command = match kind {
             Program::This => {
                 let [url, peer] = [&url, &peer].map(|address| address.rsplit_once(':').unwrap().1);
                 let mut command = command(program());
-                command.args(["-c", url, "-s", peer]).args(first.iter().flat_map(|it| ["-C", it]));
+                command.args(["-c", url, "-s", peer]);
                 command
             }
-            Program::Etcd(program) => etcd(command(program), &url, &peer, first),
+            Program::Etcd(program) => etcd(command(program), &url, &peer),
         };
         command.arg("--data-dir").arg(dir).args(flags).stderr(Stdio::null());
         let (program, (process, client)) = (kind.clone(), spawn(&mut command, &url).await);
@@ -146,14 +137,12 @@ async fn spawn(command: &mut Command, url: &str) -> (Process, Client) {
     }
 }
 
-/// Adds the flags of a member of etcd. Its name is its peer address.
-fn etcd(mut command: Command, url: &str, peer: &str, first: Option<&str>) -> Command {
-    let members: Vec<_> =
-        first.into_iter().chain([peer]).map(|it| format!("{it}=http://{it}")).collect();
-    let (state, peer_url) = (first.map_or("new", |_| "existing"), format!("http://{peer}"));
-    command.args(["--name", peer, "--quota-backend-bytes", &(64_u64 << 30).to_string()]);
+/// Adds the flags of etcd.
+fn etcd(mut command: Command, url: &str, peer: &str) -> Command {
+    let peer_url = format!("http://{peer}");
+    command.args(["--name", "only", "--quota-backend-bytes", &(64_u64 << 30).to_string()]);
     command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
     command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
-    command.args(["--initial-cluster", &members.join(","), "--initial-cluster-state", state]);
+    command.args(["--initial-cluster", &format!("only={peer_url}")]);
     command
 }
