@@ -204,12 +204,12 @@ impl Source {
     }
 
     async fn check_health(&mut self) -> Result<(), Fault> {
-        // A machine without space still streams, and at the data limit all of them have none.
-        let request = Request::new(Method::GET, "/health").query("exclude", "NOSPACE");
-        match self.send(request).await {
+        match self.send(Request::new(Method::GET, "/health")).await {
+            // All machines report that at once, and only if nothing else is wrong.
+            Err(Fault::Unavailable { said, .. }) if said.contains("Data Limit Reached") => {}
             Err(Fault::Unavailable { .. } | Fault::Refused { .. }) => return Err(Fault::Unhealthy),
-            response => response?,
-        };
+            response => drop(response?),
+        }
         (self.failures.rounds, self.failures.attempts) = (0, 0);
         self.learn_machines().await;
         Ok(())

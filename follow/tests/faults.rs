@@ -342,6 +342,20 @@ async fn follower_stays_with_a_machine_without_events() {
     assert_eq!(*looks.lock().unwrap(), QUIET);
 }
 
+#[tokio::test]
+async fn follower_stays_with_a_machine_at_the_data_limit() {
+    timeout::begin();
+    let full = server(|request| match request.path {
+        "/health" => response("503 Service Unavailable", "Data Limit Reached\n"),
+        path if path.contains("after=") => {
+            Reaction::Send(stream("00000000000000c1", [heartbeat(0), message(1)]))
+        }
+        _ => correct(request),
+    });
+    let follower = Follower::new([&*full]).on_fault(|_, fault| panic!("{fault}"));
+    assert!(follower.events().next().await.unwrap().is_ok());
+}
+
 /// With a prefix, the client skips other events: it continues after them, and never before an event
 /// that it has returned.
 #[tokio::test]

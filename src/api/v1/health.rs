@@ -79,14 +79,9 @@ pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<R
     if !client.has_working_disk() {
         return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
     }
-    if !exclusions(request).iter().any(|alarm| alarm == "NOSPACE") {
-        if !client.has_room() {
-            return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
-        }
-        // `/readyz` passes: a load balancer has to forward the deletions.
-        if client.is_at_data_limit() {
-            return Err(not_ready("Data Limit Reached: Writes That Add Data Are Refused"));
-        }
+    let needs_space = !exclusions(request).iter().any(|alarm| alarm == "NOSPACE");
+    if needs_space && !client.has_room() {
+        return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
     }
     if fields.text("serializable")?.as_deref() != Some("true") {
         client.until_readable(max_wait).await?;
@@ -96,6 +91,11 @@ pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<R
         if client.is_founding() {
             return Err(not_ready(NEW_CLUSTER));
         }
+    }
+    // Last, since `etcd-follow` stays with a machine that has only this fault. `/readyz` passes: a load
+    // balancer has to forward the deletions.
+    if needs_space && client.is_at_data_limit() {
+        return Err(not_ready("Data Limit Reached: Writes That Add Data Are Refused"));
     }
     Ok(Response::json(br#"{"health":"true"}"#.to_vec()))
 }
