@@ -1,6 +1,8 @@
 //! etcdctl 3.4, with the output that it has with etcd.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
@@ -105,7 +107,7 @@ fn client_certificate_has_the_permissions_of_its_user() {
     assert!(etcdctl.run(&put("/other")).contains("permission denied"));
 }
 
-/// A mirror copies the existing keys, and then every change.
+/// A mirror copies the existing keys, also binary ones, and then every change.
 #[test]
 fn keys_are_mirrored_from_etcd_and_back() {
     let dir = TempDir::new().unwrap();
@@ -116,13 +118,16 @@ fn keys_are_mirrored_from_etcd_and_back() {
         let run = |etcdctl: &Etcdctl, line: &str| etcdctl.run(&line.replace('*', prefix));
         run(from, "put *a 1");
         run(from, "put *b 2");
+        let binary = [prefix.as_bytes(), b"\xff"].concat();
+        let put = from.command(&["put"]).arg(OsStr::from_bytes(&binary)).arg("9").output();
+        assert!(put.unwrap().status.success());
         let mirror = from.command(&["make-mirror", "--prefix", prefix, &to.0]).spawn();
         let _mirror = KillOnDrop(mirror.unwrap());
         let values = || run(to, "get --prefix * --print-value-only");
-        eventually("the copy", || values() == "1\n2\n");
+        eventually("the copy", || values() == "1\n2\n9\n");
         run(from, "del *a");
         run(from, "put *c 3");
-        eventually("the changes", || values() == "2\n3\n");
+        eventually("the changes", || values() == "2\n3\n9\n");
     }
 }
 

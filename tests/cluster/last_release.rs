@@ -2,6 +2,7 @@
 //! clusters.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -30,6 +31,15 @@ fn ok(reply: Reply) -> Reply {
 
 fn set(server: &Server, key: &str, value: &str) {
     ok(server.post(&format!("/v1/keys/{key}"), &[("value", value)]));
+}
+
+/// Stops a machine, and starts it with a released program, or with this version.
+fn restart(cluster: &mut Cluster, at: usize, program: Option<&Path>) {
+    let stopped = cluster.servers[at].take().unwrap().stop("-TERM");
+    assert!(stopped.0.success(), "{stopped:?}");
+    cluster.set_program(at, program);
+    cluster.launch(at, &[]);
+    cluster.wait(at);
 }
 
 /// Calls a method of etcd v3, and returns the response if it succeeds.
@@ -69,11 +79,7 @@ fn rolling_upgrade_from_the_last_release_under_load() {
         let binary = scope.spawn(move || write_binary(urls, ends));
         for at in 0..3 {
             received.wait_for(received.last() + 50);
-            let stopped = cluster.servers[at].take().unwrap().stop("-TERM");
-            assert!(stopped.0.success(), "{stopped:?}");
-            cluster.set_program(at, None);
-            cluster.launch(at, &[]);
-            cluster.wait(at);
+            restart(&mut cluster, at, None);
         }
         eventually("the upgrade", || format(cluster.server(0)) == NEWEST);
         received.wait_for(received.last() + 50);
@@ -109,15 +115,9 @@ fn last_release_reads_the_data_of_this_version() {
     let Some(released) = last_release::program() else { return };
     let mut cluster =
         Cluster::start_programs(&[Some(released); 2], &["--checkpoint-bytes", "20000"]);
-    let restart = |cluster: &mut Cluster, program| {
-        assert!(cluster.servers[0].take().unwrap().stop("-TERM").0.success());
-        cluster.set_program(0, program);
-        cluster.launch(0, &[]);
-        cluster.wait(0);
-    };
     set(cluster.server(0), "before", "released");
 
-    restart(&mut cluster, None);
+    restart(&mut cluster, 0, None);
     let server = cluster.server(0);
     write_all_kinds(server, "new");
     for number in 0..WRITES {
@@ -126,16 +126,16 @@ fn last_release_reads_the_data_of_this_version() {
     let all = ok(server.get("/v1/keys/?recursive=true")).body;
     let history = ok(server.get("/v1/history/new?recursive=true")).body;
 
-    restart(&mut cluster, Some(released));
+    restart(&mut cluster, 0, Some(released));
     let server = cluster.server(0);
     assert_eq!(keys(&ok(server.get("/v1/keys/?recursive=true")).body), keys(&all));
     let restored = ok(server.get("/v1/history/new?recursive=true&timeout=60")).body;
     assert_eq!(restored, history);
     write_all_kinds(server, "again");
     let verified =
-        program(released, &["log", "verify", "-d"]).arg(cluster.dir(0)).output().unwrap();
+        program(released, &["log", "verify", "--live", "-d"]).arg(cluster.dir(0)).output().unwrap();
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
-    restart(&mut cluster, None);
+    restart(&mut cluster, 0, None);
     assert!(cluster.server(0).get("/v1/keys/again/set").body.contains("\"value\":\"x\""));
 }
 
@@ -159,10 +159,14 @@ fn without_ttl(text: &str) -> String {
 #[ignore = "builds the last release first"]
 fn last_release_and_this_version_work_in_one_cluster() {
     let Some(released) = last_release::program() else { return };
-    for programs in [[None, Some(released)], [Some(released), None]] {
-        // The first machine created the cluster, and leads.
-        let cluster = Cluster::start_programs(&programs, &[]);
-        assert_eq!(cluster.leader(), 0);
+    let programs = [None, Some(released)];
+    for leader in [0, 1] {
+        // A cluster that this version creates would have a format that the last release cannot read.
+        let mut cluster = Cluster::start_programs(&[Some(released); 2], &[]);
+        restart(&mut cluster, 0, None);
+        while cluster.leader() != leader {
+            restart(&mut cluster, 1 - leader, programs[1 - leader]);
+        }
         for (at, other) in [(0, 1), (1, 0)] {
             let below = format!("by{at}");
             write_all_kinds(cluster.server(at), &below);

@@ -14,6 +14,8 @@ unpack "$old"
 cp -r "$old/projections" "$old/released"
 rm -r "$old/released/tests"
 sed -i 's/^name = .*/name = "released"/' "$old/released/Cargo.toml"
+# It refuses to compile beside a newer log format, which the oracle does not use.
+sed -i 's/NEWEST.0 == FOLDED/NEWEST.0 >= FOLDED/' "$old/released/src/later.rs"
 cp tests/support/last-release/oracle.rs "$old/projections/tests"
 mkdir "$old/projections/tests/random_log"
 cp projections/tests/support/random_log.rs "$old/projections/tests/random_log/mod.rs"
