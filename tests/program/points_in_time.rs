@@ -65,8 +65,6 @@ fn yesterday_is_the_start_of_the_previous_local_day() {
 #[test]
 fn every_command_takes_dates_and_durations() {
     let dir = TempDir::new().unwrap();
-    // Nothing is there: each command fails after it has accepted its arguments.
-    let missing = dir.path().join("missing");
     let mut running = Vec::new();
     for line in [
         "get /a --at WHEN -d DIR",
@@ -85,6 +83,9 @@ fn every_command_takes_dates_and_durations() {
         "log fork DIR --at WHEN -d DIR",
     ] {
         for (when, is_printed) in [("2026-07-01 02:00", true), ("-1w", false), ("-1h30m", false)] {
+            // Nothing is there: each command fails after it has accepted its arguments. An import creates
+            // the directory for a moment, so none is shared.
+            let missing = dir.path().join(format!("missing-{}", running.len()));
             let word = |word| match word {
                 "WHEN" => when,
                 "DIR" => missing.to_str().unwrap(),
