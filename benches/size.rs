@@ -179,11 +179,13 @@ async fn with_pods(column: &mut Column, program: &Program, dir: &Path, pods: Pod
         member.client.until_readable(&oldest).await;
         column.memory("start without `events/`", &member, pods).await;
     }
+    // It gets a vote, so it has to stay.
+    let mut second = None;
     if matches!(program, Program::This) && pods.bytes < MAX_BYTES_FOR_TWO {
-        let second = member.add(&dir.join("second")).await;
+        let second = second.insert(member.add(&dir.join("second")).await);
         second.client.until_readable(&oldest).await;
         second.client.until_readable(&page(member.client.revision().await)).await;
-        column.memory("a new member", &second, pods).await;
+        column.memory("a new member", second, pods).await;
     }
 
     let namespaces = (NAMESPACES * 220_000_000 / pods.bytes.max(DEFAULT_BYTES)).max(1);
