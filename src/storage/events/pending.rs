@@ -126,6 +126,10 @@ impl Pending {
         }
         let weight = records.iter().map(weight).sum();
         let bytes = records.iter().map(Record::size).sum();
+        if bytes > MAX_BYTES / 4 {
+            // All of them stay in memory as long as the last few wait for a full block.
+            self.flush_request.get_or_insert_default();
+        }
         self.count += records.len();
         self.weight += weight;
         self.bytes += bytes;

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use etcd_projections::Position;
 
+use super::BLOCK_RECORDS;
 use super::record::{Interest, Record};
 use super::store::{EventStore, Source};
 
@@ -125,7 +126,7 @@ impl EventReader {
         Chunk { stored, reached: self.reached }
     }
 
-    /// Loads the next block or batch. Returns `false` at the end.
+    /// Loads the next block, or as much of a batch: one may have millions of records. Returns `false` at the end.
     fn load(&mut self) -> Result<bool, Gap> {
         if self.is_forward { self.load_forward() } else { self.load_backward() }
     }
@@ -137,10 +138,11 @@ impl EventReader {
             (Source::End, _) => return Ok(false),
             (Source::Nowhere, _) => return Err(gap),
             (Source::Memory(batch), _) => {
-                let stored =
-                    batch.records_after(at).iter().filter(|stored| self.interest.wants(stored));
+                let records = batch.records_after(at);
+                let records = &records[..records.len().min(BLOCK_RECORDS)];
+                let stored = records.iter().filter(|stored| self.interest.wants(stored));
                 self.rest = stored.map(|stored| (stored.position, stored.clone())).collect();
-                self.end = batch.after;
+                self.end = records.last().map_or(batch.after, |last| last.position);
             }
             (Source::File(file, block), limit) => {
                 let end = block.after.min(limit);
@@ -159,16 +161,14 @@ impl EventReader {
             Source::End => return Ok(false),
             Source::Nowhere => return Err(gap),
             Source::Memory(batch) => {
-                let mut before = batch.before;
-                let with_before = batch.records().iter().map(|record| {
-                    (std::mem::replace(&mut before, record.position), record.clone())
-                });
-                let is_match = |(_, stored): &(_, Record)| {
-                    stored.position <= at && self.interest.wants(stored)
-                };
-                let found: Vec<_> = with_before.filter(is_match).collect();
-                self.rest = found.into_iter().rev().collect();
-                self.end = batch.before;
+                let records = batch.records();
+                let upto = records.partition_point(|record| record.position <= at);
+                let first = upto.saturating_sub(BLOCK_RECORDS);
+                let before =
+                    |at: usize| records[..at].last().map_or(batch.before, |it| it.position);
+                let found = (first..upto).rev().filter(|at| self.interest.wants(&records[*at]));
+                self.rest = found.map(|at| (before(at), records[at].clone())).collect();
+                self.end = before(first);
             }
             Source::File(file, block) => {
                 let read = self.store.read(&file, &block, &self.interest, block.before..at);

@@ -116,6 +116,25 @@ fn runs_of_very_different_sizes_are_merged_too() {
 }
 
 #[test]
+fn large_entry_is_read_in_parts_and_does_not_stay_in_memory() {
+    let mut test = TestStore::new(1 << 20);
+    // The last few records fill no block, so the entry stays pending.
+    test.apply((0..5000).map(|key| put(&format!("/{key}"), "v")).collect());
+    let (store, all) = (test.store.clone(), stored(&test.history));
+    assert!(store.pending().first() < store.newest());
+    let mut newest_first = store.before(store.newest(), Interest::All);
+    assert_eq!(newest_first.next(usize::MAX).unwrap().unwrap().stored.len(), super::BLOCK_RECORDS);
+    assert_eq!(read_all(store.after(Position::default(), Interest::All), usize::MAX).0, all);
+    let backwards = read_all(store.before(store.newest(), Interest::All), usize::MAX).0;
+    assert!(backwards.iter().rev().eq(&all));
+
+    let large = "v".repeat(1 << 20);
+    let puts = (0..17).map(|key| put(&format!("/{key}"), &large));
+    test.apply(puts.chain([put("/last", "v")]).collect());
+    assert_eq!(store.pending().first(), store.newest());
+}
+
+#[test]
 fn reader_without_previous_values_reads_no_earlier_blocks() {
     let mut test = TestStore::new(1 << 20);
     let round = |test: &mut TestStore, step: usize| {
