@@ -121,7 +121,8 @@ fn large_entry_is_read_in_parts_and_does_not_stay_in_memory() {
     // The last few records fill no block, so the entry stays pending.
     test.apply((0..5000).map(|key| put(&format!("/{key}"), "v")).collect());
     let (store, all) = (test.store.clone(), stored(&test.history));
-    assert!(store.pending().first() < store.newest());
+    let is_pending = || store.pending().ranges().next().is_some();
+    assert!(is_pending());
     let mut newest_first = store.before(store.newest(), Interest::All);
     assert_eq!(newest_first.next(usize::MAX).unwrap().unwrap().stored.len(), super::BLOCK_RECORDS);
     assert_eq!(read_all(store.after(Position::default(), Interest::All), usize::MAX).0, all);
@@ -131,7 +132,7 @@ fn large_entry_is_read_in_parts_and_does_not_stay_in_memory() {
     let large = "v".repeat(1 << 20);
     let puts = (0..17).map(|key| put(&format!("/{key}"), &large));
     test.apply(puts.chain([put("/last", "v")]).collect());
-    assert_eq!(store.pending().first(), store.newest());
+    assert!(!is_pending());
 }
 
 #[test]
