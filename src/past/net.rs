@@ -130,7 +130,8 @@ pub(super) fn touched(
     let (mut keys, mut bytes) = (HashSet::new(), 0);
     visit(events, between, key, deadline, |event| {
         if event.change != TreeChange::DeleteDir && keys.insert(event.key.clone()) {
-            bytes += KEY_BYTES + event.key.as_bytes().len();
+            // A restore also holds the earlier value, even if the current one is as large.
+            bytes += KEY_BYTES + event.key.as_bytes().len() + length(event.change.prev());
         }
         budget.check(bytes)
     })?;
