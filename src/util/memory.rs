@@ -110,6 +110,7 @@ mod tests {
     #[test]
     fn arenas_take_a_part_of_the_address_space() {
         assert_eq!(usable(4 << 30, 16), 3 << 30);
+        assert_eq!(usable(16 << 30, 32), 14 << 30);
         assert_eq!(usable(1 << 30, 1), 960 << 20);
         assert_eq!(usable(1 << 30, 16), 128 << 20);
     }

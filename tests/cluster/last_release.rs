@@ -129,13 +129,15 @@ fn last_release_reads_the_data_of_this_version() {
     restart(&mut cluster, 0, Some(released));
     let server = cluster.server(0);
     assert_eq!(keys(&ok(server.get("/v1/keys/?recursive=true")).body), keys(&all));
-    let restored = ok(server.get("/v1/history/new?recursive=true&timeout=60")).body;
-    assert_eq!(restored, history);
+    assert_eq!(ok(server.get("/v1/history/new?recursive=true")).body, history);
     write_all_kinds(server, "again");
+    assert!(cluster.servers[0].take().unwrap().stop("-TERM").0.success());
     let verified =
-        program(released, &["log", "verify", "--live", "-d"]).arg(cluster.dir(0)).output().unwrap();
+        program(released, &["log", "verify", "-d"]).arg(cluster.dir(0)).output().unwrap();
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
-    restart(&mut cluster, 0, None);
+    cluster.set_program(0, None);
+    cluster.launch(0, &[]);
+    cluster.wait(0);
     assert!(cluster.server(0).get("/v1/keys/again/set").body.contains("\"value\":\"x\""));
 }
 
