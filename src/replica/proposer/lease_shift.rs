@@ -28,7 +28,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// lease in an idle cluster must not cause many.
 const MAX_TICKS: u32 = 1000;
 
-/// The same right after an outage, which another one may follow soon.
+/// The time between two ticks right after an outage, which another one may follow soon.
 const MIN_TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a leader knows about the shifts since its last outage.
