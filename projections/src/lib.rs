@@ -69,6 +69,7 @@ pub use accounts::quotas::{Quota, Quotas};
 pub use accounts::values::{NoAccount, RoleValue, TokenValue, UserValue};
 pub use cluster::alarms::alarms;
 pub use cluster::machines::Machines;
+pub use cluster::members::MemberSettings;
 pub use cluster::skipped::Skipped;
 pub use decide::txn::{compacted, holds};
 pub use etcd_log::Value;
@@ -89,7 +90,7 @@ pub use model::refusal::Refusal;
 pub use model::request::{RecordedResult, RequestRecord, Requested};
 pub use model::revisions::{EventRevisions, KeyRevisions};
 pub use model::system_keys::{
-    Account, CLUSTER_KEY, is_reserved, lease_key, machine_key, quota_key,
+    Account, CLUSTER_KEY, is_reserved, lease_key, machine_key, member_key, quota_key,
 };
 pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;

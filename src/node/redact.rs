@@ -35,6 +35,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Sync { .. }
         | Command::Upgrade { .. }
         | Command::Join(_)
+        | Command::Member { .. }
         | Command::Leave { .. }
         | Command::User { .. }
         | Command::Role { .. }

@@ -29,6 +29,7 @@ use super::binary::SetBytes;
 use super::format::LogFormat;
 use super::key_path::KeyPath;
 use super::lease::{LeaseChange, LeaseShift};
+use super::member::MemberChange;
 use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
@@ -210,6 +211,13 @@ pub enum Command {
         /// The machine's name.
         name: Arc<str>,
     },
+    /// Adds a member before it starts, or changes its role or its peer URLs (format 9).
+    Member {
+        /// The member.
+        node: NodeId,
+        /// The change.
+        change: MemberChange,
+    },
 }
 
 /// The fields of [`Command::TestAndSet`].
@@ -294,7 +302,7 @@ impl Command {
             | Self::Lease { .. }
             | Self::ExtendLeases { .. } => LogFormat(7),
             Self::Skip {} | Self::Alarm { .. } => LogFormat(8),
-            Self::ShiftLeases(_) => LogFormat(9),
+            Self::ShiftLeases(_) | Self::Member { .. } => LogFormat(9),
         }
     }
 

@@ -98,6 +98,9 @@ impl Command {
                 texts.into_iter().map(|text| size.text(text)).sum()
             }
             Self::Leave { name } => size.text(name),
+            Self::Member { change, .. } => {
+                64 + change.peer_urls().iter().map(|url| 3 + size.text(url)).sum::<usize>()
+            }
         }
     }
 }

@@ -143,6 +143,11 @@ fn each_command_requires_its_log_format() {
         (r#"{"lease":{"id":"1","change":"revoke"}}"#, 7),
         (r#"{"extendLeases":{"from":"2013-07-11T20:31:12Z"}}"#, 7),
         (r#"{"shiftLeases":{"from":"2013-07-11T20:31:12Z","to":"2013-07-11T20:31:19Z"}}"#, 9),
+        (
+            r#"{"member":{"node":"a4","change":{"add":{"peerUrls":["http://h:1"],"role":"learner"}}}}"#,
+            9,
+        ),
+        (r#"{"by":{"user":"a","do":{"member":{"node":"a4","change":"promote"}}}}"#, 9),
         (r#"{"from":{"address":"::1","do":{"txn":{}}}}"#, 7),
         (r#"{"set":{"key":"/foo/","value":"bar"}}"#, 7),
         (r#"{"delete":{"key":"foo"}}"#, 7),

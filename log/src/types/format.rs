@@ -9,7 +9,7 @@
 //! format 6   deleteTree, refresh; from: a command with its client's address; empty values
 //! format 7   txn, compact, lease, extendLeases; keys that are not clean paths
 //! format 8   skip, alarm
-//! format 9   setBytes, putBytes: binary values; keys of any bytes; stage, restoreStaged; shiftLeases
+//! format 9   setBytes, putBytes: binary values; keys of any bytes; stage, restoreStaged; shiftLeases; member
 //! ```
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format

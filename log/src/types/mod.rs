@@ -15,6 +15,7 @@ mod key_path;
 mod key_range;
 mod later_word;
 mod lease;
+mod member;
 mod numbers;
 mod packed;
 mod request;
@@ -38,6 +39,7 @@ pub use key_path::{InvalidKey, KeyPath, escape_key, unescape_key};
 pub use key_range::{InvalidRange, KeyRange};
 pub use later_word::{LaterWord, WRITTEN_LATER};
 pub use lease::{LeaseChange, LeaseShift, PutLease};
+pub use member::{MemberChange, MemberRole};
 pub use numbers::{
     ClusterId, Digest, EventNumber, Index, LeaseId, LogTime, NodeId, RaftIndex, RequestHash,
     Revision, Term, TokenId,

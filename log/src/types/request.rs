@@ -182,6 +182,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         | Command::Sync { .. }
         | Command::Upgrade { .. }
         | Command::Join(_)
+        | Command::Member { .. }
         | Command::Leave { .. } => return None,
     };
     let ttl = ttl.map(|ttl| ttl.to_string()).unwrap_or_default();

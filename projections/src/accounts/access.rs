@@ -172,7 +172,7 @@ impl Access {
             | Command::Sync { .. }
             | Command::Skip {}
             | Command::Upgrade { .. } => None,
-            Command::Leave { .. } => by.map(|_| Permission::Everything),
+            Command::Leave { .. } | Command::Member { .. } => by.map(|_| Permission::Everything),
             Command::User { name, change: UserChange::Password(_) } if by == Some(name) => None,
             Command::Token { id, change } if by.is_some() && self.owner(*id, change) == by => None,
             Command::Restore(Restore { .. })

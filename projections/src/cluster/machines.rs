@@ -1,7 +1,7 @@
 //! The registered machines of the cluster.
 //!
 //! The command `join` sets a key below `/_etcd/machines`, and `leave` deletes it. This projection
-//! contains the parsed values.
+//! contains the parsed values, and the settings of the members (`members`).
 //!
 //! ```text
 //! /_etcd/machines/node1 = node=00000000000000a1&raft=http://127.0.0.1:7001&etcd=http://127.0.0.1:4001
@@ -10,17 +10,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, Machine};
+use etcd_log::{Machine, MemberRole, NodeId};
 
+use super::members::MemberSettings;
+use crate::keys::tree::KeyTree;
 use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
-use crate::model::system_keys::is_machine;
+use crate::model::system_keys::{is_machine, member_directories, member_of};
 
 /// The registered machines of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Machines {
     pub(crate) position: Position,
     by_name: Arc<BTreeMap<Arc<str>, Machine>>,
+    settings: Arc<BTreeMap<NodeId, MemberSettings>>,
 }
 
 impl Machines {
@@ -34,19 +37,52 @@ impl Machines {
         self.by_name.values()
     }
 
-    /// Restores the machines from their keys and values.
-    pub(crate) fn restore<'a>(
-        position: Position,
-        nodes: impl IntoIterator<Item = (&'a KeyPath, &'a str)>,
-    ) -> Self {
-        let machines = nodes.into_iter().map(|(key, value)| {
-            let machine = decode(key.name(), value);
-            (Arc::clone(&machine.name), machine)
-        });
-        Self { position, by_name: Arc::new(machines.collect()) }
+    /// Returns a machine by its id.
+    pub fn by_node(&self, node: NodeId) -> Option<&Machine> {
+        self.iter().find(|machine| machine.node == node)
+    }
+
+    /// Returns what an operator has set for a member, if anything.
+    pub fn settings(&self, node: NodeId) -> Option<&MemberSettings> {
+        self.settings.get(&node)
+    }
+
+    /// Returns whether a member is meant to have a vote.
+    pub fn role(&self, node: NodeId) -> MemberRole {
+        self.settings(node).map(|settings| settings.role).unwrap_or_default()
+    }
+
+    /// Returns the members that were added, and have not started yet.
+    pub fn unstarted(&self) -> impl Iterator<Item = (NodeId, &MemberSettings)> {
+        let all = self.settings.iter().map(|(node, settings)| (*node, settings));
+        all.filter(|(node, _)| self.by_node(*node).is_none())
+    }
+
+    /// Reads the projection from its keys.
+    pub(crate) fn of(tree: &KeyTree) -> Self {
+        let directories = member_directories();
+        let files = directories.iter().flat_map(|directory| tree.files_below(directory));
+        let nodes = files.filter_map(|(key, entry)| Some((key, entry.value()?.as_str()?)));
+        let (mut by_name, mut settings) = (BTreeMap::new(), BTreeMap::new());
+        for (key, value) in nodes {
+            if let Some(node) = member_of(key) {
+                settings.insert(node, MemberSettings::decode(value));
+            } else {
+                by_name.insert(Arc::from(key.name()), decode(key.name(), value));
+            }
+        }
+        Self { position: tree.position, by_name: Arc::new(by_name), settings: Arc::new(settings) }
     }
 
     pub(crate) fn apply(&mut self, event: &TreeEvent) {
+        if let Some(node) = member_of(&event.key) {
+            let settings = Arc::make_mut(&mut self.settings);
+            if let TreeChange::Set { value, .. } = &event.change {
+                settings.insert(node, MemberSettings::decode(&value.encoded()));
+            } else {
+                settings.remove(&node);
+            }
+        }
         if !is_machine(&event.key) {
             return;
         }

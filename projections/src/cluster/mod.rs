@@ -3,4 +3,5 @@
 pub(crate) mod alarms;
 pub(crate) mod identity;
 pub(crate) mod machines;
+pub(crate) mod members;
 pub(crate) mod skipped;

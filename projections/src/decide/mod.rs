@@ -10,27 +10,27 @@
 
 pub(crate) mod accounts;
 mod leases;
+mod members;
 pub(crate) mod txn;
 
 use std::num::NonZeroU64;
-use std::sync::Arc;
 
 use etcd_log::{
-    Command, Index, KeyPath, LogFormat, LogTime, Machine, Restore, RestoreChange, SetBytes, SetIf,
-    Stage, StagedRestore, TestAndSet, Ttl, Value,
+    Command, Index, KeyPath, LogFormat, LogTime, Restore, RestoreChange, SetBytes, SetIf, Stage,
+    StagedRestore, TestAndSet, Ttl, Value,
 };
 
 use crate::accounts::access::Access;
 use crate::cluster::alarms::decide_alarm;
-use crate::cluster::machines;
 use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, deadline};
 use crate::model::refusal::Refusal;
-use crate::model::system_keys::{cluster_key, is_reserved, machine_key, quota_key};
+use crate::model::system_keys::{cluster_key, is_reserved, quota_key};
 use crate::model::unknown::unknown_variant;
 use accounts::{AccountPlan, Before};
 use leases::{decide_lease, extend_leases, shift_leases};
+use members::{change_member, join, leave};
 use txn::{TxnPlan, compact, decide_txn};
 
 /// What an accepted command does.
@@ -118,8 +118,9 @@ pub(crate) fn decide<'c>(
         Command::Alarm { alarm, raised } => Change(decide_alarm(tree, *alarm, *raised)?),
         // It only has an effect as a batch of its own.
         Command::Skip {} => return Err(Refusal::NothingToDo),
-        Command::Join(machine) => Change(join(tree, machine)?),
-        Command::Leave { name } => Change(leave(tree, name)?),
+        Command::Join(machine) => join(tree, machine)?,
+        Command::Leave { name } => leave(tree, name)?,
+        Command::Member { node, change } => Change(change_member(tree, *node, change)?),
         _ => unknown_variant(command),
     })
 }
@@ -314,20 +315,6 @@ fn quota(
     }
 }
 
-fn join(tree: &KeyTree, machine: &Machine) -> Result<(KeyPath, TreeChange), Refusal> {
-    let invalid = || Refusal::InvalidMachine(Arc::clone(&machine.name));
-    let key = machine_key(&machine.name).ok_or_else(invalid)?;
-    if !machines::can_encode(machine) {
-        return Err(invalid());
-    }
-    Ok(tree.overwriting(key, machines::encode(machine)))
-}
-
-fn leave(tree: &KeyTree, name: &Arc<str>) -> Result<(KeyPath, TreeChange), Refusal> {
-    let key = machine_key(name).ok_or_else(|| Refusal::InvalidMachine(Arc::clone(name)))?;
-    tree.deleting(key).ok_or(Refusal::KeyNotFound)
-}
-
 /// Returns the value and the deadline of a file, `None` if it does not exist. Rejects directories
 /// and reserved keys.
 fn look_up(tree: &KeyTree, key: &KeyPath) -> Result<Option<(Value, Option<LogTime>)>, Refusal> {
@@ -343,6 +330,8 @@ fn look_up(tree: &KeyTree, key: &KeyPath) -> Result<Option<(Value, Option<LogTim
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use etcd_log::Batch;
 
     use super::*;

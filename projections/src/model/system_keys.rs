@@ -15,6 +15,7 @@
 //! ├─ machines
 //! │  ├─ node1            the machine `node1`
 //! │  └─ node2
+//! ├─ members/a4          what an operator has set for the member `a4`
 //! ├─ quotas/%2Fapp       the quota of the subtree `/app`
 //! ├─ shifted             the time up to which the leases are shifted
 //! └─ skipped             where numbers were last skipped, after a restore
@@ -24,7 +25,7 @@
 
 use std::borrow::Cow;
 
-use etcd_log::{KeyPath, LeaseId, RoleName, TokenId, UserName};
+use etcd_log::{KeyPath, LeaseId, NodeId, RoleName, TokenId, UserName};
 use percent_encoding::{AsciiSet, percent_decode_str, percent_encode, utf8_percent_encode};
 
 /// The directory with all keys of the system.
@@ -53,6 +54,9 @@ const LEASES_KEY: &str = "/_etcd/leases";
 
 /// The directory with a key for each machine.
 const MACHINES_KEY: &str = "/_etcd/machines";
+
+/// The directory with a key for each member that has settings.
+const MEMBERS_KEY: &str = "/_etcd/members";
 
 /// The directory with the keys for users, roles, tokens and authentication.
 const AUTH_KEY: &str = "/_etcd/auth";
@@ -121,6 +125,26 @@ pub fn machine_key(name: &str) -> Option<KeyPath> {
     let key = KeyPath::clean(&format!("{MACHINES_KEY}/{name}")).ok()?;
     let length = MACHINES_KEY.len() + 1 + name.len();
     (key.name() == name && key.as_str().len() == length).then_some(key)
+}
+
+/// Returns the key with the settings of a member.
+///
+/// # Panics
+///
+/// Never: the key is short.
+pub fn member_key(node: NodeId) -> KeyPath {
+    KeyPath::clean(&format!("{MEMBERS_KEY}/{node}")).expect("the system's keys are short")
+}
+
+/// Returns the directories with the machines, and with the settings of members.
+pub(crate) fn member_directories() -> [KeyPath; 2] {
+    [MACHINES_KEY, MEMBERS_KEY].map(|key| KeyPath::clean(key).expect("the system's keys are short"))
+}
+
+/// Returns the member whose settings a key has; `None` if it is another key.
+pub(crate) fn member_of(key: &KeyPath) -> Option<NodeId> {
+    let name = key.as_bytes().strip_prefix(MEMBERS_KEY.as_bytes())?.strip_prefix(b"/")?;
+    str::from_utf8(name).ok()?.parse().ok()
 }
 
 /// Returns the key of the quota for a subtree; `None` if it would be too long, or the subtree is no path.

@@ -269,6 +269,7 @@ fn keys_of_command(
         | Command::Skip {}
         | Command::Alarm { .. }
         | Command::Join(_)
+        | Command::Member { .. }
         | Command::Leave { .. } => {}
         // This is always right, and takes the memory of all values.
         Command::As(_) | Command::By(_) | Command::From(_) | _ => all_keys(tree, found),

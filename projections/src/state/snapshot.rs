@@ -25,7 +25,7 @@ use crate::model::event::TreeEvent;
 use crate::model::position::Position;
 use crate::model::request::RequestRecord;
 use crate::model::revisions::KeyRevisions;
-use crate::model::system_keys::{account_of, is_machine};
+use crate::model::system_keys::account_of;
 use crate::requests::Requests;
 use crate::state::State;
 use crate::state::digest::Digester;
@@ -253,7 +253,7 @@ impl State {
         check("ids of requests", requests.len(), header.requests)?;
         check("passwords and tokens", secrets.len(), header.secrets)?;
         let expiry = ExpiryIndex::restore(position, deadlines(&tree));
-        let machines = Machines::restore(position, machine_values(&tree));
+        let machines = Machines::of(&tree);
         let ring = WatchRing::restore(ring_capacity, position, header.dropped, events);
         let requests = Requests::restore(position, header.forgotten, requests);
         let requests = requests.ok_or(RestoreError::Order)?;
@@ -281,13 +281,6 @@ pub(super) fn check(what: &'static str, found: usize, expected: usize) -> Result
 
 fn deadlines(tree: &KeyTree) -> impl Iterator<Item = (LogTime, KeyPath)> {
     tree.files().filter_map(|(key, file)| Some((file.node.deadline()?, key.clone())))
-}
-
-fn machine_values(tree: &KeyTree) -> impl Iterator<Item = (&KeyPath, &str)> {
-    tree.system_files().filter_map(|(key, node)| match node {
-        TreeEntry::File { value, .. } if is_machine(key) => Some((key, value.as_str()?)),
-        TreeEntry::File { .. } | TreeEntry::Directory => None,
-    })
 }
 
 fn account_values(tree: &KeyTree) -> impl Iterator<Item = (&KeyPath, &str, Option<LogTime>)> {

@@ -84,6 +84,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
         | Command::Join(_)
+        | Command::Member { .. }
         | Command::Leave { .. } => false,
         _ => unknown_variant(command),
     }

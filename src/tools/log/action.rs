@@ -28,6 +28,7 @@ pub enum Action {
     Sync,
     Join,
     Leave,
+    Member,
     Upgrade,
     User,
     Role,
@@ -38,7 +39,7 @@ pub enum Action {
     Skip,
 }
 
-const NAMES: [(Action, &str); 26] = [
+const NAMES: [(Action, &str); 27] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -57,6 +58,7 @@ const NAMES: [(Action, &str); 26] = [
     (Action::Sync, "sync"),
     (Action::Join, "join"),
     (Action::Leave, "leave"),
+    (Action::Member, "member"),
     (Action::Upgrade, "upgrade"),
     (Action::User, "user"),
     (Action::Role, "role"),
@@ -89,6 +91,7 @@ impl Action {
             Command::Sync { .. } => Self::Sync,
             Command::Join(_) => Self::Join,
             Command::Leave { .. } => Self::Leave,
+            Command::Member { .. } => Self::Member,
             Command::Upgrade { .. } => Self::Upgrade,
             Command::User { .. } => Self::User,
             Command::Role { .. } => Self::Role,

@@ -11,7 +11,7 @@ use etcd_log::{
 };
 use etcd_projections::{
     Account, Commit, Position, Refusal, Success, TreeChange, TreeEvent, lease_key, machine_key,
-    quota_key, unknown_variant,
+    member_key, quota_key, unknown_variant,
 };
 use serde::Serialize;
 
@@ -318,6 +318,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::Alarm { .. }
         | Command::Skip {} => None,
         Command::Lease { id, .. } => Some(lease_key(*id)),
+        Command::Member { node, .. } => Some(member_key(*node)),
         Command::Join(Machine { name, .. }) | Command::Leave { name } => machine_key(name),
         _ => unknown_variant(command),
     }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use etcd_log::{
     AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, LeaseChange, LeaseId,
-    LeaseShift, Machine, Restore, Stage, StagedRestore, TestAndSet, Ttl,
+    LeaseShift, Machine, MemberChange, NodeId, Restore, Stage, StagedRestore, TestAndSet, Ttl,
 };
 use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
@@ -116,6 +116,7 @@ impl fmt::Display for CommandText<'_> {
                 write!(f, "join {name} ({node}) at {peers} and {clients}")
             }
             Command::Leave { name } => write!(f, "leave {}", Printable(name)),
+            Command::Member { node, change } => MemberText(*node, change).fmt(f),
             Command::By(AuthenticatedCommand { user, command }) => {
                 write!(f, "{}, by {user}", CommandText(command))
             }
@@ -148,6 +149,23 @@ impl fmt::Display for LeaseText {
             LeaseChange::Grant(ttl) => write!(f, "grant lease {id} for {ttl} s"),
             LeaseChange::KeepAlive => write!(f, "keep lease {id} alive"),
             LeaseChange::Revoke => write!(f, "revoke lease {id}"),
+            change => unknown_variant(change),
+        }
+    }
+}
+
+/// The text of a change of a member.
+struct MemberText<'a>(NodeId, &'a MemberChange);
+
+impl fmt::Display for MemberText<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(node, change) = self;
+        let urls = Printable(change.peer_urls().join(", "));
+        match change {
+            MemberChange::Add { role, .. } => write!(f, "add member {node} as a {role} at {urls}"),
+            MemberChange::Update { .. } => write!(f, "update member {node} to {urls}"),
+            MemberChange::Promote => write!(f, "promote member {node}"),
+            MemberChange::Cancel => write!(f, "remove member {node} before its start"),
             change => unknown_variant(change),
         }
     }
