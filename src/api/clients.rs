@@ -23,7 +23,7 @@ use futures_util::future::Either;
 use hyper::Request;
 use hyper::header::HeaderValue;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::access_log::AccessLog;
@@ -48,7 +48,7 @@ use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};
 use crate::security::{LoginError, Principal, Proof};
 use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
-use crate::util::accept::accept_any;
+use crate::util::accept::{accept_any, accept_last};
 use crate::util::network::network;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -119,10 +119,25 @@ pub(super) async fn serve_port(
 ) {
     let Port { node, full_flag, address_limits, service, .. } = &*clients.port;
     clients.port.request_slots.add_permits(slots.regular);
-    let mut shutdown = node.shutdown();
+    // Connections close after the port, so that their clients do not connect to it again.
+    let (port_closed, shutdown) = watch::channel(false);
+    let (mut machine_closes, shutdown) = (node.shutdown(), Shutdown::from(shutdown));
     let mut regular = JoinSet::new();
     let mut reserve = ReserveSlots::new(slots.reserve);
     let (full, failed) = (RateLimit::default(), RateLimit::default());
+    let admit = |stream, regular: &mut JoinSet<()>, reserve: &mut ReserveSlots| {
+        let is_full = regular.len() >= slots.regular;
+        if !is_full && let Ok(counted) = address_limits.admit(&stream) {
+            let client = Clients { counted, ..clients.clone() };
+            task::spawn_in(regular, client.serve(*service, stream, shutdown.clone(), pending()));
+            return;
+        }
+        node.metrics().shed(ShedReason::Connections);
+        if is_full && full.is_due() {
+            tracing::warn!("refusing {description}: limit of {} reached", slots.regular);
+        }
+        reserve.admit(&clients, stream, shutdown.clone());
+    };
     loop {
         full_flag.set(regular.len() >= slots.regular);
         let has_free_slot = regular.len() < slots.regular || reserve.has_free_slot();
@@ -131,21 +146,16 @@ pub(super) async fn serve_port(
             // Removes finished connections from the sets.
             Some(_) = regular.join_next() => continue,
             Some(_) = reserve.connections.join_next() => continue,
-            () = shutdown.begun() => break,
+            () = machine_closes.begun() => break,
         };
-        let is_full = regular.len() >= slots.regular;
-        if !is_full && let Ok(counted) = address_limits.admit(&stream) {
-            let client = Clients { counted, ..clients.clone() };
-            let served = client.serve(*service, stream, shutdown.clone(), pending());
-            task::spawn_in(&mut regular, served);
-            continue;
-        }
-        node.metrics().shed(ShedReason::Connections);
-        if is_full && full.is_due() {
-            tracing::warn!("refusing {description}: limit of {} reached", slots.regular);
-        }
-        reserve.admit(&clients, stream, shutdown.clone());
+        admit(stream, &mut regular, &mut reserve);
     }
+    for listener in listeners {
+        for stream in accept_last(listener, slots.regular.saturating_sub(regular.len())) {
+            admit(stream, &mut regular, &mut reserve);
+        }
+    }
+    port_closed.send_replace(true);
     while regular.join_next().await.is_some() {}
     while reserve.connections.join_next().await.is_some() {}
 }

@@ -62,10 +62,16 @@ impl PeerPort {
     }
 }
 
-/// Serves the peer port until the machine closes.
-pub async fn serve_peers(listener: TcpListener, node: Node, port: PeerPort) {
+/// Serves the peer port until `shutdown`. That comes after the machine has closed: the last writes of its
+/// clients are only answered when the leader has sent their entries.
+pub async fn serve_peers(
+    listener: TcpListener,
+    node: Node,
+    port: PeerPort,
+    mut shutdown: Shutdown,
+) {
     let slots = ConnectionSlots::new(ConnectionBudget::divide().peers);
-    let (mut shutdown, mismatch) = (node.shutdown(), Arc::new(RateLimit::default()));
+    let mismatch = Arc::new(RateLimit::default());
     let (mut connections, failed) = (JoinSet::new(), RateLimit::default());
     loop {
         let stream = tokio::select! {
@@ -258,7 +264,9 @@ impl Handler for CertifiedMachine {
         incoming: Incoming<'_>,
     ) -> Result<Response, PeerRefusal> {
         let is_its_own = match &request {
-            Request::Join { machine, .. } => self.may_join_as(machine),
+            Request::Join { machine, .. } | Request::JoinAsReplica { machine, .. } => {
+                self.may_join_as(machine)
+            }
             Request::Move { machine } => {
                 self.session.is_valid_for(&machine.name) && self.is_valid_for(incoming.from)
             }

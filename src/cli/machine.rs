@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use super::cluster_arg::ClusterArg;
 use super::output::wait;
-use crate::tools::machines;
+use crate::tools::machines::{self, MachineChange};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MachineCommand {
@@ -14,6 +14,22 @@ pub(super) enum MachineCommand {
     #[command(after_help = COLUMNS)]
     #[command(alias = "ls")]
     List {
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+    /// Make a machine the leader, without an outage
+    Lead {
+        /// Name of the machine, as in the list
+        #[arg(value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        cluster: ClusterArg,
+    },
+    /// Give a learner or a replica a vote
+    Promote {
+        /// Name of the machine, as in the list
+        #[arg(value_name = "NAME")]
+        name: String,
         #[command(flatten)]
         cluster: ClusterArg,
     },
@@ -30,8 +46,9 @@ pub(super) enum MachineCommand {
 
 /// The columns of the list of machines.
 const COLUMNS: &str = "\
-ROLE     leader; follower, with a vote; learner, without a vote yet; or
-         unreachable, as seen by the machine that responds
+ROLE     leader; follower, with a vote; learner, without a vote yet;
+         replica, without a vote; unstarted, if it was added before its start;
+         or unreachable, as seen by the machine that responds
 PEERS    address for other machines
 CLIENTS  address for clients
 INDEX    index of the last command that it has applied
@@ -41,15 +58,16 @@ Without -u or -d, the command goes to the machine at 127.0.0.1:4001.";
 
 impl MachineCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        match self {
+        let (change, name, cluster) = match self {
             Self::List { cluster } => {
                 let mut client = cluster.endpoint()?;
-                wait(async |out| machines::list(&mut client, out).await)
+                return wait(async |out| machines::list(&mut client, out).await);
             }
-            Self::Remove { name, cluster } => {
-                let mut client = cluster.endpoint()?;
-                wait(async |out| machines::remove(&mut client, &name, out).await)
-            }
-        }
+            Self::Lead { name, cluster } => (MachineChange::Lead, name, cluster),
+            Self::Promote { name, cluster } => (MachineChange::Promote, name, cluster),
+            Self::Remove { name, cluster } => (MachineChange::Remove, name, cluster),
+        };
+        let mut client = cluster.endpoint()?;
+        wait(async |out| machines::change(&mut client, change, &name, out).await)
     }
 }

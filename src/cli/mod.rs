@@ -124,7 +124,7 @@ enum Command {
     Log(LogCommand),
     /// Show the health of a cluster and of its machines
     Status(StatusArgs),
-    /// List or remove machines of a cluster
+    /// List or change the machines of a cluster
     #[command(subcommand, visible_alias = "member")]
     Machine(MachineCommand),
     /// List, add, change or remove users

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use etcd_log::LogFormat;
+use etcd_log::{LogFormat, MemberRole};
 use etcd_projections::{WatchRing, machine_key};
 
 use super::output::LineFormat;
@@ -128,6 +128,13 @@ pub(super) struct ServeArgs {
     #[arg(short = 'n', long, value_name = "NAME", verbatim_doc_comment, value_parser = parse_name)]
     #[arg(help_heading = "Cluster")]
     name: Option<String>,
+
+    /// Join as a read replica, which serves
+    /// clients and gets no vote; only the first
+    /// start uses this
+    #[arg(long, verbatim_doc_comment, requires = "join")]
+    #[arg(help_heading = "Cluster")]
+    replica: bool,
 
     /// Keep this many events in memory for
     /// watches, 64 MiB at most; older events are
@@ -325,6 +332,7 @@ impl ServeArgs {
             page_port: self.web_port,
             tls: self.tls.into_options(),
             join: self.join,
+            role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },
             ring_capacity: self.ring_size as usize,
             checkpoint_distance: self
                 .checkpoint_bytes

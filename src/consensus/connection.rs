@@ -161,7 +161,12 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> RpcResult<VoteResponse<u64>> {
         let asked = Instant::now();
         let last = request.last_log_id.map(to_log_id);
-        let message = Request::Vote { vote: to_vote(request.vote), last };
+        let vote = to_vote(request.vote);
+        let message = if self.network.liveness.succeeds_in(vote.term) {
+            Request::SuccessorVote { vote, last }
+        } else {
+            Request::Vote { vote, last }
+        };
         let asked_for = self.network.peers.ask(self.target, &message, &[], option.hard_ttl());
         match asked_for.await.map_err(|error| failed(&error))? {
             Response::Voted { vote, last, granted } => {

@@ -76,17 +76,21 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
 impl Consensus {
     /// Returns whether this machine is fit to lead, or no other machine has become leader for a
     /// long time.
+    fn may_stand(&self, begun: Instant) -> bool {
+        let max_wait = self.timing.election.1 * 3;
+        self.is_fit_to_lead() || self.liveness.last_heard().unwrap_or(begun).elapsed() >= max_wait
+    }
+
+    /// Returns whether nothing speaks against this machine as the leader.
     ///
     /// A machine that stepped down because of its disk leaves the first attempts to others, and so does
     /// one whose clock they would refuse. While a write takes long, this machine's vote would be written
     /// after it, for an election that is over by then.
-    fn may_stand(&self, begun: Instant) -> bool {
+    pub(super) fn is_fit_to_lead(&self) -> bool {
         let (delay, _) = self.unsynced.delay(Duration::ZERO);
-        let is_fit = delay < self.timing.election.0
+        delay < self.timing.election.0
             && !self.liveness.is_cooling_down()
-            && !self.has_wrong_clock();
-        let max_wait = self.timing.election.1 * 3;
-        is_fit || self.liveness.last_heard().unwrap_or(begun).elapsed() >= max_wait
+            && !self.has_wrong_clock()
     }
 
     /// Returns whether other machines would probably refuse the times that this one writes.

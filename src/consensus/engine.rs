@@ -8,7 +8,7 @@ use etcd_log::{Batch, LogState, NodeId, RaftIndex};
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, Raft};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::in_flight::InFlight;
@@ -64,6 +64,8 @@ pub struct ConsensusParts {
     /// Permits for heartbeats that wait behind these appends.
     pub(super) heartbeats: Arc<Semaphore>,
     pub(super) in_flight: InFlight,
+    /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
+    pub(super) proposing: RwLock<()>,
     pub(super) unsynced: Unsynced,
     pub(crate) leader_validation: LeaderValidation,
     pub(super) published: StateReader,

@@ -15,18 +15,19 @@
 //!
 //! * no majority has responded for an election timeout, or
 //! * its own disk delays what the others have on theirs, for an election timeout or for half of the
-//!   last ten seconds, and the others are a majority without it.
+//!   last ten seconds, and the others are a majority without it. It then names a successor
+//!   (`handover`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use etcd_log::{NodeId, Term, Vote};
-use openraft::raft::VoteRequest;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::engine::{Consensus, ConsensusParts};
-use super::types::{from_log_id, from_vote};
+use super::snapshot::empty_snapshot;
+use super::types::from_vote;
 use crate::peers::{Request, Response};
 use crate::util::task;
 
@@ -87,6 +88,7 @@ fn step_down(consensus: &Consensus, vote: Vote, reason: StepDownReason) {
     tracing::warn!("stepped down as leader in term {}: {reason}", vote.term.0);
     if let StepDownReason::SlowDisk(_) = reason {
         consensus.liveness.begin_cooldown(COOLDOWN);
+        task::spawn(consensus.clone().name_successor(vote));
     }
     consensus.liveness.step_down(vote.term);
 }
@@ -135,14 +137,13 @@ impl HeartbeatState {
 }
 
 impl Consensus {
-    /// Moves openraft into a later term without a leader. It has no call for that, so it receives a
-    /// vote request from [`NodeId::NONE`], which no machine has (see [`Self::start`]). That id is
-    /// lower than any other, so the first real candidate of that term still gets this machine's
-    /// vote.
+    /// Moves openraft into a later term without a leader. It has no call for that, and refuses vote
+    /// requests while it hears a leader. So it receives an empty snapshot from [`NodeId::NONE`], which
+    /// no machine has (see [`Self::start`]). That id is lower than any other, so the first real
+    /// candidate of that term still gets this machine's vote.
     pub(super) async fn enter_term(&self, term: Term) {
         let vote = Vote { term, node: NodeId::NONE, committed: false };
-        let last = self.last_entry().map(from_log_id);
-        let _voted = self.raft.vote(VoteRequest::new(from_vote(vote), last)).await;
+        let _entered = self.raft.install_full_snapshot(from_vote(vote), empty_snapshot()).await;
     }
 
     /// Sends a heartbeat to a machine, and notes its response. Returns whether it has accepted it.

@@ -43,6 +43,8 @@ struct Contacts {
     stepped_down: Option<Term>,
     /// Until when this machine does not campaign.
     cooldown_until: Option<Instant>,
+    /// The term in which this machine campaigns because its leader has asked it to.
+    succeeds_in: Option<Term>,
 }
 
 impl Liveness {
@@ -117,6 +119,16 @@ impl Liveness {
     /// Returns whether this machine has stepped down in a term.
     pub(crate) fn has_stepped_down(&self, term: Term) -> bool {
         lock(&self.heard).stepped_down.is_some_and(|stepped_down| stepped_down >= term)
+    }
+
+    /// Notes that this machine campaigns in a term as the successor of its leader.
+    pub(super) fn note_succession(&self, term: Term) {
+        lock(&self.heard).succeeds_in = Some(term);
+    }
+
+    /// Returns whether this machine campaigns in a term as the successor of its leader.
+    pub(super) fn succeeds_in(&self, term: Term) -> bool {
+        lock(&self.heard).succeeds_in == Some(term)
     }
 
     /// Keeps this machine from standing for election for a while.

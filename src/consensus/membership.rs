@@ -58,6 +58,7 @@ impl Consensus {
         change: ChangeMembers<u64, BasicNode>,
         retain: bool,
     ) -> Result<(), ConsensusError> {
+        let _proposing = self.begin_proposing().await;
         let changed = self.raft.change_membership(change, retain).await;
         changed.map(drop).map_err(|error| failed(action, error, &self.permanent_failure))
     }

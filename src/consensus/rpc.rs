@@ -28,6 +28,15 @@ use crate::util::task;
 /// response or a progress signal within that time.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Why a machine stands for election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Candidacy {
+    /// It hears no leader. A machine that does refuses its vote.
+    AfterTimeout,
+    /// The leader has asked it to (`handover`).
+    AsSuccessor,
+}
+
 impl Consensus {
     /// Appends a leader's entries, and responds once they are durable.
     ///
@@ -110,7 +119,12 @@ impl Consensus {
         response
     }
 
-    fn check_vote(&self, from: NodeId, vote: Vote, leads: bool) -> Result<(), PeerRefusal> {
+    pub(super) fn check_vote(
+        &self,
+        from: NodeId,
+        vote: Vote,
+        leads: bool,
+    ) -> Result<(), PeerRefusal> {
         let checked = self.known().check_vote(from, vote, leads);
         checked.map_err(|refusal| self.validator.refused(from, refusal))
     }
@@ -160,11 +174,17 @@ impl Consensus {
         from: NodeId,
         vote: Vote,
         last: Option<LogId>,
+        candidacy: Candidacy,
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, false)?;
         check_last_entry(vote, last).map_err(|refusal| self.validator.refused(from, refusal))?;
         let request = VoteRequest::new(from_vote(vote), last.map(from_log_id));
-        let response = self.raft.vote(request).await.map_err(stopped)?;
+        let mut response = self.raft.vote(request.clone()).await.map_err(stopped)?;
+        let is_for_lease = response.vote.committed && request.last_log_id >= response.last_log_id;
+        if candidacy == Candidacy::AsSuccessor && !response.vote_granted && is_for_lease {
+            self.enter_term(vote.term).await;
+            response = self.raft.vote(request).await.map_err(stopped)?;
+        }
         if response.vote_granted {
             self.liveness.voted();
         } else if last < self.last_entry() && !self.hears_leader() {

@@ -45,8 +45,7 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
             Ok(file) => file,
             Err(error) => {
                 tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
-                let nothing = || Snapshot { meta: Meta::default(), snapshot: Box::default() };
-                return Ok(self.checkpoints.current().unwrap_or_else(nothing));
+                return Ok(self.checkpoints.current().unwrap_or_else(empty_snapshot));
             }
         };
         let data = snapshot_data(&self.checkpoint, &file);
@@ -87,6 +86,11 @@ impl Checkpoints {
             *current = Some((meta, data));
         }
     }
+}
+
+/// Returns a snapshot without entries, which openraft neither keeps nor installs.
+pub(super) fn empty_snapshot() -> Snapshot<TypeConfig> {
+    Snapshot { meta: Meta::default(), snapshot: Box::default() }
 }
 
 fn snapshot_data<S>(checkpoint: &Checkpoint<S>, file: &CheckpointFile) -> SnapshotData {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_log::{LogId, LogStorage, NodeId, RaftIndex};
 use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, Config, Raft, RaftMetrics, SnapshotPolicy};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{RwLock, Semaphore, mpsc};
 use tokio::time::Instant;
 
 use super::connection::Connections;
@@ -122,6 +122,7 @@ impl Consensus {
             appends: Arc::new(Semaphore::new(MAX_APPENDS)),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             in_flight,
+            proposing: RwLock::default(),
             unsynced,
             leader_validation: options.leader_validation,
             published: options.published,

@@ -19,7 +19,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_log::NodeId;
+use etcd_log::{MemberRole, NodeId};
 use futures_util::future::join_all;
 
 use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
@@ -82,6 +82,7 @@ impl Members {
                 tracing::info!(
                     "refusing writes until {votes} of the machines in -C have a vote: {voting} so far"
                 );
+                self.warn_of_replicas(&found);
             }
             let lacks_majority = found.len() < votes;
             self.inner.founding.send_replace(Some(ListedMachines { votes, found }));
@@ -104,6 +105,16 @@ impl Members {
             );
         }
         self.inner.founding.send_replace(None);
+    }
+
+    fn warn_of_replicas(&self, listed: &BTreeSet<NodeId>) {
+        let machines = self.published.machines();
+        for node in listed.iter().filter(|node| machines.role(**node) == MemberRole::Replica) {
+            tracing::warn!(
+                "machine {} is a replica and gets no vote; list only the machines with a vote in -C",
+                self.name_of(*node)
+            );
+        }
     }
 
     /// Returns the number of machines in the Raft group, including learners.

@@ -1,16 +1,21 @@
 //! Joining: the leader writes a new machine into the log.
 //!
 //! ```text
-//! new machine ─▶ leader: may it join? ─▶ log ─▶ learner ─▶ voter (`reconcile`)
+//! new machine ─▶ leader: may it join? ─▶ log ─▶ learner ─▶ voter, if that is its role (`reconcile`)
+//!      ▲                   │ a member was added with its peer URL
+//!      └── takes its id ◀──┘
 //! ```
 
 use std::sync::Arc;
 
-use etcd_log::{LogFormat, Machine, NodeId};
+use etcd_log::{Command, LogFormat, Machine, MemberChange, MemberRole, NodeId};
+use etcd_projections::Machines;
 
-use super::{CHANGE_TIMEOUT, Members};
+use super::change::MembershipChange;
+use super::{CHANGE_TIMEOUT, Members, RESPONSE_TIMEOUT, peer_urls};
 use crate::peers::{PeerRefusal, Response};
 use crate::replica::{Unavailable, WriteError};
+use crate::util::printable::Printable;
 
 /// Why a machine may not join.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +44,19 @@ pub enum JoinError {
         reads: LogFormat,
         /// The log format in force.
         format: LogFormat,
+    },
+    /// The log cannot record a replica yet.
+    #[error("a replica can only join once all machines are upgraded")]
+    ReplicaBeforeUpgrade,
+    /// The machine may be a learner that was added with another URL, and must not get a vote then.
+    #[error(
+        "a learner was added with the peer URL {added}, and this machine has {url}; correct one of them, or remove the learner"
+    )]
+    LearnerElsewhere {
+        /// The URL of the learner.
+        added: String,
+        /// The URL of the machine.
+        url: Arc<str>,
     },
     /// A machine that is not a member reported a new address.
     #[error("machine {0} is not a member, or was removed")]
@@ -84,6 +102,7 @@ impl Members {
         &self,
         machine: Machine,
         reads: LogFormat,
+        role: MemberRole,
     ) -> Result<Response, PeerRefusal> {
         self.consensus.check_leads()?;
         let address = machine.peer_address();
@@ -92,8 +111,7 @@ impl Members {
                 format!("machine {} already runs, at another address than {address}", machine.node);
             return Err(PeerRefusal::Implausible(text));
         }
-        self.join(machine, reads).await?;
-        Ok(Response::Joined { cluster: self.identity.cluster })
+        Ok(self.join(machine, reads, role).await?)
     }
 
     /// Returns whether a machine runs at a known address other than this one.
@@ -109,7 +127,12 @@ impl Members {
 
     /// Writes a machine into the log, unless it is there already. A machine that cannot read the
     /// log format in force is refused: it would stop at the next command.
-    async fn join(&self, machine: Machine, reads: LogFormat) -> Result<(), JoinError> {
+    async fn join(
+        &self,
+        machine: Machine,
+        reads: LogFormat,
+        role: MemberRole,
+    ) -> Result<Response, JoinError> {
         let change = self.begin_change(CHANGE_TIMEOUT).await?;
         if reads < change.format {
             let (name, format) = (machine.name, change.format);
@@ -123,16 +146,83 @@ impl Members {
         if let Some(known) = change.machines.iter().find(is_known) {
             return Err(JoinError::OtherName { known: Arc::clone(&known.name) });
         }
+        let joined = Response::Joined { cluster: self.identity.cluster };
         match change.machines.get(&machine.name) {
-            Some(known) if *known == machine => Ok(()),
-            // A machine that never had a vote may be left over from an aborted join, and is
-            // replaced.
-            Some(known) if known.node != machine.node && self.consensus.is_voter(known.node) => {
-                Err(JoinError::NameTaken { name: machine.name })
+            Some(known) if *known == machine => return Ok(joined),
+            Some(known) if known.node == machine.node => {
+                return change.write(machine).await.map(|()| joined);
             }
-            Some(_) | None => change.write(machine).await,
+            Some(known) if !self.may_replace(known.node, role, &change).await => {
+                return Err(JoinError::NameTaken { name: machine.name });
+            }
+            Some(_) | None => {}
+        }
+        if let Some(node) = added_as(&machine, role, &change.machines)? {
+            return Ok(Response::Added { node });
+        }
+        if role == MemberRole::Replica && change.machines.role(machine.node) != role {
+            // Before the machine itself, so that it never gets a vote.
+            let peer_urls = vec![Arc::clone(&machine.peer_url)];
+            let add = Command::Member {
+                node: machine.node,
+                change: MemberChange::Add { peer_urls, role },
+            };
+            if add.format() > change.format {
+                return Err(JoinError::ReplicaBeforeUpgrade);
+            }
+            if change.propose(add).await?.commit.result.is_err() {
+                return Err(JoinError::Rejected(machine.name));
+            }
+        }
+        change.write(machine).await.map(|()| joined)
+    }
+
+    /// Returns whether a new machine with this role may take the name of a member. That one may be left
+    /// over from an aborted join, or be a replica that has lost its disk.
+    async fn may_replace(
+        &self,
+        known: NodeId,
+        role: MemberRole,
+        change: &MembershipChange<'_>,
+    ) -> bool {
+        match change.machines.role(known) {
+            _ if self.consensus.is_voter(known) => false,
+            MemberRole::Voter => true,
+            MemberRole::Replica if role == MemberRole::Replica => {
+                !self.consensus.probe(known, RESPONSE_TIMEOUT).await
+            }
+            _ => false,
         }
     }
+}
+
+/// Returns the id with which a new machine was added before its start, unless it uses that one already.
+fn added_as(
+    machine: &Machine,
+    role: MemberRole,
+    machines: &Machines,
+) -> Result<Option<NodeId>, JoinError> {
+    if machines.settings(machine.node).is_some() {
+        return Ok(None);
+    }
+    let is_its = |url: &Arc<str>| peer_urls::is_same(url, &machine.peer_url);
+    let added = machines.unstarted().find(|(_, added)| added.peer_urls.iter().any(is_its));
+    if let Some((node, _)) = added {
+        return Ok(Some(node));
+    }
+    let learner = machines.unstarted().find(|(_, added)| added.role == MemberRole::Learner);
+    if let (Some((_, learner)), MemberRole::Voter) = (learner, role) {
+        let (added, url) = (learner.peer_urls.join(","), Arc::clone(&machine.peer_url));
+        return Err(JoinError::LearnerElsewhere { added, url });
+    }
+    if machines.unstarted().next().is_some() {
+        tracing::warn!(
+            "machine {} joins as a further member: none was added with its peer URL {}",
+            Printable(&machine.name),
+            Printable(&machine.peer_url)
+        );
+    }
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 //! | what happens | file |
 //! |---|---|
 //! | a machine joins | `join` |
+//! | an operator adds, updates or promotes a member, or makes it the leader | `action` |
 //! | a member moves to another address | `relocation` |
 //! | a member is removed, and learns of it | `removal` |
 //! | the machines of a new cluster are started together | `founding` |
@@ -23,11 +24,13 @@
 //!
 //! Only one of these changes the log at a time (`change`).
 
+mod action;
 mod admission;
 mod change;
 mod duplicates;
 mod founding;
 mod join;
+pub(crate) mod peer_urls;
 mod reconcile;
 mod register;
 mod relocation;
@@ -39,7 +42,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use etcd_log::{Machine, NodeId};
+use etcd_log::{Machine, MemberRole, NodeId};
 use futures_util::future::join_all;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
@@ -53,6 +56,7 @@ use founding::ListedMachines;
 use register::Registration;
 use relocation::AddressChecks;
 
+pub use action::MemberError;
 pub use join::JoinError;
 pub(crate) use join::taken_name;
 pub use removal::LeaveError;
@@ -121,6 +125,8 @@ pub struct MemberStatus {
     pub machine: Machine,
     /// Whether it has a vote.
     pub votes: bool,
+    /// Whether it is meant to have one.
+    pub role: MemberRole,
     /// Its status; `None` if it does not respond.
     pub status: Option<Status>,
 }
@@ -152,6 +158,7 @@ impl Members {
             MemberStatus {
                 machine: machine.clone(),
                 votes: self.consensus.is_voter(machine.node),
+                role: machines.role(machine.node),
                 status,
             }
         });
@@ -178,6 +185,11 @@ impl Members {
         }
     }
 
+    /// Returns whether this machine is meant to have a vote.
+    pub(crate) fn own_role(&self) -> MemberRole {
+        self.published.machines().role(self.consensus.me())
+    }
+
     /// Returns the names of the voters that have been silent recently.
     pub(crate) fn missing(&self) -> Vec<Arc<str>> {
         self.consensus.missing().into_iter().map(|node| self.name_of(node)).collect()
@@ -195,7 +207,7 @@ impl Members {
 
     /// Returns a machine according to the applied log.
     fn logged(&self, node: NodeId) -> Option<Machine> {
-        self.published.machines().iter().find(|machine| machine.node == node).cloned()
+        self.published.machines().by_node(node).cloned()
     }
 
     fn is_member(&self, node: NodeId) -> bool {

@@ -5,7 +5,7 @@
 //!   └─▶ a node that is not in the log? ─▶ remove it, and notify it
 //!         └─▶ a machine that is not in the group? ─▶ add it as a learner
 //!               └─▶ another address? ─▶ update it
-//!                     └─▶ a learner that has caught up? ─▶ make it a voter
+//!                     └─▶ a learner that has caught up, and is to vote? ─▶ make it a voter
 //! ```
 //!
 //! Each step is computed from the current state alone. It does not matter which leader took the
@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Membership, NodeId, RaftIndex};
+use etcd_log::{MemberRole, Membership, NodeId, RaftIndex};
 use etcd_projections::Machines;
 
 use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
@@ -75,18 +75,20 @@ impl Members {
 
     /// Returns the next step, if the group does not match the log.
     fn next_step(&self) -> Option<MembershipStep> {
-        let consensus = &self.consensus;
-        let membership = consensus.membership();
+        let membership = self.consensus.membership();
         let machines = self.published.machines();
         // Before the founder has registered, the log names no members.
         machines.iter().next()?;
-        let near = consensus.last_entry()?.index.0.saturating_sub(NEAR);
-        let matched = consensus.matched();
-        let is_near = |node| {
-            matched.get(&node).is_some_and(|at| *at >= RaftIndex(near)) && consensus.hears(node)
-        };
+        let is_near = |node| self.has_caught_up(node);
         let may_promote = self.may_promote(is_near);
         next_step(&membership, &machines, |node| may_promote && is_near(node))
+    }
+
+    /// Returns whether a learner responds to this leader, and has nearly all of its entries.
+    pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
+        let consensus = &self.consensus;
+        let near = consensus.last_entry().map(|last| RaftIndex(last.index.0.saturating_sub(NEAR)));
+        consensus.hears(node) && consensus.matched().get(&node).is_some_and(|at| Some(*at) >= near)
     }
 
     async fn carry_out(&self, step: &MembershipStep) -> Result<(), ConsensusError> {
@@ -121,7 +123,9 @@ fn next_step(
             Some(known) if **known != *address => {
                 Some(MembershipStep::Move(node, Arc::from(address)))
             }
-            Some(_) if !votes && is_near(node) => Some(MembershipStep::Promote(node)),
+            Some(_) if !votes && machines.role(node) == MemberRole::Voter && is_near(node) => {
+                Some(MembershipStep::Promote(node))
+            }
             Some(_) => None,
         }
     })

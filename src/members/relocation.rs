@@ -17,6 +17,9 @@
 //!                                └─ no or another machine ───────────────────▶ refused
 //! ```
 //!
+//! An address that an operator has set (`action`) is verified in the same way. So a running machine stays
+//! reachable if it does not listen there yet. It registers its own address when that changes.
+//!
 //! *Limit*: without TLS, machine ids are not verified. A process that responds with the id of a
 //! stopped machine is accepted. The real machine returns by reporting its address.
 
@@ -149,7 +152,7 @@ impl Members {
     /// Keeps the peer addresses equal to those in the log.
     pub(super) async fn follow_addresses(self) {
         let (mut known, mut changes) = (BTreeMap::new(), self.published.system_changes());
-        let mut shutdown = self.shutdown.clone();
+        let (mut updated, mut shutdown) = (BTreeMap::new(), self.shutdown.clone());
         loop {
             let machines = self.published.machines();
             for machine in machines.iter() {
@@ -157,6 +160,13 @@ impl Members {
                 let before = known.insert(machine.node, Arc::clone(&machine.peer_url));
                 if before.as_ref() != Some(&machine.peer_url) {
                     self.peers.learn(machine.node, machine.peer_address());
+                }
+                let url = machines.settings(machine.node).and_then(|set| set.peer_urls.first());
+                if updated.insert(machine.node, url.cloned()).flatten().as_ref() != url
+                    && let Some(url) = url
+                {
+                    let moved = Machine { peer_url: Arc::clone(url), ..machine.clone() };
+                    self.verify_in_background(machine.node, moved.peer_address());
                 }
             }
             let machines_changed = async { changes.changed().await.is_ok() };

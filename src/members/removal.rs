@@ -7,6 +7,8 @@
 //!   from any sender    the ones in the log, and the leader      this counts
 //! ```
 //!
+//! A leader that is to leave hands over first, and its successor removes it.
+//!
 //! Any sender can claim it, so a notice is only a reason to ask. The members to ask are in this
 //! machine's own log and on its command line. The leader confirms that it leads before it answers
 //! that another machine is no member (`admission`).
@@ -14,10 +16,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Command, NodeId, UserName};
+use etcd_log::{Command, MemberChange, MemberRole, NodeId, UserName};
 use etcd_projections::{Denied, Permission, Refusal};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _};
+use tokio::time::Instant;
 
 use super::change::MembershipChange;
 use super::{CHANGE_TIMEOUT, GROUP_INTERVAL, LEADER_RESPONSE_TIMEOUT, Members, RESPONSE_TIMEOUT};
@@ -44,6 +47,9 @@ pub enum LeaveError {
     /// It is the last machine.
     #[error("cannot remove the last machine")]
     Last,
+    /// The other machines are learners or replicas.
+    #[error("cannot remove the last machine with a vote; promote another one first")]
+    LastVoter,
     /// The remaining machines would have no majority.
     #[error(
         "cannot remove machine {0}: no majority would be left; bring back another machine first"
@@ -85,6 +91,13 @@ impl Members {
         by: Option<UserName>,
         timeout: Duration,
     ) -> Result<(), LeaveError> {
+        let deadline = Instant::now() + timeout;
+        if *name == self.identity.machine.name && self.consensus.leads() {
+            let change = self.begin_removal(by.as_ref(), timeout).await?;
+            self.check_removable(name, &change).await?;
+            self.give_up_leadership(change.left() / 2).await;
+        }
+        let timeout = deadline.saturating_duration_since(Instant::now());
         let leader = self.consensus.leader().filter(|leader| *leader != self.consensus.me());
         let Some(leader) = leader else { return self.remove_as_leader(name, by, timeout).await };
         let request = Request::Leave { name: Arc::clone(name), by };
@@ -94,7 +107,9 @@ impl Members {
                 LeaveError::NotFound(Arc::clone(name))
             }
             CallError::Refused { refusal: PeerRefusal::Impossible(why), .. } => {
-                LeaveError::Refused(why)
+                // Between machines, the reason is only text.
+                let is_last_voter = why == LeaveError::LastVoter.to_string();
+                if is_last_voter { LeaveError::LastVoter } else { LeaveError::Refused(why) }
             }
             error if error.is_without_effect() => Unavailable::NoLeader.into(),
             _ => LeaveError::Write(WriteError::Unknown),
@@ -108,7 +123,7 @@ impl Members {
         by: Option<UserName>,
     ) -> Result<Response, PeerRefusal> {
         self.consensus.check_leads()?;
-        self.remove_as_leader(name, by, CHANGE_TIMEOUT).await?;
+        self.remove(name, by, CHANGE_TIMEOUT).await?;
         Ok(Response::Done)
     }
 
@@ -119,19 +134,20 @@ impl Members {
         by: Option<UserName>,
         timeout: Duration,
     ) -> Result<(), LeaveError> {
-        let change = self.begin_change(timeout).await?;
-        // The machine that forwarded this may not know yet that authentication is enabled.
-        let access = self.published.access();
-        access.permit(by.as_ref(), &Permission::Everything).map_err(LeaveError::Denied)?;
-        let node = self.check_removable(name, &change).await?;
-        let command = authored(by, Command::Leave { name: Arc::clone(name) });
-        match &change.propose(command).await?.commit.result {
-            Err(Refusal::Denied(denied)) => {
-                return Err(LeaveError::Denied(denied.clone()));
-            }
-            Err(_) => return Err(LeaveError::NotFound(Arc::clone(name))),
-            Ok(_) => {}
+        let change = self.begin_removal(by.as_ref(), timeout).await?;
+        let propose =
+            async |command| match &change.propose(authored(by, command)).await?.commit.result {
+                Err(Refusal::Denied(denied)) => Err(LeaveError::Denied(denied.clone())),
+                Err(_) => Err(LeaveError::NotFound(Arc::clone(name))),
+                Ok(_) => Ok(()),
+            };
+        // A member that has not started is named by its id.
+        let unstarted = change.machines.unstarted().find(|(node, _)| node.to_string() == **name);
+        if let Some((node, _)) = unstarted {
+            return propose(Command::Member { node, change: MemberChange::Cancel }).await;
         }
+        let node = self.check_removable(name, &change).await?;
+        propose(Command::Leave { name: Arc::clone(name) }).await?;
         let followed = async {
             while self.consensus.membership().nodes.contains_key(&node) {
                 tokio::time::sleep(GROUP_INTERVAL).await;
@@ -145,6 +161,17 @@ impl Members {
         Ok(())
     }
 
+    async fn begin_removal(
+        &self,
+        by: Option<&UserName>,
+        timeout: Duration,
+    ) -> Result<MembershipChange<'_>, LeaveError> {
+        let change = self.begin_change(timeout).await?;
+        // The machine that forwarded this may not know yet that authentication is enabled.
+        self.published.access().permit(by, &Permission::Everything).map_err(LeaveError::Denied)?;
+        Ok(change)
+    }
+
     /// Returns the id of the machine to remove, if it may be removed.
     async fn check_removable(
         &self,
@@ -155,6 +182,10 @@ impl Members {
         let machine = machines.get(name).ok_or_else(|| LeaveError::NotFound(Arc::clone(name)))?;
         if machines.iter().count() == 1 {
             return Err(LeaveError::Last);
+        }
+        let mut others = machines.iter().filter(|other| other.node != machine.node);
+        if others.all(|other| machines.role(other.node) != MemberRole::Voter) {
+            return Err(LeaveError::LastVoter);
         }
         if !self.consensus.leads() {
             // Only a leader knows whether the others are reachable.

@@ -55,9 +55,11 @@ impl Node {
     fn data_limit_fault(&self) -> Option<String> {
         let (footprint, limit) = (self.current().state.footprint(), self.inner.data_limits.own());
         let sizes = format!("{} of {} used", ByteSize(footprint), ByteSize(limit));
+        let has_vote = self.inner.consensus.is_voter(self.inner.consensus.me());
         let fault = match Usage::of(footprint, limit) {
             Usage::Normal => return None,
             Usage::High => format!("data limit nearly reached: {sizes}"),
+            Usage::Full if !has_vote => format!("data limit reached: {sizes}"),
             Usage::Full => format!("data limit reached: {sizes}, writes that add data are refused"),
         };
         Some(fault + "; delete keys, or add memory")

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{
-    ClusterId, Command, IdempotentCommand, LogFormat, LogStorage, LogTime, Machine, NodeId,
-    RequestId,
+    ClusterId, Command, IdempotentCommand, LogFormat, LogStorage, LogTime, Machine, MemberRole,
+    NodeId, RequestId,
 };
 use tokio::sync::watch as latest;
 use tokio::time::Instant;
@@ -209,7 +209,7 @@ impl Node {
     pub(super) fn leader(&self) -> Option<Machine> {
         let leader = self.inner.consensus.leader()?;
         let now = self.current();
-        now.state.machines().iter().find(|machine| machine.node == leader).cloned()
+        now.state.machines().by_node(leader).cloned()
     }
 
     /// Ends all watches, with an error that names the reason.
@@ -230,12 +230,23 @@ impl Node {
         self.inner.members.register().await;
     }
 
-    /// Waits until this machine has its vote. Before that, the cluster may not survive the loss of
-    /// another machine.
-    pub async fn until_voter(&self) {
-        while !self.inner.consensus.has_settled_vote() {
+    /// Waits until this machine has its vote, unless it is not meant to have one. Before that, the
+    /// cluster may not survive the loss of another machine.
+    pub async fn until_in_role(&self) {
+        while !self.has_vote() && self.role() == MemberRole::Voter {
             tokio::time::sleep(VOTE_INTERVAL).await;
         }
+    }
+
+    /// Returns whether this machine is meant to have a vote.
+    pub fn role(&self) -> MemberRole {
+        self.inner.members.own_role()
+    }
+
+    /// Prepares a stop: hands the leadership over within `timeout`, and accepts it no more.
+    pub async fn retire(&self, timeout: Duration) {
+        self.inner.consensus.decline_leadership();
+        self.inner.members.give_up_leadership(timeout).await;
     }
 
     /// Returns whether this machine has its vote, in a settled configuration.

@@ -14,6 +14,7 @@ mod handle;
 mod leader_clock;
 mod leases;
 mod login;
+mod members;
 mod operator;
 mod readings;
 mod reads;
@@ -31,17 +32,18 @@ pub use client::Client;
 pub use handle::Node;
 pub use leases::{KeptAlive, LeaseStatus};
 pub use login::Visitor;
+pub use members::Member;
 pub use operator::BackUpError;
 pub use reads::Freshness;
 pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 
-pub use crate::members::{JoinError, LeaveError, MemberStatus};
+pub use crate::members::{JoinError, LeaveError, MemberError, MemberStatus};
 pub use crate::past::{
     CommitStream, CommitsError, Cursor, Diff, HistoryQuery, NetChange, PastError, PastEvents,
     PointInTime, RangeView, RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen, Start,
     TimelinePart, TtlPolicy, Watch, WatchError,
 };
-pub use crate::peers::Details;
+pub use crate::peers::{Details, MemberAction, MemberRefusal};
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
 pub(crate) use accounts::Accounts;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Alarm, AlarmKind, KeyPath, Machine};
+use etcd_log::{Alarm, AlarmKind, KeyPath, Machine, MemberRole};
 use etcd_projections::{Denied, Permission, alarms};
 
 use super::certificate_authority::RotateError;
@@ -131,9 +131,9 @@ impl Client {
         self.node.inner.reads.barrier.pass(timeout).await
     }
 
-    /// Returns whether the machine has a vote. Requires no permission.
-    pub fn has_vote(&self) -> bool {
-        self.node.has_vote()
+    /// Returns whether the machine still waits for its vote. A replica does not. Requires no permission.
+    pub fn lacks_vote(&self) -> bool {
+        !self.node.has_vote() && self.node.role() != MemberRole::Replica
     }
 
     /// Returns whether the cluster is new, and still refuses writes. Requires no permission.

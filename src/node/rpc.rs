@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use etcd_log::{Check, ClusterId, Command, LogTime, NodeId, RaftIndex};
+use etcd_log::{Check, ClusterId, Command, LogTime, MemberRole, NodeId, RaftIndex};
 
 use super::handle::{Inner, Node};
-use crate::consensus::{CheckpointHeader, Role};
+use crate::consensus::{Candidacy, CheckpointHeader, Role};
 use crate::peers::{Handler, Incoming, PeerRefusal, ProposalError, Request, Response};
 use crate::replica::keep_alive::has_space;
 use crate::replica::proposer;
@@ -29,12 +29,7 @@ impl Handler for Node {
         mut incoming: Incoming<'_>,
     ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, .. } = &*self.inner;
-        if let Some(name) = members.known_name(incoming.from) {
-            self.inner.metrics.received(&name, incoming.bytes);
-        }
-        if !request.is_for_non_members() && !members.accepts_from(incoming.from) {
-            return Err(PeerRefusal::UnknownMachine);
-        }
+        self.accept(&request, &incoming)?;
         match request {
             Request::Append { vote, previous, committed, time } => {
                 self.compare_clocks(vote.node, time);
@@ -45,14 +40,20 @@ impl Handler for Node {
                 self.compare_clocks(vote.node, time);
                 consensus.heartbeat(incoming.from, vote)
             }
-            Request::Vote { vote, last } => consensus.vote(incoming.from, vote, last).await,
+            Request::Vote { vote, last } => {
+                consensus.vote(incoming.from, vote, last, Candidacy::AfterTimeout).await
+            }
+            Request::SuccessorVote { vote, last } => {
+                consensus.vote(incoming.from, vote, last, Candidacy::AsSuccessor).await
+            }
+            Request::TakeOver { vote, last } => {
+                consensus.take_over(incoming.from, vote, last).await
+            }
             Request::PreVote { last, address } => {
                 members.check_candidate(incoming.from, &address).await?;
-                // The vote is refused to a machine with a suspicious entry, as to one with an empty
-                // log.
-                Ok(consensus.pre_vote(
-                    last.filter(|_| !consensus.leader_validation.suspects(incoming.from)),
-                ))
+                // A machine with a suspicious entry counts as one with an empty log.
+                let is_suspect = consensus.leader_validation.suspects(incoming.from);
+                Ok(consensus.pre_vote(last.filter(|_| !is_suspect)))
             }
             Request::Checkpoint { vote, applied, index, event, bytes } => {
                 let offer = CheckpointHeader { applied, index, event, bytes };
@@ -60,7 +61,13 @@ impl Handler for Node {
             }
             Request::Propose { commands } => self.propose_for(incoming.from, commands).await,
             Request::Barrier => self.pass_barrier().await,
-            Request::Join { machine, log_format } => members.handle_join(machine, log_format).await,
+            Request::Join { machine, log_format } => {
+                members.handle_join(machine, log_format, MemberRole::Voter).await
+            }
+            Request::JoinAsReplica { machine, log_format } => {
+                members.handle_join(machine, log_format, MemberRole::Replica).await
+            }
+            Request::Member { node, action, by } => members.handle_action(node, action, by).await,
             // Others get the same refusal before the request is parsed.
             Request::Founding => Err(PeerRefusal::OtherCluster(self.cluster())),
             Request::KnownAuthorities => self.known_authorities().await,
@@ -96,6 +103,19 @@ impl Handler for Node {
 }
 
 impl Node {
+    /// Counts a request, and checks that its sender may send it.
+    fn accept(&self, request: &Request, incoming: &Incoming<'_>) -> Result<(), PeerRefusal> {
+        let members = &self.inner.members;
+        if let Some(name) = members.known_name(incoming.from) {
+            self.inner.metrics.received(&name, incoming.bytes);
+        }
+        if request.is_for_non_members() || members.accepts_from(incoming.from) {
+            Ok(())
+        } else {
+            Err(PeerRefusal::UnknownMachine)
+        }
+    }
+
     /// Gives a response that takes long, unless the machine shuts down.
     async fn while_open(
         &self,
@@ -120,13 +140,14 @@ impl Node {
             return Err(PeerRefusal::Proposal(ProposalError::NoMajority));
         }
         let is_for_leader = |command: &Command| {
-            use Command::{ExtendLeases, Join, Leave, ShiftLeases, Skip, Sync, Upgrade};
+            use Command::{ExtendLeases, Join, Leave, Member, ShiftLeases, Skip, Sync, Upgrade};
             matches!(
                 command.inner(),
                 Sync { .. }
                     | Skip {}
                     | Join(_)
                     | Leave { .. }
+                    | Member { .. }
                     | Upgrade { .. }
                     | ExtendLeases { .. }
                     | ShiftLeases(_)

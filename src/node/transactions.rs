@@ -11,7 +11,6 @@ use etcd_log::{
 use etcd_projections::{
     Commit, Denied, KeyChange, KeyTree, Permission, Refusal, State, Success, TxnResult, compacted,
 };
-use tokio::time::Instant;
 
 use super::client::Client;
 use super::reads::Freshness;
@@ -307,29 +306,6 @@ impl Client {
     pub async fn commit(&self, command: Command, timeout: Duration) -> Result<Revision, TxnError> {
         let commit = self.propose(command, timeout).await?.commit;
         Ok(commit.result.as_ref().map(|_| commit.revision).map_err(Refusal::clone)?)
-    }
-
-    /// Returns the ids, names and addresses of the machines, and which of them have no vote.
-    ///
-    /// # Errors
-    ///
-    /// If there is no state that is fresh enough within `timeout`, or the client is not
-    /// authenticated.
-    pub async fn members(
-        &self,
-        freshness: Freshness,
-        timeout: Duration,
-    ) -> Result<Vec<(etcd_log::Machine, bool)>, ReadError> {
-        let until = Instant::now() + timeout;
-        drop(self.node.inner.reads.state(freshness, timeout).await?);
-        let left = until.saturating_duration_since(Instant::now());
-        let machines = self.machines(left.max(Duration::from_millis(1))).await?;
-        let consensus = &self.node.inner.consensus;
-        let with_vote = machines.into_iter().map(|machine| {
-            let is_learner = !consensus.is_voter(machine.node);
-            (machine, is_learner)
-        });
-        Ok(with_vote.collect())
     }
 }
 

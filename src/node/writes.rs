@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use super::client::Client;
 use super::reads::Freshness;
 use super::redact::{key_with_previous, redact, redacted_event};
-use crate::members::LeaveError;
 use crate::metrics::ShedReason;
 use crate::past::PastError;
 use crate::replica::error::{ReadError, Unavailable, WriteError};
@@ -146,17 +145,6 @@ impl Client {
             if self.may_read(&event.key) { event } else { redacted_event(&event) }
         };
         Ok(event.map(shown))
-    }
-
-    /// Removes a machine from the cluster. Any machine may execute this.
-    ///
-    /// # Errors
-    ///
-    /// If the machine may not be removed, the client is not `root`, or the log cannot be written
-    /// within `timeout`.
-    pub async fn leave(&self, name: &Arc<str>, timeout: Duration) -> Result<(), LeaveError> {
-        let by = self.author(&self.node.current().state);
-        self.node.inner.members.remove(name, by, timeout).await
     }
 
     /// Returns the user that a command will name. While authentication is disabled, that is only a

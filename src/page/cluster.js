@@ -7,6 +7,8 @@ const ROLES = {
   leader: "orders all writes",
   follower: "has a vote, and takes over if the leader fails",
   learner: "has no vote yet",
+  replica: "serves clients without a vote",
+  unstarted: "was added, and has not started yet",
   unreachable: "does not respond",
 };
 

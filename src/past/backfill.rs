@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{BackfillError, NodeId, RaftIndex};
+use etcd_log::{BackfillError, MemberRole, NodeId, RaftIndex};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::Instant;
 
@@ -138,7 +138,7 @@ impl Past {
     }
 
     /// Asks all other machines at once for their oldest entry, until one has all the missing
-    /// entries. Returns those that can serve history, and the names of those that may do so later.
+    /// entries. Returns those that can serve history, and the voters that may do so later.
     async fn find_sources(
         &self,
         from: RaftIndex,
@@ -160,6 +160,8 @@ impl Past {
                     refusal: PeerRefusal::NoHistory,
                     ..
                 })) => {}
+                // Nothing waits for a machine without a vote.
+                Err(_) if machines.role(machine.node) != MemberRole::Voter => {}
                 Err(_) => silent.push(Arc::clone(&machine.name)),
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use etcd_log::{EventNumber, Index, KeyPath, NodeId};
+use etcd_log::{EventNumber, Index, KeyPath, MemberRole, NodeId};
 use etcd_projections::{Position, TreeEvent};
 use tokio::sync::Semaphore;
 
@@ -154,7 +154,9 @@ impl OtherMachines {
         let (machines, last) = (self.published.machines(), *self.last());
         let others = machines.iter().map(|machine| machine.node).filter(|node| *node != self.me);
         let mut others: Vec<_> = others.collect();
-        others.sort_by_key(|node| Some(*node) != last);
+        // A replica may be far away or behind.
+        let is_voter = |node| machines.role(node) == MemberRole::Voter;
+        others.sort_by_key(|node| (!is_voter(*node), Some(*node) != last));
         let (mut oldest, mut all_responded) = (None, true);
         for node in others {
             match self.read_from(node, request).await {
@@ -167,7 +169,7 @@ impl OtherMachines {
                     ..
                 })) => oldest = Some(oldest.unwrap_or(is).min(is)),
                 Err(error) => {
-                    all_responded = false;
+                    all_responded &= !is_voter(node);
                     log(&error, &self.warning_limit);
                 }
             }

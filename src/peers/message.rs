@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use etcd_log::{
     Check, ClusterId, Command, EventNumber, Index, KeyPath, LogFormat, LogId, LogTime, Machine,
-    NodeId, RaftIndex, TokenId, UserName, Vote,
+    MemberChange, NodeId, RaftIndex, TokenId, UserName, Vote,
 };
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,21 @@ pub enum Request {
         /// The candidate's last entry.
         last: Option<LogId>,
     },
+    /// Ask for a vote as the successor of the leader: the receiver may still hear that one. Earlier
+    /// versions refuse this request.
+    SuccessorVote {
+        /// The candidate and its term.
+        vote: Vote,
+        /// The candidate's last entry.
+        last: Option<LogId>,
+    },
+    /// Campaign at once, to succeed the sender as the leader. Earlier versions refuse this request.
+    TakeOver {
+        /// The leader and its term.
+        vote: Vote,
+        /// The leader's last entry, which the receiver must have as its last one.
+        last: Option<LogId>,
+    },
     /// Ask for a pre-vote (Raft dissertation, section 9.6), and for the current leader.
     #[serde(rename = "wouldVote")]
     PreVote {
@@ -78,6 +93,23 @@ pub enum Request {
         machine: Machine,
         /// The newest log format that the machine can read.
         log_format: LogFormat,
+    },
+    /// Add a machine to the cluster, as a read replica. Earlier versions refuse this request.
+    JoinAsReplica {
+        /// The machine.
+        machine: Machine,
+        /// The newest log format that the machine can read.
+        log_format: LogFormat,
+    },
+    /// Carry out what an operator asks for a member. Sent to the leader. Earlier versions refuse this
+    /// request.
+    Member {
+        /// The member.
+        node: NodeId,
+        /// What to do.
+        action: MemberAction,
+        /// The user who asks; absent if authentication is disabled.
+        by: Option<UserName>,
     },
     /// Ask whether a machine is new, and for its list of the machines that start a cluster. A member
     /// of a cluster refuses, and names its cluster. Earlier versions refuse this request.
@@ -149,6 +181,16 @@ pub enum Request {
         /// The last requested entry.
         upto: RaftIndex,
     },
+}
+
+/// What an operator asks the leader to do for a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum MemberAction {
+    /// Write a change into the log.
+    Change(MemberChange),
+    /// Make it the leader.
+    Lead,
 }
 
 /// A range of events.
@@ -227,6 +269,11 @@ pub enum Response {
     Joined {
         /// The identity of the cluster.
         cluster: ClusterId,
+    },
+    /// The machine was added before it started, and has to ask again with this id.
+    Added {
+        /// The id that the cluster has given it.
+        node: NodeId,
     },
     /// The machine is new: it belongs to no cluster.
     New {
@@ -363,7 +410,13 @@ impl Request {
 
     /// Returns whether the sender need not know the cluster's identity.
     pub(super) fn is_for_joining(&self) -> bool {
-        matches!(self, Self::Join { .. } | Self::KnownAuthorities | Self::Admit { .. })
+        matches!(
+            self,
+            Self::Join { .. }
+                | Self::JoinAsReplica { .. }
+                | Self::KnownAuthorities
+                | Self::Admit { .. }
+        )
     }
 
     /// Returns whether a machine that is not a member may send the request: a machine that joins,

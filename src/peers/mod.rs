@@ -39,10 +39,11 @@ pub use encoding::{decode_entries, encode_entries, split_entries};
 pub use error::CallError;
 pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
 pub use message::{
-    Appended, HistoryRequest, LeaderHint, LogPosition, Request, Response, Secret, Status,
+    Appended, HistoryRequest, LeaderHint, LogPosition, MemberAction, Request, Response, Secret,
+    Status,
 };
 pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
 pub use progress::ProgressTimeout;
 pub(crate) use protocol::SAME_PROTOCOL;
-pub use refusal::{PeerRefusal, ProposalError};
+pub use refusal::{MemberRefusal, PeerRefusal, ProposalError};
 pub use server::{Handler, Incoming, serve, serve_at};

@@ -25,6 +25,45 @@ pub enum ProposalError {
     Unknown,
 }
 
+/// Why the leader refuses what an operator asks for a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum MemberRefusal {
+    /// No member has this id.
+    #[error("there is no such machine")]
+    NotFound,
+    /// A member has this id already.
+    #[error("another machine has this id")]
+    IdTaken,
+    /// A peer URL is malformed, or there are none or too many.
+    #[error("peer URLs must have the form http://HOST:PORT or https://HOST:PORT")]
+    InvalidUrls,
+    /// Another member has one of the peer URLs.
+    #[error("another machine has this peer URL")]
+    UrlTaken,
+    /// With another voter, those that have started would be no majority.
+    #[error("too many machines have not started yet; start or remove them first")]
+    TooFewStarted,
+    /// With another voter, those that respond would be no majority.
+    #[error("too few machines respond; bring back or remove the others first")]
+    TooFewRespond,
+    /// There is a learner already.
+    #[error("the cluster has a learner already; promote or remove it first")]
+    TooManyLearners,
+    /// The member to promote has a vote, or gets one by itself when it starts.
+    #[error("the machine is neither a learner nor a replica")]
+    NotLearner,
+    /// The member to promote is not ready for a vote.
+    #[error("the machine does not respond, or has not caught up with the log")]
+    NotCaughtUp,
+    /// The member that is to lead has no vote.
+    #[error("a machine without a vote cannot lead; promote it first")]
+    NotVoter,
+    /// The handover has failed, for this reason.
+    #[error("cannot hand over to the machine: {0}")]
+    Handover(String),
+}
+
 /// Why a machine refuses a request. Texts refer to the refusing machine as "it".
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
@@ -87,6 +126,9 @@ pub enum PeerRefusal {
     /// The machine that the request names does not exist.
     #[error("there is no such machine")]
     NotFound,
+    /// The leader refuses what an operator asks for a member.
+    #[error("{0}")]
+    Member(MemberRefusal),
     /// The request cannot be carried out.
     #[error("{0}")]
     Impossible(String),

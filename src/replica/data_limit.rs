@@ -120,16 +120,16 @@ impl DataLimits {
         self.own.bytes
     }
 
-    /// Returns the limits of this machine and of the other voters.
+    /// Returns the limits of the voters. Until this machine knows another one, that is its own.
     pub(crate) fn all(&self) -> impl Iterator<Item = DataLimit> + use<> {
         let others = lock(&self.others).clone();
-        let voters =
-            if others.is_empty() { Vec::new() } else { self.consensus.membership().voters };
-        let of_voters = others.into_iter().filter_map(move |(machine, bytes)| {
-            let is_voter = voters.iter().any(|voters| voters.contains(&machine));
-            Some(DataLimit { bytes: bytes.filter(|_| is_voter)?, machine })
-        });
-        of_voters.chain([self.own])
+        let voters = (!others.is_empty()).then(|| self.consensus.membership().voters);
+        let others = others
+            .into_iter()
+            .filter_map(|(machine, bytes)| Some(DataLimit { bytes: bytes?, machine }));
+        others.chain([self.own]).filter(move |limit| {
+            voters.as_ref().is_none_or(|all| all.iter().any(|it| it.contains(&limit.machine)))
+        })
     }
 
     /// Returns the limit of the cluster.

@@ -5,10 +5,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use etcd_log::{ClusterId, LogError, LogReader, sync_dir};
+use etcd_log::{ClusterId, LogError, LogReader, MemberRole, sync_dir};
 
 use super::error::{ServeError, system};
 use super::founding::{BootstrapMode, Search};
+use super::join::{Accepted, Applicant};
 use super::listen::{Listeners, describe};
 use super::options::Options;
 use crate::peers::Connect;
@@ -35,7 +36,7 @@ pub(crate) async fn bootstrap(
             None => Ok(Identity::founder(&options.name)),
         };
     }
-    let identity = joining.unwrap_or_else(|| Identity {
+    let mut identity = joining.unwrap_or_else(|| Identity {
         cluster: ClusterId(0),
         joined: true,
         ..Identity::founder(&options.name)
@@ -49,15 +50,29 @@ pub(crate) async fn bootstrap(
         options.join.join(", "),
         machine.client_url
     );
-    match Search::new(&machine, options.log_format, &options.join, network).run(listeners).await {
-        Ok(BootstrapMode::Joined(cluster)) => Ok(Identity { cluster, ..identity }),
-        Ok(BootstrapMode::Create { machines }) => {
-            found(data_dir, &identity.name, machines, &options.join)
-        }
-        Err(refused) => {
-            // The next attempt may use another name.
-            data_dir.clear_pending_join()?;
-            Err(refused.into())
+    let mut applicant = Applicant {
+        machine,
+        reads: options.log_format,
+        is_replica: options.role == MemberRole::Replica,
+    };
+    loop {
+        match Search::new(&applicant, &options.join, Arc::clone(&network)).run(listeners).await {
+            Ok(BootstrapMode::Accepted(Accepted::Joined(cluster))) => {
+                return Ok(Identity { cluster, ..identity });
+            }
+            Ok(BootstrapMode::Accepted(Accepted::Added(node))) => {
+                tracing::info!("this machine was added as member {node}");
+                (identity.node, applicant.machine.node) = (node, node);
+                data_dir.save_pending_join(&identity)?;
+            }
+            Ok(BootstrapMode::Create { machines }) => {
+                return found(data_dir, &identity.name, machines, &options.join);
+            }
+            Err(refused) => {
+                // The next attempt may use another name.
+                data_dir.clear_pending_join()?;
+                return Err(refused.into());
+            }
         }
     }
 }

@@ -7,14 +7,16 @@
 //! ```
 //!
 //! The id is stored first, so that a machine that is killed meanwhile asks again with the same id,
-//! and the log contains it only once.
+//! and the log contains it only once. If the machine was added before its start, it takes the id that
+//! the cluster has given it, and begins again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{ClusterId, LogFormat, Machine, NodeId};
+use etcd_log::{ClusterId, LogFormat, Machine, MemberRole, NodeId};
 use etcd_projections::State;
 
+use crate::node::JoinError;
 use crate::peers::{
     CallError, Connect, FrameError, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL,
 };
@@ -54,21 +56,42 @@ pub enum JoinRefused {
     /// The address is that of an HTTP server.
     #[error("cannot join: {0} is a client port; -C requires the peer port, 7001 by default")]
     Http(Arc<str>),
+    /// A replica is the first machine in the list of a new cluster.
+    #[error("a replica cannot create a cluster; list only the machines with a vote in -C")]
+    ReplicaIsFirst,
 }
 
-/// Asks the machines at these addresses in turn, until one accepts `machine`. `reads` is the newest
-/// log format that it can read.
+/// A machine that asks to join a cluster.
+#[derive(Clone, Debug)]
+pub struct Applicant {
+    /// Its id, name and addresses.
+    pub machine: Machine,
+    /// The newest log format that it can read.
+    pub reads: LogFormat,
+    /// Whether it joins as a read replica.
+    pub is_replica: bool,
+}
+
+/// How a cluster has accepted a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Accepted {
+    /// The machine is a member of this cluster.
+    Joined(ClusterId),
+    /// It was added with this id, with which it has to ask again.
+    Added(NodeId),
+}
+
+/// Asks the machines at these addresses in turn, until one accepts the applicant.
 ///
 /// # Errors
 ///
 /// If the refusal is permanent.
 pub async fn join(
-    machine: &Machine,
-    reads: LogFormat,
+    applicant: &Applicant,
     through: &[String],
     network: Arc<dyn Connect>,
-) -> Result<ClusterId, JoinRefused> {
-    let request = JoinRequest::new(machine, reads, network);
+) -> Result<Accepted, JoinRefused> {
+    let request = JoinRequest::new(applicant, network);
     ask_until_response(through, |address| request.send(address)).await
 }
 
@@ -137,11 +160,15 @@ pub(super) struct JoinRequest {
 }
 
 impl JoinRequest {
-    /// `reads` is the newest log format that the machine can read.
-    pub(super) fn new(machine: &Machine, reads: LogFormat, network: Arc<dyn Connect>) -> Self {
+    pub(super) fn new(applicant: &Applicant, network: Arc<dyn Connect>) -> Self {
+        let Applicant { machine, reads: log_format, is_replica } = applicant.clone();
         Self {
             peers: Peers::new(machine.node, ClusterId(0), network),
-            request: Request::Join { machine: machine.clone(), log_format: reads },
+            request: if is_replica {
+                Request::JoinAsReplica { machine, log_format }
+            } else {
+                Request::Join { machine, log_format }
+            },
             log_limit: RateLimit::every(LOG_INTERVAL),
         }
     }
@@ -155,12 +182,12 @@ impl JoinRequest {
     pub(super) async fn send_to_each(
         &self,
         through: &[String],
-    ) -> Result<Option<ClusterId>, JoinRefused> {
+    ) -> Result<Option<Accepted>, JoinRefused> {
         ask_each(through, |address| self.send(address), &self.log_limit).await
     }
 
     /// Sends the request to the machine at an address, or to the leader that it names.
-    async fn send(&self, address: String) -> Result<ClusterId, CallError> {
+    async fn send(&self, address: String) -> Result<Accepted, CallError> {
         let Self { peers, request, .. } = self;
         let result = match peers.ask_at(&address, request, TIMEOUT).await {
             Err(CallError::Refused { refusal: PeerRefusal::NotLeader(Some(leader)), .. }) => {
@@ -168,9 +195,16 @@ impl JoinRequest {
             }
             result => result.map(|(_, response)| response),
         };
-        match result? {
-            Response::Joined { cluster } => Ok(cluster),
-            _ => Err(CallError::Refused {
+        match result {
+            Ok(Response::Joined { cluster }) => Ok(Accepted::Joined(cluster)),
+            Ok(Response::Added { node }) if node != NodeId::NONE => Ok(Accepted::Added(node)),
+            Err(CallError::Refused { to, refusal: PeerRefusal::NotUnderstood(_) })
+                if matches!(request, Request::JoinAsReplica { .. }) =>
+            {
+                Err(CallError::Refused { to, refusal: JoinError::ReplicaBeforeUpgrade.into() })
+            }
+            Err(error) => Err(error),
+            Ok(_) => Err(CallError::Refused {
                 to: Arc::from(address),
                 refusal: PeerRefusal::NotUnderstood("unexpected response".to_owned()),
             }),
@@ -230,7 +264,10 @@ pub(crate) async fn warn_of_other_cluster(
 /// would create a second cluster.
 pub(super) fn warn_of_missing_list(state: &State) {
     let machines = state.machines();
-    let addresses = machines.iter().map(Machine::peer_address);
+    let addresses = machines
+        .iter()
+        .filter(|it| machines.role(it.node) == MemberRole::Voter)
+        .map(Machine::peer_address);
     let list: Vec<_> = addresses.map(|address| address.trim_start_matches("https://")).collect();
     if list.len() > 1 {
         tracing::warn!(

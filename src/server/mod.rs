@@ -3,7 +3,7 @@
 //! ```text
 //! lock the directory ─▶ bind the ports ─▶ check the log ─▶ read the checkpoint ─▶ replay the log
 //!                                                                                     │
-//! exit ◀─ sync ◀─ finish requests, end watches ◀─ signal ◀─ serve ◀───────────────────┘
+//! exit ◀─ sync ◀─ finish requests, end watches ◀─ hand over ◀─ signal ◀─ serve ◀──────┘
 //! ```
 //!
 //! Health checks are answered as soon as the ports are bound; clients are served only after the
@@ -27,6 +27,7 @@ mod recovery;
 mod security;
 mod service_manager;
 mod signals;
+mod stop;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -37,6 +38,7 @@ use std::time::{Duration, Instant};
 
 use etcd_log::{Index, LogError, LogFormat, Machine, Recovered, Wal};
 use etcd_projections::Position;
+use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
 
 use crate::api::{self, Stage, Startup};
@@ -70,6 +72,7 @@ use listen::{Listeners, Ports, describe};
 use recovery::{Recovery, open_log};
 use security::{Security, client_tls};
 use signals::{log_reloads, stop_signal};
+use stop::OpenPorts;
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 pub use allocator::use_one_arena;
@@ -77,9 +80,6 @@ pub use error::ServeError;
 pub(crate) use error::end_process;
 pub use options::{Options, TlsOptions};
 pub use signals::survive_hangup;
-
-/// How long requests may take to finish when the machine stops.
-const FINISH_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// How long consensus may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -336,7 +336,7 @@ impl Server {
     }
 
     /// Serves until it is stopped, or consensus fails. A new machine serves clients only after it has
-    /// a vote, and a new cluster only after a majority of its machines has one.
+    /// caught up, and a new cluster only after a majority of its machines has a vote.
     async fn run(
         self,
         data_dir: &DataDir,
@@ -347,7 +347,9 @@ impl Server {
         let Listeners { ports, client_port, peer_port, .. } = listeners;
         let Ports { clients, etcd, peers, monitoring, page } = ports;
         let _owner = AdminSocket::open(data_dir.path(), node.clone(), client_port.request_id_use);
-        let peers = task::spawn(api::serve_peers(peers, node.clone(), peer_port));
+        let (close_peers, peers_close) = watch::channel(false);
+        let peers = api::serve_peers(peers, node.clone(), peer_port, peers_close.into());
+        let peers = task::spawn(peers);
         let mut serving = JoinSet::new();
         if let Some(listener) = monitoring {
             // Also while the machine is not ready.
@@ -363,7 +365,7 @@ impl Server {
             let is_new = node.current().state.position().index == Index(0) || node.is_founding();
             if is_new {
                 node.introduce().await;
-                node.until_voter().await;
+                node.until_in_role().await;
                 node.until_bootstrapped().await;
             }
             startup.reach(Stage::Serving(node.clone()));
@@ -373,7 +375,7 @@ impl Server {
             );
             if !is_new {
                 node.introduce().await;
-                node.until_voter().await;
+                node.until_in_role().await;
             }
             recovery.report(wal.reader().archived(), &node);
             std::future::pending::<Infallible>().await
@@ -391,12 +393,8 @@ impl Server {
         if matches!(ended, Err(ServeError::Removed)) {
             data_dir.update_identity(&Identity { removed: true, ..identity })?;
         }
-        node.close();
-        startup.close();
-        let finished = async { (serving.join_all().await, peers.await) };
-        if tokio::time::timeout(FINISH_TIMEOUT, finished).await.is_err() {
-            tracing::warn!("closed the connections of clients that did not finish in time");
-        }
+        let ports = OpenPorts { clients: serving, peers, close_peers };
+        ports.close(&node, &consensus, startup, ended.is_ok()).await;
         if tokio::time::timeout(STOP_TIMEOUT, consensus.shutdown()).await.is_err() {
             tracing::warn!("consensus did not stop in time");
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{LogFormat, Retain};
+use etcd_log::{LogFormat, MemberRole, Retain};
 
 use super::error::ServeError;
 use crate::api::{Limits, Origin, RequestIdUse};
@@ -88,6 +88,8 @@ pub struct Options {
     pub tls: TlsOptions,
     /// The machines through which a new machine joins.
     pub join: Vec<String>,
+    /// The role that a new machine requests when it joins.
+    pub role: MemberRole,
     /// The number of events in the watch ring.
     pub ring_capacity: usize,
     /// The amount of log between two checkpoints. It limits the replay at a start.

@@ -1,4 +1,4 @@
-//! `etcd machine`: lists and removes the machines of a running cluster.
+//! `etcd machine`: lists and changes the machines of a running cluster.
 
 use std::io::{self, Write};
 
@@ -18,15 +18,18 @@ pub enum MachineError {
     /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The outcome of a removal is unknown.
+    /// The outcome of a change is unknown.
     #[error(
-        "no response from {url}: machine {name} may or may not have been removed; check with etcd machine list"
+        "no response from {url}: machine {name} may or may not have been {}; check with etcd machine list",
+        change.participle()
     )]
     Unknown {
         /// The URL of the request.
         url: String,
-        /// The machine to remove.
+        /// The machine to change.
         name: String,
+        /// The change.
+        change: MachineChange,
         /// The error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -42,6 +45,27 @@ pub enum MachineError {
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
+}
+
+/// A change of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MachineChange {
+    /// It becomes the leader.
+    Lead,
+    /// It gets a vote.
+    Promote,
+    /// It leaves the cluster.
+    Remove,
+}
+
+impl MachineChange {
+    fn participle(self) -> &'static str {
+        match self {
+            Self::Lead => "elected",
+            Self::Promote => "promoted",
+            Self::Remove => "removed",
+        }
+    }
 }
 
 /// A machine in a listing of the API.
@@ -79,26 +103,37 @@ pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), Machi
     Ok(table::write(out, titles, rows)?)
 }
 
-/// Removes a machine from the cluster.
+/// Makes a machine the leader, promotes it, or removes it.
 ///
 /// # Errors
 ///
 /// If the request fails or is rejected, or if its outcome is unknown.
-pub async fn remove(
+pub async fn change(
     client: &mut Client,
+    change: MachineChange,
     name: &str,
     out: &mut impl Write,
 ) -> Result<(), MachineError> {
     let path = format!("/v1/machines/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
-    let response = match ask(client, Request::new(Method::DELETE, path)).await {
+    let request = match change {
+        MachineChange::Lead => Request::new(Method::POST, path + "/lead"),
+        MachineChange::Promote => Request::new(Method::POST, path + "/promote"),
+        MachineChange::Remove => Request::new(Method::DELETE, path),
+    };
+    let response = match ask(client, request).await {
         Err(RequestError::Client(ClientError::OutcomeUnknown { url, source })) => {
-            return Err(MachineError::Unknown { url, name: name.to_owned(), source });
+            return Err(MachineError::Unknown { url, name: name.to_owned(), change, source });
         }
         response => response?,
     };
     match response.status {
-        StatusCode::NO_CONTENT => Ok(writeln!(out, "removed machine {}", Printable(name))?),
+        StatusCode::NO_CONTENT => {
+            Ok(writeln!(out, "{} machine {}", change.participle(), Printable(name))?)
+        }
         StatusCode::NOT_FOUND => Err(MachineError::NotFound(name.to_owned())),
+        StatusCode::METHOD_NOT_ALLOWED => {
+            Err(MachineError::Refused(format!("{} runs an earlier version", client.url())))
+        }
         _ => Err(MachineError::Refused(response.message())),
     }
 }
@@ -125,6 +160,14 @@ mod tests {
             let _written = stream.write_all(message.as_bytes()).await;
         });
         client
+    }
+
+    async fn remove(
+        client: &mut Client,
+        name: &str,
+        out: &mut Vec<u8>,
+    ) -> Result<(), MachineError> {
+        change(client, MachineChange::Remove, name, out).await
     }
 
     fn is_unreachable(error: &MachineError) -> bool {

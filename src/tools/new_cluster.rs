@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, ClusterId, Command, Index, LogFormat};
+use etcd_log::{Batch, ClusterId, Command, Index, LogFormat, MemberChange, MemberRole};
 use etcd_projections::{Skipped, State};
 
 use crate::storage::data_dir::Identity;
@@ -58,11 +58,17 @@ impl Founding {
         batches
     }
 
-    /// Returns the batch that gives the cluster its identity, and removes all other machines.
+    /// Returns the batch that gives the cluster its identity, and removes all other members.
     pub(super) fn last_batch(self, state: &State, founder: &Identity) -> Arc<Batch> {
         let sync = Command::Sync { cluster: founder.cluster, format: self.format(state) };
-        let others = state.machines().iter().filter(|machine| machine.node != founder.node);
+        let machines = state.machines();
+        let others = machines.iter().filter(|machine| machine.node != founder.node);
         let leaves = others.map(|machine| Command::Leave { name: Arc::clone(&machine.name) });
-        Arc::new(Batch::new(state.position().time, [sync].into_iter().chain(leaves).collect()))
+        let cancelled = machines.unstarted().map(|(node, _)| (node, MemberChange::Cancel));
+        let lacks_vote = machines.role(founder.node) != MemberRole::Voter;
+        let changes = cancelled.chain(lacks_vote.then_some((founder.node, MemberChange::Promote)));
+        let changes = changes.map(|(node, change)| Command::Member { node, change });
+        let commands = [sync].into_iter().chain(leaves).chain(changes).collect();
+        Arc::new(Batch::new(state.position().time, commands))
     }
 }

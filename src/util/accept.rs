@@ -40,6 +40,19 @@ pub(crate) async fn accept_any(
     accept_next(next, description, warning_limit).await
 }
 
+/// Closes a port. Returns up to `max` of the connections that wait there, whose clients may have sent a
+/// request already. The others are reset.
+pub(crate) fn accept_last(listener: TcpListener, max: usize) -> Vec<TcpStream> {
+    // tokio may not know yet that a connection waits.
+    let Ok(listener) = listener.into_std() else { return Vec::new() };
+    let waiting: Vec<_> = listener.incoming().map_while(Result::ok).take(max).collect();
+    drop(listener);
+    let register = |stream: std::net::TcpStream| {
+        stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)).ok()
+    };
+    waiting.into_iter().filter_map(register).collect()
+}
+
 /// Waits for the next connection. Retries on errors such as a lack of file descriptors, which ends
 /// when another connection closes. Logs them at a limited rate.
 pub(crate) async fn accept_next<S, A, F: Future<Output = io::Result<(S, A)>>>(

@@ -110,7 +110,7 @@ fn machine_without_a_vote_is_not_healthy() {
     assert_eq!(ask("/health?timeout=60"), without);
     runtime.block_on(async {
         node.introduce().await;
-        node.until_voter().await;
+        node.until_in_role().await;
     });
     assert_eq!(ask("/health?timeout=60"), (200, "{\"health\":\"true\"}\n".to_owned()));
     node.close();

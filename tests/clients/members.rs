@@ -1,12 +1,16 @@
-//! Sessions, alarms, hashes, snapshots and the removal of a member, on three machines.
+//! Sessions, alarms, hashes, snapshots and changes of the members, in a cluster.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::caller::{Caller, list, revision};
 use crate::support::cluster::Cluster;
-use crate::support::{WAIT_TIMEOUT, agent};
+use crate::support::port::kept_port;
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd};
+use crate::tools::Etcd;
 
 #[test]
 fn session_is_valid_on_every_machine_until_the_password_changes() {
@@ -48,7 +52,6 @@ fn machines_agree_on_alarms_hashes_and_members() {
     let last = json!({"ID": cluster.id(2).to_string()});
     assert_eq!(list(&callers[0].succeed("cluster/member/remove", &last)["members"]).len(), 2);
     assert_eq!(callers[1].fail("cluster/member/remove", &last), "etcdserver: member not found");
-    assert!(callers[0].fail("cluster/member/add", &json!({})).ends_with("start one with -C"));
 }
 
 #[test]
@@ -87,4 +90,135 @@ fn removal_just_after_a_failure_is_refused_and_writes_continue() {
         caller.put("a", "1");
     }
     callers[0].succeed("cluster/member/remove", &dead_id);
+}
+
+fn member<'r>(response: &'r Value, id: &Value) -> &'r Value {
+    list(&response["members"]).iter().find(|member| member["ID"] == *id).unwrap()
+}
+
+/// The steps of kubeadm: add a learner, start it, and promote it until that succeeds.
+#[test]
+fn added_learner_keeps_its_id_and_is_promoted() {
+    let mut cluster = Cluster::listed(2);
+    cluster.listed = vec![0];
+    cluster.launch(0, &[]);
+    cluster.wait(0);
+    let first = Caller::of(&cluster.server(0).url);
+    let urls = json!([format!("http://{}", cluster.peer_address(1))]);
+    let added = first.succeed("cluster/member/add", &json!({"peerURLs": urls, "isLearner": true}));
+    let id = &added["member"]["ID"];
+    let (by_id, as_target) = (json!({"ID": id}), json!({"targetID": id}));
+    assert_eq!(*member(&added, id), json!({"ID": id, "peerURLs": urls, "isLearner": true}));
+    assert!(first.fail("cluster/member/promote", &by_id).ends_with("in sync with leader"));
+
+    // At another address, it would get a vote.
+    let mut elsewhere = etcd(&["-c", "0", "-s", "0", "-C", &cluster.peer_address(0), "-d"]);
+    let refused = elsewhere.arg(cluster.dir(1)).output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("a learner was added with the peer URL")
+    );
+
+    cluster.launch(1, &[]);
+    cluster.wait(1);
+    let second = Caller::of(&cluster.server(1).url);
+    assert_eq!(cluster.id(1).to_string(), *id);
+    let listed = second.succeed("cluster/member/list", &json!({}));
+    assert_eq!(
+        [&member(&listed, id)["name"], &member(&listed, id)["isLearner"]],
+        [&json!("node2"), &json!(true)]
+    );
+    assert!(cluster.server(1).get("/readyz").body.contains("[-]non_learner"));
+    assert_eq!(
+        first.fail("maintenance/transfer-leadership", &as_target),
+        "etcdserver: bad leader transferee"
+    );
+
+    assert!(member(&second.succeed("cluster/member/promote", &by_id), id)["isLearner"].is_null());
+    assert_eq!(
+        second.fail("maintenance/transfer-leadership", &as_target),
+        "etcdserver: not leader"
+    );
+    first.succeed("maintenance/transfer-leadership", &as_target);
+    assert_eq!(cluster.leader(), 1);
+}
+
+/// The way to change an address in etcd: update the member, and then restart it there.
+#[test]
+fn updated_member_works_before_and_after_its_restart() {
+    let mut cluster = Cluster::start(2, &[]);
+    let (caller, id) = (Caller::of(&cluster.server(0).url), json!(cluster.id(1).to_string()));
+    cluster.change_ports(1);
+    let urls = json!([format!("http://{}", cluster.peer_address(1))]);
+    let updated = caller.succeed("cluster/member/update", &json!({"ID": id, "peerURLs": urls}));
+    assert_eq!(member(&updated, &id)["peerURLs"], urls);
+    caller.put("a", "1");
+    cluster.restart(1);
+    caller.put("a", "2");
+    assert_eq!(member(&caller.succeed("cluster/member/list", &json!({})), &id)["peerURLs"], urls);
+    assert!(cluster.list().contains(&cluster.peer_address(1)));
+}
+
+#[test]
+fn only_root_manages_members() {
+    let cluster = Cluster::start(2, &[]);
+    let (id, follower) = (cluster.id(1).to_string(), &cluster.server(1).url);
+    let [root, alice] = Caller::of(&cluster.server(0).url).enable_auth();
+    let request = json!({"ID": id, "targetID": id, "peerURLs": ["http://h:1"]});
+    for method in [
+        "cluster/member/add",
+        "cluster/member/update",
+        "cluster/member/promote",
+        "maintenance/transfer-leadership",
+    ] {
+        assert_eq!(alice.at(follower).fail(method, &request), "etcdserver: permission denied");
+    }
+    for action in ["lead", "promote"] {
+        let path = format!("/v1/machines/node2/{action}");
+        assert_eq!(
+            cluster.server(1).client_as("alice", "secret").ask("POST", &path, &[]).status,
+            403
+        );
+    }
+    root.at(follower).succeed("cluster/member/add", &request);
+}
+
+/// A single member of each gets the same calls.
+#[test]
+#[ignore = "builds etcd 3.7 first"]
+fn errors_about_members_are_those_of_etcd() {
+    let dir = TempDir::new().unwrap();
+    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let server = Server::start(&dir.path().join("ours"));
+    let [theirs, ours] = [&etcd.url, &server.url].map(|url| {
+        let caller = Caller::of(url);
+        let own = caller.succeed("cluster/member/list", &json!({}))["members"][0].take();
+        let at = |port: u16| json!([format!("http://127.0.0.1:{port}")]);
+        let [one, other] = [kept_port(), kept_port()].map(at);
+        let added =
+            caller.succeed("cluster/member/add", &json!({"peerURLs": one, "isLearner": true}));
+        let learner = &added["member"]["ID"];
+        [
+            ("cluster/member/add", json!({})),
+            ("cluster/member/add", json!({"peerURLs": ["h:1"]})),
+            ("cluster/member/add", json!({"peerURLs": ["http://h:1/path"]})),
+            ("cluster/member/add", json!({"peerURLs": one})),
+            ("cluster/member/add", json!({"peerURLs": other, "isLearner": true})),
+            ("cluster/member/update", json!({"ID": "7", "peerURLs": other})),
+            ("cluster/member/update", json!({"ID": learner, "peerURLs": own["peerURLs"]})),
+            ("cluster/member/promote", json!({"ID": "7"})),
+            ("cluster/member/promote", json!({"ID": own["ID"]})),
+            ("cluster/member/promote", json!({"ID": learner})),
+            ("maintenance/transfer-leadership", json!({"targetID": "7"})),
+            ("maintenance/transfer-leadership", json!({"targetID": learner})),
+            ("maintenance/transfer-leadership", json!({"targetID": own["ID"]})),
+            ("cluster/member/remove", json!({"ID": own["ID"]})),
+            ("cluster/member/remove", json!({"ID": learner})),
+            ("cluster/member/remove", json!({"ID": learner})),
+        ]
+        .map(|(method, request)| {
+            let (status, response) = caller.call(method, &request);
+            format!("{method}: {status} {} {}", response["code"], response["message"])
+        })
+    });
+    assert_eq!(ours, theirs);
 }

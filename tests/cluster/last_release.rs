@@ -13,8 +13,9 @@ use etcd_follow::Follower;
 
 use crate::following::Received;
 use crate::support::cluster::Cluster;
+use crate::support::writers::Writers;
 use crate::support::{
-    Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, last_release, program,
+    Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, etcd, eventually, last_release, program,
 };
 use crate::upgrade::{NEWEST, format, write};
 
@@ -35,11 +36,8 @@ fn set(server: &Server, key: &str, value: &str) {
 
 /// Stops a machine, and starts it with a released program, or with this version.
 fn restart(cluster: &mut Cluster, at: usize, program: Option<&Path>) {
-    let stopped = cluster.servers[at].take().unwrap().stop("-TERM");
-    assert!(stopped.0.success(), "{stopped:?}");
     cluster.set_program(at, program);
-    cluster.launch(at, &[]);
-    cluster.wait(at);
+    cluster.restart(at);
 }
 
 /// Calls a method of etcd v3, and returns the response if it succeeds.
@@ -106,6 +104,54 @@ fn rolling_upgrade_from_the_last_release_under_load() {
         received.events.lock().unwrap().iter().any(|event| event.key.as_str() == "/end")
     });
     assert!(last.body.contains("/end"));
+}
+
+/// Under load, two machines are upgraded and go back. Each version leads in between.
+#[test]
+#[ignore = "builds the last release first"]
+fn unfinished_upgrade_hands_over_where_it_can_and_is_undone() {
+    let Some(released) = last_release::program() else { return };
+    let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
+    let old = cluster.leader();
+    let [one, other] = [1, 2].map(|after| (old + after) % 3);
+    let written = Writers::during(&mut cluster, 3, |cluster, writers| {
+        for at in [one, other] {
+            restart(cluster, at, None);
+            writers.go_on();
+        }
+        if cluster.leader() == old {
+            let refused = cluster.machine("lead", one, one).unwrap_err();
+            assert!(refused.contains("Runs An Earlier Version"), "{refused}");
+            check_members_wait_for_the_upgrade(cluster, one);
+        }
+        cluster.kill(old);
+        cluster.leader();
+        cluster.launch(old, &[]);
+        cluster.wait(old);
+        for at in [one, other] {
+            cluster.machine("lead", at, at).unwrap();
+            writers.go_on();
+        }
+        assert!(
+            cluster.machine("lead", old, one).unwrap_err().contains("it runs an earlier version")
+        );
+        check_members_wait_for_the_upgrade(cluster, one);
+        for at in [other, one] {
+            restart(cluster, at, Some(released));
+            writers.go_on();
+        }
+    });
+    written.check_kept(&cluster);
+}
+
+/// Checks that neither a member nor a replica can be added.
+fn check_members_wait_for_the_upgrade(cluster: &Cluster, at: usize) {
+    let url = format!("{}/v3/cluster/member/add", cluster.server(at).url);
+    let mut added = agent(WAIT_TIMEOUT).post(url).send(r#"{"peerURLs":["http://h:1"]}"#).unwrap();
+    assert!(added.body_mut().read_to_string().unwrap().contains("etcdserver: not capable"));
+    let mut replica = etcd(&["-c", "0", "-s", "0", "--replica", "-C", &cluster.peer_address(at)]);
+    let refused = replica.arg("-d").arg(cluster.dir(3)).output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&refused).contains("once all machines are upgraded"));
 }
 
 /// Until all machines run this version, each can return to the last release.

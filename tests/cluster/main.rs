@@ -13,6 +13,7 @@ mod expiry;
 mod following;
 mod forged_messages;
 mod founding;
+mod handover;
 mod join_tokens;
 mod last_release;
 mod lasting_faults;
@@ -22,6 +23,7 @@ mod past;
 mod production;
 mod protocol;
 mod quotas;
+mod replicas;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;

@@ -128,7 +128,7 @@ impl Forger<'_> {
             };
         }
         let implausible = leads(*self.dice.pick(&IMPLAUSIBLE), self.from);
-        match self.dice.below(11) {
+        match self.dice.below(13) {
             0 => (request_vote(implausible), Vec::new()),
             1 => (append(implausible, None), Vec::new()),
             2 => (heartbeat(implausible), Vec::new()),
@@ -139,6 +139,16 @@ impl Forger<'_> {
             7 => self.entries_with_a_gap(),
             8 => (announce_wrong_address(), Vec::new()),
             9 => (self.move_away(), Vec::new()),
+            10 => {
+                (Request::TakeOver { vote: implausible, last: self.node.now().applied }, Vec::new())
+            }
+            11 => (
+                Request::SuccessorVote {
+                    vote: Vote { committed: false, ..implausible },
+                    last: None,
+                },
+                Vec::new(),
+            ),
             _ => (self.checkpoint(self.leader_to_impersonate().unwrap_or(implausible)), Vec::new()),
         }
     }

@@ -15,7 +15,7 @@ use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers;
 use etcd::security::Principal;
-use etcd::server::join::join;
+use etcd::server::join::{Accepted, Applicant, JoinRefused, join};
 use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
 use etcd::storage::clock_file::ClockFile;
@@ -34,9 +34,10 @@ use super::client::KEYS;
 use super::dice::Dice;
 use super::links::Network;
 use super::log::{Disk, SimLog};
+use super::members::is_replica;
 use super::real_log::RealDisk;
 use super::world::World;
-use super::{client, past, probe, reads, users};
+use super::{client, operator, past, probe, reads, users};
 
 /// The id of the cluster.
 pub(crate) const CLUSTER: ClusterId = ClusterId(1);
@@ -54,6 +55,8 @@ const CHECKPOINT_BYTES: u64 = 20_000;
 #[derive(Debug)]
 pub(crate) struct MachineStorage {
     pub(crate) identity: Mutex<Option<Identity>>,
+    /// The id that the cluster has given it, if it was added before its start.
+    added_as: Mutex<Option<NodeId>>,
     pub(crate) disk: Arc<Mutex<Disk>>,
     pub(crate) checkpoints: TempDir,
     /// How far its clock is ahead from the start.
@@ -75,6 +78,7 @@ pub(crate) struct MachineStorage {
 pub(crate) struct Identity {
     pub(crate) cluster: ClusterId,
     pub(crate) founder: bool,
+    pub(crate) node: NodeId,
 }
 
 impl MachineStorage {
@@ -84,6 +88,7 @@ impl MachineStorage {
         disk.real = has_real_log.then(RealDisk::new);
         Self {
             identity: Mutex::default(),
+            added_as: Mutex::default(),
             disk: Arc::new(Mutex::new(disk)),
             checkpoints: memory_dir(),
             ahead,
@@ -129,6 +134,7 @@ impl MachineStorage {
     pub(crate) fn copy(&self) -> Option<Self> {
         let copy = Self {
             identity: Mutex::new(*self.identity.lock().unwrap()),
+            added_as: Mutex::default(),
             disk: Arc::new(Mutex::new(self.disk().copy()?)),
             checkpoints: memory_dir(),
             ahead: self.ahead,
@@ -213,19 +219,12 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> tur
     let known = *stored.identity.lock().unwrap();
     let identity = match known {
         Some(identity) => identity,
-        None if through.is_empty() => Identity { cluster: CLUSTER, founder: true },
-        None => {
-            let ask = async |through: &[String]| {
-                join(&described, stored.reads(), through, Arc::<Network>::clone(&network)).await
-            };
-            let cluster = tokio::select! {
-                biased;
-                cluster = ask(&through) => cluster?,
-                current = addresses_if_all_are_gone(&world, &name, &through) => ask(&current).await?,
-            };
-            Identity { cluster, founder: false }
+        None if through.is_empty() => {
+            Identity { cluster: CLUSTER, founder: true, node: described.node }
         }
+        None => join_cluster(&world, &described, &through, &network).await?,
     };
+    let described = Machine { node: identity.node, ..described };
     *stored.identity.lock().unwrap() = Some(identity);
     // All other machines may have moved while this one was down; an operator would pass the new
     // addresses.
@@ -266,6 +265,38 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> tur
     Ok(())
 }
 
+/// Asks to join until a cluster accepts the machine, with the id that it was added with, if it was.
+async fn join_cluster(
+    world: &World,
+    machine: &Machine,
+    through: &[String],
+    network: &Arc<Network>,
+) -> Result<Identity, JoinRefused> {
+    let (name, stored) = (&machine.name, world.stored(&machine.name));
+    loop {
+        let node = stored.added_as.lock().unwrap().unwrap_or(machine.node);
+        let machine = Machine { node, ..machine.clone() };
+        let applicant = Applicant { machine, reads: stored.reads(), is_replica: is_replica(name) };
+        let ask = async |through: &[String]| {
+            join(&applicant, through, Arc::<Network>::clone(network)).await
+        };
+        let accepted = tokio::select! {
+            biased;
+            accepted = ask(through) => accepted,
+            current = addresses_if_all_are_gone(world, name, through) => ask(&current).await,
+        };
+        match accepted {
+            Ok(Accepted::Joined(cluster)) => return Ok(Identity { cluster, founder: false, node }),
+            Ok(Accepted::Added(node)) => *stored.added_as.lock().unwrap() = Some(node),
+            // A service manager starts it again.
+            Err(refused) if refused.to_string().contains("a learner was added") => {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            Err(refused) => return Err(refused),
+        }
+    }
+}
+
 /// Returns the addresses of the other machines if none of them has a listed one. Those have died or
 /// moved, so an operator would pass these after a while.
 async fn addresses_if_all_are_gone(world: &World, name: &str, listed: &[String]) -> Vec<String> {
@@ -286,9 +317,9 @@ pub(crate) async fn run_copy(
     host: String,
     stored: Arc<MachineStorage>,
 ) -> turmoil::Result {
-    let described = described(&of, &stored.address(&host));
-    let network = Arc::new(Network::of(&world, &host));
     let identity = stored.identity.lock().unwrap().unwrap();
+    let described = Machine { node: identity.node, ..described(&of, &stored.address(&host)) };
+    let network = Arc::new(Network::of(&world, &host));
     let through = world.addresses_but(&of);
     let parts = parts(&world, &stored, described, identity, Arc::clone(&network), through)?;
     world.note(format_args!("{host} is a copy of {of}"));
@@ -363,6 +394,7 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
     for _ in 0..world.clients() {
         tokio::spawn(client::run(world.clone(), Arc::clone(name), clients.clone()));
     }
+    tokio::spawn(operator::run(world.clone(), Arc::clone(name), clients.clone()));
     tokio::spawn(past::compare(world.clone(), name.to_string(), node.clone()));
     tokio::spawn(probe::small(world.clone(), Arc::clone(name), clients.clone()));
     tokio::spawn(probe::large(world.clone(), Arc::clone(name), clients.clone()));

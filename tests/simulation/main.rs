@@ -5,7 +5,8 @@
 //! seed ─▶ random faults: crashes that lose unsynced writes, pauses, cut and one-way links,
 //!              lost messages, slow disks, clock jumps, machines that move, join, leave and
 //!              die, forged messages, a state that loses a key, a second process of a machine;
-//!              and one fault that lasts long
+//!              and one fault that lasts long; an operator hands over, adds members and
+//!              replicas, updates and promotes them
 //!                       │
 //! clients, watches ─▶ the real machine: proposer, read barrier, consensus, peers
 //!                       │
@@ -52,6 +53,7 @@ mod links;
 mod log;
 mod machine;
 mod members;
+mod operator;
 mod past;
 mod probe;
 mod reads;
@@ -118,6 +120,9 @@ struct Simulation {
     lasting_from: Option<Duration>,
     faults_until: Duration,
     others: u32,
+    /// When an operator acts next, and the machine that was added for that time.
+    next_action: Duration,
+    announced: Option<String>,
     /// The machines that were up at the last liveness check, and the members that each knew.
     known: Vec<MachineView>,
     liveness_checked: Duration,
@@ -150,6 +155,8 @@ impl Simulation {
             lasting_from,
             faults_until: FAULT_TIME,
             others: 0,
+            next_action: Duration::from_millis(1500),
+            announced: None,
             known: Vec::new(),
             liveness_checked: Duration::ZERO,
             healthy: Duration::ZERO,
@@ -168,6 +175,7 @@ impl Simulation {
     fn run(mut self) -> Result<World, String> {
         while self.sim.elapsed() < self.faults_until {
             self.update_faults();
+            self.operate();
             self.step()?;
         }
         if !self.world.has_enough_activity() {
@@ -316,7 +324,9 @@ fn one_seed() {
         world.history().iter().for_each(|operation| eprintln!("{operation:?}"));
         let (operations, events, terms) = world.summary();
         let (txns, leases) = world.v3(|seen| seen.summary());
-        eprintln!("summary: {operations} {events} {terms} {} {txns} {leases}", world.sealed());
+        let (sealed, done) = (world.sealed(), world.done_actions());
+        let actions = format!("{} {} {}", done.handovers, done.additions, done.promotions);
+        eprintln!("summary: {operations} {events} {terms} {sealed} {txns} {leases} {actions}");
         assert!(world.has_enough_activity(), "{operations} operations, {events} events");
     });
 }
@@ -390,8 +400,11 @@ fn many_seeds() {
         summaries.lock().unwrap().push(summary(&lines));
     });
     let summaries = summaries.into_inner().unwrap();
-    let [terms, txns, leases] =
-        [2, 4, 5].map(|at| summaries.iter().map(|one| one[at]).sum::<u64>());
+    let [terms, txns, leases, handovers, additions, promotions] =
+        [2, 4, 5, 6, 7, 8].map(|at| summaries.iter().map(|one| one[at]).sum::<u64>());
+    let actions = format!("{handovers} handovers, {additions} additions, {promotions} promotions");
+    eprintln!("{actions}");
+    assert!(handovers >= seeds && additions + promotions > seeds / 4, "{actions} in {seeds} runs");
     assert!(
         txns > 10 * seeds && leases > seeds,
         "{txns} transactions and {leases} leases in {seeds} runs"

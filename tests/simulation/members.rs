@@ -1,10 +1,21 @@
-//! Changes of the membership: machines that join, leave and die.
+//! Changes of the membership: machines that join, leave and die, are added, promoted or made the leader.
+
+use etcd::node::MemberAction;
+use etcd_log::{LogFormat, MemberChange, MemberRole, NodeId};
 
 use super::{Simulation, machine};
 
 /// The maximum number of machines at a time, and the most that join later.
 const MAX_MACHINES: usize = 5;
 const MAX_OTHERS: u32 = 4;
+
+/// The pause between two actions of an operator, in milliseconds.
+const ACTION_PAUSE: (u64, u64) = (300, 3000);
+
+/// Whether a machine joins as a replica.
+pub(crate) fn is_replica(name: &str) -> bool {
+    name.starts_with('r')
+}
 
 impl Simulation {
     /// The machines that were not removed and are not dead.
@@ -22,12 +33,77 @@ impl Simulation {
 
     /// Adds a new machine that joins through all current ones.
     pub(crate) fn add_machine(&mut self) {
+        let name = self.next_name('x');
+        self.start_new(&name);
+    }
+
+    /// Adds a new replica.
+    pub(crate) fn add_replica(&mut self) -> String {
+        let name = self.next_name('r');
+        self.start_new(&name);
+        name
+    }
+
+    fn next_name(&mut self, letter: char) -> String {
         self.others += 1;
-        let name = format!("x{}", self.others);
+        format!("{letter}{}", self.others)
+    }
+
+    /// Has an operator add a member, whose machine starts with the next action.
+    fn announce_machine(&mut self, role: MemberRole) {
+        let name = self.next_name('a');
+        let peer_urls = vec![format!("http://{}", self.world.stored(&name).address(&name)).into()];
+        let add = MemberAction::Change(MemberChange::Add { peer_urls, role });
+        self.world.request_action(NodeId(self.others.into()), add);
+        self.announced = Some(name);
+    }
+
+    /// Requests an action of an operator when one is due.
+    pub(crate) fn operate(&mut self) {
+        // The damaged machine could come to lead, or a new one install its checkpoint.
+        if self.sim.elapsed() < self.next_action || self.world.is_any_machine_damaged() {
+            return;
+        }
+        let (dice, (min, max)) = (self.world.dice(), ACTION_PAUSE);
+        let slower = if self.world.is_long() { 3 } else { 1 };
+        self.next_action = self.sim.elapsed() + slower * dice.millis(min, max);
+        if let Some(name) = self.announced.take() {
+            return self.start_new(&name);
+        }
+        let (live, up): (Vec<_>, _) =
+            (self.live_machines().cloned().collect(), self.world.machines_up());
+        let is_upgraded =
+            up.iter().any(|(_, node, _)| node.now().state.format() == LogFormat::NEWEST);
+        let may_join = is_upgraded && self.may_join();
+        let (name, voters) = (dice.pick(&live).clone(), self.world.meant_to_vote());
+        let Some(node) = self.world.id_of(&name) else { return };
+        match dice.below(10) {
+            0 if may_join => drop(self.add_replica()),
+            1 if may_join => self.announce_machine(MemberRole::Learner),
+            2 if may_join => self.announce_machine(MemberRole::Voter),
+            3 => {
+                let peer_urls = vec![format!("http://{name}:7999").into()];
+                let update = MemberAction::Change(MemberChange::Update { peer_urls });
+                self.world.request_action(node, update);
+            }
+            _ if !voters.contains(&node) => {
+                self.world.request_action(node, MemberAction::Change(MemberChange::Promote));
+            }
+            _ => self.world.request_action(node, MemberAction::Lead),
+        }
+    }
+
+    fn may_join(&self) -> bool {
+        let machines = self.live_machines().count() + usize::from(self.announced.is_some());
+        self.others < MAX_OTHERS && machines < MAX_MACHINES
+    }
+
+    /// Starts a new machine that joins through all current ones.
+    fn start_new(&mut self, name: &str) {
         self.world.note(format_args!("{name} wants to join"));
         let through =
             self.live_machines().map(|name| self.world.stored(name).address(name)).collect();
-        self.add(&name, through);
+        self.add(name, through);
     }
 
     /// Stops a machine for good and lets a new one join in its place.
@@ -56,7 +132,7 @@ impl Simulation {
         }
         let dice = self.world.dice();
         let live: Vec<_> = self.live_machines().cloned().collect();
-        let may_join = self.others < MAX_OTHERS && live.len() < MAX_MACHINES;
+        let may_join = self.may_join();
         if dice.one_in(3) && may_join && self.world.can_lose_a_machine() {
             return self.kill(&dice.pick(&live).clone());
         }
@@ -67,8 +143,13 @@ impl Simulation {
             let leader = self.world.leader().filter(|_| dice.one_in(2));
             let founder = live.first().filter(|_| dice.one_in(2)).cloned();
             let name = leader.or(founder).unwrap_or_else(|| dice.pick(&live).clone());
-            self.world.note(format_args!("{name} is to leave"));
-            self.world.request_removal(&name);
+            let voters = self.world.meant_to_vote();
+            let others = voters.iter().filter(|voter| Some(**voter) != self.world.id_of(&name));
+            let has_learners = live.iter().any(|name| name.starts_with(['a', 'r']));
+            if !has_learners || others.count() >= 3 {
+                self.world.note(format_args!("{name} is to leave"));
+                self.world.request_removal(&name);
+            }
         }
     }
 }

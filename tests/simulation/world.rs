@@ -2,17 +2,18 @@
 
 mod checks;
 mod leaders;
+mod members;
 mod operations;
 mod watches;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd::consensus::Consensus;
-use etcd::node::{LeaveError, Node, WriteError};
-use etcd_log::{Digest, EventNumber, KeyPath, LogId, RaftIndex, Term, Vote};
+use etcd::node::{MemberAction, Node};
+use etcd_log::{Digest, EventNumber, KeyPath, LogId, NodeId, RaftIndex, Term, Vote};
 use etcd_projections::{Position, TreeEvent};
 use tokio::runtime::Handle;
 
@@ -68,6 +69,9 @@ struct Inner {
     /// The machine to be removed, and whether a client has requested it.
     to_leave: Option<String>,
     is_leaving: bool,
+    /// What an operator is to ask for, and what has succeeded.
+    actions: VecDeque<(NodeId, MemberAction)>,
+    done_actions: members::DoneActions,
     /// A key with a long TTL that a client is to set.
     to_keep: Option<&'static str>,
     /// Whether clients are to stop, and whether they are to slow down during a lasting fault.
@@ -229,11 +233,6 @@ impl World {
         self.lock().removed.push(name.to_owned());
     }
 
-    /// Requests the removal of a machine. The next free client proposes it.
-    pub(crate) fn request_removal(&self, name: &str) {
-        self.lock().to_leave = Some(name.to_owned());
-    }
-
     /// Requests that a client sets a key with a long TTL.
     pub(crate) fn request_lasting_key(&self, key: &'static str) {
         self.lock().to_keep = Some(key);
@@ -247,31 +246,6 @@ impl World {
     pub(crate) fn all_have(&self, key: &str) -> bool {
         let key = KeyPath::clean(key).unwrap();
         self.machines_up().iter().all(|(_, node, _)| node.now().state.tree().entry(&key).is_some())
-    }
-
-    /// Whether any machine still lists this one as a member.
-    pub(crate) fn is_listed(&self, name: &str) -> bool {
-        let up = self.machines_up();
-        let lists =
-            |node: &Node| node.now().state.machines().iter().any(|machine| *machine.name == *name);
-        up.iter().any(|(_, node, _)| lists(node))
-    }
-
-    pub(crate) fn take_removal_request(&self) -> Option<String> {
-        let mut inner = self.lock();
-        let name = inner.to_leave.take();
-        inner.is_leaving |= name.is_some();
-        name
-    }
-
-    /// Records the result of a removal. The removal of a dead machine is requested again if it
-    /// failed. While the result is unknown, no machine may die.
-    pub(crate) fn record_removal(&self, name: &str, left: &Result<(), LeaveError>) {
-        let mut inner = self.lock();
-        inner.is_leaving = matches!(left, Err(LeaveError::Write(WriteError::Unknown)));
-        if left.is_err() && inner.dead.iter().any(|dead| dead == name) {
-            inner.to_leave.get_or_insert_with(|| name.to_owned());
-        }
     }
 
     /// Records that a machine stopped because a second process took over its address.
@@ -421,33 +395,6 @@ impl World {
         let up = self.machines_up();
         let others = up.iter().map(|(name, ..)| name).filter(|name| ***name != *but);
         others.map(|name| self.stored(name).address(name)).collect()
-    }
-
-    /// Whether a dead machine is still a member.
-    pub(crate) fn has_dead_member(&self) -> bool {
-        let up = self.machines_up();
-        let dead = self.lock().dead.clone();
-        let knows = |node: &Node| {
-            let now = node.now();
-            now.state
-                .machines()
-                .iter()
-                .any(|machine| dead.iter().any(|dead| **dead == *machine.name))
-        };
-        up.iter().any(|(_, node, _)| knows(node))
-    }
-
-    /// Whether there are at least three members, all are up, and no change is pending, so that one
-    /// may die.
-    pub(crate) fn can_lose_a_machine(&self) -> bool {
-        let machine_views = self.machine_views();
-        let nodes = machine_views.iter().map(|view| view.node).collect();
-        let is_changing = self.lock().to_leave.is_some() || self.lock().is_leaving;
-        let is_changing = is_changing || self.is_any_machine_damaged();
-        !is_changing
-            && !self.has_dead_member()
-            && machine_views.len() >= 3
-            && machine_views.iter().all(|view| *view.voters == [BTreeSet::clone(&nodes)])
     }
 
     /// Adds a line to the trace, which is the same for each run of a seed.

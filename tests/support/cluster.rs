@@ -202,6 +202,23 @@ impl Cluster {
         }
     }
 
+    /// Stops a machine with SIGTERM, and starts it again. Returns the last log lines of the old process.
+    pub fn restart(&mut self, at: usize) -> Vec<String> {
+        let (status, log) = self.servers[at].take().unwrap().stop("-TERM");
+        assert!(status.success(), "{log:?}");
+        self.launch(at, &[]);
+        self.wait(at);
+        log
+    }
+
+    /// Runs `etcd machine ACTION` for a machine, through another one. Returns its output, or its error.
+    pub fn machine(&self, action: &str, at: usize, through: usize) -> Result<String, String> {
+        let args = ["machine", action, &name(at), "-u", &self.server(through).url];
+        let output = etcd(&args).output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    }
+
     /// Kills a machine.
     pub fn kill(&mut self, at: usize) {
         self.servers[at].take().unwrap().kill();

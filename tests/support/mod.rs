@@ -15,6 +15,7 @@ pub mod proxy;
 pub mod scripts_are_tests;
 pub mod timeout;
 pub mod users;
+pub mod writers;
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;

@@ -50,6 +50,11 @@ use crate::tls::{HandshakeAddresses, PortKind, RefusalCause};
 /// HTTP/2 in the handshake, and speak only HTTP/1.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0";
 
+/// How long an idle connection stays open when the machine closes. A client cannot tell whether a request
+/// was executed if the connection closes just as it sends one. So that request is still answered, with
+/// `Connection: close`.
+const LAST_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
+
 /// The result of a request handler.
 pub(in crate::api) enum HandlerResult {
     /// A response, which may be streamed.
@@ -96,20 +101,25 @@ impl Http1 {
     pub(in crate::api) async fn serve<F: Future<Output = HandlerResult>>(
         self,
         handler: impl Fn(Request<Incoming>) -> F,
-        mut shutdown: Shutdown,
+        shutdown: Shutdown,
         evicted: impl Future<Output = ()>,
         expired: impl Future<Output = ()>,
     ) -> Option<Socket> {
         let closing = async {
+            let closed = async {
+                shutdown.clone().begun().await;
+                // Boxed: every connection would have the memory of the timer.
+                Box::pin(tokio::time::sleep(LAST_REQUEST_TIMEOUT)).await;
+            };
             tokio::select! {
                 biased;
-                () = shutdown.begun() => CloseReason::Shutdown,
+                () = closed => CloseReason::Shutdown,
                 () = evicted => CloseReason::Evicted,
             }
         };
         let end = tokio::select! {
             biased;
-            end = self.serve_requests(&handler, closing) => end,
+            end = self.serve_requests(&handler, &shutdown, closing) => end,
             () = self.state.aborted() => End::Reset,
             () = expired => End::Reset,
         };
@@ -148,6 +158,7 @@ impl Http1 {
     async fn serve_requests<F: Future<Output = HandlerResult>>(
         &self,
         handler: &impl Fn(Request<Incoming>) -> F,
+        shutdown: &Shutdown,
         closing: impl Future<Output = CloseReason>,
     ) -> End {
         let (socket, state) = (self.socket.clone(), Arc::clone(&self.state));
@@ -164,16 +175,20 @@ impl Http1 {
                 reason = &mut close_reason => return End::Unused(reason),
             }
             // Boxed, so that its memory is free while the connection is idle or parked.
-            let mut parked = match Box::pin(self.run_hyper(handler, &mut close_reason)).await {
-                Ok(parked) => parked,
-                Err(end) => return end,
-            };
+            let mut parked =
+                match Box::pin(self.run_hyper(handler, shutdown, &mut close_reason)).await {
+                    Ok(parked) => parked,
+                    Err(end) => return end,
+                };
             self.socket.state().rewind();
             let mut socket = pin!(self.socket.clone());
             loop {
                 tokio::select! {
                     biased;
-                    written = poll_fn(|cx| parked.poll_write(socket.as_mut(), cx)) => {
+                    written = poll_fn(|cx| {
+                        parked.is_last |= shutdown.has_begun();
+                        parked.poll_write(socket.as_mut(), cx)
+                    }) => {
                         if written.is_err() || parked.is_last {
                             return End::Served;
                         }
@@ -210,12 +225,14 @@ impl Http1 {
     async fn run_hyper<F: Future<Output = HandlerResult>>(
         &self,
         handler: &impl Fn(Request<Incoming>) -> F,
+        shutdown: &Shutdown,
         close_reason: &mut (impl Future<Output = CloseReason> + Unpin),
     ) -> Result<ParkedResponse, End> {
         let (park, parked) = oneshot::channel();
         // Only the first request gets it.
         let park = Cell::new(Some(park));
-        let service = service_fn(move |request| self.respond(handler, request, park.take()));
+        let service =
+            service_fn(move |request| self.respond(handler, shutdown, request, park.take()));
         let mut served = pin!(
             Builder::new()
                 .half_close(true)
@@ -254,6 +271,7 @@ impl Http1 {
     fn respond<'a, F: Future<Output = HandlerResult>, H: Fn(Request<Incoming>) -> F>(
         &'a self,
         handler: &'a H,
+        shutdown: &'a Shutdown,
         request: Request<Incoming>,
         park: Option<oneshot::Sender<(Deferred, InProgress)>>,
     ) -> impl Future<Output = Result<hyper::Response<Body>, Infallible>> + use<'a, F, H> {
@@ -278,7 +296,7 @@ impl Http1 {
                 }
                 (result, _) => result.response().await,
             };
-            if is_last {
+            if is_last || shutdown.has_begun() {
                 response
                     .headers_mut()
                     .insert(header::CONNECTION, HeaderValue::from_static("close"));

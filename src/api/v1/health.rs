@@ -85,7 +85,7 @@ pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<R
     }
     if fields.text("serializable")?.as_deref() != Some("true") {
         client.until_readable(max_wait).await?;
-        if !client.has_vote() {
+        if client.lacks_vote() {
             return Err(not_ready("This Machine Has No Vote Yet"));
         }
         if client.is_founding() {
@@ -151,7 +151,7 @@ async fn check(client: &Client, name: &str, timeout: Duration) -> Option<Cow<'st
         "non_learner" if client.is_founding() => {
             (false, "new cluster: a majority of its machines has not joined yet")
         }
-        "non_learner" => (client.has_vote(), "learner: this machine has no vote yet"),
+        "non_learner" => (!client.lacks_vote(), "learner: this machine has no vote yet"),
         SERIALIZABLE_READ => return None,
         "disk_room" => (client.has_room(), "disk nearly full: writes are refused"),
         "disk_writes" => (client.has_working_disk(), "disk stalled: a write has not finished"),

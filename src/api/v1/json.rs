@@ -7,12 +7,12 @@
 use std::borrow::Cow;
 
 use chrono::{Local, SecondsFormat};
-use etcd_log::{Index, KeyPath, LogTime, UserName, Value};
+use etcd_log::{Index, KeyPath, LogTime, MemberRole, UserName, Value};
 use etcd_projections::{Position, Quota, TreeChange, TreeEntry, TreeEvent, unknown_variant};
 use serde::Serialize;
 
 use super::escapes::to_vec;
-use crate::node::{Client, Details, MemberStatus, Seen, is_removed};
+use crate::node::{Client, Details, Member, MemberStatus, Seen, is_removed};
 use crate::storage::events::Origin;
 use crate::util::blocking::{LONG_BYTES, busy};
 
@@ -41,11 +41,12 @@ struct MachineLine<'a> {
 
 /// Serializes a machine; `newest` is the highest applied index of all machines.
 pub fn machine(listed: &MemberStatus, newest: Index, details: Option<Details>) -> Vec<u8> {
-    let MemberStatus { machine, votes, status } = listed;
+    let MemberStatus { machine, votes, role, status } = listed;
     let role = match status {
         None => "unreachable",
         Some(status) if status.leads => "leader",
         Some(_) if *votes => "follower",
+        Some(_) if *role == MemberRole::Replica => "replica",
         Some(_) => "learner",
     };
     let index = status.as_ref().map(|status| status.applied.0);
@@ -58,6 +59,20 @@ pub fn machine(listed: &MemberStatus, newest: Index, details: Option<Details>) -
         index,
         lag: index.map(|index| newest.0.saturating_sub(index)),
         status: details,
+    })
+}
+
+/// Serializes a member that was added and has not started yet.
+pub fn unstarted_machine(member: &Member) -> Vec<u8> {
+    to_vec(&MachineLine {
+        name: &member.name_or_id(),
+        id: member.node.to_string(),
+        role: "unstarted",
+        peer_url: &member.peer_urls.join(","),
+        client_url: "",
+        index: None,
+        lag: None,
+        status: None,
     })
 }
 

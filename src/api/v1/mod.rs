@@ -16,6 +16,7 @@ pub mod json;
 mod json_object;
 mod keys;
 mod listing;
+mod machines;
 mod past;
 mod precondition;
 pub mod problem;

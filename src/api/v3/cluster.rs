@@ -1,20 +1,24 @@
-//! The service `Cluster`: listing and removing machines.
+//! The service `Cluster`: listing, adding, updating, promoting and removing members.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use etcd_log::{MemberChange, MemberRole, NodeId};
 
 use super::Reply;
 use super::kv::header;
 use super::message::{self, messages};
 use super::wire::ResponseHeader;
-use crate::api::transport::grpc::{Code, Failure};
-use crate::node::{Client, Freshness, LeaveError};
+use crate::api::transport::grpc::Code::{
+    FailedPrecondition, InvalidArgument, NotFound, Unavailable, Unknown,
+};
+use crate::api::transport::grpc::Failure;
+use crate::node::{self, Client, Freshness, LeaveError, MemberAction, MemberError, MemberRefusal};
 
-pub(super) const JOINS_BY_ITSELF: Failure =
-    Failure(Code::Unimplemented, "machines join by themselves: start one with -C");
-const MEMBER_NOT_FOUND: Failure = Failure(Code::NotFound, "etcdserver: member not found");
-const UNHEALTHY: Failure = Failure(Code::Unavailable, "etcdserver: unhealthy cluster");
+const MEMBER_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: member not found");
+const UNHEALTHY: Failure = Failure(Unavailable, "etcdserver: unhealthy cluster");
 const TOO_FEW_MEMBERS: Failure = Failure(
-    Code::FailedPrecondition,
+    FailedPrecondition,
     "etcdserver: re-configuration failed due to not enough started members",
 );
 
@@ -23,6 +27,7 @@ messages! {
         "1" linearizable: bool,
     }
 
+    /// Also of `MemberRemove`, `MemberUpdate` and `MemberPromote`.
     MemberListResponse {
         "1" header: ResponseHeader,
         "2" members: repeated Member,
@@ -36,31 +41,119 @@ messages! {
         "5" is_learner as "isLearner": bool,
     }
 
+    MemberAddRequest {
+        "1" peer_urls as "peerURLs": repeated string,
+        "2" is_learner as "isLearner": bool,
+    }
+
+    MemberAddResponse {
+        "1" header: ResponseHeader,
+        "2" member: Member,
+        "3" members: repeated Member,
+    }
+
+    MemberUpdateRequest {
+        "1" id as "ID": uint64,
+        "2" peer_urls as "peerURLs": repeated string,
+    }
+
+    MemberPromoteRequest {
+        "1" id as "ID": uint64,
+    }
+
     MemberRemoveRequest {
         "1" id as "ID": uint64,
     }
 }
 
-/// Returns all machines of the cluster.
+impl From<node::Member> for Member {
+    fn from(member: node::Member) -> Self {
+        Self {
+            id: member.node.0,
+            name: member.name.as_deref().unwrap_or_default().to_owned(),
+            peer_urls: member.peer_urls.iter().map(ToString::to_string).collect(),
+            client_urls: member.client_url.iter().map(ToString::to_string).collect(),
+            is_learner: member.is_learner,
+        }
+    }
+}
+
+impl From<MemberError> for Failure {
+    fn from(error: MemberError) -> Self {
+        let refusal = match error {
+            MemberError::Refused(refusal) => refusal,
+            MemberError::Write(error) => return error.into(),
+        };
+        let refused = |text| Self(FailedPrecondition, text);
+        match refusal {
+            MemberRefusal::NotFound => MEMBER_NOT_FOUND,
+            MemberRefusal::IdTaken => refused("etcdserver: member ID already exist"),
+            MemberRefusal::InvalidUrls => {
+                Self(InvalidArgument, "etcdserver: given member URLs are invalid")
+            }
+            MemberRefusal::UrlTaken => refused("etcdserver: Peer URLs already exists"),
+            MemberRefusal::TooFewStarted => TOO_FEW_MEMBERS,
+            MemberRefusal::TooFewRespond => UNHEALTHY,
+            MemberRefusal::TooManyLearners => {
+                refused("etcdserver: too many learner members in cluster")
+            }
+            MemberRefusal::NotLearner => refused("etcdserver: can only promote a learner member"),
+            MemberRefusal::NotCaughtUp => refused(
+                "etcdserver: can only promote a learner member which is in sync with leader",
+            ),
+            MemberRefusal::NotVoter => refused("etcdserver: bad leader transferee"),
+            MemberRefusal::Handover(_) => {
+                Self(Unknown, "etcdserver: request timed out, leader transfer took too long")
+            }
+        }
+    }
+}
+
+/// Returns all members of the cluster.
 pub(super) async fn member_list(
     client: &Client,
     request: MemberListRequest,
     timeout: Duration,
 ) -> Result<Reply<MemberListResponse>, Failure> {
     let freshness = if request.linearizable { Freshness::Linearizable } else { Freshness::Stale };
-    let members = client.members(freshness, timeout).await?;
-    let members = members.into_iter().map(|(machine, is_learner)| Member {
-        id: machine.node.0,
-        name: machine.name.to_string(),
-        peer_urls: vec![machine.peer_url.to_string()],
-        client_urls: vec![machine.client_url.to_string()],
-        is_learner,
-    });
-    Ok(MemberListResponse { header: header(client, client.revision()), members: members.collect() }
-        .into())
+    Ok(list(client, client.members(freshness, timeout).await?).into())
 }
 
-/// Removes a machine, and returns the others.
+/// Adds a member, which the machine with one of its peer URLs becomes when it joins.
+pub(super) async fn member_add(
+    client: &Client,
+    request: MemberAddRequest,
+    timeout: Duration,
+) -> Result<Reply<MemberAddResponse>, Failure> {
+    let MemberAddRequest { peer_urls, is_learner } = request;
+    let (node, peer_urls) = (NodeId::random(), sorted(&peer_urls));
+    let role = if is_learner { MemberRole::Learner } else { MemberRole::Voter };
+    let add = MemberChange::Add { peer_urls: peer_urls.clone(), role };
+    let MemberListResponse { header, members } = change(client, node, add, timeout).await?;
+    let added = node::Member { node, name: None, peer_urls, client_url: None, is_learner };
+    Ok(MemberAddResponse { header, member: Some(added.into()), members }.into())
+}
+
+/// Sets the peer URLs of a member.
+pub(super) async fn member_update(
+    client: &Client,
+    request: MemberUpdateRequest,
+    timeout: Duration,
+) -> Result<Reply<MemberListResponse>, Failure> {
+    let update = MemberChange::Update { peer_urls: sorted(&request.peer_urls) };
+    Ok(change(client, NodeId(request.id), update, timeout).await?.into())
+}
+
+/// Gives a learner or a replica a vote.
+pub(super) async fn member_promote(
+    client: &Client,
+    request: MemberPromoteRequest,
+    timeout: Duration,
+) -> Result<Reply<MemberListResponse>, Failure> {
+    Ok(change(client, NodeId(request.id), MemberChange::Promote, timeout).await?.into())
+}
+
+/// Removes a member, and returns the others.
 pub(super) async fn member_remove(
     client: &Client,
     request: MemberRemoveRequest,
@@ -68,15 +161,37 @@ pub(super) async fn member_remove(
 ) -> Result<Reply<MemberListResponse>, Failure> {
     client.require_root(Freshness::Linearizable, timeout).await?;
     // Listed before, since this may be the machine that stops.
-    let mut list = member_list(client, MemberListRequest::default(), timeout).await?;
-    let members = &mut list.message.members;
-    let at = members.iter().position(|member| member.id == request.id).ok_or(MEMBER_NOT_FOUND)?;
-    match client.leave(&members.remove(at).name.into(), timeout).await {
-        Ok(()) => Ok(list),
+    let mut members = client.known_members();
+    let at = members.iter().position(|it| it.node.0 == request.id).ok_or(MEMBER_NOT_FOUND)?;
+    match client.leave(&members.remove(at).name_or_id(), timeout).await {
+        Ok(()) => Ok(list(client, members).into()),
         Err(LeaveError::NotFound(_)) => Err(MEMBER_NOT_FOUND),
         Err(LeaveError::Denied(denied)) => Err(denied.into()),
         Err(LeaveError::Write(error)) => Err(error.into()),
-        Err(LeaveError::Last) => Err(TOO_FEW_MEMBERS),
+        Err(LeaveError::Last | LeaveError::LastVoter) => Err(TOO_FEW_MEMBERS),
         Err(LeaveError::NoMajority(_) | LeaveError::Refused(_)) => Err(UNHEALTHY),
     }
+}
+
+/// Changes a member, and returns all members after that.
+async fn change(
+    client: &Client,
+    node: NodeId,
+    change: MemberChange,
+    timeout: Duration,
+) -> Result<MemberListResponse, Failure> {
+    client.manage_member(node, MemberAction::Change(change), timeout).await?;
+    Ok(list(client, client.known_members()))
+}
+
+fn list(client: &Client, members: Vec<node::Member>) -> MemberListResponse {
+    let members = members.into_iter().map(Member::from).collect();
+    MemberListResponse { header: header(client, client.revision()), members }
+}
+
+/// Returns URLs as etcd stores them.
+fn sorted(urls: &[String]) -> Vec<Arc<str>> {
+    let mut urls: Vec<_> = urls.iter().map(|url| Arc::from(url.trim())).collect();
+    urls.sort_unstable();
+    urls
 }

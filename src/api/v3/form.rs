@@ -24,7 +24,7 @@ use crate::util::text_file::without_mark;
 const MAX_FIELDS: usize = 100_000;
 
 /// The fields of requests that etcd's definition has in camel case.
-const IN_CAMEL_CASE: [&str; 3] = ["memberID", "permType", "targetID"];
+const IN_CAMEL_CASE: [&str; 5] = ["isLearner", "memberID", "peerURLs", "permType", "targetID"];
 
 /// How a request is read and a response written.
 pub(in crate::api) trait Encoding {

@@ -13,12 +13,12 @@ use super::range::signed;
 use super::wire::{Empty, ResponseHeader};
 use super::{ETCD_VERSION, Reply};
 use crate::api::transport::grpc::{Code, Failure};
-use crate::node::{Client, Freshness, PastError, RangeView};
+use crate::node::{
+    Client, Freshness, MemberAction, MemberError, MemberRefusal, PastError, RangeView,
+};
 use crate::util::blocking::busy;
 
 const NOT_LEADER: Failure = Failure(Code::FailedPrecondition, "etcdserver: not leader");
-const CANNOT_MOVE: Failure =
-    Failure(Code::Unimplemented, "the leader cannot be chosen: stop this one to get another");
 const ALARM_ACTION: Failure = Failure(Code::InvalidArgument, "unknown action of an alarm");
 
 messages! {
@@ -181,7 +181,7 @@ pub(super) async fn defragment(
     Ok(Empty {}.into())
 }
 
-/// Succeeds only if the target leads already: openraft 0.9 cannot transfer a leadership.
+/// Hands the leadership to another member. As in etcd, only the leader accepts this.
 pub(super) async fn move_leader(
     client: &Client,
     request: MoveLeaderRequest,
@@ -192,7 +192,13 @@ pub(super) async fn move_leader(
     if client.raft_status().leader != Some(me) {
         return Err(NOT_LEADER);
     }
-    if request.target_id == me.0 { Ok(Empty {}.into()) } else { Err(CANNOT_MOVE) }
+    match client.manage_member(NodeId(request.target_id), MemberAction::Lead, timeout).await {
+        Ok(()) => Ok(Empty {}.into()),
+        Err(MemberError::Refused(MemberRefusal::NotFound)) => {
+            Err(MemberError::from(MemberRefusal::NotVoter).into())
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns a hash of the keys of this machine at a revision. It is the same on all machines.

@@ -142,6 +142,9 @@ async fn route_rare<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response
             call.respond(maintenance::hash).await
         }
         "/etcdserverpb.Maintenance/MoveLeader" => call.respond(maintenance::move_leader).await,
+        "/etcdserverpb.Cluster/MemberAdd" => call.respond(cluster::member_add).await,
+        "/etcdserverpb.Cluster/MemberUpdate" => call.respond(cluster::member_update).await,
+        "/etcdserverpb.Cluster/MemberPromote" => call.respond(cluster::member_promote).await,
         "/etcdserverpb.Cluster/MemberRemove" => call.respond(cluster::member_remove).await,
         "/v3lockpb.Lock/Lock" => call.respond(lock::lock).await,
         "/v3lockpb.Lock/Unlock" => call.respond(lock::unlock).await,
@@ -168,11 +171,6 @@ async fn route_rare<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response
         "/etcdserverpb.Auth/RoleRevokePermission" => call.respond(roles::revoke).await,
         "/grpc.health.v1.Health/Check" => {
             call.respond(async |_, _: Empty, _| Ok(maintenance::health())).await
-        }
-        "/etcdserverpb.Cluster/MemberAdd"
-        | "/etcdserverpb.Cluster/MemberUpdate"
-        | "/etcdserverpb.Cluster/MemberPromote" => {
-            call.form.respond::<Empty>(Err(cluster::JOINS_BY_ITSELF)).await
         }
         _ => call.form.respond::<Empty>(Err(error::UNKNOWN_METHOD)).await,
     }

@@ -29,6 +29,9 @@ use crate::util::task;
 /// long. A dead connection is only detected by its silence.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a leader that has handed over may take to refuse the commands.
+const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(300);
+
 impl Task {
     /// Forwards the waiting commands to the leader, in one message.
     pub(super) async fn forward(&mut self, leader: NodeId) {
@@ -117,21 +120,22 @@ fn to_proposal_error(error: &CallError) -> ProposalError {
     }
 }
 
-/// Waits until another machine leads, or the leader has been silent for a while. In the latter case
-/// a response on the same connection may take long even after the leader returns.
+/// Waits until another machine has led for a moment, or the leader has been silent for a while. In the
+/// latter case a response on the same connection may take long even after the leader returns.
 async fn leader_lost(consensus: &Consensus, leader: NodeId) {
-    let mut unheard_since = None;
+    let mut lost_since = None;
     loop {
         tokio::time::sleep(consensus.timing.heartbeat).await;
-        match consensus.leader() {
-            Some(now) if now == leader => unheard_since = None,
-            Some(_) => return,
-            None => {
-                let since = *unheard_since.get_or_insert_with(Instant::now);
-                if since.elapsed() >= LEADERSHIP_LOST_TIMEOUT {
-                    return;
-                }
+        let max_wait = match consensus.leader() {
+            Some(now) if now == leader => {
+                lost_since = None;
+                continue;
             }
+            Some(_) => FORMER_LEADER_TIMEOUT,
+            None => LEADERSHIP_LOST_TIMEOUT,
+        };
+        if lost_since.get_or_insert_with(Instant::now).elapsed() >= max_wait {
+            return;
         }
     }
 }

@@ -269,6 +269,7 @@ struct Task {
 
 impl Task {
     async fn run(mut self) {
+        let consensus = self.context.consensus.clone();
         loop {
             let mut is_due = false;
             if self.waiting.is_empty() {
@@ -282,11 +283,13 @@ impl Task {
                     () = self.checks.until_outvoted(&self.context) => is_due = true,
                 }
             }
+            let proposing = consensus.begin_proposing().await;
             // Also if a tick is due: requests would wait a whole batch behind an empty one.
             self.fill_up();
             self.leases.work();
-            let role = self.context.consensus.role();
+            let role = consensus.role();
             if role != Role::Leader {
+                drop(proposing);
                 self.leases.interrupt();
             }
             match role {

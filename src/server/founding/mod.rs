@@ -50,10 +50,10 @@ mod shared_address;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{ClusterId, LogFormat, Machine};
+use etcd_log::ClusterId;
 use futures_util::future::join_all;
 
-use super::join::{JoinRefused, JoinRequest, PAUSES, speaks_http};
+use super::join::{Accepted, Applicant, JoinRefused, JoinRequest, PAUSES, speaks_http};
 use super::listen::Listeners;
 use crate::api::NewMachine;
 use crate::peers::{CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL};
@@ -76,7 +76,7 @@ const LIST_BYTES: usize = 16 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BootstrapMode {
     /// A cluster has accepted it.
-    Joined(ClusterId),
+    Accepted(Accepted),
     /// It creates a cluster with the other machines of the list.
     Create {
         /// The number of machines in the list.
@@ -93,14 +93,14 @@ pub(super) struct Search<'a> {
     peers: Peers,
     /// The request to join.
     join: JoinRequest,
+    is_replica: bool,
     waiting: RateLimit,
     differing: RateLimit,
 }
 
 impl<'a> Search<'a> {
     pub(super) fn new(
-        machine: &Machine,
-        reads: LogFormat,
+        applicant: &Applicant,
         list: &'a [String],
         network: Arc<dyn Connect>,
     ) -> Self {
@@ -109,7 +109,8 @@ impl<'a> Search<'a> {
             peers: Peers::new(new.process(), ClusterId(0), Arc::clone(&network)),
             machine: new,
             list,
-            join: JoinRequest::new(machine, reads, network),
+            join: JoinRequest::new(applicant, network),
+            is_replica: applicant.is_replica,
             waiting: RateLimit::every(LOG_INTERVAL),
             differing: RateLimit::every(LOG_INTERVAL),
         }
@@ -134,6 +135,9 @@ impl<'a> Search<'a> {
         loop {
             let (responses, failures) = self.ask_all().await;
             match rounds.decide(&responses) {
+                Decision::Found { .. } if self.is_replica => {
+                    return Err(JoinRefused::ReplicaIsFirst);
+                }
                 Decision::Found { machines } => {
                     let Some(address) = shared_address(self.list).await else {
                         self.machine.set_waiting(false);
@@ -144,9 +148,10 @@ impl<'a> Search<'a> {
                 Decision::Join => {
                     // A machine that may be a member from here on is not new for others.
                     self.machine.set_waiting(false);
-                    if let Some(cluster) = self.join.send_to_each(&self.members(&responses)).await?
+                    if let Some(accepted) =
+                        self.join.send_to_each(&self.members(&responses)).await?
                     {
-                        return Ok(BootstrapMode::Joined(cluster));
+                        return Ok(BootstrapMode::Accepted(accepted));
                     }
                     self.machine.set_waiting(true);
                 }

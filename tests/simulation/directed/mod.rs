@@ -2,6 +2,7 @@
 //! the fault.
 
 mod clocks;
+mod handover;
 mod history;
 mod integrity;
 mod leases;

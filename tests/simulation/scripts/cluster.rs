@@ -9,7 +9,7 @@ use etcd::consensus::{Consensus, Environment, NodeIdentity, Timing};
 use etcd::metrics::Metrics;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
-use etcd::server::join::join;
+use etcd::server::join::{Accepted, Applicant, join};
 use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::disk_space::DiskSpace;
@@ -57,10 +57,19 @@ struct Host {
     me: NodeId,
     disk: Disk,
     checkpoints: TempDir,
-    /// Whether it creates the cluster, and whether it is a member.
-    creates_cluster: bool,
+    first_start: FirstStart,
     has_joined: Mutex<bool>,
     running: Mutex<Option<Running>>,
+}
+
+/// What a machine does at its first start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FirstStart {
+    Create,
+    Join,
+    JoinAsReplica,
+    /// It has another id at first, and gets its own from the cluster.
+    JoinAsAdded,
 }
 
 /// A process, and the channel that stops it.
@@ -72,10 +81,11 @@ struct Running {
 
 impl Cluster {
     /// Starts a new machine, which creates the cluster or joins it.
-    pub(super) fn add(&mut self, me: NodeId, creates_cluster: bool) {
+    pub(super) fn add(&mut self, me: NodeId, first_start: FirstStart) {
         let (disk, checkpoints) = (Disk::default(), memory_dir());
-        let (has_joined, running) = (Mutex::new(creates_cluster), Mutex::default());
-        let host = Host { me, disk, checkpoints, creates_cluster, has_joined, running };
+        let (has_joined, running) =
+            (Mutex::new(first_start == FirstStart::Create), Mutex::default());
+        let host = Host { me, disk, checkpoints, first_start, has_joined, running };
         self.hosts.insert(me, Arc::new(host));
         self.start(me);
     }
@@ -211,8 +221,18 @@ async fn run(
         client_url: Arc::from(format!("http://{name}:4001")),
     };
     if !*host.has_joined.lock().unwrap() {
-        let network = Arc::<Network>::clone(&network);
-        let _cluster = join(&machine, LogFormat::NEWEST, &others, network).await.unwrap();
+        let is_replica = host.first_start == FirstStart::JoinAsReplica;
+        let mut applicant =
+            Applicant { machine: machine.clone(), reads: LogFormat::NEWEST, is_replica };
+        if host.first_start == FirstStart::JoinAsAdded {
+            applicant.machine.node.0 += 100;
+        }
+        while let Accepted::Added(node) =
+            join(&applicant, &others, Arc::<Network>::clone(&network)).await.unwrap()
+        {
+            applicant.machine.node = node;
+        }
+        assert_eq!(applicant.machine, machine);
         *host.has_joined.lock().unwrap() = true;
     }
     let parts = parts(&host, machine, network, others, seed);
@@ -258,7 +278,7 @@ fn parts(
             cluster: ClusterId(1),
             machine,
             reads: LogFormat::NEWEST,
-            creates_cluster: host.creates_cluster,
+            creates_cluster: host.first_start == FirstStart::Create,
         },
         environment: Environment {
             network,

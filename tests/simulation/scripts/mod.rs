@@ -1,9 +1,10 @@
-//! Golden scripts of elections, the read barrier and membership changes. They run real machines,
-//! and record the messages between them and every change of a role.
+//! Golden scripts of elections, handovers, the read barrier and membership changes. They run real
+//! machines, and record the messages between them and every change of a role.
 //!
 //! ```text
 //! cluster NAME… [seed=N]       the first founds it, the others join, until all have a vote
-//! add NAME                     a new machine joins
+//! add NAME [replica=true] [added=true]              a new machine joins; added: after `announce`
+//! retire NAME                  the machine prepares its stop, as at SIGTERM
 //! kill NAME…   restart NAME…   unsynced writes are lost
 //! cut NAME [OTHER]             drop messages in both directions; without OTHER, to all machines
 //! lose NAME OTHER              drop messages from the first to the second
@@ -15,6 +16,10 @@
 //! write NAME KEY=VALUE [limit=MS] [later=true]      later: do not wait for the response
 //! read NAME KEY [limit=MS] [later=true] [stale=true] [times=N]
 //! leave NAME OTHER [later=true]                     ask the first to remove the second
+//! lead NAME OTHER [later=true]   promote NAME OTHER     … to hand over to the second, to promote it
+//! announce NAME OTHER [learner=true] [at=HOST]      … to add it before its start
+//! update NAME OTHER at=HOST                         … to set its peer URL
+//! members NAME                 print the members as the machine lists them
 //! appends true                 record appends and heartbeats from here on
 //! state                        print the term, last entry and applied index of each machine
 //! ```
@@ -51,10 +56,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Cluster;
-use etcd::node::Freshness;
+use cluster::{Cluster, FirstStart};
+use etcd::node::{Freshness, MemberAction};
 use etcd::security::Principal;
-use etcd_log::{Command, KeyPath, NodeId};
+use etcd_log::{Command, KeyPath, MemberChange, MemberRole, NodeId};
 use etcd_projections::TreeEntry;
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
@@ -68,6 +73,7 @@ const TIMEOUT_MILLIS: u64 = 5_000;
 test_each_path! { in "tests/scripts/election" as election => run }
 test_each_path! { in "tests/scripts/read_barrier" as read_barrier => run }
 test_each_path! { in "tests/scripts/members" as members => run }
+test_each_path! { in "tests/scripts/handover" as handover => run }
 
 fn run(script: &Path) {
     timeout::begin();
@@ -77,7 +83,7 @@ fn run(script: &Path) {
 
 #[test]
 fn all_scripts_are_tests() {
-    for of in ["election", "read_barrier", "members"] {
+    for of in ["election", "read_barrier", "members", "handover"] {
         let (folder, module) = (format!("tests/scripts/{of}"), format!("scripts::{of}"));
         scripts_are_tests::check(Path::new(env!("CARGO_MANIFEST_DIR")), &folder, &module);
     }
@@ -90,7 +96,14 @@ enum Action {
         seed: Option<u64>,
         names: Vec<String>,
     },
-    Add(String),
+    Add {
+        name: String,
+        #[arg(key, optional)]
+        replica: bool,
+        #[arg(key, optional)]
+        added: bool,
+    },
+    Retire(String),
     Kill(Vec<String>),
     Restart(Vec<String>),
     Cut(String, Option<String>),
@@ -126,6 +139,28 @@ enum Action {
         #[arg(key, optional)]
         later: bool,
     },
+    Lead {
+        name: String,
+        other: String,
+        #[arg(key, optional)]
+        later: bool,
+    },
+    Promote(String, String),
+    Announce {
+        name: String,
+        other: String,
+        #[arg(key, optional)]
+        learner: bool,
+        #[arg(key, optional)]
+        at: Option<String>,
+    },
+    Update {
+        name: String,
+        other: String,
+        #[arg(key)]
+        at: String,
+    },
+    Members(String),
     Appends(bool),
     State,
 }
@@ -149,7 +184,19 @@ impl Runner {
                 cluster.seed = seed.unwrap_or(1);
                 self.found(names).await?;
             }
-            Action::Add(name) => cluster.add(node(name)?, false),
+            Action::Add { name, replica: true, .. } => {
+                cluster.add(node(name)?, FirstStart::JoinAsReplica);
+            }
+            Action::Add { name, added: true, .. } => {
+                cluster.add(node(name)?, FirstStart::JoinAsAdded);
+            }
+            Action::Add { name, .. } => cluster.add(node(name)?, FirstStart::Join),
+            Action::Retire(name) => {
+                let (server, _) = cluster.process(node(name)?).ok_or("the machine is down")?;
+                let timeout = Duration::from_millis(TIMEOUT_MILLIS);
+                self.finish(vec![tokio::spawn(async move { server.retire(timeout).await })], false)
+                    .await?;
+            }
             Action::Kill(names) => {
                 names.iter().try_for_each(|name| node(name).map(|node| cluster.kill(node)))?;
             }
@@ -178,6 +225,19 @@ impl Runner {
                 let leaving = self.leave(name, other)?;
                 self.finish(vec![leaving], *later).await?;
             }
+            Action::Lead { name, other, later } => {
+                self.manage(name, other, MemberAction::Lead, *later).await?;
+            }
+            Action::Promote(name, other) => self.change(name, other, MemberChange::Promote).await?,
+            Action::Announce { name, other, learner, at } => {
+                let role = if *learner { MemberRole::Learner } else { MemberRole::Voter };
+                let peer_urls = urls(at.as_ref().unwrap_or(other));
+                self.change(name, other, MemberChange::Add { peer_urls, role }).await?;
+            }
+            Action::Update { name, other, at } => {
+                self.change(name, other, MemberChange::Update { peer_urls: urls(at) }).await?;
+            }
+            Action::Members(name) => self.members(name).await?,
             Action::Appends(shows) => cluster.wire.show_appends(*shows),
             Action::State => {}
         }
@@ -194,7 +254,7 @@ impl Runner {
         };
         for (place, name) in names.iter().enumerate() {
             let me = node(name)?;
-            self.cluster.add(me, place == 0);
+            self.cluster.add(me, if place == 0 { FirstStart::Create } else { FirstStart::Join });
             self.cluster.until(|cluster| votes(cluster, me)).await?;
         }
         self.cluster.run(Duration::from_secs(2)).await;
@@ -288,6 +348,48 @@ impl Runner {
         }))
     }
 
+    async fn change(
+        &mut self,
+        name: &str,
+        other: &str,
+        change: MemberChange,
+    ) -> Result<(), Box<dyn Error>> {
+        self.manage(name, other, MemberAction::Change(change), false).await
+    }
+
+    async fn manage(
+        &mut self,
+        name: &str,
+        other: &str,
+        action: MemberAction,
+        later: bool,
+    ) -> Result<(), Box<dyn Error>> {
+        let (server, _) = self.cluster.process(node(name)?).ok_or("the machine is down")?;
+        let what = format!("{name} is asked to {} {other}", text_form::action(&action));
+        let (wire, other) = (self.cluster.wire.clone(), node(other)?);
+        let managing = tokio::spawn(async move {
+            let (client, timeout) =
+                (server.client(Principal::Owner), Duration::from_millis(TIMEOUT_MILLIS));
+            let done = client.manage_member(other, action, timeout).await;
+            let done = done.map_or_else(|error| error.to_string(), |()| "done".to_owned());
+            wire.note(format!("{what}: {done}"));
+        });
+        Ok(self.finish(vec![managing], later).await?)
+    }
+
+    async fn members(&self, name: &str) -> Result<(), Box<dyn Error>> {
+        let (server, _) = self.cluster.process(node(name)?).ok_or("the machine is down")?;
+        let (client, timeout) =
+            (server.client(Principal::Owner), Duration::from_millis(TIMEOUT_MILLIS));
+        for member in client.members(Freshness::Stale, timeout).await? {
+            let started = if member.name.is_some() { "started" } else { "unstarted" };
+            let role = if member.is_learner { "learner" } else { "voter" };
+            let urls = member.peer_urls.join(" ");
+            self.cluster.wire.note(format!("n{}: {started} {role} at {urls}", member.node.0));
+        }
+        Ok(())
+    }
+
     /// Waits until all requests are answered, unless `later` is set.
     async fn finish(&mut self, requests: Vec<JoinHandle<()>>, later: bool) -> Result<(), String> {
         if later {
@@ -315,6 +417,11 @@ impl goldenscript::Runner for Runner {
             Ok(trace)
         })
     }
+}
+
+/// Returns the peer URLs of a host.
+fn urls(host: &str) -> Vec<Arc<str>> {
+    vec![format!("http://{host}:7001").into()]
 }
 
 /// Parses the name of a machine: `n3` is machine 3.

@@ -1,14 +1,20 @@
 //! The text form of messages, roles and memberships.
 
 use etcd::consensus::{Consensus, Role};
-use etcd::peers::{Appended, LeaderHint, PeerRefusal, Request, Response, decode_entries};
-use etcd_log::{LogId, Membership, NodeId, Vote};
+use etcd::peers::{
+    Appended, LeaderHint, MemberAction, PeerRefusal, Request, Response, decode_entries,
+};
+use etcd_log::{LogId, MemberChange, Membership, NodeId, Vote};
 
 /// Formats a request; `None` if it is irrelevant to the scripts.
 pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
     Some(match request {
         Request::PreVote { last, .. } => format!("preVote, last {}", id(*last)),
         Request::Vote { vote, last } => format!("vote in {}, last {}", vote.term, id(*last)),
+        Request::SuccessorVote { vote, last } => {
+            format!("vote for the successor in {}, last {}", vote.term, id(*last))
+        }
+        Request::TakeOver { last, .. } => format!("take over, last {}", id(*last)),
         Request::Append { vote, previous, committed, .. } => {
             let entries = decode_entries(payload).unwrap();
             let entries: Vec<_> = entries.iter().map(|entry| entry.id.to_string()).collect();
@@ -21,6 +27,8 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         Request::Barrier => "barrier".to_owned(),
         Request::Propose { commands } => format!("propose {}", commands.len()),
         Request::Join { .. } => "join".to_owned(),
+        Request::JoinAsReplica { .. } => "join as a replica".to_owned(),
+        Request::Member { node, action, .. } => format!("{} n{}", self::action(action), node.0),
         Request::Leave { name, .. } => format!("leave {name}"),
         Request::Removed => "removed".to_owned(),
         Request::Checkpoint { .. }
@@ -41,6 +49,16 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::Admit { .. }
         | Request::Authorities { .. } => return None,
     })
+}
+
+pub(super) fn action(action: &MemberAction) -> &'static str {
+    match action {
+        MemberAction::Lead => "hand over to",
+        MemberAction::Change(MemberChange::Add { .. }) => "add",
+        MemberAction::Change(MemberChange::Update { .. }) => "update",
+        MemberAction::Change(MemberChange::Promote) => "promote",
+        MemberAction::Change(change) => unreachable!("no script asks for {change:?}"),
+    }
 }
 
 pub(super) fn response(response: &Result<Response, PeerRefusal>) -> String {
@@ -64,6 +82,7 @@ pub(super) fn response(response: &Result<Response, PeerRefusal>) -> String {
         }
         Ok(Response::Applied(place)) => format!("placed at {}", place.entry),
         Ok(Response::Joined { .. }) => "joined".to_owned(),
+        Ok(Response::Added { node }) => format!("added as n{}", node.0),
         Ok(Response::Done) => "done".to_owned(),
         Ok(_) => "another answer".to_owned(),
         Err(PeerRefusal::NotLeader(Some(leader))) => format!("refused: n{} leads", leader.node.0),

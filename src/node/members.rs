@@ -1,0 +1,98 @@
+//! The client's operations on members: list, add, update, promote, hand over, remove.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{MemberRole, NodeId};
+
+use super::client::Client;
+use super::reads::Freshness;
+use crate::members::{LeaveError, MemberError, peer_urls};
+use crate::peers::MemberAction;
+use crate::replica::error::ReadError;
+
+/// A member, which may not have started yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Its id.
+    pub node: NodeId,
+    /// Its name; `None` until it has started.
+    pub name: Option<Arc<str>>,
+    /// Its URLs for other machines.
+    pub peer_urls: Vec<Arc<str>>,
+    /// Its URL for clients; `None` until it has started.
+    pub client_url: Option<Arc<str>>,
+    /// Whether it has no vote. Before its start: whether it needs a promotion to get one.
+    pub is_learner: bool,
+}
+
+impl Member {
+    /// Returns what requests call it: its name, or before its start its id.
+    pub fn name_or_id(&self) -> Arc<str> {
+        self.name.clone().unwrap_or_else(|| self.node.to_string().into())
+    }
+}
+
+impl Client {
+    /// Returns all members, in a state that is fresh enough.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such state within `timeout`, or the client is not authenticated.
+    pub async fn members(
+        &self,
+        freshness: Freshness,
+        timeout: Duration,
+    ) -> Result<Vec<Member>, ReadError> {
+        drop(self.node.inner.reads.state(freshness, timeout).await?);
+        self.require_user()?;
+        Ok(self.known_members())
+    }
+
+    /// Returns the members that this machine knows now. The caller checks the permission.
+    pub(crate) fn known_members(&self) -> Vec<Member> {
+        let (machines, consensus) =
+            (self.node.inner.published.machines(), &self.node.inner.consensus);
+        let started = machines.iter().map(|machine| Member {
+            node: machine.node,
+            name: Some(Arc::clone(&machine.name)),
+            peer_urls: peer_urls::of_member(&machines, machine.node),
+            client_url: Some(Arc::clone(&machine.client_url)),
+            is_learner: !consensus.is_voter(machine.node),
+        });
+        let unstarted = machines.unstarted().map(|(node, settings)| Member {
+            node,
+            name: None,
+            peer_urls: settings.peer_urls.clone(),
+            client_url: None,
+            is_learner: settings.role != MemberRole::Voter,
+        });
+        started.chain(unstarted).collect()
+    }
+
+    /// Adds, updates or promotes a member, or makes it the leader.
+    ///
+    /// # Errors
+    ///
+    /// If the client may not, the leader refuses, or it is not done within `timeout`.
+    pub async fn manage_member(
+        &self,
+        node: NodeId,
+        action: MemberAction,
+        timeout: Duration,
+    ) -> Result<(), MemberError> {
+        let by = self.author(&self.node.current().state);
+        self.node.inner.members.act(node, &action, by.as_ref(), timeout).await
+    }
+
+    /// Removes a machine from the cluster. Any machine may execute this.
+    ///
+    /// # Errors
+    ///
+    /// If the machine may not be removed, the client is not `root`, or the log cannot be written
+    /// within `timeout`.
+    pub async fn leave(&self, name: &Arc<str>, timeout: Duration) -> Result<(), LeaveError> {
+        let by = self.author(&self.node.current().state);
+        self.node.inner.members.remove(name, by, timeout).await
+    }
+}

@@ -1,0 +1,76 @@
+//! Handovers under load, and replicas that fall behind. Times are those of the simulated clock.
+
+use std::time::Duration;
+
+use etcd::node::MemberAction;
+
+use super::LONG;
+use crate::faults::{Fault, VERY_SLOW};
+use crate::linearizability::Response;
+use crate::{Simulation, in_own_process};
+
+impl Simulation {
+    /// The highest index that a machine has applied.
+    fn newest_index(&self) -> u64 {
+        let up = self.world.machines_up().into_iter();
+        up.map(|(_, node, _)| node.now().state.position().index.0).max().unwrap()
+    }
+
+    fn unknown_outcomes(&self) -> usize {
+        self.world.history().iter().filter(|it| it.response == Response::Unknown).count()
+    }
+}
+
+#[test]
+fn handovers_leave_no_outcome_unknown() {
+    in_own_process("directed::handover::handovers_leave_no_outcome_unknown", || {
+        let mut simulation = Simulation::at_rest();
+        simulation.add_machine();
+        simulation.add_machine();
+        simulation.run_until("two machines have joined", Simulation::is_at_rest);
+        for (round, name) in (1..=15).zip(simulation.names.clone().iter().cycle().skip(1)) {
+            let begun = simulation.sim.elapsed();
+            simulation
+                .world
+                .request_action(simulation.world.id_of(name).unwrap(), MemberAction::Lead);
+            simulation.run_until("it is done", |this| this.world.done_actions().handovers == round);
+            assert_eq!(simulation.world.leader().as_ref(), Some(name));
+            let took = simulation.sim.elapsed().saturating_sub(begun);
+            assert!(took < Duration::from_millis(400), "less than an election timeout: {took:?}");
+        }
+        simulation.world.quiet();
+        simulation.run_for(LONG / 5);
+        assert_eq!(simulation.unknown_outcomes(), 0);
+        simulation.finish_and_check();
+    });
+}
+
+#[test]
+fn replica_with_a_fault_delays_no_write() {
+    in_own_process("directed::handover::replica_with_a_fault_delays_no_write", || {
+        let mut simulation = Simulation::at_rest();
+        let replica = simulation.add_replica();
+        simulation
+            .run_until("the replica serves", |this| this.world.probes().has_acknowledged(&replica));
+        let leader = simulation.world.vote_of(&simulation.world.leader().unwrap());
+        for fault in [
+            Fault::DiskHangs(replica.clone()),
+            Fault::Pause(replica.clone()),
+            Fault::SlowDisk(replica.clone(), VERY_SLOW),
+            Fault::Crash(vec![replica.clone()]),
+        ] {
+            let until = simulation.sim.elapsed() + Duration::from_secs(3);
+            simulation.begin(fault, until);
+            while simulation.sim.elapsed() < until {
+                let before = simulation.newest_index();
+                simulation.run_for(Duration::from_millis(200));
+                assert!(simulation.newest_index() > before, "no write for 200 ms");
+            }
+            let (_, fault) = simulation.faults.pop().unwrap();
+            simulation.end(&fault);
+        }
+        assert_eq!(simulation.world.vote_of(&simulation.world.leader().unwrap()), leader);
+        assert!(simulation.world.machine_views().iter().all(|view| view.voters[0].len() == 3));
+        simulation.finish_and_check();
+    });
+}

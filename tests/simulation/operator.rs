@@ -1,0 +1,26 @@
+//! The operator: asks for handovers, and adds, updates and promotes members, through any machine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd::node::Client;
+
+use super::world::World;
+
+/// The interval at which a machine looks for a request.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// The timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Carries out the requests of the simulation until the machine crashes. They may fail.
+pub(crate) async fn run(world: World, name: Arc<str>, client: Client) {
+    while !world.is_quiet() {
+        tokio::time::sleep(INTERVAL).await;
+        if let Some((node, action)) = world.take_action() {
+            let done = client.manage_member(node, action.clone(), TIMEOUT).await;
+            world.note(format_args!("{name} is asked for {action:?} of {node}: {done:?}"));
+            world.record_action(&action, done.is_ok());
+        }
+    }
+}
