@@ -201,7 +201,8 @@ fn errors_about_members_are_those_of_etcd() {
             ("cluster/member/add", json!({})),
             ("cluster/member/add", json!({"peerURLs": ["h:1"]})),
             ("cluster/member/add", json!({"peerURLs": ["http://h:1/path"]})),
-            ("cluster/member/add", json!({"peerURLs": one})),
+            // Not `one` alone: within a second, etcd derives the same id from it, and refuses that.
+            ("cluster/member/add", json!({"peerURLs": [one[0], other[0]]})),
             ("cluster/member/add", json!({"peerURLs": other, "isLearner": true})),
             ("cluster/member/update", json!({"ID": "7", "peerURLs": other})),
             ("cluster/member/update", json!({"ID": learner, "peerURLs": own["peerURLs"]})),

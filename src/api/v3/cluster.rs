@@ -17,10 +17,8 @@ use crate::node::{self, Client, Freshness, LeaveError, MemberAction, MemberError
 
 const MEMBER_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: member not found");
 const UNHEALTHY: Failure = Failure(Unavailable, "etcdserver: unhealthy cluster");
-const TOO_FEW_MEMBERS: Failure = Failure(
-    FailedPrecondition,
-    "etcdserver: re-configuration failed due to not enough started members",
-);
+const TOO_FEW_MEMBERS: Failure =
+    Failure(Unknown, "etcdserver: re-configuration failed due to not enough started members");
 
 messages! {
     MemberListRequest {
