@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use super::message_validation::{Implausible, check_append_response};
 use super::network::{Network, RpcResult, failed, unexpected};
+use super::send_ahead::SentAhead;
 use super::types::{TypeConfig, from_log_id, from_vote, to_entry, to_log_id, to_vote};
 use super::unsynced::Synced;
 use crate::peers::{Appended, Request, Response, encode_entries, transfer_time};
@@ -34,11 +35,20 @@ use crate::util::lock::lock;
 
 /// How long a machine may take to respond to entries, or to signal that it is working on them,
 /// after they have arrived. A dead connection is only detected by its silence.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type AppendResult = RpcResult<AppendEntriesResponse<u64>>;
 
-/// The appends to one machine, one at a time. An append that openraft abandons continues.
+/// When an append is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Order {
+    /// After the response to the previous one.
+    InTurn,
+    /// Before it, so that it may arrive first (`send_ahead`).
+    Ahead,
+}
+
+/// The appends of openraft to one machine, one at a time. One that openraft abandons continues.
 ///
 /// A single future processes all of them for the life of the connection: it takes kilobytes, which
 /// are not allocated again for each write.
@@ -47,6 +57,7 @@ pub(super) struct Appends {
     /// The mutex only makes the stream `Sync`.
     responses: Mutex<BoxStream<'static, AppendResult>>,
     in_flight: Option<AppendInFlight>,
+    pub(super) ahead: SentAhead,
 }
 
 type Job = (AppendEntriesRequest<TypeConfig>, RPCOption);
@@ -76,9 +87,11 @@ impl Appends {
             Some(job) => Poll::Ready(Some(job)),
             None => Poll::Pending,
         });
-        let responses = jobs
-            .then(move |(request, option)| append(Arc::clone(&network), target, request, option));
-        Self { next, responses: Mutex::new(responses.boxed()), in_flight: None }
+        let ahead = SentAhead::new(Arc::clone(&network), target);
+        let responses = jobs.then(move |(request, option)| {
+            append(Arc::clone(&network), target, request, option, Order::InTurn)
+        });
+        Self { next, responses: Mutex::new(responses.boxed()), in_flight: None, ahead }
     }
 
     /// Sends the entries of a request, or awaits the append in flight if the request repeats it.
@@ -94,6 +107,15 @@ impl Appends {
         if self.in_flight.is_some_and(|in_flight| !in_flight.is_part_of(&request)) {
             *self = Self::new(Arc::clone(network), target);
         }
+        let success = |sent| match sent {
+            sent if sent < last => AppendEntriesResponse::PartialSuccess(Some(sent)),
+            _ => AppendEntriesResponse::Success,
+        };
+        if self.in_flight.is_none()
+            && let Some(sent) = self.ahead.acknowledged(&request).await
+        {
+            return Ok(success(sent));
+        }
         let in_flight = AppendInFlight { vote: request.vote, previous: request.prev_log_id, last };
         let sent = self.in_flight.get_or_insert_with(|| {
             *lock(&self.next) = Some((request, option));
@@ -101,12 +123,10 @@ impl Appends {
         });
         let sent = sent.last;
         let responses = self.responses.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let response = responses.next().await;
+        let response = self.ahead.send_during(responses.next(), sent).await;
         self.in_flight = None;
         match response.expect("there is a response to each")? {
-            AppendEntriesResponse::Success if sent < last => {
-                Ok(AppendEntriesResponse::PartialSuccess(Some(sent)))
-            }
+            AppendEntriesResponse::Success => Ok(success(sent)),
             response => Ok(response),
         }
     }
@@ -167,12 +187,14 @@ pub(super) async fn append(
     target: NodeId,
     request: AppendEntriesRequest<TypeConfig>,
     option: RPCOption,
+    order: Order,
 ) -> AppendResult {
     if let Some(stepped_down) = network.stepped_down(&request.vote) {
         return Err(stepped_down.into());
     }
     let committed = request.leader_commit.map(to_log_id);
-    let committed = network.unsynced.to_declare(committed, option.hard_ttl() / 2).await;
+    let max_wait = if order == Order::Ahead { Duration::ZERO } else { option.hard_ttl() / 2 };
+    let committed = network.unsynced.to_declare(committed, max_wait).await;
     let asked = Instant::now();
     let message = message(&request, committed, network.clock.now());
     let entries = request.entries.into_iter().map(|entry| Arc::new(to_entry(entry)));
@@ -186,6 +208,10 @@ pub(super) async fn append(
     let Response::Appended(appended) = response else {
         return Err(NetworkError::new(&unexpected(&response)).into());
     };
+    if order == Order::Ahead && matches!(appended, Appended::Conflict) {
+        // The machine may have acknowledged the previous entry since, and has not lost it.
+        return Ok(AppendEntriesResponse::Conflict);
+    }
     let (vote, previous) = (to_vote(request.vote), request.prev_log_id.map(to_log_id));
     let checked = network.check_append_response(target, vote, previous, &entries, appended);
     checked.map_err(|error| Unreachable::new(&error))?;

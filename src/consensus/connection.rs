@@ -1,7 +1,7 @@
 //! openraft's network interface, on top of the peer connections.
 //!
 //! ```text
-//! openraft ─┬─ entries ───▶ one append at a time, completed even if openraft abandons it
+//! openraft ─┬─ entries ───▶ completed even if openraft abandons them; on long links sent ahead
 //!           ├─ heartbeat ─▶ in parallel; skipped if entries follow, which serve the same purpose
 //!           └─ vote, checkpoint
 //! ```
@@ -26,7 +26,7 @@ use openraft::{BasicNode, Snapshot, Vote};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::append::{AppendResult, Appends, append};
+use super::append::{AppendResult, Appends, Order, append};
 use super::message_validation::check_response_vote;
 use super::network::{Network, RpcResult, failed, unexpected};
 use super::types::{TypeConfig, from_log_id, from_vote, to_log_id, to_vote};
@@ -87,7 +87,9 @@ impl Connection {
         let (network, target) = (&self.network, self.target);
         match request.entries.last().map(|entry| entry.log_id) {
             Some(last) => self.appends.append(network, target, request, last, option).await,
-            None => Box::pin(append(Arc::clone(network), target, request, option)).await,
+            None => {
+                Box::pin(append(Arc::clone(network), target, request, option, Order::InTurn)).await
+            }
         }
     }
 }
@@ -113,6 +115,10 @@ impl RaftNetwork<TypeConfig> for Connection {
                 Unreachable::new(&io::Error::other("cannot read the entries to send")).into()
             );
         }
+        if is_heartbeat && self.has_responded && !self.appends.ahead.is_empty() {
+            // The commit is declared when openraft asks for those entries (`SentAhead::acknowledged`).
+            return Ok(AppendEntriesResponse::Success);
+        }
         let before = self.heartbeat.take_if(|before| is_heartbeat || before.is_finished());
         if let Some(before) = before {
             let before = before.await.unwrap_or(Ok(AppendEntriesResponse::Success));
@@ -133,7 +139,7 @@ impl RaftNetwork<TypeConfig> for Connection {
                     }
                 }
                 // Boxed: the future is large, and most heartbeats are not sent.
-                Box::pin(append(network, target, request, option)).await
+                Box::pin(append(network, target, request, option, Order::InTurn)).await
             }));
             return Ok(AppendEntriesResponse::Success);
         }

@@ -2,7 +2,8 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use etcd_log::{Batch, LogState, NodeId, RaftIndex};
 use openraft::error::{ClientWriteError, Fatal, RaftError};
@@ -64,6 +65,7 @@ pub struct ConsensusParts {
     /// Permits for heartbeats that wait behind these appends.
     pub(super) heartbeats: Arc<Semaphore>,
     pub(super) in_flight: InFlight,
+    pub(super) round_trip: Mutex<Duration>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
     pub(super) unsynced: Unsynced,
@@ -101,23 +103,24 @@ pub struct Applied {
 
 impl Consensus {
     /// Proposes a batch. Returns its commits once it is committed, and applied on this machine.
-    /// Only one proposal may be in flight.
+    /// Batches are appended in the order in which these futures are first polled.
     ///
     /// # Errors
     ///
     /// If this machine does not lead, or the engine stops meanwhile.
     pub async fn propose(&self, batch: Arc<Batch>) -> Result<Applied, ProposalError> {
         let (ticket, count) = (self.published.take_ticket(), batch.commands.len());
-        self.in_flight.begin(&batch);
+        let proposal = self.in_flight.begin(&batch);
         let written = self.raft.client_write(batch).await;
-        let appended = self.in_flight.end();
         match written {
             Ok(response) => {
                 let entry = RaftIndex(response.log_id.index);
                 let receipts = ticket.receipts(entry, 0, count).ok_or(ProposalError::Unknown)?;
                 Ok(Applied { entry, receipts })
             }
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if !appended => {
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))
+                if !proposal.is_appended() =>
+            {
                 Err(ProposalError::NotLeader)
             }
             Err(_) => Err(ProposalError::Unknown),

@@ -40,7 +40,7 @@ pub enum HandoverError {
     /// No successor responds.
     #[error("it does not respond")]
     Unreachable,
-    /// The batch in flight was not completed, or the successor has not applied all entries, in time.
+    /// A batch in flight was not completed, or the successor has not applied all entries, in time.
     #[error("it has not caught up with the log in time")]
     Behind,
     /// The successor does not know the request.
@@ -58,6 +58,11 @@ impl Consensus {
     /// Waits for the end of a handover. None begins while the guard is held.
     pub(crate) async fn begin_proposing(&self) -> RwLockReadGuard<'_, ()> {
         self.proposing.read().await
+    }
+
+    /// Returns whether a handover waits for the batches in flight.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.proposing.try_read().is_err()
     }
 
     /// Keeps this machine from becoming the leader, since it is about to stop.
@@ -90,7 +95,7 @@ impl Consensus {
     }
 
     /// Asks the voters that have all entries to take over, until one does. This leader has stepped
-    /// down already: its disk may never complete the batch in flight.
+    /// down already: its disk may never complete a batch in flight.
     pub(super) async fn name_successor(self, vote: Vote) {
         for node in self.other_voters() {
             if self.hears(node) && self.ask_to_take_over(node, vote).await.is_ok() {

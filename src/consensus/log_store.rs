@@ -72,10 +72,10 @@ impl<L: LogStorage> LogStore<L> {
         [purged, state.forgotten].into_iter().flatten().max_by_key(|id| id.index)
     }
 
-    /// Returns the index of the entry if it carries the batch that this leader proposes.
-    fn proposed(&self, entries: &[Arc<Entry>]) -> Option<RaftIndex> {
+    /// Returns the index of the entry if it carries a batch that this leader proposes.
+    fn proposed(&self, entries: &[Arc<Entry>], log: &etcd_log::LogState) -> Option<RaftIndex> {
         match entries {
-            [entry] if self.in_flight.appended(entry.batch()?) => Some(entry.id.index),
+            [entry] if self.in_flight.appended(entry, log) => Some(entry.id.index),
             _ => None,
         }
     }
@@ -254,7 +254,7 @@ impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
         let entries: Vec<_> = entries.filter(|entry| Some(entry.id.index) > purged).collect();
         let noted = self.note_format(&entries).await;
         noted.map_err(|error| StorageIOError::write_logs(&error))?;
-        let proposed = self.proposed(&entries);
+        let proposed = self.proposed(&entries, &state);
         let since = entries.first().map(|entry| entry.id.index);
         let last = state.last.map(|id| id.index);
         if let Some(since) = since.filter(|since| Some(*since) <= last) {

@@ -9,6 +9,7 @@ use openraft::error::{NetworkError, RPCError, RaftError, Unreachable};
 use openraft::{BasicNode, Vote};
 
 use super::acknowledged::Acknowledged;
+use super::in_flight::InFlight;
 use super::liveness::Liveness;
 use super::sent_checkpoints::SentCheckpoints;
 use super::types::to_vote;
@@ -33,6 +34,7 @@ const MAX_LEADERSHIP_CHECKS: usize = 4;
 pub(super) struct Network {
     pub(super) peers: Peers,
     pub(super) liveness: Liveness,
+    pub(super) in_flight: InFlight,
     pub(super) unsynced: Unsynced,
     pub(super) unreadable: Unreadable,
     pub(super) clock: Clock,
@@ -51,12 +53,13 @@ impl Network {
     pub(super) fn new(
         peers: Peers,
         liveness: Liveness,
-        (unsynced, unreadable): (Unsynced, Unreadable),
+        (in_flight, unsynced, unreadable): (InFlight, Unsynced, Unreadable),
         clock: Clock,
     ) -> Self {
         Self {
             peers,
             liveness,
+            in_flight,
             unsynced,
             unreadable,
             clock,

@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::engine::Consensus;
 use super::quorum::has_majority;
+use crate::util::task;
 
 impl Consensus {
     /// Returns whether a member responds to this leader within `timeout`.
@@ -32,11 +33,15 @@ impl Consensus {
         let voters = self.membership().voters;
         let asked: BTreeSet<_> = voters.iter().flatten().copied().collect();
         let asked = asked.into_iter().filter(|node| *node != removed && stays(*node));
-        let probe = |node| async move { self.probe(node, timeout).await.then_some(node) };
+        // In tasks, which continue after the result: a cancelled request would close its connection.
+        let probe = |node| {
+            let this = self.clone();
+            task::spawn(async move { this.probe(node, timeout).await.then_some(node) })
+        };
         let mut probes: FuturesUnordered<_> = asked.map(probe).collect();
         let mut responded = BTreeSet::new();
         while let Some(node) = probes.next().await {
-            responded.extend(node);
+            responded.extend(node.ok().flatten());
             if has_majority(&voters, Some(removed), |node| responded.contains(&node)) {
                 return true;
             }

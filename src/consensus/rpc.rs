@@ -20,6 +20,7 @@ use super::types::{
 };
 use super::unsynced::Synced;
 use crate::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
+use crate::state::recent_commits::MAX_BATCHES;
 use crate::util::blocking::{LONG_BYTES, blocking};
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
@@ -27,6 +28,9 @@ use crate::util::task;
 /// How long an append waits for committed entries to be applied first. The leader expects a
 /// response or a progress signal within that time.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How many times an append waits a millisecond for an entry that it may have overtaken.
+const OVERTAKEN_WAITS: usize = 10;
 
 /// Why a machine stands for election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,12 +68,26 @@ impl Consensus {
         };
         let entries = entries
             .map_err(|what| self.validator.refused(from, PeerRefusal::NotUnderstood(what)))?;
+        self.wait_for_overtaken(vote, previous).await;
         let append = Append { from, vote, previous, committed, entries: &entries };
         if let Some(entry) = self.leader_validation.needs_applied(committed, &entries) {
             self.apply_committed_first(&append, entry).await?;
         }
         let response = self.append_validated(&append, permit).await?;
         Ok(Response::Appended(appended(&self.unsynced.to_acknowledge(response).await)))
+    }
+
+    /// Waits briefly for the previous entry, if this append may have overtaken it (`send_ahead`).
+    async fn wait_for_overtaken(&self, vote: Vote, previous: Option<LogId>) {
+        let Some(previous) = previous.filter(|previous| previous.term == vote.term) else { return };
+        for _ in 0..OVERTAKEN_WAITS {
+            let last = self.last_entry().filter(|last| last.term == vote.term);
+            let missing = last.map_or(0, |last| previous.index.0.saturating_sub(last.index.0));
+            if !(1..=MAX_BATCHES as u64).contains(&missing) {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     }
 
     /// Applies an entry first that the append declares committed. A later entry of the append

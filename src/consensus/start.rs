@@ -1,7 +1,7 @@
 //! The start of the engine: creating a group, duplicate detection, and the background tasks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_log::{LogId, LogStorage, NodeId, RaftIndex};
@@ -92,7 +92,7 @@ impl Consensus {
             permanent_failure: permanent_failure.clone(),
             required_format: stored.checkpoints.required_format().clone(),
         };
-        let entries = (unsynced.clone(), unreadable.clone());
+        let entries = (in_flight.clone(), unsynced.clone(), unreadable.clone());
         let network = Network::new(peers.clone(), liveness.clone(), entries, clock.clone());
         let (config, sent_checkpoints) = (config(&timing), network.sent_checkpoints.clone());
         let connections = Connections(Arc::new(network));
@@ -122,6 +122,7 @@ impl Consensus {
             appends: Arc::new(Semaphore::new(MAX_APPENDS)),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             in_flight,
+            round_trip: Mutex::default(),
             proposing: RwLock::default(),
             unsynced,
             leader_validation: options.leader_validation,
@@ -163,6 +164,7 @@ impl Consensus {
         task::spawn(self.clone().replace_unreadable(unreadable));
         task::spawn(election::run(self.clone(), hints));
         task::spawn(heartbeat::run(self.clone()));
+        task::spawn(super::round_trip::run(self.clone()));
     }
 
     /// Creates a group of one, unless the log has a group already.

@@ -22,8 +22,8 @@ use crate::consensus::ConsensusError;
 use crate::util::error_chain::ErrorChain;
 
 /// The maximum number of entries that a learner may still lack when it becomes a voter. It receives
-/// them before its vote is needed.
-const NEAR: u64 = 100;
+/// them before its vote is needed. A distant one always lacks several round trips of batches.
+const NEAR: u64 = 500;
 
 /// How long a step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -27,8 +27,8 @@ use crate::metrics::Metrics;
 use crate::util::blocking::busy;
 use crate::util::lock::lock;
 
-/// The maximum number of idle connections to a machine.
-const IDLE: usize = 4;
+/// The maximum number of idle connections to a machine: two for each batch in flight, and a few more.
+const IDLE: usize = 20;
 
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -134,12 +134,14 @@ impl Simulation {
     fn new(seed: u64) -> Self {
         timeout::begin();
         let world = World::new(seed, 2);
+        // On long links, batches overlap, and their messages overtake each other.
+        let min_latency = if seed % 3 == 2 { 3000 } else { 100 };
         let sim = Builder::new()
             .rng_seed(seed)
             .epoch(SystemTime::UNIX_EPOCH + Duration::from_secs(EPOCH))
             .simulation_duration(Duration::from_mins(10))
             .tick_duration(Duration::from_millis(1))
-            .min_message_latency(Duration::from_micros(100))
+            .min_message_latency(Duration::from_micros(min_latency))
             .max_message_latency(Duration::from_millis(8))
             .tcp_capacity(4096)
             .build();

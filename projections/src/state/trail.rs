@@ -18,10 +18,10 @@ use imbl::Vector;
 
 use crate::model::position::Position;
 
-/// The number of recorded entries. Only one batch is in flight at a time, so a check names one of
-/// the latest entries. An exception is a new leader that is far behind in applying entries. Its
-/// checks are skipped if they name an older entry.
-const LENGTH: usize = 64;
+/// The number of recorded entries: more than a leader writes while the voters agree on a check, also
+/// with several batches in flight. An exception is a new leader that is far behind in applying
+/// entries. Its checks are skipped if they name an older entry.
+const LENGTH: usize = 512;
 
 /// The positions and digests after the latest entries.
 #[derive(Clone, Debug, Default)]

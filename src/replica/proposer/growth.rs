@@ -189,7 +189,7 @@ pub(super) struct Room<'s> {
     used: u64,
     limit: u64,
     /// Whether the commands fit whatever they contain, so that no key has to be looked up.
-    is_ample: bool,
+    pub(super) is_ample: bool,
 }
 
 impl<'s> Room<'s> {

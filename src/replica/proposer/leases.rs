@@ -154,6 +154,19 @@ impl LeaseGuard {
         Extension::Due(term, Batch::new(now.state.position().time, vec![command]))
     }
 
+    /// Notes a reading if it needs no extension and no margin, whatever leases there are. Returns whether
+    /// that is so.
+    pub(super) fn continue_without_extension(&mut self, term: Term, clock: Reading) -> bool {
+        self.work();
+        let is_steady = |last| !clock.has_jumped_since(last) && !clock.has_fallen_behind(last);
+        let needs_none = !self.is_due_in(term)
+            && !clock.is_catching_up()
+            && self.reading.is_some_and(is_steady)
+            && self.shifts.as_ref().is_none_or(|shifts| shifts.fits(clock));
+        self.reading = needs_none.then_some(clock).or(self.reading);
+        needs_none
+    }
+
     /// Returns the command that shifts the leases, if they need it.
     fn shift(&mut self, state: &State, last: Option<Reading>, clock: Reading) -> Option<Command> {
         self.shifts.take_if(|_| last.is_none());

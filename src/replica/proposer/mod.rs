@@ -1,4 +1,4 @@
-//! The proposer: packs waiting commands into batches, and proposes one batch at a time.
+//! The proposer: packs waiting commands into batches, and proposes them.
 //!
 //! ```text
 //!                      leader: batch with its time ─▶ consensus ─▶ commits
@@ -9,7 +9,7 @@
 //!
 //! While one batch is in flight, the next one fills up: under load, batches are larger and each
 //! command costs less of an fsync. After a slow batch, it also waits for the clients of that one
-//! (`gather`).
+//! (`gather`). On long links, several are in flight (`overlap`).
 //!
 //! After a batch with a large request, the waiting small ones are next, wherever they are in the
 //! queue. A small write therefore waits for at most one large one, however many there are, and
@@ -28,6 +28,7 @@ mod growth;
 mod lease_shift;
 mod leases;
 mod load;
+mod overlap;
 mod pack;
 mod queue;
 mod rebase;
@@ -45,7 +46,7 @@ use tokio::time::Instant;
 use super::data_limit::DataLimits;
 use super::error::{Unavailable, WriteError, unavailable};
 use super::proposed::Proposed;
-use crate::consensus::{Consensus, Role};
+use crate::consensus::{Applied, Consensus, Role};
 use crate::metrics::Metrics;
 use crate::peers::{Peers, ProposalError, Response};
 use crate::state::log_clock::LogClock;
@@ -95,7 +96,7 @@ const FEW_RESPONSES: usize = 4;
 /// How long a batch may take before its outcome counts as unknown.
 const BATCH_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long a former leader waits for its last batch: another leader may have the batch, or it is
+/// How long a former leader waits for a batch: another leader may have the batch, or it is
 /// lost.
 const LEADERSHIP_LOST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -148,6 +149,7 @@ impl Proposer {
             after_large,
             after_disk_full,
             unsettled_growth: 0,
+            last_took: Duration::ZERO,
             gauge,
             checks,
             leases,
@@ -251,6 +253,8 @@ impl Proposer {
     }
 }
 
+type BatchResult = Result<Applied, ProposalError>;
+
 struct Task {
     context: ProposerContext,
     requests: mpsc::Receiver<Queued>,
@@ -262,6 +266,8 @@ struct Task {
     after_disk_full: bool,
     /// What batches with an unknown outcome add to the footprint.
     unsettled_growth: u64,
+    /// How long the last batch took.
+    last_took: Duration,
     gauge: LoadGauge,
     checks: Checks,
     leases: LeaseGuard,
@@ -337,15 +343,20 @@ impl Task {
             }
         }
         let limit = self.context.data_limits.lowest();
+        // If the disks take longer than the links, gathering saves more.
+        let is_link_slower = self.last_took < 2 * self.context.consensus.round_trip();
+        let overlapping = is_link_slower.then(|| self.size_if_overlapping(0)).flatten();
         let Packed { commands, waiting } = self.pack(Some(limit.bytes));
         // All waiting requests may have been cancelled.
         if is_due || !waiting.is_empty() {
-            let batch = self.batch(commands, clock);
+            let batch = self.batch(commands, clock, true);
             let is_own = |recipient: &&Recipient| matches!(recipient, Recipient::Command(_));
-            let (begun, requests) = (Instant::now(), waiting.iter().filter(is_own).count());
-            // Requests that did not fit into this batch may fill the next one.
-            if self.propose(batch, waiting).await && self.waiting.is_empty() {
-                let applied = AppliedBatch { took: begun.elapsed(), requests };
+            let requests = waiting.iter().filter(is_own).count();
+            if let Some(bytes) = overlapping {
+                self.propose_overlapping((batch, waiting, bytes)).await;
+            } else if self.propose(batch, waiting).await && self.waiting.is_empty() {
+                // Otherwise requests that did not fit into this batch may fill the next one.
+                let applied = AppliedBatch { took: self.last_took, requests };
                 applied.gather(&mut self.waiting, &mut self.requests, BATCH_COMMANDS).await;
             }
         }
@@ -354,7 +365,7 @@ impl Task {
 
     /// Makes a batch. Its time never goes back, and does not advance so far that too many keys
     /// would expire at once. Adds a check of the state when one is due.
-    fn batch(&mut self, mut commands: Vec<Command>, clock: Reading) -> Batch {
+    fn batch(&mut self, mut commands: Vec<Command>, clock: Reading, may_check: bool) -> Batch {
         let now = self.context.published.now();
         let latest = clock.time.max(now.state.position().time);
         let time = batch_time(now.state.expiry(), latest);
@@ -362,18 +373,25 @@ impl Task {
         clock.start_lifetimes(now.state.tree(), time, &mut commands);
         rebase(&now.state, &mut commands);
         self.leases.note_batch();
-        let check = self.checks.next(&self.context, &now, commands.len());
-        Batch { check, ..Batch::new(time, commands) }
+        let check = may_check.then(|| self.checks.next(&self.context, &now, commands.len()));
+        Batch { check: check.flatten(), ..Batch::new(time, commands) }
     }
 
-    /// Proposes a batch, and returns whether it was applied.
+    /// Proposes a batch alone, and returns whether it was applied.
     async fn propose(&mut self, batch: Batch, waiting: Vec<Recipient>) -> bool {
-        let (consensus, batch) = (&self.context.consensus, Arc::new(batch));
-        let applied = tokio::select! {
-            biased;
-            applied = consensus.propose(Arc::clone(&batch)) => applied,
-            () = batch_timeout(consensus) => Err(ProposalError::Unknown),
-        };
+        let begun = Instant::now();
+        let (batch, applied) = result_of(&self.context.consensus, batch).await;
+        self.last_took = begun.elapsed();
+        let is_applied = self.respond(&batch, applied, waiting);
+        if !is_applied {
+            // A failed tick would be due again at once.
+            tokio::time::sleep(RETRY).await;
+        }
+        is_applied
+    }
+
+    /// Responds to the recipients of a batch, and returns whether it was applied.
+    fn respond(&mut self, batch: &Batch, applied: BatchResult, waiting: Vec<Recipient>) -> bool {
         let is_applied = applied.is_ok();
         match applied {
             Ok(applied) if waiting.len() <= FEW_RESPONSES => respond_to_all(waiting, applied),
@@ -392,8 +410,6 @@ impl Task {
                 self.context.metrics.proposals_failed(waiting.len());
                 refuse_all(waiting, error);
                 self.gauge.failed();
-                // A failed tick would be due again at once.
-                tokio::time::sleep(RETRY).await;
             }
         }
         is_applied
@@ -409,6 +425,17 @@ impl Task {
             }
         }
     }
+}
+
+/// Proposes a batch. Returns it with its result.
+async fn result_of(consensus: &Consensus, batch: Batch) -> (Arc<Batch>, BatchResult) {
+    let batch = Arc::new(batch);
+    let applied = tokio::select! {
+        biased;
+        applied = consensus.propose(Arc::clone(&batch)) => applied,
+        () = batch_timeout(consensus) => Err(ProposalError::Unknown),
+    };
+    (batch, applied)
 }
 
 /// Waits until the time for a batch has passed, or this machine has not led for a while: another one

@@ -94,8 +94,8 @@ impl Task {
         self.unsettled_growth += growth.sum::<u64>();
     }
 
-    /// Returns what earlier batches may still add to the footprint. Usually they are applied, since
-    /// only one is proposed at a time.
+    /// Returns what earlier batches may still add to the footprint. Usually they are applied: batches
+    /// only overlap far from the limit.
     fn growth_in_flight(&mut self) -> u64 {
         let context = &self.context;
         if self.unsettled_growth > 0

@@ -52,6 +52,8 @@ pub(super) enum Queued {
         only_in: Option<Term>,
         /// Whether it extends a lease.
         keeps_alive: bool,
+        /// Whether it is a restore, or a part of one.
+        restores: bool,
     },
     /// Commands that another machine forwarded.
     Group {
@@ -99,6 +101,15 @@ impl Queued {
         }
     }
 
+    /// Returns whether its batch may be in flight along with others.
+    pub(super) fn may_overlap(&self) -> bool {
+        let restores = match self {
+            Self::Command { restores, .. } => *restores,
+            Self::Group { commands, .. } => commands.iter().any(restores),
+        };
+        self.is_small() && !restores
+    }
+
     /// Returns the number of commands, and their encoded size.
     pub(super) fn size(&self) -> (usize, usize) {
         match self {
@@ -106,6 +117,10 @@ impl Queued {
             Self::Group { commands, bytes, .. } => (commands.len(), *bytes),
         }
     }
+}
+
+fn restores(command: &Command) -> bool {
+    matches!(command.inner(), Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_))
 }
 
 /// The sending end of the queue. Clones share it.
@@ -132,11 +147,11 @@ impl Queue {
         only_in: Option<Term>,
     ) -> Result<QueueTicket, WriteError> {
         let (arrived, keeps_alive) = (Instant::now(), keeps_alive(&command));
-        let is_long = command.size() > LONG_BYTES;
+        let (is_long, restores) = (command.size() > LONG_BYTES, restores(&command));
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let (queued, ticket) = share(command, space);
-        let request = Queued::Command { queued, bytes, arrived, only_in, keeps_alive };
+        let request = Queued::Command { queued, bytes, arrived, only_in, keeps_alive, restores };
         // There is nearly always a slot, and the future that waits for one is large.
         if let Err(unsent) = self.requests.try_send(request) {
             let sending = Box::pin(self.requests.send(unsent.into_inner()));

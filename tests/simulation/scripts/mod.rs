@@ -1,5 +1,5 @@
-//! Golden scripts of elections, handovers, the read barrier and membership changes. They run real
-//! machines, and record the messages between them and every change of a role.
+//! Golden scripts of elections, handovers, overlapping batches, the read barrier and members. They run
+//! real machines, and record the messages between them and every change of a role.
 //!
 //! ```text
 //! cluster NAME… [seed=N]       the first founds it, the others join, until all have a vote
@@ -8,6 +8,7 @@
 //! kill NAME…   restart NAME…   unsynced writes are lost
 //! cut NAME [OTHER]             drop messages in both directions; without OTHER, to all machines
 //! lose NAME OTHER              drop messages from the first to the second
+//! latency MS                   of each message from here on; before `cluster`, from the start
 //! heal                         deliver all messages again
 //! hang NAME   wake NAME        the syncs of its disk hang; continue
 //! run MS                       let time pass
@@ -74,6 +75,7 @@ test_each_path! { in "tests/scripts/election" as election => run }
 test_each_path! { in "tests/scripts/read_barrier" as read_barrier => run }
 test_each_path! { in "tests/scripts/members" as members => run }
 test_each_path! { in "tests/scripts/handover" as handover => run }
+test_each_path! { in "tests/scripts/overlap" as overlap => run }
 
 fn run(script: &Path) {
     timeout::begin();
@@ -83,7 +85,7 @@ fn run(script: &Path) {
 
 #[test]
 fn all_scripts_are_tests() {
-    for of in ["election", "read_barrier", "members", "handover"] {
+    for of in ["election", "read_barrier", "members", "handover", "overlap"] {
         let (folder, module) = (format!("tests/scripts/{of}"), format!("scripts::{of}"));
         scripts_are_tests::check(Path::new(env!("CARGO_MANIFEST_DIR")), &folder, &module);
     }
@@ -162,6 +164,7 @@ enum Action {
     },
     Members(String),
     Appends(bool),
+    Latency(u64),
     State,
 }
 
@@ -238,6 +241,7 @@ impl Runner {
                 self.change(name, other, MemberChange::Update { peer_urls: urls(at) }).await?;
             }
             Action::Members(name) => self.members(name).await?,
+            Action::Latency(millis) => cluster.wire.set_latency(Duration::from_millis(*millis)),
             Action::Appends(shows) => cluster.wire.show_appends(*shows),
             Action::State => {}
         }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::text_form;
 
-/// The latency of a message.
+/// The usual latency of a message.
 const LATENCY: Duration = Duration::from_millis(1);
 
 /// The buffer of a connection.
@@ -38,6 +38,8 @@ struct Inner {
     up: BTreeMap<NodeId, Process>,
     /// Whether appends and heartbeats are recorded too.
     shows_appends: bool,
+    /// The latency of a message, if it is not the usual one.
+    latency: Option<Duration>,
     trace: Vec<(Instant, String)>,
 }
 
@@ -87,6 +89,11 @@ impl Wire {
         self.lock().lost.contains(&(from, to))
     }
 
+    /// Sets the latency of the messages that are sent from now on.
+    pub(super) fn set_latency(&self, latency: Duration) {
+        self.lock().latency = Some(latency);
+    }
+
     /// Carries a message from one machine to another. Never returns if it is lost.
     async fn carry(&self, from: NodeId, to: NodeId, what: Option<String>) {
         let is_lost = self.loses(from, to);
@@ -97,7 +104,8 @@ impl Wire {
         if is_lost {
             std::future::pending::<()>().await;
         }
-        sleep(LATENCY).await;
+        let latency = self.lock().latency.unwrap_or(LATENCY);
+        sleep(latency).await;
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
