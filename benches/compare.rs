@@ -3,7 +3,7 @@
 //! ```text
 //! cargo bench --bench compare                5 rounds with 5 s for each figure: about 20 minutes
 //! cargo bench --bench compare -- 3 2         3 rounds with 2 s for each figure
-//! cargo bench --bench compare -- 3 2 three   only one section: one, three or links
+//! cargo bench --bench compare -- 3 2 three   only one section: one, three, links or steady
 //! ```
 //!
 //! In each round, every server gets each kind of request once, so that all have the same conditions.
@@ -35,6 +35,7 @@ mod support;
 mod table;
 
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use contender::Contender;
@@ -51,12 +52,19 @@ const DELAY: Duration = Duration::from_millis(10);
 fn main() {
     // For 1,024 connections.
     rlimit::increase_nofile_limit(u64::MAX).unwrap();
-    let sections: [(&str, Section); 3] =
-        [("one", one_machine), ("three", three_machines), ("links", slow_links)];
+    let sections: [(&str, Section); 4] = [
+        ("one", one_machine),
+        ("three", three_machines),
+        ("links", slow_links),
+        ("steady", steady_clients),
+    ];
     let is_word = |argument: &String| argument.parse::<usize>().is_err() && argument != "--bench";
     let chosen = std::env::args().skip(1).find(is_word);
     let is_chosen = |name: &str| chosen.as_ref().is_none_or(|chosen| chosen == name);
-    assert!(sections.iter().any(|(name, _)| is_chosen(name)), "the sections are one, three, links");
+    assert!(
+        sections.iter().any(|(name, _)| is_chosen(name)),
+        "the sections are one, three, links, steady"
+    );
 
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let load = Load::from_args(dir.path());
@@ -108,7 +116,7 @@ fn three_machines(dir: &Path, load: &Load<'_>, packages: Option<&Packages>) {
 
 fn slow_links(dir: &Path, load: &Load<'_>, packages: Option<&Packages>) {
     const CONNECTIONS: usize = 256;
-    const ROWS: [Row; 1] = [row(Put, CONNECTIONS, &[(Limit, 0.9)])];
+    const ROWS: [Row; 1] = [row(Put, CONNECTIONS, &[(Limit, 0.85)])];
     println!("\n## Three machines, 10 ms apart");
     let mut contenders = clusters(dir, packages, |address| delay::start_proxy(address, DELAY));
     contenders.push(Contender::Limit {
@@ -116,6 +124,29 @@ fn slow_links(dir: &Path, load: &Load<'_>, packages: Option<&Packages>) {
         round_trip: 2 * DELAY,
     });
     compare(load, &contenders, &ROWS);
+}
+
+/// Measures writes that are sent on a schedule, with `etcd bench`.
+fn steady_clients(dir: &Path, _: &Load<'_>, _: Option<&Packages>) {
+    println!("\n## Steady clients\n");
+    println!(
+        "| round trip | writes a second | median | in round trips | 99 % |\n|--:|--:|--:|--:|--:|"
+    );
+    for round_trip in [40, 80] {
+        let link = |address| delay::start_proxy(address, Duration::from_millis(round_trip / 2));
+        let machines = start_machines(&dir.join(round_trip.to_string()), link);
+        let leader = machines.iter().find(|machine| machine.leads()).unwrap();
+        for rate in ["100", "2000"] {
+            let mut bench = support::command(support::program());
+            bench.args(["bench", "put", "--json", "--connections", "512", "--rate", rate]);
+            let output = bench.args(["-u", &leader.url]).stdout(Stdio::piped()).output().unwrap();
+            let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+            let [median, p99] =
+                ["p50Ms", "p99Ms"].map(|name| report["results"]["write"][name].as_f64().unwrap());
+            let trips = median / round_trip as f64;
+            println!("| {round_trip} ms | {rate} | {median:.1} ms | {trips:.2} | {p99:.1} ms |");
+        }
+    }
 }
 
 /// Starts clusters of three. `link` returns the address at which members reach an address.
