@@ -14,6 +14,9 @@ use tokio::sync::Notify;
 use super::types::{TypeConfig, from_entry, from_log_id, from_vote};
 use crate::util::lock::lock;
 
+/// The maximum number of batches that a leader has in flight.
+pub(crate) const MAX_BATCHES: usize = 8;
+
 /// The batches that are being proposed. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InFlight {

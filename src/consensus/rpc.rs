@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 
 use super::engine::Consensus;
+use super::in_flight::MAX_BATCHES;
 use super::incoming_checkpoints::{CheckpointHeader, ReceiveError};
 use super::message_validation::{Append, LocalState, check_last_entry};
 use super::snapshot::meta_of;
@@ -20,7 +21,6 @@ use super::types::{
 };
 use super::unsynced::Synced;
 use crate::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
-use crate::state::recent_commits::MAX_BATCHES;
 use crate::util::blocking::{LONG_BYTES, blocking};
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;

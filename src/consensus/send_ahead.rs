@@ -16,9 +16,9 @@ use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 
 use super::append::{Order, RESPONSE_TIMEOUT, append};
+use super::in_flight::MAX_BATCHES;
 use super::network::Network;
 use super::types::TypeConfig;
-use crate::state::recent_commits::MAX_BATCHES;
 use crate::util::task;
 
 /// Whether an append is acknowledged.

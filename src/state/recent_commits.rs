@@ -12,10 +12,7 @@ use etcd_projections::{Bookmark, Commit, KeyTree};
 
 use crate::util::lock::lock;
 
-/// The maximum number of batches that a leader has in flight. They may be applied at once.
-pub(crate) const MAX_BATCHES: usize = 8;
-
-/// The approximate limit of the commits kept. Those of the last batches are always kept. This is enough
+/// The approximate limit of the commits kept. Those of the last entry are always kept. This is enough
 /// for several round trips to the leader.
 const MAX_BYTES: usize = 256 << 20;
 
@@ -97,8 +94,8 @@ impl RecentCommits {
         buffer.noted += 1;
         buffer.bytes += bytes;
         buffer.entries.push_back(AppliedEntry { entry, before, receipts, bytes });
-        // The last entries stay: their waiters have not read them yet.
-        let kept = if has_commands { MAX_BATCHES } else { FEW_ENTRIES };
+        // The last entry stays: its waiters have not read it yet.
+        let kept = if has_commands { 1 } else { FEW_ENTRIES };
         evict(buffer, |buffer| buffer.bytes > MAX_BYTES && buffer.entries.len() > kept);
     }
 }
@@ -234,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_are_bounded_but_for_the_last_batches() {
+    fn commits_are_bounded_but_for_the_last_entry() {
         let (mut noting, value) = (Noting::new(), Arc::from("x".repeat(1 << 20)));
         let ticket = noting.0.take_ticket();
         noting.apply(200, &value);
@@ -243,9 +240,8 @@ mod tests {
         assert!(indexes(&ticket, 1, 0, 200).is_some(), "an expiry evicts nothing");
         for _ in 0..200 {
             noting.apply(1, &value);
-            assert!(noting.kept().1 <= MAX_BYTES || noting.kept().0 <= MAX_BATCHES);
+            assert!(noting.kept().1 <= MAX_BYTES);
         }
-        assert!(noting.kept().1 <= MAX_BYTES);
         assert!(indexes(&ticket, 3, 0, 1).is_none() && indexes(&ticket, 202, 0, 1).is_some());
     }
 

@@ -20,7 +20,7 @@ use super::pack::Packed;
 use super::queue::Queued;
 use super::recipient::Recipient;
 use super::{BATCH_COMMANDS, RETRY, Task, result_of};
-use crate::state::recent_commits::MAX_BATCHES;
+use crate::consensus::MAX_BATCHES;
 
 /// The round trip from which batches overlap.
 const LONG: Duration = Duration::from_millis(5);
@@ -100,8 +100,7 @@ impl Task {
             && !consensus.is_handing_over()
             && sent.front()?.at.elapsed() < consensus.round_trip() * OVERDUE
             && self.leases.continue_without_extension(consensus.leads_in()?, clock);
-        // Without the data limit: the room is ample.
-        let Packed { commands, waiting } = may_overlap.then(|| self.pack(None))?;
+        let Packed { commands, waiting } = may_overlap.then(|| self.pack(None))?; // Room is ample.
         // A check remains due until it is applied.
         let may_check = !sent.iter().any(|it| it.has_check);
         (!waiting.is_empty()).then(|| (self.batch(commands, clock, may_check), waiting, bytes))
