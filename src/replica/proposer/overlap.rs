@@ -60,7 +60,7 @@ impl Task {
                 results.push_back(result_of(&consensus, batch));
             }
             let Some(newest) = sent.back() else { break };
-            let share = consensus.round_trip() / MAX_BATCHES as u32;
+            let share = consensus.round_trip() / u32::try_from(MAX_BATCHES).unwrap_or(1);
             let beyond_link = self.last_took.saturating_sub(consensus.round_trip());
             let turn = newest.at + share.max(beyond_link / 2);
             tokio::select! {

@@ -28,7 +28,12 @@ impl Simulation {
     /// Crashes all machines, and with them their clients.
     fn crash_all(&mut self) {
         self.for_some_time(Fault::Crash(self.names.clone()), 4 * CALM);
-        self.run_until("a machine leads", |this| this.world.leader().is_some());
+        // The first leader may be replaced before it has committed anything.
+        self.run_until("a machine leads, and all have applied their log", |this| {
+            let machines = this.world.machines_up();
+            this.world.leader().is_some()
+                && machines.iter().all(|(_, node, _)| node.now().state.position().index.0 > 0)
+        });
     }
 
     /// Abandons the leases of all clients, and repeats a disturbance until they have ended.
