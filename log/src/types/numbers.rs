@@ -103,7 +103,8 @@ macro_rules! identity {
             /// If the operating system provides no random numbers.
             pub fn random() -> Self {
                 let number = getrandom::u64().expect("the operating system gives random numbers");
-                Self(number.max(1))
+                // Without a leading zero: etcdctl prints a space for that, so scripts would fail by chance.
+                Self(number | 1 << 60)
             }
         }
 
@@ -271,6 +272,11 @@ mod tests {
     fn deadline_saturates_at_the_last_time() {
         assert_eq!(LogTime(7).plus_seconds(u64::MAX), LogTime::MAX);
         assert_eq!(LogTime::MAX.plus_seconds(1), LogTime::MAX);
+    }
+
+    #[test]
+    fn random_identity_has_no_leading_zero() {
+        assert!((0..1000).all(|_| !NodeId::random().to_string().starts_with('0')));
     }
 
     #[test]
