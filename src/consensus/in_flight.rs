@@ -15,7 +15,7 @@ use super::types::{TypeConfig, from_entry, from_log_id, from_vote};
 use crate::util::lock::lock;
 
 /// The maximum number of batches that a leader has in flight.
-pub(crate) const MAX_BATCHES: usize = 8;
+pub(super) const MAX_BATCHES: usize = 8;
 
 /// The batches that are being proposed. Clones share the state.
 #[derive(Clone, Debug, Default)]

@@ -49,7 +49,6 @@ mod unsynced;
 pub use engine::{Applied, Consensus, ConsensusError};
 pub use environment::{Environment, NodeIdentity};
 pub use handover::HandoverError;
-pub(crate) use in_flight::MAX_BATCHES;
 pub use incoming_checkpoints::CheckpointHeader;
 pub use leader_validation::LeaderValidation;
 pub use rpc::Candidacy;

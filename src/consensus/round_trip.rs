@@ -6,6 +6,7 @@ use etcd_log::NodeId;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
+use super::in_flight::MAX_BATCHES;
 use crate::util::lock::lock;
 
 /// The interval of the measurements, and the timeout of each.
@@ -30,5 +31,10 @@ impl Consensus {
     /// Returns the round trip to the nearest majority; zero until this machine has led.
     pub(crate) fn round_trip(&self) -> Duration {
         *lock(&self.round_trip)
+    }
+
+    /// Returns how many batches this leader may have in flight: several from a round trip of 5 ms on.
+    pub(crate) fn max_batches(&self) -> usize {
+        if self.round_trip() < Duration::from_millis(5) { 1 } else { MAX_BATCHES }
     }
 }

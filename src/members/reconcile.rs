@@ -22,8 +22,8 @@ use crate::consensus::ConsensusError;
 use crate::util::error_chain::ErrorChain;
 
 /// The maximum number of entries that a learner may still lack when it becomes a voter. It receives
-/// them before its vote is needed. A distant one always lacks several round trips of batches.
-const NEAR: u64 = 500;
+/// them before its vote is needed. On long links, this many for each batch that may be in flight.
+const NEAR: u64 = 100;
 
 /// How long a step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,8 +86,8 @@ impl Members {
 
     /// Returns whether a learner responds to this leader, and has nearly all of its entries.
     pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
-        let consensus = &self.consensus;
-        let near = consensus.last_entry().map(|last| RaftIndex(last.index.0.saturating_sub(NEAR)));
+        let (consensus, lag) = (&self.consensus, NEAR * self.consensus.max_batches() as u64);
+        let near = consensus.last_entry().map(|last| RaftIndex(last.index.0.saturating_sub(lag)));
         consensus.hears(node) && consensus.matched().get(&node).is_some_and(|at| Some(*at) >= near)
     }
 

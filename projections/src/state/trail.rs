@@ -70,3 +70,20 @@ impl Trail {
         self.checked
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_is_found_until_the_trail_has_moved_past_it() {
+        let mut trail = Trail::default();
+        let mut is_first_found_after = |entry| {
+            trail.note(RaftIndex(entry), Position::default(), Digest(entry.into()));
+            trail.find(RaftIndex(1)) == Some((Position::default(), Digest(1)))
+        };
+        // A second, which is the timeout of a check, with eight batches in each round trip of 20 ms.
+        assert!((1..=400).all(&mut is_first_found_after));
+        assert!(!(401..=1000).all(is_first_found_after));
+    }
+}

@@ -7,7 +7,6 @@
 //! difference: not with a restore, near the data limit, or when leases have to be shifted.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use etcd_log::Batch;
 use futures_util::StreamExt as _;
@@ -20,10 +19,6 @@ use super::pack::Packed;
 use super::queue::Queued;
 use super::recipient::Recipient;
 use super::{BATCH_COMMANDS, RETRY, Task, result_of};
-use crate::consensus::MAX_BATCHES;
-
-/// The round trip from which batches overlap.
-const LONG: Duration = Duration::from_millis(5);
 
 /// After so many round trips without a result, no further batch follows: the leases may need a shift.
 const OVERDUE: u32 = 4;
@@ -39,7 +34,7 @@ struct Sent {
 impl Task {
     /// Returns the size of the waiting requests if they may overlap with commands of this size.
     pub(super) fn size_if_overlapping(&self, in_flight: usize) -> Option<usize> {
-        let may_overlap = self.context.consensus.round_trip() >= LONG
+        let may_overlap = self.context.consensus.max_batches() > 1
             && self.waiting.iter().all(Queued::may_overlap);
         let bytes = may_overlap.then(|| self.waiting.iter().map(|it| it.size().1).sum())?;
         let (now, limit) = (self.context.published.now(), self.context.data_limits.lowest().bytes);
@@ -50,7 +45,8 @@ impl Task {
 
     /// Proposes a batch, and further ones for as long as any is in flight.
     pub(super) async fn propose_overlapping(&mut self, first: (Batch, Vec<Recipient>, usize)) {
-        let consensus = self.context.consensus.clone();
+        let (consensus, max_batches) =
+            (self.context.consensus.clone(), self.context.consensus.max_batches());
         let (mut results, mut sent) = (FuturesOrdered::new(), VecDeque::new());
         let (mut next, mut is_open, mut has_failed) = (Some(first), true, false);
         loop {
@@ -60,7 +56,7 @@ impl Task {
                 results.push_back(result_of(&consensus, batch));
             }
             let Some(newest) = sent.back() else { break };
-            let share = consensus.round_trip() / u32::try_from(MAX_BATCHES).unwrap_or(1);
+            let share = consensus.round_trip() / u32::try_from(max_batches).unwrap_or(1);
             let beyond_link = self.last_took.saturating_sub(consensus.round_trip());
             let turn = newest.at + share.max(beyond_link / 2);
             tokio::select! {
@@ -71,7 +67,7 @@ impl Task {
                     has_failed |= !self.respond(&batch, applied, recipients);
                     is_open = !has_failed;
                 }
-                true = self.until_requests(turn), if is_open && sent.len() < MAX_BATCHES => {
+                true = self.until_requests(turn), if is_open && sent.len() < max_batches => {
                     next = self.next_batch(&sent);
                     is_open = next.is_some();
                 }

@@ -46,6 +46,7 @@ pub(super) struct Cluster {
     pub(super) wire: Wire,
     hosts: BTreeMap<NodeId, Arc<Host>>,
     pub(super) seed: u64,
+    pub(super) data_limit: Option<u64>,
     /// The last known role of each machine.
     roles: BTreeMap<NodeId, String>,
     /// The last known membership, as the leader has it.
@@ -58,6 +59,9 @@ struct Host {
     disk: Disk,
     checkpoints: TempDir,
     first_start: FirstStart,
+    data_limit: Option<u64>,
+    /// How far its clock has jumped.
+    jumped: Arc<Mutex<Duration>>,
     has_joined: Mutex<bool>,
     running: Mutex<Option<Running>>,
 }
@@ -85,7 +89,9 @@ impl Cluster {
         let (disk, checkpoints) = (Disk::default(), memory_dir());
         let (has_joined, running) =
             (Mutex::new(first_start == FirstStart::Create), Mutex::default());
-        let host = Host { me, disk, checkpoints, first_start, has_joined, running };
+        let (data_limit, jumped) = (self.data_limit, Arc::default());
+        let host =
+            Host { me, disk, checkpoints, first_start, data_limit, jumped, has_joined, running };
         self.hosts.insert(me, Arc::new(host));
         self.start(me);
     }
@@ -110,6 +116,10 @@ impl Cluster {
     /// Kills a process. Its disk keeps the synced writes.
     pub(super) fn kill(&self, me: NodeId) {
         stop(&self.hosts[&me], &self.wire);
+    }
+
+    pub(super) fn jump(&self, me: NodeId, time: Duration) {
+        *self.hosts[&me].jumped.lock().unwrap() += time;
     }
 
     pub(super) fn disk(&self, me: NodeId) -> &Disk {
@@ -269,8 +279,9 @@ fn parts(
     let begun = Instant::now();
     // The clock must begin after the time of the last entry in the log.
     let entries = log.state().last.map_or(0, |last| last.index.0);
+    let jumped = Arc::clone(&host.jumped);
     let clock = Clock::new(move || {
-        let now = Duration::from_secs(EPOCH + entries) + begun.elapsed();
+        let now = Duration::from_secs(EPOCH + entries) + begun.elapsed() + *jumped.lock().unwrap();
         LogTime(u64::try_from(now.as_nanos()).unwrap())
     });
     NodeParts {
@@ -303,7 +314,7 @@ fn parts(
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
-        data_limit: u64::MAX,
+        data_limit: host.data_limit.unwrap_or(u64::MAX),
     }
 }
 

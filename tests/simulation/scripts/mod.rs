@@ -2,7 +2,7 @@
 //! real machines, and record the messages between them and every change of a role.
 //!
 //! ```text
-//! cluster NAME… [seed=N]       the first founds it, the others join, until all have a vote
+//! cluster NAME… [seed=N] [data_limit=BYTES]     the first founds it, the others join, until all vote
 //! add NAME [replica=true] [added=true]              a new machine joins; added: after `announce`
 //! retire NAME                  the machine prepares its stop, as at SIGTERM
 //! kill NAME…   restart NAME…   unsynced writes are lost
@@ -11,10 +11,13 @@
 //! latency MS                   of each message from here on; before `cluster`, from the start
 //! heal                         deliver all messages again
 //! hang NAME   wake NAME        the syncs of its disk hang; continue
+//! jump NAME MS                 its clock jumps forward
 //! run MS                       let time pass
 //! until NAME leads [in TERM] | follows OTHER | has no leader | has no majority | is down
 //! until NAME is joint | has a learner                the membership as this machine has it
 //! write NAME KEY=VALUE [limit=MS] [later=true]      later: do not wait for the response
+//!     [bytes=N] [restore=true]                      the value is repeated; the command is a restore
+//! fill NAME N                  so many writes, one after another, which are not recorded
 //! read NAME KEY [limit=MS] [later=true] [stale=true] [times=N]
 //! leave NAME OTHER [later=true]                     ask the first to remove the second
 //! lead NAME OTHER [later=true]   promote NAME OTHER     … to hand over to the second, to promote it
@@ -60,7 +63,7 @@ use std::time::Duration;
 use cluster::{Cluster, FirstStart};
 use etcd::node::{Freshness, MemberAction};
 use etcd::security::Principal;
-use etcd_log::{Command, KeyPath, MemberChange, MemberRole, NodeId};
+use etcd_log::{Command, Index, KeyPath, MemberChange, MemberRole, NodeId, Restore, RestoreChange};
 use etcd_projections::TreeEntry;
 use test_each_file::test_each_path;
 use tokio::runtime::{Builder, Runtime};
@@ -96,6 +99,8 @@ enum Action {
     Cluster {
         #[arg(key, optional)]
         seed: Option<u64>,
+        #[arg(key, optional)]
+        data_limit: Option<u64>,
         names: Vec<String>,
     },
     Add {
@@ -113,6 +118,7 @@ enum Action {
     Heal,
     Hang(String),
     Wake(String),
+    Jump(String, u64),
     Run(u64),
     Until(Vec<String>),
     Write {
@@ -121,8 +127,13 @@ enum Action {
         limit: Option<u64>,
         #[arg(key, optional)]
         later: bool,
+        #[arg(key, optional)]
+        bytes: Option<usize>,
+        #[arg(key, optional)]
+        restore: bool,
         pairs: Vec<(String, String)>,
     },
+    Fill(String, usize),
     Read {
         name: String,
         key: String,
@@ -183,8 +194,8 @@ impl Runner {
     async fn act(&mut self, action: &Action) -> Result<(), Box<dyn Error>> {
         let cluster = &mut self.cluster;
         match action {
-            Action::Cluster { seed, names } => {
-                cluster.seed = seed.unwrap_or(1);
+            Action::Cluster { seed, data_limit, names } => {
+                (cluster.seed, cluster.data_limit) = (seed.unwrap_or(1), *data_limit);
                 self.found(names).await?;
             }
             Action::Add { name, replica: true, .. } => {
@@ -211,13 +222,18 @@ impl Runner {
             Action::Heal => cluster.wire.heal(),
             Action::Hang(name) => cluster.disk(node(name)?).hang(true),
             Action::Wake(name) => cluster.disk(node(name)?).hang(false),
+            Action::Jump(name, time) => cluster.jump(node(name)?, Duration::from_millis(*time)),
             Action::Run(time) => cluster.run(Duration::from_millis(*time)).await,
             Action::Until(words) => self.until(words).await?,
-            Action::Write { name, limit, later, pairs } => {
-                let writing = pairs.iter().map(|(key, value)| self.write(name, key, value, *limit));
+            Action::Write { name, limit, later, bytes, restore, pairs } => {
+                let writing = pairs.iter().map(|(key, value)| {
+                    let command = write_of(key, &value.repeat(bytes.unwrap_or(1)), *restore)?;
+                    self.write(name, &format!("{key}={value}"), command, *limit)
+                });
                 let writing = writing.collect::<Result<_, _>>()?;
                 self.finish(writing, *later).await?;
             }
+            Action::Fill(name, count) => self.fill(name, *count).await?,
             Action::Read { name, key, limit, later, stale, times } => {
                 let times = 0..times.unwrap_or(1);
                 let reading = times.map(|_| self.read(name, key, *limit, *stale));
@@ -294,22 +310,29 @@ impl Runner {
     fn write(
         &self,
         name: &str,
-        key: &str,
-        value: &str,
+        pair: &str,
+        command: Command,
         limit: Option<u64>,
     ) -> Result<JoinHandle<()>, Box<dyn Error>> {
         let (server, _) = self.cluster.process(node(name)?).ok_or("the machine is down")?;
         let wire = self.cluster.wire.clone();
-        let what = format!("{name} is asked to set {key}={value}");
-        let (key, value) = (KeyPath::clean(key)?, Arc::from(value));
+        let what = format!("{name} is asked to set {pair}");
         let limit = Duration::from_millis(limit.unwrap_or(TIMEOUT_MILLIS));
         Ok(tokio::spawn(async move {
-            let set = Command::Set { key, value, ttl: None };
-            wire.note(match server.client(Principal::Owner).propose(set, limit).await {
+            wire.note(match server.client(Principal::Owner).propose(command, limit).await {
                 Ok(receipt) => format!("{what}: done as {}", receipt.commit.position.index),
                 Err(error) => format!("{what}: {error}"),
             });
         }))
+    }
+
+    async fn fill(&mut self, name: &str, count: usize) -> Result<(), Box<dyn Error>> {
+        for _ in 0..count {
+            let writing = self.write(name, "", write_of("fill", "x", false)?, None)?;
+            self.finish(vec![writing], false).await?;
+        }
+        let _trace = self.cluster.wire.take_trace();
+        Ok(())
     }
 
     fn read(
@@ -421,6 +444,16 @@ impl goldenscript::Runner for Runner {
             Ok(trace)
         })
     }
+}
+
+/// Returns a command that sets a key.
+fn write_of(key: &str, value: &str, is_restore: bool) -> Result<Command, Box<dyn Error>> {
+    let (key, value) = (KeyPath::clean(key)?, Arc::from(value));
+    if !is_restore {
+        return Ok(Command::Set { key, value, ttl: None });
+    }
+    let changes = vec![RestoreChange::Set { key: key.clone(), value, ttl: None }];
+    Ok(Command::Restore(Restore { key, at: Index(1), base: Index(4), changes }.into()))
 }
 
 /// Returns the peer URLs of a host.
