@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
@@ -43,13 +43,6 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// How long the only message of a response may wait for memory.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The largest piece that h2 copies into its buffer. After a larger one, the trailers need a system
-/// call and a packet of their own.
-const BUFFERED_PIECE_BYTES: usize = 255;
-
-/// Up to this size of a response, small pieces cost less than that.
-const SMALL_RESPONSE_BYTES: usize = 1 << 10;
 
 /// Encoded in the text of a failure.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
@@ -141,15 +134,23 @@ pub(in crate::api) fn parse_timeout(text: &str) -> Option<Duration> {
     .map(|timeout| timeout.min(MAX_TIMEOUT))
 }
 
-/// Returns the response with a message. A large one has memory and its permit until it is sent.
-pub(in crate::api) async fn respond(
-    message: &impl Message,
+/// Divides a message into others of at most so many bytes, as far as possible. Their encodings must add up to
+/// its own.
+pub(in crate::api) type Split<M> = fn(M, usize) -> Vec<M>;
+
+/// Returns the response with a message. A large one has memory and its permit until it is sent, and its
+/// parts are encoded when the client takes them.
+pub(in crate::api) async fn respond<M: Message + 'static>(
+    message: M,
+    split: Split<M>,
     permit: Option<ReadPermit>,
     connection: &Arc<ConnectionState>,
 ) -> Response<GrpcBody> {
     let length = message.encoded_len();
     if length <= PIECE_BYTES {
-        let (rest, trailers) = (framed_with(length, message), Some(status(Ok(()))));
+        let mut frame = Vec::new();
+        write_framed_with(length, &message, &mut frame);
+        let (rest, trailers) = (frame.into(), Some(status(Ok(()))));
         return response(GrpcBody { rest, trailers, messages: None });
     }
     if u32::try_from(length).is_err() {
@@ -159,10 +160,18 @@ pub(in crate::api) async fn respond(
     let Ok(memory) = tokio::time::timeout(MEMORY_TIMEOUT, memory).await else {
         return failed(BUSY);
     };
-    let frame = framed_with(length, message);
+    let parts = split(message, PIECE_BYTES - FRAME_BYTES).into_iter().enumerate();
+    let parts = parts.map(move |(at, part)| {
+        let mut bytes = Vec::with_capacity(FRAME_BYTES + part.encoded_len());
+        if at == 0 {
+            bytes.extend_from_slice(&frame_start(length));
+        }
+        part.encode(&mut bytes).expect("the buffer grows");
+        bytes.into()
+    });
     stream_response(MessageStream::spawn(Arc::clone(connection), |output| async move {
         let _held = (memory, permit);
-        output.send(frame, PIECE_TIMEOUT).await;
+        output.send(FRAME_BYTES + length, parts, PIECE_TIMEOUT).await;
         Ok(())
     }))
 }
@@ -172,17 +181,22 @@ pub(in crate::api) fn stream_response(messages: MessageStream) -> Response<GrpcB
     response(GrpcBody { messages: Some(messages), ..GrpcBody::default() })
 }
 
-/// Encodes a message of a stream with its frame. Watches send what is large in fragments.
-pub(in crate::api) fn framed<M: Message>(message: &M) -> Bytes {
-    framed_with(message.encoded_len(), message)
+/// Appends a message of a stream with its frame. Watches send what is large in fragments.
+pub(in crate::api) fn write_framed<M: Message>(message: &M, out: &mut Vec<u8>) {
+    write_framed_with(message.encoded_len(), message, out);
 }
 
-fn framed_with(length: usize, message: &impl Message) -> Bytes {
-    let mut frame = BytesMut::with_capacity(FRAME_BYTES + length);
-    frame.extend_from_slice(&[0]);
-    frame.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
-    message.encode(&mut frame).expect("the buffer grows");
-    frame.freeze()
+fn write_framed_with(length: usize, message: &impl Message, out: &mut Vec<u8>) {
+    out.reserve(FRAME_BYTES + length);
+    out.extend_from_slice(&frame_start(length));
+    message.encode(out).expect("the buffer grows");
+}
+
+/// Returns what precedes a message of this length.
+fn frame_start(length: usize) -> [u8; FRAME_BYTES] {
+    let mut start = [0; FRAME_BYTES];
+    start[1..].copy_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+    start
 }
 
 /// Returns the response to a call that failed.
@@ -242,10 +256,7 @@ impl Body for GrpcBody {
         } else if self.rest.is_empty() {
             self.trailers.take().map(Frame::trailers)
         } else {
-            let all = self.rest.len();
-            let length =
-                if all <= SMALL_RESPONSE_BYTES { all.min(BUFFERED_PIECE_BYTES) } else { all };
-            Some(Frame::data(self.rest.split_to(length)))
+            Some(Frame::data(std::mem::take(&mut self.rest)))
         };
         Poll::Ready(frame.map(Ok))
     }

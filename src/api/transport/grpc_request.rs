@@ -172,6 +172,12 @@ impl Buf for CountedReads {
         self.left = self.left.saturating_sub(1);
         self.bytes.advance(bytes);
     }
+
+    /// Shares the bytes of the message.
+    fn copy_to_bytes(&mut self, length: usize) -> Bytes {
+        self.left = self.left.saturating_sub(1);
+        self.bytes.split_to(length)
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! thousands of watches, and cancels calls all the time. What goes wrong with one stream must not end the
 //! others, since they keep the leases of the client alive.
 
+use std::io;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 
 use super::authority::AuthorityFilter;
 use super::connection_state::ConnectionState;
+use super::cork::Cork;
 use super::full_flag::FullFlag;
 use super::monitor::{CHECK_INTERVAL, HEADER_TIMEOUT, IDLE_TIMEOUT};
 use super::request_guard::MAX_HEADER_BYTES;
@@ -63,7 +65,8 @@ pub(in crate::api) async fn serve_http2<S, B>(
 {
     state.is_http2.store(true, Ordering::Relaxed);
     socket.state().guard.disable();
-    let socket = tokio::io::join(AuthorityFilter::new(socket.clone()), socket);
+    let cork = Cork::new(socket.clone());
+    let socket = tokio::io::join(AuthorityFilter::new(socket), cork.clone());
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -77,23 +80,30 @@ pub(in crate::api) async fn serve_http2<S, B>(
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
     let mut served = pin!(builder.serve_connection(TokioIo::new(socket), service));
-    let ended = tokio::select! {
-        ended = served.as_mut() => ended,
-        () = shutdown.begun() => {
-            served.as_mut().graceful_shutdown();
-            served.await
-        }
-        () = until_idle(state, full_flags) => {
-            served.as_mut().graceful_shutdown();
-            tokio::select! {
-                ended = served => ended,
-                // The client does not confirm the end.
-                () = until_idle(state, full_flags) => Ok(()),
+    let serving = async {
+        tokio::select! {
+            ended = served.as_mut() => ended,
+            () = shutdown.begun() => {
+                served.as_mut().graceful_shutdown();
+                served.await
+            }
+            () = until_idle(state, full_flags) => {
+                served.as_mut().graceful_shutdown();
+                tokio::select! {
+                    ended = served => ended,
+                    // The client does not confirm the end.
+                    () = until_idle(state, full_flags) => Ok(()),
+                }
+            }
+            () = expired => {
+                tracing::debug!("closing connection: the client's certificate is no longer accepted");
+                Ok(())
             }
         }
-        () = expired => return tracing::debug!("closing connection: the client's certificate is no longer accepted"),
     };
-    if let Err(error) = ended {
+    if let Err(error) =
+        cork.sending_during(serving).await.and_then(|it| it.map_err(io::Error::other))
+    {
         tracing::debug!("connection closed: {error}");
     }
 }

@@ -37,8 +37,8 @@ const UNREAD: Failure = Failure(Code::Unavailable, "the client did not read the 
 /// How a response ends.
 pub(in crate::api) type Status = Result<(), Failure>;
 
-/// Encodes a message.
-pub(in crate::api) type Encode<M> = fn(&M) -> Bytes;
+/// Appends a message.
+pub(in crate::api) type Encode<M> = fn(&M, &mut Vec<u8>);
 
 /// A part of a response.
 #[derive(Debug)]
@@ -107,11 +107,16 @@ impl MessageSender {
         ResponseSender { output: self, encode }
     }
 
-    /// Sends a message, and waits until the connection has taken all of it. Returns `false` if the client
-    /// is gone, or reads nothing for `timeout`; the task must then end.
-    pub(super) async fn send(&self, message: Bytes, timeout: Duration) -> bool {
+    /// Sends a message of this length in parts, and waits until the connection has taken all. Returns
+    /// `false` if the client is gone, or reads nothing for `timeout`; the task must then end.
+    pub(super) async fn send(
+        &self,
+        length: usize,
+        parts: impl Iterator<Item = Bytes>,
+        timeout: Duration,
+    ) -> bool {
         let deadline = Some(Instant::now() + RESPONSE_TIMEOUT);
-        let mut pieces = message.chunks(PIECE_BYTES);
+        let (mut pieces, mut sent) = (parts.flat_map(pieces), 0);
         loop {
             let Ok(free) =
                 until_read(&self.connection, self.sender.reserve(), timeout, deadline).await
@@ -120,14 +125,24 @@ impl MessageSender {
                 return false;
             };
             let Ok(free) = free else { return false };
-            let Some(piece) = pieces.next() else { return true };
-            // A piece that shared the memory of a longer message would keep all of it.
-            let is_whole = piece.len() == message.len();
-            let bytes = if is_whole { message.clone() } else { Bytes::copy_from_slice(piece) };
-            free.send(Part::Piece { bytes, ends_message: pieces.len() == 0 });
+            let Some(bytes) = pieces.next() else { return true };
+            sent += bytes.len();
+            free.send(Part::Piece { bytes, ends_message: sent == length });
         }
     }
 }
+
+/// Divides a part of a message. A piece that shared the memory of a longer part would keep all of it.
+fn pieces(part: Bytes) -> impl Iterator<Item = Bytes> {
+    (0..part.len()).step_by(PIECE_BYTES).map(move |start| match part.len() {
+        ..=PIECE_BYTES => part.clone(),
+        length => Bytes::copy_from_slice(&part[start..length.min(start + PIECE_BYTES)]),
+    })
+}
+
+/// Small responses that are sent in one piece.
+#[derive(Debug, Default)]
+pub(in crate::api) struct Gathered(Vec<u8>);
 
 /// Takes the responses of a stream, one at a time, so that a slow client delays those that follow. Its
 /// methods return whether the client still reads; if not, the task must end.
@@ -139,8 +154,31 @@ pub(in crate::api) struct ResponseSender<M> {
 impl<M> ResponseSender<M> {
     /// Sends a small response.
     pub(in crate::api) async fn send(&self, message: M) -> bool {
-        let piece = Part::Piece { bytes: (self.encode)(&message), ends_message: true };
-        self.output.sender.send(piece).await.is_ok()
+        let mut gathered = Gathered::default();
+        (self.encode)(&message, &mut gathered.0);
+        self.send_gathered(&mut gathered).await
+    }
+
+    /// As [`Self::send_large`], but a small response is only added to those that are gathered. These are
+    /// sent before a large one, or when they fill half a piece.
+    pub(in crate::api) async fn gather(
+        &self,
+        gathered: &mut Gathered,
+        bytes: usize,
+        make: impl FnOnce() -> M,
+    ) -> bool {
+        if bytes > SMALL_BYTES {
+            return self.send_gathered(gathered).await && self.send_large(bytes, make).await;
+        }
+        (self.encode)(&make(), &mut gathered.0);
+        gathered.0.len() < PIECE_BYTES / 2 || self.send_gathered(gathered).await
+    }
+
+    /// Sends the responses that were gathered, if there are any.
+    pub(in crate::api) async fn send_gathered(&self, gathered: &mut Gathered) -> bool {
+        let bytes = Bytes::from(std::mem::take(&mut gathered.0));
+        bytes.is_empty()
+            || self.output.sender.send(Part::Piece { bytes, ends_message: true }).await.is_ok()
     }
 
     /// Makes a response of about this size when there is memory for it, and sends it.
@@ -154,8 +192,9 @@ impl<M> ResponseSender<M> {
                 memory = self.output.connection.memory.responses.reserve(bytes) => memory,
                 () = self.closed() => return false,
             };
-            let message = (self.encode)(&make());
-            self.output.send(message, MESSAGE_TIMEOUT).await
+            let mut message = Vec::new();
+            (self.encode)(&make(), &mut message);
+            self.output.send(message.len(), std::iter::once(message.into()), MESSAGE_TIMEOUT).await
         })
         .await
     }
@@ -180,7 +219,7 @@ mod tests {
     /// Returns a stream whose task sends messages of a length for as long as they are read.
     fn stream_of(connection: &Arc<ConnectionState>, length: usize) -> MessageStream {
         MessageStream::spawn(Arc::clone(connection), |output| async move {
-            let responses = output.encoding(|length: &usize| vec![0; *length].into());
+            let responses = output.encoding(|length: &usize, out| out.resize(*length, 0));
             while responses.send_large(RESERVED, || length).await {}
             Ok(())
         })
@@ -188,6 +227,26 @@ mod tests {
 
     async fn next(stream: &mut MessageStream) -> Result<Part, TruncatedBody> {
         poll_fn(|cx| stream.poll_part(cx)).await
+    }
+
+    #[tokio::test]
+    async fn gathered_responses_share_a_piece_and_keep_their_order() {
+        timeout::begin();
+        let connection = ConnectionState::new(MemoryBudget::of(0));
+        let mut stream = MessageStream::spawn(connection, |output| async move {
+            let responses = output.encoding(|length: &usize, out| out.extend(vec![0; *length]));
+            let mut gathered = Gathered::default();
+            for length in [1, 2, SMALL_BYTES + 1].into_iter().chain([SMALL_BYTES; 5]) {
+                responses.gather(&mut gathered, length, || length).await;
+            }
+            responses.send_gathered(&mut gathered).await;
+            Ok(())
+        });
+        let mut lengths = Vec::new();
+        while let Ok(Part::Piece { bytes, .. }) = next(&mut stream).await {
+            lengths.push(bytes.len());
+        }
+        assert_eq!(lengths, [3, SMALL_BYTES + 1, 4 * SMALL_BYTES, SMALL_BYTES]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ pub(super) mod body;
 mod body_timeout;
 pub(super) mod connection_budget;
 pub(super) mod connection_state;
+mod cork;
 pub mod error_code;
 pub(super) mod full_flag;
 pub(super) mod grpc;

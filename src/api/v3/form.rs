@@ -36,7 +36,7 @@ pub(in crate::api) trait Encoding {
         body: Vec<u8>,
     ) -> Result<M, Self::Response>;
 
-    async fn respond<M: Message + Serialize>(
+    async fn respond<M: Message + Serialize + 'static>(
         self,
         response: Result<Reply<M>, Failure>,
     ) -> Self::Response;
@@ -54,10 +54,13 @@ impl Encoding for Protobuf {
         grpc_request::decode(body).map_err(grpc::failed)
     }
 
-    async fn respond<M: Message>(self, response: Result<Reply<M>, Failure>) -> Self::Response {
+    async fn respond<M: Message + 'static>(
+        self,
+        response: Result<Reply<M>, Failure>,
+    ) -> Self::Response {
         match response {
-            Ok(Reply { message, permit }) => {
-                grpc::respond(&message, permit, &self.connection).await
+            Ok(Reply { message, split, permit }) => {
+                grpc::respond(message, split, permit, &self.connection).await
             }
             Err(failure) => grpc::failed(failure),
         }
@@ -80,7 +83,7 @@ impl Encoding for Json {
     }
 
     async fn respond<M: Serialize>(self, response: Result<Reply<M>, Failure>) -> Self::Response {
-        let Reply { message, permit } = match response {
+        let Reply { message, permit, .. } = match response {
             Ok(reply) => reply,
             Err(failure) => return failed(failure),
         };

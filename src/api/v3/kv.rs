@@ -7,7 +7,7 @@ use etcd_projections::{KeyChange, Permission};
 
 use super::Reply;
 use super::lease::lease_id;
-use super::range::{Query, ResponseLimits, guarded_range, key_value, range_of, signed};
+use super::range::{self, Query, ResponseLimits, guarded_range, key_value, range_of, signed};
 use super::txn;
 use super::txn_response::Responder;
 use super::wire::{
@@ -56,8 +56,12 @@ pub(super) async fn range(
         let respond = || query.respond(tree, range.as_ref(), ResponseLimits::SMALL);
         (current, is_current.then(respond).flatten())
     };
+    let reply = |response, revision, permit| {
+        let message = RangeResponse { header: header(client, revision), ..response };
+        Reply { message, split: range::split, permit }
+    };
     if let Some(response) = response {
-        return Ok(RangeResponse { header: header(client, revision), ..response }.into());
+        return Ok(reply(response, revision, None));
     }
     let respond = |view: RangeView| {
         let response = query.respond_from(&view, range.is_none(), ResponseLimits::LARGE.bytes)?;
@@ -65,8 +69,7 @@ pub(super) async fn range(
     };
     let ((response, permit), revision) =
         read_lasting(client, &request, revision, timeout, respond).await?;
-    let response = response.ok_or(error::RESPONSE_TOO_LARGE)?;
-    Ok(Reply::large(RangeResponse { header: header(client, revision), ..response }, permit))
+    Ok(reply(response.ok_or(error::RESPONSE_TOO_LARGE)?, revision, permit))
 }
 
 /// Returns a state that is fresh enough for a request, if it may read its keys and its revision.
@@ -213,12 +216,12 @@ pub(super) async fn compact(
 /// A message with the permit of a large one, until it is sent.
 impl<M> From<M> for Reply<M> {
     fn from(message: M) -> Self {
-        Self { message, permit: None }
+        Self::large(message, None)
     }
 }
 
 impl<M> Reply<M> {
     pub(super) fn large(message: M, permit: Option<ReadPermit>) -> Self {
-        Self { message, permit }
+        Self { message, split: |whole, _| vec![whole], permit }
     }
 }

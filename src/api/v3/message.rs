@@ -83,6 +83,12 @@ macro_rules! messages {
             #[serde(with = "message::bytes", skip_serializing_if = "message::is_zero")]
         ] [$field: Vec<u8>] $($rest)* }
     };
+    (@field $head:tt $done:tt $name:tt $tag:tt $field:ident shared bytes, $($rest:tt)*) => {
+        messages! { @add $head $done $name [
+            #[prost(bytes = "bytes", tag = $tag)]
+            #[serde(with = "message::bytes", skip_serializing_if = "message::is_zero")]
+        ] [$field: ::bytes::Bytes] $($rest)* }
+    };
     (@field $head:tt $done:tt $name:tt $tag:tt $field:ident enumeration $of:tt, $($rest:tt)*) => {
         messages! { @add $head $done $name [
             #[prost(enumeration = $of, tag = $tag)]
@@ -262,10 +268,10 @@ pub(super) mod bytes {
         serializer.serialize_str(&BASE64.encode(value))
     }
 
-    pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(in super::super) fn deserialize<'de, T: From<Vec<u8>>, D: Deserializer<'de>>(
         deserializer: D,
-    ) -> Result<Vec<u8>, D::Error> {
-        from_base64(&String::deserialize(deserializer)?)
+    ) -> Result<T, D::Error> {
+        from_base64(&String::deserialize(deserializer)?).map(T::from)
     }
 }
 

@@ -44,7 +44,7 @@ use serde::de::DeserializeOwned;
 use self::error::REQUEST_TOO_LARGE;
 use self::form::Encoding;
 use self::wire::Empty;
-use super::transport::grpc::Failure;
+use super::transport::grpc::{Failure, Split};
 use crate::node::{Client, ReadPermit};
 
 pub(super) use error::{TOO_MANY_REQUESTS, resumable};
@@ -65,6 +65,7 @@ const ETCD_VERSION: &str = "3.6.0";
 /// A message, and the permit of a large one until it is sent.
 pub(super) struct Reply<M> {
     message: M,
+    split: Split<M>,
     permit: Option<ReadPermit>,
 }
 
@@ -85,7 +86,7 @@ impl<'c, F: Encoding> Call<'c, F> {
     ) -> F::Response
     where
         Q: Message + Default + DeserializeOwned,
-        A: Message + Serialize,
+        A: Message + Serialize + 'static,
         R: Future<Output = Result<Reply<A>, Failure>>,
     {
         let Self { client, body, timeout, form } = self;

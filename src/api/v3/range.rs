@@ -6,13 +6,19 @@
 use std::cmp::Ordering;
 use std::convert::Infallible;
 
+use bytes::Bytes;
 use etcd_log::{KeyPath, KeyRange, Revision};
 use etcd_projections::{KeyState, KeyTree};
+use prost::Message as _;
 
 use super::error;
 use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::api::transport::grpc::Failure;
 use crate::node::{PastError, RangeView};
+
+/// The average size of keys with their values from which a response is encoded in parts. Smaller ones take
+/// much more memory before they are encoded than is reserved for them.
+const MIN_SPLIT_BYTES: usize = 1 << 10;
 
 /// The keys from `key` up to `range_end`, as requests give them: without an end, only the key; with a
 /// zero byte as the end, all from the key on. Returns `None` if the range is empty.
@@ -249,9 +255,32 @@ pub(super) fn response_size(found: &KeyState, keys_only: bool) -> usize {
     32 + found.key.as_bytes().len() + if keys_only { 0 } else { found.value.len() }
 }
 
-/// Converts a key with its value.
+/// Divides a response into parts of at most `max_bytes`, unless one key is larger. Protobuf joins the keys of
+/// messages that follow each other.
+pub(super) fn split(response: RangeResponse, max_bytes: usize) -> Vec<RangeResponse> {
+    if response.encoded_len() < response.kvs.len() * MIN_SPLIT_BYTES {
+        return vec![response];
+    }
+    let RangeResponse { header, kvs, more, count } = response;
+    let (mut parts, mut part) = (Vec::new(), RangeResponse { header, ..RangeResponse::default() });
+    let mut bytes = part.encoded_len();
+    for found in kvs {
+        // With its tag and its length.
+        let length = 6 + found.encoded_len();
+        if bytes + length > max_bytes {
+            parts.push(std::mem::take(&mut part));
+            bytes = 0;
+        }
+        part.kvs.push(found);
+        bytes += length;
+    }
+    parts.extend([part, RangeResponse { more, count, ..RangeResponse::default() }]);
+    parts
+}
+
+/// Converts a key, and shares its value.
 pub(super) fn key_value(found: &KeyState, keys_only: bool) -> KeyValue {
-    let value = if keys_only { Vec::new() } else { found.value.as_bytes().to_vec() };
+    let value = if keys_only { Bytes::new() } else { Bytes::from_owner(found.value.clone()) };
     KeyValue {
         key: found.key.as_bytes().to_vec(),
         create_revision: signed(found.revisions.created.0),
@@ -269,6 +298,7 @@ pub(super) fn signed(number: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use super::super::wire::ResponseHeader;
     use super::*;
 
     #[test]
@@ -282,6 +312,20 @@ mod tests {
         assert_eq!(range(b"/b", b"/a"), None);
         assert!(range_of(&[b'x'; 5000], b"").is_some_and(|range| range.is_one_key()));
         assert!(range(&[b'x'; 5000], &[b'y'; 5000]).is_some());
+    }
+
+    #[test]
+    fn parts_of_a_response_have_its_bytes() {
+        let found = |length| KeyValue { value: vec![7; length].into(), ..KeyValue::default() };
+        let kvs = [5000, 100, 100, 900, 0, 980].map(found).to_vec();
+        let header = Some(ResponseHeader { revision: 9, ..ResponseHeader::default() });
+        let whole = RangeResponse { header, kvs, more: true, count: 7 };
+        let parts = split(whole.clone(), 1000);
+        assert_eq!(parts.iter().map(|it| it.kvs.len()).collect::<Vec<_>>(), [0, 1, 2, 2, 1, 0]);
+        let bytes: Vec<_> = parts.iter().flat_map(RangeResponse::encode_to_vec).collect();
+        assert_eq!(bytes, whole.encode_to_vec());
+        let small = RangeResponse { kvs: vec![found(100); 100], ..whole };
+        assert_eq!(split(small, 1000).len(), 1);
     }
 
     #[test]

@@ -136,7 +136,7 @@ pub(in crate::api) trait StreamBody {
         self,
     ) -> Result<Requests<Q>, Self::Response>;
 
-    fn encode<A: Message + Serialize>(response: &A) -> Bytes;
+    fn encode<A: Message + Serialize>(response: &A, out: &mut Vec<u8>);
 
     fn respond(responses: MessageStream) -> Self::Response;
 }
@@ -149,8 +149,8 @@ impl StreamBody for GrpcRequest {
         Ok(self.messages())
     }
 
-    fn encode<A: Message>(response: &A) -> Bytes {
-        grpc::framed(response)
+    fn encode<A: Message>(response: &A, out: &mut Vec<u8>) {
+        grpc::write_framed(response, out);
     }
 
     fn respond(responses: MessageStream) -> Self::Response {
@@ -169,8 +169,8 @@ impl StreamBody for Vec<u8> {
         Ok(Box::pin(stream::iter(requests.into_iter().map(Ok))))
     }
 
-    fn encode<A: Serialize>(response: &A) -> Bytes {
-        with_newline(line(&json!({"result": response})))
+    fn encode<A: Serialize>(response: &A, out: &mut Vec<u8>) {
+        out.extend_from_slice(&with_newline(line(&json!({"result": response}))));
     }
 
     fn respond(responses: MessageStream) -> Response {

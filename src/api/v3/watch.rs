@@ -4,8 +4,8 @@
 //! requests ─▶ create, cancel ─▶ watches, each waits for its changes ─▶ responses
 //! ```
 //!
-//! No response is queued: a watch continues when its last response was taken. All changes of a
-//! revision are in one response, or in fragments of it.
+//! No response is queued: a watch continues when its last response was taken, or gathered with other
+//! small ones. All changes of a revision are in one response, or in fragments of it.
 //!
 //! Each watch waits in a task of its own. A read of the past holds permits that all clients share, so it
 //! must finish even while the client of its stream takes no responses.
@@ -20,7 +20,7 @@ use etcd_log::{KeyRange, Revision};
 use etcd_projections::KeyChange;
 use futures_util::StreamExt as _;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
-use tokio::task::{AbortHandle, Id as TaskId, JoinSet};
+use tokio::task::{AbortHandle, Id as TaskId, JoinError, JoinSet, yield_now};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::error;
@@ -30,12 +30,15 @@ use super::range::{directory_of, range_of, signed};
 use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
-use crate::api::transport::message_stream::ResponseSender;
+use crate::api::transport::message_stream::{Gathered, ResponseSender};
 use crate::node::{Client, RangeWatch, WatchError};
 use crate::util::{memory, task};
 
 /// The id in responses that concern no watch.
 const NO_WATCH: i64 = -1;
+
+/// After so many results of watches, the requests of the client get their turn.
+const MAX_TOGETHER: usize = 256;
 
 /// The watches of all clients. Each takes a few KiB, and all together an eighth of the memory.
 static WATCHES: LazyLock<Semaphore> = LazyLock::new(|| {
@@ -61,6 +64,7 @@ pub(super) async fn watch(
     let mut stream = WatchStream {
         client: &client,
         responses: &responses,
+        gathered: Gathered::default(),
         watches: BTreeMap::new(),
         waiting: JoinSet::new(),
         progress: None,
@@ -74,25 +78,22 @@ pub(super) async fn watch(
                 // The client may still want events after its last request.
                 has_requests = request.is_some();
                 match request.transpose()? {
-                    Some(request) => stream.respond(request).await?,
-                    None => true,
+                    Some(request) => stream.respond(request).await,
+                    None => Ok(true),
                 }
             }
-            Some(found) = stream.waiting.join_next_with_id() => match found {
-                Ok((task, found)) => stream.send_found(task, found).await?,
-                Err(error) if error.is_cancelled() => true,
-                Err(error) => std::panic::resume_unwind(error.into_panic()),
-            },
+            Some(found) = stream.waiting.join_next_with_id() => stream.send_all_found(found).await,
             _ = notify.tick() => {
                 for watched in stream.watches.values_mut().filter(|it| it.options.progress_notify) {
                     watched.wants_notice = true;
                     watched.asked.notify_one();
                 }
-                true
+                Ok(true)
             }
-            () = responses.closed() => false,
+            () = responses.closed() => Ok(false),
         };
-        if !is_taken {
+        let is_sent = responses.send_gathered(&mut stream.gathered).await;
+        if !(is_taken? && is_sent) {
             return Ok(());
         }
     }
@@ -102,6 +103,8 @@ pub(super) async fn watch(
 struct WatchStream<'s> {
     client: &'s Client,
     responses: &'s ResponseSender<WatchResponse>,
+    /// Responses that are sent before the stream waits again.
+    gathered: Gathered,
     watches: BTreeMap<i64, Watched>,
     waiting: JoinSet<WatchResult>,
     /// The revision of the pending progress request.
@@ -263,6 +266,31 @@ impl WatchStream<'_> {
         })
     }
 
+    /// Sends the result of a task, together with those of the others that the same changes have woken.
+    async fn send_all_found(
+        &mut self,
+        first: Result<(TaskId, WatchResult), JoinError>,
+    ) -> Result<bool, Failure> {
+        if self.watches.len() > 1 {
+            yield_now().await;
+        }
+        let mut next = Some(first);
+        for _ in 0..MAX_TOGETHER {
+            let Some(found) = next.take().or_else(|| self.waiting.try_join_next_with_id()) else {
+                break;
+            };
+            let is_taken = match found {
+                Ok((task, found)) => self.send_found(task, found).await?,
+                Err(error) if error.is_cancelled() => true,
+                Err(error) => std::panic::resume_unwind(error.into_panic()),
+            };
+            if !is_taken {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Sends what the task of a watch has found, and lets the watch continue.
     async fn send_found(&mut self, task: TaskId, found: WatchResult) -> Result<bool, Failure> {
         let WatchResult { id, mut watch, changes } = found;
@@ -361,7 +389,7 @@ impl WatchStream<'_> {
                     events: part.events(options),
                     ..Default::default()
                 };
-                if !self.responses.send_large(part.bytes, response).await {
+                if !self.responses.gather(&mut self.gathered, part.bytes, response).await {
                     return Ok(false);
                 }
             }
@@ -384,7 +412,7 @@ impl WatchStream<'_> {
 
     async fn send(&mut self, response: WatchResponse) -> bool {
         let header = response.header.or_else(|| header(self.client, self.client.revision()));
-        self.responses.send(WatchResponse { header, ..response }).await
+        self.responses.gather(&mut self.gathered, 0, || WatchResponse { header, ..response }).await
     }
 }
 

@@ -30,7 +30,7 @@ messages! {
         "2" create_revision: int64,
         "3" mod_revision: int64,
         "4" version: int64,
-        "5" value: bytes,
+        "5" value: shared bytes,
         "6" lease: int64,
     }
 
@@ -59,7 +59,7 @@ messages! {
 
     PutRequest {
         "1" key: bytes,
-        "2" value: bytes,
+        "2" value: shared bytes,
         "3" lease: int64,
         "4" prev_kv: bool,
         "5" ignore_value: bool,
