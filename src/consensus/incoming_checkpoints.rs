@@ -64,7 +64,8 @@ pub(crate) struct IncomingCheckpoints {
     last: Arc<Mutex<BTreeMap<LogId, CheckpointFile>>>,
     store: Option<CheckpointStore>,
     disk: DiskSpace,
-    /// Held during a transfer: each checkpoint is as large as the whole state.
+    /// Held until a checkpoint is installed: each is as large as the whole state, and while the disk hangs,
+    /// later ones would displace it from `last`.
     slot: Arc<tokio::sync::Mutex<()>>,
     /// The current transfer.
     pending: Arc<Mutex<PendingCheckpoint>>,
@@ -196,7 +197,7 @@ impl IncomingCheckpoints {
     /// Reads and verifies the received file, and keeps it. Its state shares what is equal with the current one.
     pub(crate) async fn check(
         &self,
-        mut pending: IncomingCheckpoint,
+        pending: &mut IncomingCheckpoint,
         applied: LogId,
         current: StateReader,
     ) -> Result<SnapshotData, ReceiveError> {

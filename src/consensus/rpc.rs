@@ -246,16 +246,16 @@ impl Consensus {
             error.refusal()
         };
         let pending = self.incoming_checkpoints.receive(incoming, vote.term, offer).await;
-        let pending = pending.map_err(failed)?;
+        let mut pending = pending.map_err(failed)?;
         let installing = async {
             let data = self
                 .incoming_checkpoints
-                .check(pending, applied, self.published.clone())
+                .check(&mut pending, applied, self.published.clone())
                 .await
                 .map_err(failed)?;
             let this = self.clone();
             run_to_completion(async move {
-                let _turn = this.validator.turn.lock().await;
+                let _held = (pending, this.validator.turn.lock().await);
                 // More may have been committed during the transfer.
                 if this.check_offer(from, vote, applied)? {
                     return Ok(this.known_vote());
