@@ -82,7 +82,8 @@ impl LeaderValidation {
     /// while the machine was stopped.
     pub(super) fn would_be_refused(&self) -> bool {
         let logged = self.published.logged();
-        let is_log_ahead = self.clock.ahead_of_wall(logged) > Duration::ZERO;
+        // The newest entry of a leader whose clock is right may be a little ahead, too.
+        let is_log_ahead = self.clock.ahead_of_wall(logged) > MAX_AHEAD;
         !is_log_ahead && self.clock.ahead_of_wall(self.clock.now(logged)) > MAX_AHEAD
     }
 

@@ -90,10 +90,10 @@ const SEEDS: u64 = 8;
 const REAL_LOG_SEEDS: u64 = 2;
 
 /// The seeds that have found a fault.
-const FOUND: [u64; 9] = [50, 118, 218, 356, 469, 586, 640, 771, 968];
+const FOUND: [u64; 11] = [28, 97, 50, 118, 218, 356, 469, 586, 640, 771, 968];
 
 /// How many of them run unless `SIM_SEEDS` is set.
-const FOUND_SEEDS: u64 = 2;
+const FOUND_SEEDS: u64 = 4;
 
 /// The seed of a test that runs one.
 const ONE: u64 = 6;

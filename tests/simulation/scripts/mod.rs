@@ -205,12 +205,7 @@ impl Runner {
                 cluster.add(node(name)?, FirstStart::JoinAsAdded);
             }
             Action::Add { name, .. } => cluster.add(node(name)?, FirstStart::Join),
-            Action::Retire(name) => {
-                let (server, _) = cluster.process(node(name)?).ok_or("the machine is down")?;
-                let timeout = Duration::from_millis(TIMEOUT_MILLIS);
-                self.finish(vec![tokio::spawn(async move { server.retire(timeout).await })], false)
-                    .await?;
-            }
+            Action::Retire(name) => self.retire(name).await?,
             Action::Kill(names) => {
                 names.iter().try_for_each(|name| node(name).map(|node| cluster.kill(node)))?;
             }
@@ -280,6 +275,13 @@ impl Runner {
         self.cluster.run(Duration::from_secs(2)).await;
         let _trace = self.cluster.wire.take_trace();
         Ok(())
+    }
+
+    async fn retire(&mut self, name: &str) -> Result<(), Box<dyn Error>> {
+        let (server, _) = self.cluster.process(node(name)?).ok_or("the machine is down")?;
+        let timeout = Duration::from_millis(TIMEOUT_MILLIS);
+        let retiring = tokio::spawn(async move { server.retire(timeout).await });
+        Ok(self.finish(vec![retiring], false).await?)
     }
 
     fn cut(&self, name: NodeId, other: Option<&str>) -> Result<(), Box<dyn Error>> {
@@ -453,7 +455,7 @@ fn write_of(key: &str, value: &str, is_restore: bool) -> Result<Command, Box<dyn
         return Ok(Command::Set { key, value, ttl: None });
     }
     let changes = vec![RestoreChange::Set { key: key.clone(), value, ttl: None }];
-    Ok(Command::Restore(Restore { key, at: Index(1), base: Index(4), changes }.into()))
+    Ok(Command::Restore(Restore { key, at: Index(1), base: Index(4), changes }))
 }
 
 /// Returns the peer URLs of a host.
