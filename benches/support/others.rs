@@ -169,7 +169,7 @@ pub(crate) fn free_address() -> String {
     listener.local_addr().unwrap().to_string()
 }
 
-fn wait_until(is_ready: impl Fn() -> bool) {
+pub(crate) fn wait_until(is_ready: impl Fn() -> bool) {
     let started = Instant::now();
     while !is_ready() {
         assert!(started.elapsed() < START_TIMEOUT, "a server of another project does not start");
