@@ -120,6 +120,10 @@ impl Simulation {
         if let Some(name) = self.world.take_stopped() {
             self.sim.crash(&*name);
             self.world.probes().disturbed();
+            // No further voter may join while a learner has not started.
+            if let Some(announced) = self.announced.take() {
+                self.start_new(&announced);
+            }
             self.add_machine();
         }
     }
