@@ -45,8 +45,8 @@ impl Task {
 
     /// Proposes a batch, and further ones for as long as any is in flight.
     pub(super) async fn propose_overlapping(&mut self, first: (Batch, Vec<Recipient>, usize)) {
-        let (consensus, max_batches) =
-            (self.context.consensus.clone(), self.context.consensus.max_batches());
+        let consensus = self.context.consensus.clone();
+        let max_batches = consensus.max_batches();
         let (mut results, mut sent) = (FuturesOrdered::new(), VecDeque::new());
         let (mut next, mut is_open, mut has_failed) = (Some(first), true, false);
         loop {
