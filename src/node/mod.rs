@@ -40,8 +40,8 @@ pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 pub use crate::members::{JoinError, LeaveError, MemberError, MemberStatus};
 pub use crate::past::{
     CommitStream, CommitsError, Cursor, Diff, HistoryQuery, NetChange, PastError, PastEvents,
-    PointInTime, RangeView, RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen, Start,
-    TimelinePart, TtlPolicy, Watch, WatchError,
+    PointInTime, RangeLookup, RangeView, RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen,
+    Start, TimelinePart, TtlPolicy, Watch, WatchError,
 };
 pub use crate::peers::{Details, MemberAction, MemberRefusal};
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};

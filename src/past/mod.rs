@@ -60,7 +60,7 @@ pub use history::{HistoryQuery, PastEvents};
 pub use moment::PointInTime;
 pub use net::{Diff, NetChange};
 pub use range_view::RangeView;
-pub use range_watch::RangeWatch;
+pub use range_watch::{RangeLookup, RangeWatch};
 pub use restore::{RestoreQuery, RestoreTarget, Restored, TtlPolicy};
 pub use timeline::TimelinePart;
 pub use watch::{Seen, Start, Watch};

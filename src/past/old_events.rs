@@ -142,6 +142,14 @@ impl WaitingBytes {
         self.total.fetch_add(bytes, Ordering::Relaxed);
         self.bytes += bytes;
     }
+
+    /// Counts this size instead.
+    pub(super) fn set(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            self.total.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+            self.add(bytes);
+        }
+    }
 }
 
 impl Drop for WaitingBytes {

@@ -7,7 +7,8 @@
 //! end within one ──────────────────────┘
 //! ```
 
-use std::pin::pin;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, KeyPath, KeyRange, Revision};
@@ -46,13 +47,26 @@ pub struct RangeWatch {
     read: Vec<KeyChange>,
     /// Whether the commit of the last of them has further ones; `None` if that is not known yet.
     has_more: Option<bool>,
-    /// Their size, and that of the returned ones until the next are wanted.
+    /// Their size, and that of the returned ones until they are released.
     size: WaitingBytes,
     /// The revision up to which there are no further changes.
     reached: Revision,
     /// Whether the last commit that was returned continues.
     continues: bool,
+    /// Whether the last look has read the ring to its end.
+    is_at_end: bool,
     needs_previous: bool,
+}
+
+/// What a watch has found without waiting.
+#[derive(Debug)]
+pub enum RangeLookup {
+    /// Changes, with all others of their revisions.
+    Changes(Vec<KeyChange>),
+    /// There are no further changes up to [`RangeWatch::reached`].
+    Nothing,
+    /// The next ones are older than the ring: [`RangeWatch::read_store`] has to come first.
+    Behind,
 }
 
 impl Past {
@@ -84,6 +98,7 @@ impl Past {
             size: self.limits.count(0),
             reached: Revision(0),
             continues: false,
+            is_at_end: false,
             needs_previous: true,
         };
         (watch, revision)
@@ -102,7 +117,7 @@ impl RangeWatch {
         self.first
     }
 
-    /// Returns the revision up to which the last call of [`Self::next`] that found nothing has looked.
+    /// Returns the revision up to which there was [nothing](RangeLookup::Nothing) last time.
     pub fn reached(&self) -> Revision {
         self.reached
     }
@@ -113,49 +128,65 @@ impl RangeWatch {
         self.continues
     }
 
-    /// Waits for changes, and returns them with all others of their revisions. If `end` completes
-    /// first, returns `None` once there are none up to then. Cancelling this call loses no change.
+    /// Waits for changes, and returns them with all others of their revisions. Cancelling this call loses
+    /// no change.
     ///
     /// # Errors
     ///
     /// As [`Watch::next`](super::Watch::next).
-    pub async fn next(
-        &mut self,
-        end: impl Future<Output = ()>,
-    ) -> Result<Option<Vec<KeyChange>>, WatchError> {
-        self.size = self.past.limits.count(self.read.iter().map(|it| it.event().size()).sum());
-        let (mut end, mut has_ended) = (pin!(end), false);
+    pub async fn next(&mut self) -> Result<Vec<KeyChange>, WatchError> {
         let mut shutdown = self.past.shutdown.clone();
-        loop {
-            if shutdown.has_begun() {
-                return Err(WatchError::Shutdown);
+        let next = async {
+            loop {
+                let found = poll_fn(|cx| match self.look(cx.waker()) {
+                    Ok(RangeLookup::Nothing) => Poll::Pending,
+                    found => Poll::Ready(found),
+                });
+                if let RangeLookup::Changes(changes) = found.await? {
+                    return Ok(changes);
+                }
+                // Boxed: few watches are behind, and otherwise the future of each would be larger.
+                Box::pin(self.read_store()).await?;
             }
+        };
+        tokio::select! {
+            biased;
+            () = shutdown.begun() => Err(WatchError::Shutdown),
+            next = next => next,
+        }
+    }
+
+    /// Looks for changes. Once it [has returned all](Self::has_returned_all), the waker is woken when there
+    /// may be more.
+    ///
+    /// # Errors
+    ///
+    /// If the client has lost its permission to read them.
+    pub fn look(&mut self, waker: &Waker) -> Result<RangeLookup, WatchError> {
+        self.release_returned();
+        self.is_at_end = false;
+        loop {
             if let Some(changes) = self.take() {
                 self.permit.check(&self.past.published)?;
-                return Ok(Some(changes));
+                return Ok(RangeLookup::Changes(changes));
             }
-            let signal = self.listener.signal();
-            let mut notified = pin!(signal.notified());
-            // Changes published from here on are not missed.
-            notified.as_mut().enable();
-            match self.read_ring() {
-                None => tokio::select! {
-                    // Boxed: few watches are behind, and otherwise the future of each would be larger.
-                    read = Box::pin(self.read_store()) => read?,
-                    () = shutdown.begun() => {}
-                },
-                Some(_) if !self.read.is_empty() => {}
-                Some(revision) if has_ended => {
-                    self.reached = revision;
-                    return Ok(None);
-                }
-                Some(_) => tokio::select! {
-                    () = notified => {}
-                    () = end.as_mut() => has_ended = true,
-                    () = shutdown.begun() => {}
-                },
+            self.listener.wake_at_next(waker);
+            let Some(revision) = self.read_ring() else { return Ok(RangeLookup::Behind) };
+            if self.read.is_empty() {
+                self.reached = revision;
+                return Ok(RangeLookup::Nothing);
             }
         }
+    }
+
+    /// Returns whether the last [look](Self::look) has left no changes for the next one.
+    pub fn has_returned_all(&self) -> bool {
+        self.is_at_end && self.read.is_empty()
+    }
+
+    /// Notes that the returned changes take no memory any more. Asking for the next ones does so too.
+    pub fn release_returned(&mut self) {
+        self.size.set(self.read.iter().map(|change| change.event().size()).sum());
     }
 
     /// Takes the changes of complete commits, until they are many, or a part of a commit that is too
@@ -191,6 +222,10 @@ impl RangeWatch {
     fn read_ring(&mut self) -> Option<Revision> {
         // First: it is at most one more than the last event of the state.
         let next = self.listener.next_from(self.cursor?);
+        if self.old_events.is_none() {
+            // Also if that event has left the ring. The last one may be hours older.
+            self.cursor = Some(next);
+        }
         let now = self.past.published.now();
         let mut changes = now.state.ring().changes_since(next)?;
         let (max_bytes, revision_bytes) =
@@ -215,12 +250,16 @@ impl RangeWatch {
         self.has_more = Some(
             self.read.last().zip(unread).is_some_and(|(last, next)| is_same_commit(last, next)),
         );
-        self.old_events = None;
+        (self.is_at_end, self.old_events) = (unread.is_none(), None);
         Some(now.state.tree().revision())
     }
 
     /// Reads the next part from the event store, or finds the first event.
-    async fn read_store(&mut self) -> Result<(), WatchError> {
+    ///
+    /// # Errors
+    ///
+    /// If that is no longer kept, or cannot be read.
+    pub async fn read_store(&mut self) -> Result<(), WatchError> {
         let Some(cursor) = self.cursor.map(Cursor::Number) else {
             self.cursor = Some(last_before(&self.past, self.first).await?.next());
             return Ok(());

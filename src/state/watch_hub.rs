@@ -13,12 +13,15 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Range;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Waker};
 
 use etcd_log::{EventNumber, KeyRange};
 use etcd_projections::{Commit, TreeChange, TreeEvent, is_reserved};
-use tokio::sync::futures::Notified;
+use tokio::sync::futures::{Notified, OwnedNotified};
 use tokio::sync::{Notify, watch};
 
 use super::filter::Filter;
@@ -26,6 +29,9 @@ use crate::util::lock::lock;
 
 /// The number of events to remember for each prefix. A watch normally reads each event at once.
 const MAX_RECENT: usize = 16;
+
+/// From this number of events elsewhere on, a pause of a prefix is remembered beyond its recent events.
+const LONG_PAUSE: u64 = 1000;
 
 /// The waiting watches, by prefix. Clones share them.
 #[derive(Clone, Debug)]
@@ -85,7 +91,7 @@ struct PrefixListeners {
 /// The notification of a prefix, and its recent events.
 #[derive(Debug)]
 pub struct PrefixSignal {
-    notifier: Notify,
+    notifier: Arc<Notify>,
     recent: Mutex<RecentEvents>,
 }
 
@@ -96,6 +102,9 @@ struct RecentEvents {
     forgotten: EventNumber,
     /// All events after that.
     events: VecDeque<EventNumber>,
+    /// The last long span without events among the forgotten ones. A watch that has waited during it may
+    /// only look after a burst of events, if its stream is busy.
+    pause: Range<EventNumber>,
 }
 
 impl WatchHub {
@@ -147,7 +156,7 @@ impl WatchHub {
             // Events published before the registration did not notify this signal.
             signal.forget(newest);
         }
-        Listener { hub: self.clone(), prefix, kind, signal }
+        Listener { hub: self.clone(), prefix, kind, signal, next: None }
     }
 
     /// Returns the number of listeners.
@@ -249,8 +258,9 @@ fn notify_above(prefixes: &HashMap<Arc<[u8]>, PrefixListeners>, event: &TreeEven
 impl Default for PrefixSignal {
     /// Makes a signal without known events.
     fn default() -> Self {
-        let recent = RecentEvents { forgotten: EventNumber(u64::MAX), events: VecDeque::new() };
-        Self { notifier: Notify::new(), recent: Mutex::new(recent) }
+        let (forgotten, pause) = (EventNumber(u64::MAX), Range::default());
+        let recent = RecentEvents { forgotten, events: VecDeque::new(), pause };
+        Self { notifier: Arc::default(), recent: Mutex::new(recent) }
     }
 }
 
@@ -266,6 +276,9 @@ impl PrefixSignal {
         if recent.events.len() > MAX_RECENT
             && let Some(oldest) = recent.events.pop_front()
         {
+            if oldest.0.saturating_sub(recent.forgotten.0) > LONG_PAUSE {
+                recent.pause = recent.forgotten.next()..oldest;
+            }
             recent.forgotten = recent.forgotten.max(oldest);
         }
         drop(recent);
@@ -289,6 +302,8 @@ pub struct Listener {
     prefix: Arc<[u8]>,
     kind: Kind,
     signal: Arc<PrefixSignal>,
+    /// Holds the waker of [`Self::wake_at_next`].
+    next: Option<Pin<Box<OwnedNotified>>>,
 }
 
 impl Listener {
@@ -298,6 +313,16 @@ impl Listener {
         Arc::clone(&self.signal)
     }
 
+    /// Has a waker woken at the next event, instead of the one from the last call. To miss no event,
+    /// call this before reading the state.
+    pub fn wake_at_next(&mut self, waker: &Waker) {
+        let notified = || Arc::clone(&self.signal.notifier).notified_owned();
+        let next = self.next.get_or_insert_with(|| Box::pin(notified()));
+        while next.as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
+            next.set(notified());
+        }
+    }
+
     /// Returns the event number at which to continue reading: no event from `from` up to it is for
     /// this prefix. Unless `from` is greater, it is at most one more than the last published event.
     pub fn next_from(&self, from: EventNumber) -> EventNumber {
@@ -305,7 +330,7 @@ impl Listener {
         let woken = EventNumber(self.hub.inner.woken.load(Ordering::Acquire));
         let recent = lock(&self.signal.recent);
         if from <= recent.forgotten {
-            return from;
+            return if recent.pause.contains(&from) { recent.pause.end } else { from };
         }
         let next = recent.events.iter().find(|number| **number >= from).copied();
         next.unwrap_or_else(|| woken.next().max(from))
@@ -466,6 +491,17 @@ mod tests {
         hub.wake_all(EventNumber(100));
         assert_eq!(listener.next_from(EventNumber(21)), EventNumber(21));
         assert_eq!(listener.next_from(EventNumber(101)), EventNumber(101));
+    }
+
+    #[test]
+    fn long_pause_is_skipped_even_after_a_burst() {
+        let hub = WatchHub::new(EventNumber(0));
+        let listener = listen(&hub, "/a", false, 0);
+        publish_event(&hub, 1, "/a");
+        (2..5000).for_each(|number| publish_event(&hub, number, "/elsewhere"));
+        (5000..5100).for_each(|number| publish_event(&hub, number, "/a"));
+        let next = [1, 2, 4999, 5001].map(|from| listener.next_from(EventNumber(from)).0);
+        assert_eq!(next, [1, 5000, 5000, 5001]);
     }
 
     #[test]

@@ -101,6 +101,26 @@ fn progress_is_never_ahead_of_an_event() {
     });
 }
 
+/// An event is encoded once for the watches that it wakes, although they want different parts of it.
+#[test]
+fn each_watch_gets_its_own_form_of_a_change() {
+    let (_dir, _server, caller) = with_large_keys(0);
+    caller.put("/a", "old");
+    let forms = [("/c", false), ("/c", false), ("/c", true), ("/b", true), ("/b", false)];
+    let watches = forms.map(|(end, prev_kv)| create("/a", end, json!({"prev_kv": prev_kv})));
+    let mut responses = stream(&caller, &watches);
+    assert!(responses.by_ref().take(forms.len()).all(|response| response["created"] == true));
+    let puts = ["/a", "/b"].map(|key| json!({"request_put": {"key": bytes(key)}}));
+    caller.succeed("kv/txn", &json!({"success": puts}));
+    let form = |response: Value| {
+        let events = list(&response["events"]);
+        (number(&response["watch_id"]), (events.len(), events[0]["prev_kv"].is_object()))
+    };
+    let found: BTreeMap<_, _> = responses.take(forms.len()).map(form).collect();
+    let expected = [(2, false), (2, false), (2, true), (1, true), (1, false)];
+    assert_eq!(found.into_values().collect::<Vec<_>>(), expected);
+}
+
 /// A client joins fragments without regard to their watch, until one says that it is the last.
 #[test]
 fn fragments_of_a_large_revision_follow_each_other() {

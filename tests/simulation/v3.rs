@@ -7,7 +7,6 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -152,8 +151,8 @@ async fn watch(world: World, name: Arc<str>, client: Client) {
     let watch = client.watch_range(range, directory(), Some(last.next()), Duration::from_mins(10));
     let (mut watch, _) = watch.await.unwrap();
     loop {
-        let changes = match watch.next(pending()).await {
-            Ok(changes) => changes.unwrap_or_default(),
+        let changes = match watch.next().await {
+            Ok(changes) => changes,
             Err(WatchError::Shutdown) => return,
             Err(error) => {
                 return world.violation(format_args!("a watch of v3 on {name} ends: {error}"));

@@ -167,7 +167,8 @@ impl WatchRing {
     }
 
     fn iter_from(&self, number: EventNumber) -> impl Iterator<Item = &KeyChange> {
-        self.changes.focus().narrow(self.offset(number)..).into_iter()
+        // Most watches read one change or none, for which an iterator of the vector takes longer to make.
+        (self.offset(number)..self.changes.len()).map(|at| &self.changes[at])
     }
 
     /// Returns the number of the first change from `first` on for which `is_before` does not hold.

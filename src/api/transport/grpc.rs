@@ -24,7 +24,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost::Message;
 
 use super::connection_state::ConnectionState;
-use super::message_stream::{MessageStream, PIECE_BYTES, Part, Status};
+use super::message_stream::{MessageStream, PIECE_BYTES, Pace, Part, Status};
 use super::response::TruncatedBody;
 use super::slow_readers::PIECE_TIMEOUT;
 use crate::node::ReadPermit;
@@ -171,7 +171,7 @@ pub(in crate::api) async fn respond<M: Message + 'static>(
     });
     stream_response(MessageStream::spawn(Arc::clone(connection), |output| async move {
         let _held = (memory, permit);
-        output.send(FRAME_BYTES + length, parts, PIECE_TIMEOUT).await;
+        output.send(FRAME_BYTES + length, parts, Pace::PieceByPiece, PIECE_TIMEOUT).await;
         Ok(())
     }))
 }
@@ -181,9 +181,11 @@ pub(in crate::api) fn stream_response(messages: MessageStream) -> Response<GrpcB
     response(GrpcBody { messages: Some(messages), ..GrpcBody::default() })
 }
 
-/// Appends a message of a stream with its frame. Watches send what is large in fragments.
-pub(in crate::api) fn write_framed<M: Message>(message: &M, out: &mut Vec<u8>) {
-    write_framed_with(message.encoded_len(), message, out);
+/// Appends a message of a stream with its frame, and with `further` fields that are encoded already. Watches
+/// send what is large in fragments.
+pub(in crate::api) fn write_framed<M: Message>(message: &M, further: &[u8], out: &mut Vec<u8>) {
+    write_framed_with(message.encoded_len() + further.len(), message, out);
+    out.extend_from_slice(further);
 }
 
 fn write_framed_with(length: usize, message: &impl Message, out: &mut Vec<u8>) {

@@ -1,33 +1,35 @@
 //! The messages of a response, on their way from the task that makes them to the connection.
 //!
 //! ```text
-//! task ─▶ ResponseSender ─▶ one piece ─▶ MessageStream ─▶ hyper
+//! task ─▶ ResponseSender ─┬─ small messages, one piece at a time ─┬─▶ MessageStream ─▶ hyper
+//!                         └─ a large one, which the task keeps ───┘
 //! ```
 //!
-//! The task keeps a large message, and hands it over piece by piece. If the client stops reading, the task
-//! drops the message and ends. So the memory is free at once, and the other streams of the connection go on.
-//! When the client reads again, it gets a status after which it resumes.
+//! The connection takes the pieces of a large message without waiting for the task. If the client stops
+//! reading, the task drops the message and ends. So the memory is free at once, and the other streams of the
+//! connection go on. When the client reads again, it gets a status after which it resumes.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use super::connection_state::ConnectionState;
 use super::grpc::{Code, Failure};
 use super::response::TruncatedBody;
 use super::slow_readers::{RESPONSE_TIMEOUT, until_read};
+use crate::util::lock::lock;
 use crate::util::task;
 
 /// The size of a piece. A stream that is not read holds three at most.
 pub(super) const PIECE_BYTES: usize = 32 << 10;
 
 /// Smaller messages are not counted, since a call takes more memory than that anyway.
-const SMALL_BYTES: usize = 4 << 10;
+pub(in crate::api) const SMALL_BYTES: usize = 4 << 10;
 
 /// How long a message of a stream may wait to be read. A client may be busy with the last one.
 const MESSAGE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -37,8 +39,17 @@ const UNREAD: Failure = Failure(Code::Unavailable, "the client did not read the 
 /// How a response ends.
 pub(in crate::api) type Status = Result<(), Failure>;
 
-/// Appends a message.
-pub(in crate::api) type Encode<M> = fn(&M, &mut Vec<u8>);
+/// Appends a message, with further fields that are already encoded as protobuf.
+pub(in crate::api) type Encode<M> = fn(&M, &[u8], &mut Vec<u8>);
+
+/// How fast the connection takes a large message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// As many pieces as it can send. Otherwise a watch would fall behind the writes of a busy machine.
+    AtOnce,
+    /// All other tasks get their turn after each piece, so that lists leave most of the time to writes.
+    PieceByPiece,
+}
 
 /// A part of a response.
 #[derive(Debug)]
@@ -47,11 +58,41 @@ pub(in crate::api) enum Part {
     End(Status),
 }
 
+/// What the task hands over.
+enum Sent {
+    /// Whole messages.
+    Small(Bytes),
+    Large(Weak<LargeMessage>),
+    End(Status),
+}
+
+/// A message that is taken in pieces.
+struct LargeMessage {
+    pieces: Mutex<Box<dyn Iterator<Item = Bytes> + Send>>,
+    /// The number of bytes that are not taken yet.
+    left: AtomicUsize,
+    /// Notified for each piece.
+    taken: Notify,
+    pace: Pace,
+}
+
+impl LargeMessage {
+    fn take(&self) -> Option<Part> {
+        let bytes = lock(&self.pieces).next()?;
+        let ends_message = self.left.fetch_sub(bytes.len(), Ordering::Relaxed) == bytes.len();
+        self.taken.notify_one();
+        Some(Part::Piece { bytes, ends_message })
+    }
+}
+
 /// The receiving end.
-#[derive(Debug)]
 pub(in crate::api) struct MessageStream {
-    parts: mpsc::Receiver<Part>,
+    sent: mpsc::Receiver<Sent>,
+    /// The last large message.
+    large: Weak<LargeMessage>,
     is_within_message: bool,
+    /// Whether other tasks get their turn before the next part.
+    yields: bool,
 }
 
 impl MessageStream {
@@ -63,7 +104,7 @@ impl MessageStream {
     where
         F: Future<Output = Status> + Send + 'static,
     {
-        let (sender, parts) = mpsc::channel(1);
+        let (sender, sent) = mpsc::channel(1);
         let output = MessageSender { sender, connection, is_unread: Arc::default() };
         // Boxed, so that its memory is free while the status waits to be read.
         let serving = Box::pin(serve(output.clone()));
@@ -72,22 +113,35 @@ impl MessageStream {
             let status =
                 if output.is_unread.load(Ordering::Relaxed) { Err(UNREAD) } else { status };
             // The client may be gone.
-            let _sent = output.sender.send(Part::End(status)).await;
+            let _sent = output.sender.send(Sent::End(status)).await;
         });
-        Self { parts, is_within_message: false }
+        Self { sent, large: Weak::new(), is_within_message: false, yields: false }
     }
 
-    /// Waits for the next part. No status can follow half a message, so the stream must then be reset.
+    /// Waits for the next part. Nothing can follow half a message, so the stream must then be reset.
     pub(in crate::api) fn poll_part(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Part, TruncatedBody>> {
-        let part = ready!(self.parts.poll_recv(cx)).ok_or(TruncatedBody)?;
-        match part {
-            Part::Piece { ends_message, .. } => self.is_within_message = !ends_message,
-            Part::End(_) if self.is_within_message => return Poll::Ready(Err(TruncatedBody)),
-            Part::End(_) => {}
+        if std::mem::take(&mut self.yields) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
+        let part = loop {
+            if let Some(large) = self.large.upgrade()
+                && let Some(piece) = large.take()
+            {
+                self.yields = large.pace == Pace::PieceByPiece;
+                break piece;
+            }
+            match ready!(self.sent.poll_recv(cx)).ok_or(TruncatedBody)? {
+                _ if self.is_within_message => return Poll::Ready(Err(TruncatedBody)),
+                Sent::Small(bytes) => break Part::Piece { bytes, ends_message: true },
+                Sent::Large(large) => self.large = large,
+                Sent::End(status) => break Part::End(status),
+            }
+        };
+        self.is_within_message = matches!(part, Part::Piece { ends_message: false, .. });
         Poll::Ready(Ok(part))
     }
 }
@@ -95,7 +149,7 @@ impl MessageStream {
 /// Takes encoded messages. Clones share the channel.
 #[derive(Clone, Debug)]
 pub(in crate::api) struct MessageSender {
-    sender: mpsc::Sender<Part>,
+    sender: mpsc::Sender<Sent>,
     connection: Arc<ConnectionState>,
     /// Whether a message was dropped because the client did not read.
     is_unread: Arc<AtomicBool>,
@@ -112,23 +166,35 @@ impl MessageSender {
     pub(super) async fn send(
         &self,
         length: usize,
-        parts: impl Iterator<Item = Bytes>,
+        parts: impl Iterator<Item = Bytes> + Send + 'static,
+        pace: Pace,
         timeout: Duration,
     ) -> bool {
         let deadline = Some(Instant::now() + RESPONSE_TIMEOUT);
-        let (mut pieces, mut sent) = (parts.flat_map(pieces), 0);
-        loop {
-            let Ok(free) =
-                until_read(&self.connection, self.sender.reserve(), timeout, deadline).await
-            else {
-                self.is_unread.store(true, Ordering::Relaxed);
-                return false;
+        let message = Arc::new(LargeMessage {
+            pieces: Mutex::new(Box::new(parts.flat_map(pieces))),
+            left: length.into(),
+            taken: Notify::new(),
+            pace,
+        });
+        let mut unsent = Some(Sent::Large(Arc::downgrade(&message)));
+        while message.left.load(Ordering::Relaxed) > 0 {
+            let is_open = async {
+                if let Some(large) = unsent.take() {
+                    return self.sender.send(large).await.is_ok();
+                }
+                tokio::select! {
+                    () = message.taken.notified() => true,
+                    () = self.sender.closed() => false,
+                }
             };
-            let Ok(free) = free else { return false };
-            let Some(bytes) = pieces.next() else { return true };
-            sent += bytes.len();
-            free.send(Part::Piece { bytes, ends_message: sent == length });
+            let is_open = until_read(&self.connection, is_open, timeout, deadline).await;
+            self.is_unread.fetch_or(is_open.is_err(), Ordering::Relaxed);
+            if !is_open.unwrap_or(false) {
+                return false;
+            }
         }
+        true
     }
 }
 
@@ -155,30 +221,26 @@ impl<M> ResponseSender<M> {
     /// Sends a small response.
     pub(in crate::api) async fn send(&self, message: M) -> bool {
         let mut gathered = Gathered::default();
-        (self.encode)(&message, &mut gathered.0);
+        (self.encode)(&message, &[], &mut gathered.0);
         self.send_gathered(&mut gathered).await
     }
 
-    /// As [`Self::send_large`], but a small response is only added to those that are gathered. These are
-    /// sent before a large one, or when they fill half a piece.
+    /// Adds a small response to those that are gathered, and sends them when they fill half a piece. It has
+    /// `further` fields, which are encoded as protobuf.
     pub(in crate::api) async fn gather(
         &self,
         gathered: &mut Gathered,
-        bytes: usize,
-        make: impl FnOnce() -> M,
+        message: &M,
+        further: &[u8],
     ) -> bool {
-        if bytes > SMALL_BYTES {
-            return self.send_gathered(gathered).await && self.send_large(bytes, make).await;
-        }
-        (self.encode)(&make(), &mut gathered.0);
+        (self.encode)(message, further, &mut gathered.0);
         gathered.0.len() < PIECE_BYTES / 2 || self.send_gathered(gathered).await
     }
 
     /// Sends the responses that were gathered, if there are any.
     pub(in crate::api) async fn send_gathered(&self, gathered: &mut Gathered) -> bool {
         let bytes = Bytes::from(std::mem::take(&mut gathered.0));
-        bytes.is_empty()
-            || self.output.sender.send(Part::Piece { bytes, ends_message: true }).await.is_ok()
+        bytes.is_empty() || self.output.sender.send(Sent::Small(bytes)).await.is_ok()
     }
 
     /// Makes a response of about this size when there is memory for it, and sends it.
@@ -193,8 +255,9 @@ impl<M> ResponseSender<M> {
                 () = self.closed() => return false,
             };
             let mut message = Vec::new();
-            (self.encode)(&make(), &mut message);
-            self.output.send(message.len(), std::iter::once(message.into()), MESSAGE_TIMEOUT).await
+            (self.encode)(&make(), &[], &mut message);
+            let (length, parts) = (message.len(), std::iter::once(message.into()));
+            self.output.send(length, parts, Pace::AtOnce, MESSAGE_TIMEOUT).await
         })
         .await
     }
@@ -209,6 +272,8 @@ impl<M> ResponseSender<M> {
 mod tests {
     use std::future::poll_fn;
 
+    use futures_util::FutureExt as _;
+
     use super::super::memory_budget::MemoryBudget;
     use super::*;
     use crate::util::timeout;
@@ -219,7 +284,7 @@ mod tests {
     /// Returns a stream whose task sends messages of a length for as long as they are read.
     fn stream_of(connection: &Arc<ConnectionState>, length: usize) -> MessageStream {
         MessageStream::spawn(Arc::clone(connection), |output| async move {
-            let responses = output.encoding(|length: &usize, out| out.resize(*length, 0));
+            let responses = output.encoding(|length: &usize, _, out| out.resize(*length, 0));
             while responses.send_large(RESERVED, || length).await {}
             Ok(())
         })
@@ -230,14 +295,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gathered_responses_share_a_piece_and_keep_their_order() {
+    async fn gathered_responses_share_a_piece() {
         timeout::begin();
         let connection = ConnectionState::new(MemoryBudget::of(0));
         let mut stream = MessageStream::spawn(connection, |output| async move {
-            let responses = output.encoding(|length: &usize, out| out.extend(vec![0; *length]));
+            let responses = output.encoding(|length: &usize, _, out| out.extend(vec![0; *length]));
             let mut gathered = Gathered::default();
-            for length in [1, 2, SMALL_BYTES + 1].into_iter().chain([SMALL_BYTES; 5]) {
-                responses.gather(&mut gathered, length, || length).await;
+            for length in [1, 2].into_iter().chain([SMALL_BYTES; 5]) {
+                responses.gather(&mut gathered, &length, &[]).await;
             }
             responses.send_gathered(&mut gathered).await;
             Ok(())
@@ -246,7 +311,7 @@ mod tests {
         while let Ok(Part::Piece { bytes, .. }) = next(&mut stream).await {
             lengths.push(bytes.len());
         }
-        assert_eq!(lengths, [3, SMALL_BYTES + 1, 4 * SMALL_BYTES, SMALL_BYTES]);
+        assert_eq!(lengths, [3 + 4 * SMALL_BYTES, SMALL_BYTES]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -254,13 +319,43 @@ mod tests {
         timeout::begin();
         let connection = ConnectionState::new(MemoryBudget::of(0));
         let mut unread = [1, 1, 1, PIECE_BYTES + 1].map(|length| stream_of(&connection, length));
+        assert!(matches!(next(&mut unread[3]).await, Ok(Part::Piece { ends_message: false, .. })));
         let (begun, mut read) = (Instant::now(), stream_of(&connection, 1));
         assert!(matches!(next(&mut read).await, Ok(Part::Piece { .. })));
         assert_eq!(begun.elapsed(), MESSAGE_TIMEOUT, "the others have had all memory until now");
-        for stream in &mut unread {
-            assert!(matches!(next(stream).await, Ok(Part::Piece { .. })));
-        }
+        tokio::task::yield_now().await;
         assert!(matches!(next(&mut unread[0]).await, Ok(Part::End(Err(UNREAD)))));
         assert!(matches!(next(&mut unread[3]).await, Err(TruncatedBody)), "within a message");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_message_follows_half_of_one() {
+        timeout::begin();
+        let connection = ConnectionState::new(MemoryBudget::of(0));
+        let mut stream = MessageStream::spawn(connection, |output| async move {
+            let responses = output.encoding(|length: &usize, _, out| out.resize(*length, 0));
+            responses.send_large(RESERVED, || 2 * PIECE_BYTES).await;
+            responses.send(1).await;
+            Ok(())
+        });
+        assert!(next(&mut stream).await.is_ok());
+        tokio::time::sleep(3 * MESSAGE_TIMEOUT).await;
+        assert!(matches!(next(&mut stream).await, Err(TruncatedBody)));
+    }
+
+    #[tokio::test]
+    async fn large_message_is_taken_at_its_pace() {
+        timeout::begin();
+        for (pace, in_one_turn) in [(Pace::AtOnce, 10), (Pace::PieceByPiece, 1)] {
+            let connection = ConnectionState::new(MemoryBudget::of(0));
+            let mut stream = MessageStream::spawn(connection, |output| async move {
+                let parts = std::iter::once(vec![0; 10 * PIECE_BYTES].into());
+                output.send(10 * PIECE_BYTES, parts, pace, MESSAGE_TIMEOUT).await;
+                Ok(())
+            });
+            assert!(next(&mut stream).await.is_ok());
+            let ready = std::iter::from_fn(|| next(&mut stream).now_or_never());
+            assert_eq!(1 + ready.count(), in_one_turn);
+        }
     }
 }

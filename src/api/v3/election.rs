@@ -1,6 +1,5 @@
 //! The service `Election`: the first client in a `queue` leads, and others read the value of its key.
 
-use std::future::pending;
 use std::time::Duration;
 
 use etcd_log::{KeyRange, Revision, Target, TxnStep};
@@ -146,7 +145,7 @@ async fn observe_one(
     };
     let (revision, leader) = current_leader(queue).await?;
     let Some(leader) = leader else {
-        queue.watch(queue.keys.clone(), revision).await?.next(pending()).await?;
+        queue.watch(queue.keys.clone(), revision).await?.next().await?;
         return Ok(true);
     };
     let mut watch = queue.watch(KeyRange::of(&key_of(&leader.key)?), revision).await?;
@@ -154,7 +153,7 @@ async fn observe_one(
         return Ok(false);
     }
     loop {
-        for change in watch.next(pending()).await?.unwrap_or_default() {
+        for change in watch.next().await? {
             if !matches!(change.event().change, TreeChange::Set { .. }) {
                 return Ok(true);
             }

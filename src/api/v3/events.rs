@@ -1,10 +1,11 @@
 //! The events in the responses to a watch: its filters, and the fragments of a large response.
 
-use etcd_log::Revision;
+use etcd_log::{EventNumber, Revision};
 use etcd_projections::{KeyChange, TreeChange};
+use prost::Message as _;
 
 use super::range::{key_value, signed};
-use super::wire::{Event, EventType, FilterType, KeyValue, WatchCreateRequest};
+use super::wire::{Event, EventType, FilterType, KeyValue, WatchCreateRequest, WatchResponse};
 
 /// The size of a fragment of several events at most. It leaves room for their other fields in a message
 /// of 2 MiB.
@@ -73,6 +74,26 @@ pub(super) struct Fragment<'c> {
 impl Fragment<'_> {
     pub(super) fn events(&self, options: Options) -> Vec<Event> {
         self.changes.iter().map(|change| event(change, options.shows_previous(change))).collect()
+    }
+}
+
+/// The events of the last fragment as protobuf, for the other watches that the same changes have woken.
+#[derive(Default)]
+pub(super) struct EncodedEvents {
+    /// Their numbers, and whether each has its previous value.
+    events: Vec<(EventNumber, bool)>,
+    bytes: Vec<u8>,
+}
+
+impl EncodedEvents {
+    /// Returns the events of a fragment as a field of a response.
+    pub(super) fn of(&mut self, part: &Fragment<'_>, options: Options) -> &[u8] {
+        let events = part.changes.iter().map(|it| (it.event().number, options.shows_previous(it)));
+        if !events.clone().eq(self.events.iter().copied()) {
+            let response = WatchResponse { events: part.events(options), ..Default::default() };
+            *self = Self { events: events.collect(), bytes: response.encode_to_vec() };
+        }
+        &self.bytes
     }
 }
 

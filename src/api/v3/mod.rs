@@ -9,6 +9,7 @@
 
 mod auth;
 mod cluster;
+mod due_watches;
 mod election;
 mod error;
 mod events;
@@ -32,6 +33,7 @@ mod txn;
 mod txn_response;
 mod users;
 mod watch;
+mod watch_responses;
 mod wire;
 
 use std::future::Future;

@@ -7,7 +7,6 @@
 //!      └ the lease of the client, with which the key ends
 //! ```
 
-use std::future::pending;
 use std::time::Duration;
 
 use etcd_log::{
@@ -108,8 +107,8 @@ impl<'c> WaitQueue<'c> {
             let mut before = self.watch(KeyRange::of(&before), revision).await?;
             let mut own = self.watch(KeyRange::of(&key), revision).await?;
             tokio::select! {
-                changes = before.next(pending()) => changes?,
-                changes = own.next(pending()) => changes?,
+                changes = before.next() => changes?,
+                changes = own.next() => changes?,
             };
         }
     }

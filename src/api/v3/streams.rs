@@ -5,6 +5,7 @@
 //! gateway   all requests in the body, then a line of JSON for each response
 //! ```
 
+use std::borrow::Cow;
 use std::future::{Future, pending};
 use std::sync::Arc;
 use std::task::{Poll, ready};
@@ -84,7 +85,7 @@ fn serve<B, Q, A, F>(
 where
     B: StreamBody,
     Q: Message + Default + DeserializeOwned + 'static,
-    A: Message + Serialize + 'static,
+    A: Message + Clone + Serialize + 'static,
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     let requests = match body.requests() {
@@ -136,7 +137,8 @@ pub(in crate::api) trait StreamBody {
         self,
     ) -> Result<Requests<Q>, Self::Response>;
 
-    fn encode<A: Message + Serialize>(response: &A, out: &mut Vec<u8>);
+    /// Appends a response, with `further` fields that are encoded as protobuf.
+    fn encode<A: Message + Clone + Serialize>(response: &A, further: &[u8], out: &mut Vec<u8>);
 
     fn respond(responses: MessageStream) -> Self::Response;
 }
@@ -149,8 +151,8 @@ impl StreamBody for GrpcRequest {
         Ok(self.messages())
     }
 
-    fn encode<A: Message>(response: &A, out: &mut Vec<u8>) {
-        grpc::write_framed(response, out);
+    fn encode<A: Message>(response: &A, further: &[u8], out: &mut Vec<u8>) {
+        grpc::write_framed(response, further, out);
     }
 
     fn respond(responses: MessageStream) -> Self::Response {
@@ -169,7 +171,11 @@ impl StreamBody for Vec<u8> {
         Ok(Box::pin(stream::iter(requests.into_iter().map(Ok))))
     }
 
-    fn encode<A: Serialize>(response: &A, out: &mut Vec<u8>) {
+    fn encode<A: Message + Clone + Serialize>(response: &A, further: &[u8], out: &mut Vec<u8>) {
+        let mut response = Cow::Borrowed(response);
+        if !further.is_empty() {
+            response.to_mut().merge(further).expect("this machine has encoded them");
+        }
         out.extend_from_slice(&with_newline(line(&json!({"result": response}))));
     }
 

@@ -1,43 +1,42 @@
 //! The service `Watch`: one stream carries any number of watches.
 //!
 //! ```text
-//! requests ─▶ create, cancel ─▶ watches, each waits for its changes ─▶ responses
+//! requests ─▶ create, cancel ─▶ watches ─▶ due when they are woken ─▶ changes in the ring ─▶ responses
+//!                                               ▲                  └─▶ older ones: read in a task
+//!                                               └──────────────────────────────────────┘
 //! ```
 //!
-//! No response is queued: a watch continues when its last response was taken, or gathered with other
-//! small ones. All changes of a revision are in one response, or in fragments of it.
-//!
-//! Each watch waits in a task of its own. A read of the past holds permits that all clients share, so it
-//! must finish even while the client of its stream takes no responses.
+//! A read of the past holds permits that all clients share. It has a task of its own, so that it finishes
+//! even while the client of its stream takes no responses.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use etcd_log::{KeyRange, Revision};
-use etcd_projections::KeyChange;
 use futures_util::StreamExt as _;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
-use tokio::task::{AbortHandle, Id as TaskId, JoinError, JoinSet, yield_now};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::coop::consume_budget;
+use tokio::task::{AbortHandle, Id as TaskId, JoinError, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::due_watches::{DueWatches, WatchWaker};
 use super::error;
-use super::events::{Fragment, Options};
+use super::events::Options;
 use super::kv::header;
 use super::range::{directory_of, range_of, signed};
+use super::watch_responses::WatchResponses;
 use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
-use crate::api::transport::message_stream::{Gathered, ResponseSender};
-use crate::node::{Client, RangeWatch, WatchError};
+use crate::api::transport::message_stream::ResponseSender;
+use crate::node::{Client, RangeLookup, RangeWatch, WatchError};
 use crate::util::{memory, task};
 
 /// The id in responses that concern no watch.
 const NO_WATCH: i64 = -1;
 
-/// After so many results of watches, the requests of the client get their turn.
+/// After so many watches, the requests of the client get their turn.
 const MAX_TOGETHER: usize = 256;
 
 /// The watches of all clients. Each takes a few KiB, and all together an eighth of the memory.
@@ -63,10 +62,10 @@ pub(super) async fn watch(
     notify.reset();
     let mut stream = WatchStream {
         client: &client,
-        responses: &responses,
-        gathered: Gathered::default(),
+        responses: WatchResponses::new(&client, &responses),
         watches: BTreeMap::new(),
-        waiting: JoinSet::new(),
+        due: DueWatches::new(),
+        reading: JoinSet::new(),
         progress: None,
         unconfirmed: BTreeSet::new(),
         next_id: 0,
@@ -82,17 +81,18 @@ pub(super) async fn watch(
                     None => Ok(true),
                 }
             }
-            Some(found) = stream.waiting.join_next_with_id() => stream.send_all_found(found).await,
+            ids = stream.due.take(MAX_TOGETHER) => stream.serve_all(ids).await,
+            Some(read) = stream.reading.join_next_with_id() => stream.take_all_back(read).await,
             _ = notify.tick() => {
                 for watched in stream.watches.values_mut().filter(|it| it.options.progress_notify) {
                     watched.wants_notice = true;
-                    watched.asked.notify_one();
+                    watched.waker.wake();
                 }
                 Ok(true)
             }
             () = responses.closed() => Ok(false),
         };
-        let is_sent = responses.send_gathered(&mut stream.gathered).await;
+        let is_sent = stream.responses.flush().await;
         if !(is_taken? && is_sent) {
             return Ok(());
         }
@@ -102,11 +102,11 @@ pub(super) async fn watch(
 /// The state of a stream. Its methods return whether the client still takes responses.
 struct WatchStream<'s> {
     client: &'s Client,
-    responses: &'s ResponseSender<WatchResponse>,
-    /// Responses that are sent before the stream waits again.
-    gathered: Gathered,
+    responses: WatchResponses<'s>,
     watches: BTreeMap<i64, Watched>,
-    waiting: JoinSet<WatchResult>,
+    due: DueWatches,
+    /// The watches that read the event store.
+    reading: JoinSet<StoreRead>,
     /// The revision of the pending progress request.
     progress: Option<Revision>,
     /// The watches that are not yet known to have sent all changes up to it.
@@ -115,14 +115,16 @@ struct WatchStream<'s> {
     next_id: i64,
 }
 
-/// A watch that waits for changes.
+/// A watch of the stream.
 struct Watched {
     options: Options,
-    /// Notified to ask whether there are changes up to now.
-    asked: Arc<Notify>,
-    /// Whether a progress notification is due once it has sent them.
+    /// `None` while it reads the event store.
+    watch: Option<Box<RangeWatch>>,
+    /// The task in which it does that.
+    reading: Option<AbortHandle>,
+    waker: WatchWaker,
+    /// Whether a progress notification is due once it has sent all changes.
     wants_notice: bool,
-    waiting: AbortHandle,
     first: Revision,
     /// The last revision that the client was sent. It continues after that if the stream breaks.
     sent: Revision,
@@ -140,11 +142,10 @@ impl Watched {
     }
 }
 
-/// What a watch has found.
-struct WatchResult {
+/// A watch that has read a part of the event store.
+struct StoreRead {
     id: i64,
-    watch: RangeWatch,
-    changes: Result<Option<Vec<KeyChange>>, WatchError>,
+    watch: Result<Box<RangeWatch>, WatchError>,
 }
 
 impl WatchStream<'_> {
@@ -154,17 +155,19 @@ impl WatchStream<'_> {
             Some(WatchRequestUnion::Create(options)) => self.create(options).await,
             Some(WatchRequestUnion::Cancel(request)) => {
                 let Some(watched) = self.watches.remove(&request.watch_id) else { return Ok(true) };
-                watched.waiting.abort();
+                watched.reading.inspect(AbortHandle::abort);
                 self.unconfirmed.remove(&request.watch_id);
                 let (watch_id, canceled) = (request.watch_id, true);
-                let is_taken =
-                    self.send(WatchResponse { watch_id, canceled, ..Default::default() }).await;
+                let is_taken = self
+                    .responses
+                    .send(WatchResponse { watch_id, canceled, ..Default::default() })
+                    .await;
                 Ok(is_taken && self.send_progress().await)
             }
             Some(WatchRequestUnion::Progress(_)) => {
                 self.progress = Some(self.client.revision());
                 self.unconfirmed = self.watches.keys().copied().collect();
-                self.watches.values().for_each(|watched| watched.asked.notify_one());
+                self.watches.values().for_each(|watched| watched.waker.wake());
                 Ok(self.send_progress().await)
             }
             None => Ok(true),
@@ -180,17 +183,17 @@ impl WatchStream<'_> {
             ..Default::default()
         };
         let Ok(first) = u64::try_from(request.start_revision) else {
-            return Ok(self.send(refused(error::COMPACTED.1.to_owned())).await);
+            return Ok(self.responses.send(refused(error::COMPACTED.1.to_owned())).await);
         };
         if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) {
-            return Ok(self.send(refused(error::DUPLICATE_WATCH.to_owned())).await);
+            return Ok(self.responses.send(refused(error::DUPLICATE_WATCH.to_owned())).await);
         }
         let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
         let Some(range) = range_of(key, &request.range_end) else {
-            return Ok(self.send(refused(error::EMPTY_WATCH.to_owned())).await);
+            return Ok(self.responses.send(refused(error::EMPTY_WATCH.to_owned())).await);
         };
         let Ok(place) = count_watch() else {
-            return Ok(self.send(refused(error::TOO_MANY_REQUESTS.to_string())).await);
+            return Ok(self.responses.send(refused(error::TOO_MANY_REQUESTS.to_string())).await);
         };
         let first = (first > 0).then_some(Revision(first));
         let (watch, revision) = match self.begin(range, first).await {
@@ -199,7 +202,7 @@ impl WatchStream<'_> {
             Err(_) if self.client.has_outdated_credentials() => {
                 return Err(error::AUTHENTICATE_AGAIN);
             }
-            Err(failure) => return Ok(self.send(refused(failure.to_string())).await),
+            Err(failure) => return Ok(self.responses.send(refused(failure.to_string())).await),
         };
         let id = if request.watch_id == 0 { self.new_id() } else { request.watch_id };
         let created = WatchResponse {
@@ -208,31 +211,30 @@ impl WatchStream<'_> {
             created: true,
             ..Default::default()
         };
-        if !self.send(created).await {
+        if !self.responses.send(created).await {
             return Ok(false);
         }
         let compacted = self.client.compacted();
         if let Some(compacted) =
             compacted.filter(|compacted| first.is_some_and(|it| it < *compacted))
         {
-            return Ok(self.send(is_compacted(id, compacted)).await);
+            return Ok(self.responses.send(is_compacted(id, compacted)).await);
         }
-        let (asked, first) = (Arc::<Notify>::default(), watch.first());
         if self.progress.is_some() {
             // Progress must not pass the events of this watch.
             self.unconfirmed.insert(id);
-            asked.notify_one();
         }
-        let waiting = self.wait(id, watch, &asked);
         let watched = Watched {
             options: Options::of(&request, compacted),
-            asked,
+            first: watch.first(),
+            watch: Some(Box::new(watch)),
+            reading: None,
+            waker: self.due.waker_of(id),
             wants_notice: false,
-            waiting,
-            first,
             sent: Revision(0),
             _permit: place,
         };
+        watched.waker.wake();
         self.watches.insert(id, watched);
         Ok(true)
     }
@@ -257,81 +259,100 @@ impl WatchStream<'_> {
         Ok(self.client.watch_range(range, directory, first, Duration::MAX).await?)
     }
 
-    /// Lets a watch wait for changes.
-    fn wait(&mut self, id: i64, mut watch: RangeWatch, asked: &Arc<Notify>) -> AbortHandle {
-        let asked = Arc::clone(asked);
-        task::spawn_in(&mut self.waiting, async move {
-            let changes = watch.next(asked.notified()).await;
-            WatchResult { id, watch, changes }
-        })
-    }
-
-    /// Sends the result of a task, together with those of the others that the same changes have woken.
-    async fn send_all_found(
-        &mut self,
-        first: Result<(TaskId, WatchResult), JoinError>,
-    ) -> Result<bool, Failure> {
-        if self.watches.len() > 1 {
-            yield_now().await;
-        }
-        let mut next = Some(first);
-        for _ in 0..MAX_TOGETHER {
-            let Some(found) = next.take().or_else(|| self.waiting.try_join_next_with_id()) else {
-                break;
+    async fn serve_all(&mut self, ids: Vec<i64>) -> Result<bool, Failure> {
+        for id in ids {
+            // Watches that send nothing would never let other tasks run.
+            consume_budget().await;
+            let is_taken = match self.serve(id).await {
+                Ok(is_taken) => is_taken,
+                Err(error) => self.end(id, &error).await?,
             };
-            let is_taken = match found {
-                Ok((task, found)) => self.send_found(task, found).await?,
-                Err(error) if error.is_cancelled() => true,
-                Err(error) => std::panic::resume_unwind(error.into_panic()),
-            };
-            if !is_taken {
+            if !(is_taken && self.send_progress().await) {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Sends what the task of a watch has found, and lets the watch continue.
-    async fn send_found(&mut self, task: TaskId, found: WatchResult) -> Result<bool, Failure> {
-        let WatchResult { id, mut watch, changes } = found;
-        let mut watched = match self.watches.entry(id) {
-            Entry::Occupied(entry) if entry.get().waiting.id() == task => entry.remove(),
-            // It was cancelled, and the client may have given its id to another one.
-            _ => return Ok(true),
-        };
-        let sent = match changes {
-            Ok(Some(changes)) => self.send_changes(id, &mut watched, &mut watch, changes).await,
-            Ok(None) => {
-                let wants_notice = std::mem::take(&mut watched.wants_notice);
-                Ok(!wants_notice || {
-                    let notice = watched.notice(self.client, id, watch.reached());
-                    self.send_all(notice).await
-                })
-            }
-            Err(error) => Err(error),
-        };
-        let is_taken = match sent {
-            Ok(is_taken) => {
-                // The result may predate the request, and a busy watch never returns an empty one.
-                let has_passed =
-                    |requested| watch.reached() >= requested || watched.sent > requested;
-                if self.progress.is_some_and(has_passed) {
-                    self.unconfirmed.remove(&id);
+    /// Sends the next changes of a watch that is due. It stays due while it may have more.
+    async fn serve(&mut self, id: i64) -> Result<bool, WatchError> {
+        let Some(watched) = self.watches.get_mut(&id) else { return Ok(true) };
+        let waker = watched.waker.renew();
+        let Some(mut watch) = watched.watch.take() else { return Ok(true) };
+        let is_taken = match watch.look(waker)? {
+            RangeLookup::Changes(changes) => {
+                // Progress is known once the watch finds nothing. Asked before sending, which may look
+                // further with another waker.
+                if !watch.has_returned_all() || watched.wants_notice || self.progress.is_some() {
+                    watched.waker.wake();
                 }
-                if self.unconfirmed.contains(&id) || watched.wants_notice {
-                    // The last wake-up may have returned changes instead of progress.
-                    watched.asked.notify_one();
-                }
-                watched.waiting = self.wait(id, watch, &watched.asked);
-                self.watches.insert(id, watched);
-                is_taken
+                let to = (id, watched.options);
+                self.responses.send_changes(to, &mut watch, changes, &mut watched.sent).await?
             }
-            Err(error) => {
-                self.unconfirmed.remove(&id);
-                self.send(canceled(self.client, id, &error)?).await
+            RangeLookup::Nothing => {
+                let is_wanted = std::mem::take(&mut watched.wants_notice);
+                let notice = is_wanted.then(|| watched.notice(self.client, id, watch.reached()));
+                self.responses.send_all(notice.flatten()).await
+            }
+            RangeLookup::Behind => {
+                let read = async move {
+                    StoreRead { id, watch: watch.read_store().await.map(|()| watch) }
+                };
+                watched.reading = Some(task::spawn_in(&mut self.reading, read));
+                return Ok(true);
             }
         };
-        Ok(is_taken && self.send_progress().await)
+        // A busy watch never finds nothing.
+        let has_passed = |requested| watch.reached() >= requested || watched.sent > requested;
+        if self.progress.is_some_and(has_passed) {
+            self.unconfirmed.remove(&id);
+        }
+        watched.watch = Some(watch);
+        Ok(is_taken)
+    }
+
+    /// Lets all watches continue that have read the event store.
+    async fn take_all_back(
+        &mut self,
+        first: Result<(TaskId, StoreRead), JoinError>,
+    ) -> Result<bool, Failure> {
+        let mut next = Some(first);
+        while let Some(read) = next {
+            if !self.take_back(read).await? {
+                return Ok(false);
+            }
+            next = self.reading.try_join_next_with_id();
+        }
+        Ok(true)
+    }
+
+    async fn take_back(
+        &mut self,
+        read: Result<(TaskId, StoreRead), JoinError>,
+    ) -> Result<bool, Failure> {
+        let (task, StoreRead { id, watch }) = match read {
+            Ok(read) => read,
+            Err(error) if error.is_cancelled() => return Ok(true),
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        };
+        // It may have been cancelled, and the client may have given its id to another one.
+        let has_read = |it: &&mut Watched| it.reading.as_ref().is_some_and(|it| it.id() == task);
+        let Some(watched) = self.watches.get_mut(&id).filter(has_read) else { return Ok(true) };
+        match watch {
+            Ok(watch) => {
+                (watched.watch, watched.reading) = (Some(watch), None);
+                watched.waker.wake();
+                Ok(true)
+            }
+            Err(error) => Ok(self.end(id, &error).await? && self.send_progress().await),
+        }
+    }
+
+    /// Ends a watch that cannot continue.
+    async fn end(&mut self, id: i64, error: &WatchError) -> Result<bool, Failure> {
+        self.watches.remove(&id);
+        self.unconfirmed.remove(&id);
+        Ok(self.responses.send(canceled(self.client, id, error)?).await)
     }
 
     /// Responds to the pending progress request once all watches have reached its revision.
@@ -348,6 +369,7 @@ impl WatchStream<'_> {
         if self.watches.values().all(fits) {
             let header = header(self.client, revision);
             return self
+                .responses
                 .send(WatchResponse { header, watch_id: NO_WATCH, ..Default::default() })
                 .await;
         }
@@ -356,63 +378,7 @@ impl WatchStream<'_> {
         let notices =
             notices.filter_map(|(id, watched)| watched.notice(self.client, *id, revision));
         let notices: Vec<_> = notices.collect();
-        self.send_all(notices).await
-    }
-
-    /// Sends changes with the rest of their last revision, in fragments if they are large. No other
-    /// response may come between fragments: clients join them without regard to their watch.
-    async fn send_changes(
-        &mut self,
-        id: i64,
-        watched: &mut Watched,
-        watch: &mut RangeWatch,
-        mut changes: Vec<KeyChange>,
-    ) -> Result<bool, WatchError> {
-        let Some(last) = changes.last() else { return Ok(true) };
-        watched.sent = last.revision();
-        let (options, mut is_unfinished) = (watched.options, false);
-        loop {
-            let (header, continues) =
-                (header(self.client, watched.sent), watch.continues_revision());
-            let mut parts = options.split(&changes);
-            if parts.is_empty() && is_unfinished && !continues {
-                // The filters have left nothing for the last fragment.
-                parts.push(Fragment::default());
-            }
-            let count = parts.len();
-            for (at, part) in parts.into_iter().enumerate() {
-                is_unfinished = continues || at + 1 < count;
-                let response = || WatchResponse {
-                    header,
-                    watch_id: id,
-                    fragment: is_unfinished,
-                    events: part.events(options),
-                    ..Default::default()
-                };
-                if !self.responses.gather(&mut self.gathered, part.bytes, response).await {
-                    return Ok(false);
-                }
-            }
-            if !continues {
-                return Ok(true);
-            }
-            changes = watch.next(pending()).await?.unwrap_or_default();
-            watched.sent = changes.last().map_or(watched.sent, KeyChange::revision);
-        }
-    }
-
-    async fn send_all(&mut self, responses: impl IntoIterator<Item = WatchResponse>) -> bool {
-        for response in responses {
-            if !self.send(response).await {
-                return false;
-            }
-        }
-        true
-    }
-
-    async fn send(&mut self, response: WatchResponse) -> bool {
-        let header = response.header.or_else(|| header(self.client, self.client.revision()));
-        self.responses.gather(&mut self.gathered, 0, || WatchResponse { header, ..response }).await
+        self.responses.send_all(notices).await
     }
 }
 

@@ -9,7 +9,6 @@
 //! ```
 
 use std::error::Error;
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,8 +66,8 @@ impl Runner {
             Action::Changes(name) => {
                 let watch = self.ranges.get_mut(name).ok_or("no such watch")?;
                 loop {
-                    match self.world.at_once(watch.next(pending())) {
-                        Some(Ok(changes)) => shown.push(together(changes.iter().flatten())),
+                    match self.world.at_once(watch.next()) {
+                        Some(Ok(changes)) => shown.push(together(changes.iter())),
                         Some(Err(error)) => break shown.push(error.to_string()),
                         None => break shown.push("waits".to_owned()),
                     }
@@ -78,8 +77,8 @@ impl Runner {
                 let mut held = Vec::new();
                 for number in 0..*count {
                     let mut watch = self.range(key, Some(*revision))?;
-                    let changes = self.world.run(watch.next(pending()))?;
-                    held.push(changes.unwrap_or_default().len());
+                    let changes = self.world.run(watch.next())?;
+                    held.push(changes.len());
                     self.ranges.insert(format!("{key} {number}"), watch);
                 }
                 let line = |same: &[usize]| format!("{} watches hold {}", same.len(), same[0]);
