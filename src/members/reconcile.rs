@@ -21,7 +21,8 @@ use super::{GROUP_INTERVAL, Members, RESPONSE_TIMEOUT};
 use crate::consensus::ConsensusError;
 use crate::util::error_chain::ErrorChain;
 
-/// How many entries a learner may lack when it becomes a voter, for each batch that may be in flight.
+/// The maximum number of entries that a learner may still lack when it becomes a voter. It receives
+/// them before its vote is needed. On long links, this many for each batch that may be in flight.
 const NEAR: u64 = 100;
 
 /// How long a step may take.
