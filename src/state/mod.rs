@@ -3,6 +3,7 @@
 
 pub mod filter;
 pub mod log_clock;
+mod prefix_signal;
 pub mod published;
 pub mod recent_commits;
 pub mod replay;

@@ -12,8 +12,7 @@
 //! events happened elsewhere need not scan them; they may have left the ring meanwhile.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::ops::Range;
+use std::collections::{BTreeMap, HashMap};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -21,17 +20,12 @@ use std::task::{Context, Waker};
 
 use etcd_log::{EventNumber, KeyRange};
 use etcd_projections::{Commit, TreeChange, TreeEvent, is_reserved};
-use tokio::sync::futures::{Notified, OwnedNotified};
-use tokio::sync::{Notify, watch};
+use tokio::sync::futures::OwnedNotified;
+use tokio::sync::watch;
 
 use super::filter::Filter;
+use super::prefix_signal::PrefixSignal;
 use crate::util::lock::lock;
-
-/// The number of events to remember for each prefix. A watch normally reads each event at once.
-const MAX_RECENT: usize = 16;
-
-/// From this number of events elsewhere on, a pause of a prefix is remembered beyond its recent events.
-const LONG_PAUSE: u64 = 1000;
 
 /// The waiting watches, by prefix. Clones share them.
 #[derive(Clone, Debug)]
@@ -86,25 +80,6 @@ impl Kind {
 struct PrefixListeners {
     listeners: usize,
     signal: Arc<PrefixSignal>,
-}
-
-/// The notification of a prefix, and its recent events.
-#[derive(Debug)]
-pub struct PrefixSignal {
-    notifier: Arc<Notify>,
-    recent: Mutex<RecentEvents>,
-}
-
-/// The recent events of a prefix.
-#[derive(Debug)]
-struct RecentEvents {
-    /// Events up to this one are not known.
-    forgotten: EventNumber,
-    /// All events after that.
-    events: VecDeque<EventNumber>,
-    /// The last long span without events among the forgotten ones. A watch that has waited during it may
-    /// only look after a burst of events, if its stream is busy.
-    pause: Range<EventNumber>,
 }
 
 impl WatchHub {
@@ -195,7 +170,7 @@ impl WatchHub {
         all.sort_by_key(|(prefix, _)| *prefix);
         for (_, entry) in all {
             entry.signal.forget(|| last);
-            entry.signal.notifier.notify_waiters();
+            entry.signal.wake();
         }
         self.inner.woken.store(last.0, Ordering::Release);
         self.inner.system.send_replace(());
@@ -255,46 +230,6 @@ fn notify_above(prefixes: &HashMap<Arc<[u8]>, PrefixListeners>, event: &TreeEven
     }
 }
 
-impl Default for PrefixSignal {
-    /// Makes a signal without known events.
-    fn default() -> Self {
-        let (forgotten, pause) = (EventNumber(u64::MAX), Range::default());
-        let recent = RecentEvents { forgotten, events: VecDeque::new(), pause };
-        Self { notifier: Arc::default(), recent: Mutex::new(recent) }
-    }
-}
-
-impl PrefixSignal {
-    /// Returns a future that completes at the next event.
-    pub fn notified(&self) -> Notified<'_> {
-        self.notifier.notified()
-    }
-
-    fn notify(&self, number: EventNumber) {
-        let mut recent = lock(&self.recent);
-        recent.events.push_back(number);
-        if recent.events.len() > MAX_RECENT
-            && let Some(oldest) = recent.events.pop_front()
-        {
-            if oldest.0.saturating_sub(recent.forgotten.0) > LONG_PAUSE {
-                recent.pause = recent.forgotten.next()..oldest;
-            }
-            recent.forgotten = recent.forgotten.max(oldest);
-        }
-        drop(recent);
-        self.notifier.notify_waiters();
-    }
-
-    /// Notes that the events up to one are not known, and all later ones are.
-    fn forget(&self, upto: impl FnOnce() -> EventNumber) {
-        // The lock is held during the call, so that no later event is lost.
-        let mut recent = lock(&self.recent);
-        let upto = upto();
-        recent.events.retain(|number| *number > upto);
-        recent.forgotten = upto;
-    }
-}
-
 /// A registration for the events of a prefix.
 #[derive(Debug)]
 pub struct Listener {
@@ -316,7 +251,7 @@ impl Listener {
     /// Has a waker woken at the next event, instead of the one from the last call. To miss no event,
     /// call this before reading the state.
     pub fn wake_at_next(&mut self, waker: &Waker) {
-        let notified = || Arc::clone(&self.signal.notifier).notified_owned();
+        let notified = || self.signal.notified_owned();
         let next = self.next.get_or_insert_with(|| Box::pin(notified()));
         while next.as_mut().poll(&mut Context::from_waker(waker)).is_ready() {
             next.set(notified());
@@ -328,12 +263,7 @@ impl Listener {
     pub fn next_from(&self, from: EventNumber) -> EventNumber {
         // Read first: all events up to it have been recorded for the prefix.
         let woken = EventNumber(self.hub.inner.woken.load(Ordering::Acquire));
-        let recent = lock(&self.signal.recent);
-        if from <= recent.forgotten {
-            return if recent.pause.contains(&from) { recent.pause.end } else { from };
-        }
-        let next = recent.events.iter().find(|number| **number >= from).copied();
-        next.unwrap_or_else(|| woken.next().max(from))
+        self.signal.next_from(from).unwrap_or_else(|| woken.next().max(from))
     }
 }
 
