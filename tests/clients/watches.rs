@@ -121,6 +121,22 @@ fn each_watch_gets_its_own_form_of_a_change() {
     assert_eq!(found.into_values().collect::<Vec<_>>(), expected);
 }
 
+/// Small responses wait for each other, and large ones take another way to the connection.
+#[test]
+fn large_fragment_does_not_overtake_a_small_one() {
+    let (_dir, _server, caller) = with_large_keys(1);
+    let mut responses = stream(&caller, &[create("/a", "/c", json!({"fragment": true}))]);
+    assert_eq!(responses.next().unwrap()["created"], true);
+    // With the previous value, the second change exceeds a fragment.
+    let puts = [("/a", 1), ("/big/00", 600_000)].map(|(key, length)| {
+        json!({"request_put": {"key": bytes(key), "value": bytes(&"y".repeat(length))}})
+    });
+    caller.succeed("kv/txn", &json!({"success": puts}));
+    let first_key = |response: Value| response["events"][0]["kv"]["key"].clone();
+    let keys: Vec<_> = responses.take(2).map(first_key).collect();
+    assert_eq!(keys, [bytes("/a"), bytes("/big/00")]);
+}
+
 /// A client joins fragments without regard to their watch, until one says that it is the last.
 #[test]
 fn fragments_of_a_large_revision_follow_each_other() {
