@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo bench --bench kubernetes -- 3 3              3 rounds of 3 s for each row
-//! cargo bench --bench kubernetes -- 3 3 one pods     only one member, and only this load
+//! cargo bench --bench kubernetes -- 3 3 one pods     only one member (or `three`, `far`), and only this load
 //! ```
 //!
 //! Needs Go 1.26, with which it builds etcd and `kubernetes/load.go`. `ETCD_OTHER=PROGRAM` compares with
@@ -17,43 +17,47 @@ mod support;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
+use std::time::Duration;
 
-use cluster::Cluster;
-use support::others::Process;
-use support::{program, runs_and_seconds};
+use cluster::{Cluster, Layout};
+use support::process::Process;
+use support::{program, runs_and_seconds, shown_median};
 use tempfile::TempDir;
 
 /// The names of the loads in `load.go`.
 const LOADS: [&str; 8] =
     ["put-1", "put-256", "get", "leases", "pods", "list", "put-with-lists", "watches"];
 
-const SIZES: [(&str, usize); 2] = [("one", 1), ("three", 3)];
+/// The clusters, and the loads that each gets.
+const CLUSTERS: [(&str, Layout, &[&str]); 3] = [
+    ("one", Layout { members: 1, delay: None }, &LOADS),
+    ("three", Layout { members: 3, delay: None }, &LOADS),
+    ("far", Layout { members: 3, delay: Some(Duration::from_millis(10)) }, &["put-256"]),
+];
 
 fn main() {
     let (rounds, seconds) = runs_and_seconds();
     let load = build("load", concat!(env!("CARGO_MANIFEST_DIR"), "/benches/kubernetes/load.go"));
-    let start_other = |dir: &Path, members| match std::env::var_os("ETCD_OTHER") {
-        Some(other) => Cluster::of_this_store(&other, dir, members),
-        None => Cluster::of_etcd(build("etcd", "go.etcd.io/etcd/server/v3").as_ref(), dir, members),
+    let start_other = |dir: &Path, layout| match std::env::var_os("ETCD_OTHER") {
+        Some(other) => Cluster::of_this_store(&other, dir, layout),
+        None => Cluster::of_etcd(build("etcd", "go.etcd.io/etcd/server/v3").as_ref(), dir, layout),
     };
-    for (size, members) in selected(&SIZES, |size| size.0) {
-        println!("\n| {size} | a second | 99 %, ms | processor time, µs | memory, MiB |");
+    for (title, layout, loads) in selected(&CLUSTERS, |cluster| cluster.0) {
+        println!("\n| {title} | a second | 99 %, ms | processor time, µs | memory, MiB |");
         println!("|---|--:|--:|--:|--:|");
-        for name in selected(&LOADS, |name| name) {
+        for name in selected(loads, |name| name) {
             let dir = TempDir::new().unwrap();
-            let this = Cluster::of_this_store(&program(), &dir.path().join("this"), members);
-            let mut stores = [this, start_other(&dir.path().join("other"), members)]
+            let this = Cluster::of_this_store(&program(), &dir.path().join("this"), layout);
+            let mut stores = [this, start_other(&dir.path().join("other"), layout)]
                 .map(|cluster| Loaded::new(cluster, &load, name, seconds));
             let rounds: Vec<_> = (0..rounds).map(|round| run_both(&mut stores, round)).collect();
             let cell = |figure: fn(&Round) -> f64| {
-                let mut pairs: Vec<_> = rounds.iter().map(|it| it.each_ref().map(figure)).collect();
-                pairs.sort_by(|[a, b], [c, d]| (a / b).total_cmp(&(c / d)));
-                compared(pairs[pairs.len() / 2])
+                shown_median(rounds.iter().map(|it| it.iter().map(figure).collect()).collect())
             };
             let (rate, latency, time) =
                 (cell(|it| it.rate), cell(|it| it.ms), cell(|it| it.micros));
-            let memory =
-                compared(stores.map(|it| u32::try_from(it.cluster.peak_mib()).unwrap().into()));
+            let peaks = stores.map(|it| u32::try_from(it.cluster.peak_mib()).unwrap().into());
+            let memory = shown_median(vec![peaks.into()]);
             println!("| {name} | {rate} | {latency} | {time} | {memory} |");
         }
     }
@@ -83,12 +87,6 @@ fn build(name: &str, source: &str) -> PathBuf {
     go.env("CGO_ENABLED", "0").args(["build", "-C", module, "-buildvcs=false", "-o"]);
     assert!(go.arg(&program).arg(source).status().expect("Go is in PATH").success());
     program
-}
-
-/// Shows a figure of this store, its ratio to that of the other, and that one.
-fn compared([this, other]: [f64; 2]) -> String {
-    let short = |figure: f64| format!("{figure:.*}", usize::from(figure < 100.0));
-    format!("{}: **{:.2}** of {}", short(this), this / other, short(other))
 }
 
 /// What one round of a load has measured.

@@ -1,5 +1,5 @@
 //! The cost of access to the history: watches of old events, reads at earlier points in time, the
-//! history of a key, diffs, and the log tools. Each result is printed beside its target.
+//! history of a key, diffs, and the log tools.
 //!
 //! ```text
 //! cargo bench --bench past                       10,000,000 commands, 1,000,000 keys
@@ -21,16 +21,13 @@ mod support;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Request, Writers, time_get};
-use etcd::storage::events::{EventStore, Interest};
-use etcd_log::{ClusterId, Index};
-use etcd_projections::Position;
 use generated_log::{GeneratedLog, random};
-use support::Machine;
+use support::{Machine, command, program};
 use tempfile::TempDir;
 
 /// The number of concurrent watches.
@@ -52,7 +49,6 @@ fn main() {
     let dir = TempDir::new().unwrap();
     let log = GeneratedLog { commands, keys };
     println!("{commands} commands, {keys} keys");
-    println!("{:<64} {:>12}   target", "", "");
 
     let data = dir.path().join("data");
     let bench = HistoryBench::start(log, &data);
@@ -62,23 +58,18 @@ fn main() {
     bench.read_past_values();
     bench.read_key_history();
     bench.diff();
-    bench.stop_and_read_files(&data);
-
-    let small = GeneratedLog { commands: 1_000_000.min(commands), keys: keys / 100 };
-    let data = dir.path().join("small");
-    let bench = HistoryBench::start(small, &data);
-    bench.diff();
+    let last = bench.last();
     bench.machine.stop();
-    replay_and_verify(&data, small.commands);
+    replay_and_verify(&data, last);
 }
 
 /// Prints a row.
-fn row(name: &str, figure: &str, target: &str) {
-    println!("{name:<64} {figure:>12}   {target}");
+fn row(name: &str, figure: &str) {
+    println!("{name:<64} {figure:>12}");
 }
 
-fn time_row(name: &str, time: Duration, target: &str) {
-    row(name, &format!("{:.1} ms", time.as_secs_f64() * 1000.0), target);
+fn time_row(name: &str, time: Duration) {
+    row(name, &format!("{:.1} ms", time.as_secs_f64() * 1000.0));
 }
 
 fn median(mut times: Vec<Duration>) -> Duration {
@@ -98,9 +89,9 @@ impl HistoryBench {
     fn start(log: GeneratedLog, data: &Path) -> Self {
         let started = Instant::now();
         log.create(data);
-        time_row("writing the log", started.elapsed(), "");
+        time_row("writing the log", started.elapsed());
         let machine = Machine::start(data);
-        time_row("start without a checkpoint", machine.healthy_after, "");
+        time_row("start without a checkpoint", machine.healthy_after);
         let (started, cpu_before) = (Instant::now(), machine.cpu_time());
         // This request fails as long as the event store lacks commands.
         let complete_history = format!("{}/v1/history/none?from=1", machine.url);
@@ -111,8 +102,8 @@ impl HistoryBench {
         let millions = log.commands as f64 / 1e6;
         let elapsed = started.elapsed().div_f64(millions);
         let cpu_time = machine.cpu_time().saturating_sub(cpu_before).div_f64(millions);
-        time_row("filling 1,000,000 commands into the event store", elapsed, "");
-        time_row("  CPU time", cpu_time, "");
+        time_row("filling 1,000,000 commands into the event store", elapsed);
+        time_row("  CPU time", cpu_time);
         let address = machine.url.trim_start_matches("http://").parse().unwrap();
         Self { machine, address, log }
     }
@@ -136,22 +127,18 @@ impl HistoryBench {
         for (name, path) in [("long poll", &poll), ("stream", &stream)] {
             let times = (0..24).map(|_| Request::get(self.address, path).wait_for_lines(1));
             let name = format!("{name} from 3,000 events ago: first event");
-            time_row(&name, median(times.collect()), "20 ms");
+            time_row(&name, median(times.collect()));
         }
-        row(
-            "  memory after 24 of each, one after another",
-            &mib(self.resident_mib() - before),
-            "0",
-        );
+        row("  memory after 24 of each, one after another", &mib(self.resident_mib() - before));
         let before = self.resident_mib();
         let (first, last) = self.watch_concurrently(&stream, 1);
-        time_row("50 such streams at once: first event of the first", first, "");
-        time_row("  first event of the last", last, "500 ms");
+        time_row("50 such streams at once: first event of the first", first);
+        time_row("  first event of the last", last);
         let (_, last) = self.watch_concurrently(&stream, 3000);
-        time_row("  all 3,000 events of the last", last, "");
+        time_row("  all 3,000 events of the last", last);
         let (_, last) = self.watch_concurrently(&poll, 1);
-        time_row("50 such long polls at once: event of the last", last, "500 ms");
-        row("  memory", &mib(self.resident_mib() - before), "50 MiB");
+        time_row("50 such long polls at once: event of the last", last);
+        row("  memory", &mib(self.resident_mib() - before));
     }
 
     /// Sends the same request on [`WATCHES`] connections at once. Returns the shortest and the
@@ -196,8 +183,8 @@ impl HistoryBench {
             future.push(started.elapsed());
         }
         writers.stop();
-        time_row("watch with index=last+1 under load: event exists", median(existing), "at once");
-        time_row("  event does not exist yet: time after its write", median(future), "at once");
+        time_row("watch with index=last+1 under load: event exists", median(existing));
+        time_row("  event does not exist yet: time after its write", median(future));
     }
 
     /// Watches from a million commands ago: their speed, and their effect on writes.
@@ -219,11 +206,11 @@ impl HistoryBench {
                     / distance as f64,
             ));
         }
-        time_row("stream from 1,000,000 commands ago: first event", median(first_events), "500 ms");
+        time_row("stream from 1,000,000 commands ago: first event", median(first_events));
         rates.sort_by(|left, right| left.0.total_cmp(&right.0));
         let (rate, cpu_micros) = rates[1];
-        row("  events/s", &format!("{rate:.0}"), "200,000");
-        row("  CPU time of an event", &format!("{cpu_micros:.2} µs"), "");
+        row("  events/s", &format!("{rate:.0}"));
+        row("  CPU time of an event", &format!("{cpu_micros:.2} µs"));
 
         let writers = Writers::start(self.address, WRITERS);
         std::thread::sleep(Duration::from_millis(500));
@@ -248,9 +235,9 @@ impl HistoryBench {
             (last, with_streams)
         });
         writers.stop();
-        time_row("50 such streams at once: first event of the last", last, "5000 ms");
-        row("  PUT/s without these streams", &format!("{without_streams:.0}"), "");
-        row("  PUT/s beside these streams", &format!("{with_streams:.0}"), "-30 %");
+        time_row("50 such streams at once: first event of the last", last);
+        row("  PUT/s without these streams", &format!("{without_streams:.0}"));
+        row("  PUT/s beside these streams", &format!("{with_streams:.0}"));
     }
 
     /// Reads single keys, each at another point in time.
@@ -265,17 +252,17 @@ impl HistoryBench {
         let mut repeated_reads: Vec<_> = (0..200).map(|_| get(7, past_index)).skip(1).collect();
         first_reads.sort();
         repeated_reads.sort();
-        time_row("key with at= 100,000 commands ago: 99th percentile", first_reads[197], "150 ms");
-        time_row("  median", first_reads[100], "");
-        time_row("  same read again: 99th percentile", repeated_reads[196], "2 ms");
-        time_row("  median", repeated_reads[100], "");
+        time_row("key with at= 100,000 commands ago: 99th percentile", first_reads[197]);
+        time_row("  median", first_reads[100]);
+        time_row("  same read again: 99th percentile", repeated_reads[196]);
+        time_row("  median", repeated_reads[100]);
     }
 
     /// Reads the complete history of a key.
     fn read_key_history(&self) {
         let url = format!("{}/v1/history{}", self.machine.url, GeneratedLog::RARE_KEY);
         let times = (0..5).map(|_| time_get(&url)).collect();
-        time_row("history of a key with 10 changes", median(times), "200 ms");
+        time_row("history of a key with 10 changes", median(times));
     }
 
     /// Reads the differences between two points in time.
@@ -287,55 +274,24 @@ impl HistoryBench {
             time_get(&format!("{}/v1/diff/?from={from}&to={to}", self.machine.url))
         });
         let name = format!("diff over 100,000 commands, {} keys", self.log.keys);
-        time_row(&name, median(times.collect()), "500 ms");
+        time_row(&name, median(times.collect()));
     }
-
-    /// Stops the machine, and measures how fast its files can be read without it.
-    fn stop_and_read_files(self, data: &Path) {
-        let last = self.last();
-        self.machine.stop();
-        let distance = 1_000_000.min(self.log.commands / 2);
-        let end = Position { index: Index(u64::MAX), ..Position::default() };
-        let cluster = cluster_of(data);
-        let store = EventStore::open(&data.join("events"), cluster, end).unwrap();
-        let started = Instant::now();
-        let mut reader = store
-            .after(store.position_before_index(Index(last - distance)).unwrap(), Interest::All);
-        let mut events = 0;
-        while let Ok(Some(chunk)) = reader.next(256 << 10) {
-            events += chunk.stored.iter().filter(|record| record.change().is_some()).count();
-        }
-        let rate = events as f64 / started.elapsed().as_secs_f64();
-        row("ceiling: events/s, read from the event store", &format!("{rate:.0}"), "");
-        row("size of the event store", &mib((store.bytes() >> 20).cast_signed()), "");
-        let started = Instant::now();
-        for file in std::fs::read_dir(data.join("events")).unwrap() {
-            drop(std::fs::read(file.unwrap().path()).unwrap());
-        }
-        time_row("ceiling: reading its files", started.elapsed(), "");
-        replay_and_verify(data, last);
-    }
-}
-
-fn cluster_of(data: &Path) -> ClusterId {
-    let data = etcd::storage::data_dir::DataDir::open_read_only(data).unwrap();
-    data.identity().unwrap().unwrap().cluster
 }
 
 /// Measures the log tools on a data directory.
 fn replay_and_verify(data: &Path, commands: u64) {
     let archive = size_of(&data.join("archive"));
-    for (name, target) in [("replay", "2000 ms for 1,000,000"), ("verify", "10 s for 1 GiB")] {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_etcd"));
-        program.args(["log", name, "-d"]).arg(data).stdout(Stdio::null());
+    for name in ["replay", "verify"] {
+        let mut tool = command(program());
+        tool.args(["log", name, "-d"]).arg(data).stdout(Stdio::null());
         let started = Instant::now();
-        assert!(program.status().unwrap().success());
+        assert!(tool.status().unwrap().success());
         let elapsed = started.elapsed();
         let per_million = elapsed.div_f64(commands as f64 / 1e6);
-        time_row(&format!("etcd log {name}, {commands} commands"), elapsed, target);
-        time_row("  each 1,000,000 commands", per_million, "");
+        time_row(&format!("etcd log {name}, {commands} commands"), elapsed);
+        time_row("  each 1,000,000 commands", per_million);
     }
-    row("  size of the sealed files", &mib((archive >> 20).cast_signed()), "");
+    row("  size of the sealed files", &mib((archive >> 20).cast_signed()));
 }
 
 fn size_of(dir: &Path) -> u64 {

@@ -5,11 +5,27 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::others::{Process, free_address, wait_until};
+use crate::support::delay::start_proxy;
+use crate::support::process::{Process, free_address, wait_until};
 use crate::support::{command, process_number};
 
 /// A cluster is idle if it uses less than a twentieth of a core for this long.
 const IDLE: Duration = Duration::from_millis(200);
+
+/// The number of members, and the delay of their links in each direction.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    pub(crate) members: usize,
+    pub(crate) delay: Option<Duration>,
+}
+
+/// The addresses of a member.
+struct Addresses {
+    client: String,
+    peer: String,
+    /// Where the others reach `peer`.
+    advertised: String,
+}
 
 /// The members of a cluster, which end with this value.
 pub(crate) struct Cluster {
@@ -19,49 +35,56 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn of_this_store(program: &OsStr, dir: &Path, members: usize) -> Self {
+    pub(crate) fn of_this_store(program: &OsStr, dir: &Path, layout: Layout) -> Self {
         let port = |address: &str| address.rsplit_once(':').unwrap().1.to_owned();
-        Self::start(program, dir, members, |number, client, peers| {
-            let mut flags = vec![("-c", port(client)), ("-s", port(&peers[number]))];
-            flags.extend((peers.len() > 1).then(|| ("-C", peers.join(","))));
+        Self::start(program, dir, layout, |own, all| {
+            let mut flags = vec![("-c", port(&own.client)), ("-s", port(&own.peer))];
+            if all.len() > 1 {
+                let all: Vec<_> = all.iter().map(|it| it.advertised.as_str()).collect();
+                flags.extend([("--advertise-peer", own.advertised.clone()), ("-C", all.join(","))]);
+            }
             flags
         })
     }
 
-    pub(crate) fn of_etcd(program: &OsStr, dir: &Path, members: usize) -> Self {
-        let url = |address: &str| format!("http://{address}");
-        Self::start(program, dir, members, |number, client, peers| {
-            let all = peers.iter().enumerate().map(|(at, peer)| format!("m{at}={}", url(peer)));
+    pub(crate) fn of_etcd(program: &OsStr, dir: &Path, layout: Layout) -> Self {
+        Self::start(program, dir, layout, |own, all| {
+            let all =
+                all.iter().enumerate().map(|(at, it)| format!("m{at}={}", url(&it.advertised)));
             vec![
-                ("--listen-client-urls", url(client)),
-                ("--advertise-client-urls", url(client)),
-                ("--listen-peer-urls", url(&peers[number])),
-                ("--initial-advertise-peer-urls", url(&peers[number])),
+                ("--listen-client-urls", url(&own.client)),
+                ("--advertise-client-urls", url(&own.client)),
+                ("--listen-peer-urls", url(&own.peer)),
+                ("--initial-advertise-peer-urls", url(&own.advertised)),
                 ("--initial-cluster", all.collect::<Vec<_>>().join(",")),
                 ("--quota-backend-bytes", (8_u64 << 30).to_string()),
             ]
         })
     }
 
-    /// `flags` gets the number of a member, its address for clients, and those of all for each other.
+    /// `flags` gets the addresses of a member, and those of all.
     fn start(
         program: &OsStr,
         dir: &Path,
-        members: usize,
-        flags: impl Fn(usize, &str, &[String]) -> Vec<(&'static str, String)>,
+        Layout { members, delay }: Layout,
+        flags: impl Fn(&Addresses, &[Addresses]) -> Vec<(&'static str, String)>,
     ) -> Self {
-        let [clients, peers] =
-            [(); 2].map(|()| (0..members).map(|_| free_address()).collect::<Vec<_>>());
+        let addresses = |_| {
+            let peer = free_address();
+            let advertised = delay.map_or(peer.clone(), |delay| start_proxy(peer.clone(), delay));
+            Addresses { client: free_address(), peer, advertised }
+        };
+        let all: Vec<_> = (0..members).map(addresses).collect();
         let start = |number: usize| {
             let (mut command, name) = (command(program), format!("m{number}"));
             command.args(["--name", &name, "--data-dir"]).arg(dir.join(&name));
-            for (flag, value) in flags(number, &clients[number], &peers) {
+            for (flag, value) in flags(&all[number], &all) {
                 command.args([flag, &value]);
             }
             Process(command.stderr(Stdio::null()).spawn().unwrap())
         };
         let members = (0..members).map(start).collect();
-        let urls: Vec<_> = clients.iter().map(|address| format!("http://{address}")).collect();
+        let urls: Vec<_> = all.iter().map(|it| url(&it.client)).collect();
         for url in &urls {
             wait_until(|| ureq::get(format!("{url}/readyz")).call().is_ok());
         }
@@ -89,4 +112,8 @@ impl Cluster {
         let peak = |member: &Process| process_number(member.pid(), "status", "VmHWM:") >> 10;
         self.members.iter().map(peak).max().unwrap()
     }
+}
+
+fn url(address: &str) -> String {
+    format!("http://{address}")
 }

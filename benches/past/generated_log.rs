@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, mpsc};
 
 use etcd::storage::data_dir::DataDir;
@@ -11,6 +11,8 @@ use etcd_log::{
     Batch, Command as LogCommand, Entry, Index, KeyPath, LogId, LogStorage as _, LogTime, Payload,
     RaftIndex, RecordedBatch, Term, Wal, WalOptions, Write,
 };
+
+use crate::support::{command, program};
 
 /// The number of commands in a batch.
 const BATCH: u64 = 256;
@@ -98,7 +100,7 @@ fn import_one(dir: &Path) {
     let mut out = std::fs::File::create(&recorded).unwrap();
     serde_json::to_writer(&mut out, &batch).unwrap();
     out.write_all(b"\n").unwrap();
-    let mut import = Command::new(env!("CARGO_BIN_EXE_etcd"));
+    let mut import = command(program());
     import.args(["log", "import", "--without-end"]).arg(&recorded).arg("-d").arg(dir);
     assert!(import.stdout(Stdio::null()).status().unwrap().success());
 }

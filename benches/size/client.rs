@@ -13,8 +13,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use prost::encoding::{bytes as bytes_field, uint64};
 
-use crate::support::h2load::framed;
-
 /// The number of requests in progress during a load.
 const CONCURRENT: usize = 64;
 
@@ -256,4 +254,11 @@ impl Client {
         let mut responses = responses.unwrap();
         while responses.next::<()>().await.unwrap().is_some() {}
     }
+}
+
+/// Returns a message with the frame of gRPC.
+fn framed(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut message = Vec::new();
+    encode(&mut message);
+    [&[0][..], &(u32::try_from(message.len()).unwrap()).to_be_bytes(), &message].concat()
 }

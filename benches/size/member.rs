@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use chrono::{DateTime, Utc};
 
 use crate::client::{Client, Query};
-use crate::support::others::{Process, free_address};
+use crate::support::process::{Process, free_address};
 use crate::support::{command, cpu_time, process_number, program, reset_peak};
 
 /// The store to measure.

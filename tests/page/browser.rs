@@ -1,7 +1,5 @@
 //! A real browser, controlled through `WebDriver` (W3C Recommendation of 2018): JSON over HTTP.
 
-#![allow(dead_code, reason = "the test uses one part of this, and the benchmark another")]
-
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::process::{Child, Command, Stdio};

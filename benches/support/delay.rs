@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Starts a proxy for an address, and returns its own. It runs until the benchmark ends.
-pub(crate) fn start_proxy(to: String, delay: Duration) -> String {
+pub fn start_proxy(to: String, delay: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {

@@ -1,0 +1,55 @@
+//! The latency of writes between distant sites: `etcd bench` sends them to the leader on a schedule.
+//!
+//! ```text
+//! cargo bench --bench distance
+//! ```
+//!
+//! The three machines share this computer, and reach each other through proxies that delay everything.
+#![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
+#![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
+
+mod support;
+
+use std::path::Path;
+use std::time::Duration;
+
+use support::delay::start_proxy;
+use support::process::free_address;
+use support::{Machine, command, program};
+use tempfile::TempDir;
+
+fn main() {
+    println!("| round trip | writes a second | median | in round trips | 99 % |");
+    println!("|--:|--:|--:|--:|--:|");
+    for round_trip in [40_u32, 80] {
+        let dir = TempDir::new().unwrap();
+        let machines = start_three(dir.path(), Duration::from_millis(round_trip.into()) / 2);
+        let leader = machines.iter().find(|machine| machine.leads()).unwrap();
+        for rate in ["100", "2000"] {
+            let mut bench = command(program());
+            bench.args(["bench", "put", "--json", "--connections", "512", "--rate", rate]);
+            let output = bench.args(["-u", &leader.url]).output().unwrap();
+            let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+            let [median, p99] =
+                ["p50Ms", "p99Ms"].map(|name| report["results"]["write"][name].as_f64().unwrap());
+            let trips = median / f64::from(round_trip);
+            println!("| {round_trip} ms | {rate} | {median:.1} ms | {trips:.2} | {p99:.1} ms |");
+        }
+    }
+}
+
+/// Starts a cluster whose links have this delay in each direction.
+fn start_three(dir: &Path, delay: Duration) -> Vec<Machine> {
+    let mut machines: Vec<Machine> = Vec::new();
+    for name in ["node1", "node2", "node3"] {
+        let address = free_address();
+        let port = address.rsplit(':').next().unwrap().to_owned();
+        let mut command = command(program());
+        command.args(["-c", "0", "-s", &port, "--advertise-peer", &start_proxy(address, delay)]);
+        if let Some(first) = machines.first() {
+            command.args(["-C", &first.peer]);
+        }
+        machines.push(Machine::start_command(&mut command, &dir.join(name)));
+    }
+    machines
+}
