@@ -142,10 +142,11 @@ fn large_fragment_does_not_overtake_a_small_one() {
 fn fragments_of_a_large_revision_follow_each_other() {
     const KEYS: usize = 70;
     let (_dir, _server, caller) = with_large_keys(KEYS);
+    // The previous values make the revision large. A watch that does not ask for them may not read them.
     let requests = [
-        create("/a", "/bih", json!({})),
-        create("/a", "/bih", json!({})),
-        create("/a", "/bih", json!({"filters": ["NODELETE"]})),
+        create("/a", "/bih", json!({"prev_kv": true})),
+        create("/a", "/bih", json!({"prev_kv": true})),
+        create("/a", "/bih", json!({"prev_kv": true, "filters": ["NODELETE"]})),
         create("/big/00", "/big/03", json!({"fragment": true, "prev_kv": true})),
     ];
     let mut responses = stream(&caller, &requests);
