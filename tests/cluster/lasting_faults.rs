@@ -122,7 +122,8 @@ fn large_value_is_replicated_over_slow_links() {
 /// alone and once, with small values in between.
 #[test]
 fn values_with_many_escapes_are_replicated_over_slow_links() {
-    let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);
+    // Each takes a busy computer seconds, and a new leader would send the last ones again.
+    let cluster = Cluster::start_behind_proxies(3, &["--election", "10000-20000"]);
     let leader = cluster.leader();
     cluster.slow_down(20 << 20);
     let sent = cluster.bytes_sent();
