@@ -14,6 +14,7 @@ use super::transport::connection_state::ConnectionState;
 use super::transport::grpc::{self, Code, Failure, GrpcBody};
 use super::transport::grpc_request::GrpcRequest;
 use super::v3::{self, Call, Metadata, Protobuf, StreamSettings};
+use crate::metrics::CountedCall;
 
 const CROSS_SITE: Failure = Failure(
     Code::PermissionDenied,
@@ -27,9 +28,12 @@ pub(super) async fn respond(
     request: Request<Incoming>,
 ) -> Response<GrpcBody> {
     let mut entry = AccessLogEntry::of(&request);
-    let response =
-        call(clients, connection, request, &mut entry).await.unwrap_or_else(grpc::failed);
-    clients.port.access_log.note(&entry, grpc::http_status(&response));
+    let mut counted = clients.port.calls.begin(request.uri().path());
+    let response = call(clients, connection, request, &mut entry, &mut counted).await;
+    let response = response.unwrap_or_else(grpc::failed);
+    let code = grpc::code_of(&response);
+    counted.end(code.map(Code::name));
+    clients.port.access_log.note(&entry, code.map_or(response.status(), Code::http_status));
     response
 }
 
@@ -38,6 +42,7 @@ async fn call(
     connection: Arc<ConnectionState>,
     request: Request<Incoming>,
     entry: &mut AccessLogEntry,
+    counted: &mut CountedCall,
 ) -> Result<Response<GrpcBody>, Failure> {
     clients.port.config.same_origin.check_call(&request).map_err(|_| CROSS_SITE)?;
     let (method, metadata) = (request.uri().path(), Metadata::of(request.headers()));
@@ -53,13 +58,13 @@ async fn call(
     let timeout = metadata.timeout().unwrap_or_default();
     let (uri, body) = GrpcRequest::split(request);
     let method = uri.path();
-    let body = match v3::route_stream(&client, method, body, &connection, settings) {
+    let body = match v3::route_stream(&client, method, body, &connection, settings, counted) {
         Ok(response) => return Ok(response),
         Err(body) => body,
     };
     let (body, _memory) = body.message(&connection).await?;
     entry.may_wait = v3::may_wait(method);
-    let call = Call { client: &client, body, timeout, form: Protobuf { connection } };
+    let call = Call { client: &client, body, timeout, form: Protobuf { connection }, counted };
     let response = v3::route(method, call).await;
     entry.note_proposal(&client);
     Ok(response)

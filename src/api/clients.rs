@@ -43,7 +43,7 @@ use super::transport::protocol_detection::{HANDSHAKE, close_with, first_byte, ra
 use super::transport::socket::{Socket, Wire};
 use super::v1::idempotency::RequestIdUse;
 use super::v1::problem::Problem;
-use super::v3;
+use super::v3::{self, CallCounters};
 use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};
 use crate::security::{LoginError, Principal, Proof};
@@ -189,6 +189,7 @@ pub(super) struct Port {
     request_limits: AddressLimits,
     rates: Option<RequestRates>,
     pub(super) access_log: AccessLog,
+    pub(super) calls: CallCounters,
 }
 
 /// The configuration of a client port.
@@ -244,6 +245,7 @@ impl Clients {
         let visitor = Arc::new(Visitor { address, principal });
         let port = Port {
             access_log: AccessLog::new(node.metrics().clone(), config.slow),
+            calls: CallCounters::new(node.metrics()),
             full_flag: FullFlag::default(),
             address_limits: AddressLimits::new(config.limits.connections),
             request_slots: Arc::new(Semaphore::new(0)),

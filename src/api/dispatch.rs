@@ -15,12 +15,13 @@ use super::page;
 use super::same_origin::is_preflight;
 use super::transport::body::skip_rest;
 use super::transport::connection_state::ConnectionState;
+use super::transport::grpc::Failure;
 use super::transport::http1::HandlerResult;
 use super::transport::response::{Body, Response};
 use super::v1::api_request::ApiRequest;
 use super::v1::problem::Problem;
 use super::v1::{self, Reply};
-use super::v3::{self, Metadata};
+use super::v3::{self, GatewayError, Metadata};
 
 /// The path of the metrics.
 const METRICS: &str = "/metrics";
@@ -104,15 +105,20 @@ async fn call_gateway(
     entry: &mut AccessLogEntry,
 ) -> Result<Response, Problem> {
     let metadata = Metadata::of_gateway(request.headers());
-    let client = match clients.admit(metadata.credentials(method).as_deref(), false, true).await {
-        Ok(client) => client,
-        Err(error) => return Ok(v3::failed(error.into())),
+    let mut counted = clients.port.calls.begin(method);
+    let response = async {
+        let admitted = clients.admit(metadata.credentials(method).as_deref(), false, true).await;
+        let client = admitted.map_err(Failure::from)?;
+        entry.may_wait = v3::may_wait(method);
+        let interval = clients.port.config.watch_progress_interval;
+        let response =
+            v3::gateway(&client, method, request, &metadata, interval, &mut counted).await;
+        entry.note_proposal(&client);
+        response
     };
-    entry.may_wait = v3::may_wait(method);
-    let notify_interval = clients.port.config.watch_progress_interval;
-    let response = v3::gateway(&client, method, request, &metadata, notify_interval).await;
-    entry.note_proposal(&client);
-    response
+    let response = response.await;
+    counted.end(response.as_ref().err().map(|error| error.code().name()));
+    response.or_else(GatewayError::into_response)
 }
 
 /// The parts of a response that do not depend on the route.

@@ -12,6 +12,7 @@
 //!
 //! The readings are taken in `node`, and `api` decides who may see them.
 
+mod calls;
 mod process;
 mod readings;
 
@@ -27,6 +28,8 @@ use prometheus::{
 
 use crate::util::lock::lock;
 
+use calls::CallMetrics;
+pub(crate) use calls::{CountedCall, MethodKind, MethodMetrics};
 pub use readings::Readings;
 
 /// The upper bounds of the histogram buckets, in seconds.
@@ -40,7 +43,9 @@ const SECONDS: [f64; 15] = [
 pub struct Metrics {
     registry: Registry,
     requests: HistogramVec,
+    calls: CallMetrics,
     commits: Histogram,
+    event_writes: Histogram,
     leaders: IntCounter,
     failed_proposals: IntCounter,
     failed_logins: IntCounter,
@@ -63,8 +68,9 @@ impl Default for Metrics {
         let help = "Time from a client's request to the first byte of the response.";
         let requests = timed_each(&all, name, help, &labels);
         let help = "Time to write and sync a commit to the log.";
-        let commits = HistogramOpts::new("etcd_disk_wal_fsync_duration_seconds", help);
-        let commits = registered(&all, Histogram::with_opts(commits.buckets(SECONDS.to_vec())));
+        let commits = timed(&all, "etcd_disk_wal_fsync_duration_seconds", help);
+        let help = "Time to write a block of the event store.";
+        let event_writes = timed(&all, "etcd_disk_backend_commit_duration_seconds", help);
         let help = "Number of leader changes that this machine has seen.";
         let leaders = counted(&all, "etcd_server_leader_changes_seen_total", help);
         let help = "Proposals that failed, as far as known.";
@@ -88,9 +94,11 @@ impl Default for Metrics {
         let help = "Round-trip time of a leader's heartbeat.";
         let round_trips = timed_each(&all, name, help, &["To"]);
         Self {
+            calls: CallMetrics::new(&all),
             registry: all,
             requests,
             commits,
+            event_writes,
             leaders,
             failed_proposals,
             failed_logins,
@@ -147,6 +155,10 @@ fn counted_each(all: &Registry, what: &str, help: &str, label: &str) -> IntCount
     registered(all, IntCounterVec::new(Opts::new(name, help), &[label]))
 }
 
+fn timed(all: &Registry, name: &str, help: &str) -> Histogram {
+    registered(all, Histogram::with_opts(HistogramOpts::new(name, help).buckets(SECONDS.to_vec())))
+}
+
 fn timed_each(all: &Registry, name: &str, help: &str, labels: &[&str]) -> HistogramVec {
     let options = HistogramOpts::new(name, help).buckets(SECONDS.to_vec());
     registered(all, HistogramVec::new(options, labels))
@@ -156,6 +168,16 @@ impl Metrics {
     /// Returns the histogram of response times for a route, method and status.
     pub fn responses(&self, route: &str, method: &str, code: &str) -> Histogram {
         self.requests.with_label_values(&[route, method, code])
+    }
+
+    /// Returns the metrics of the calls of etcd v3.
+    pub(crate) fn calls(&self) -> &CallMetrics {
+        &self.calls
+    }
+
+    /// Returns the histogram of the time to write a block of the event store.
+    pub(crate) fn event_writes(&self) -> Histogram {
+        self.event_writes.clone()
     }
 
     /// Records a write to the log, including its sync.
@@ -205,6 +227,13 @@ impl Metrics {
     /// Counts a refused request or connection.
     pub fn shed(&self, why: ShedReason) {
         self.shed.with_label_values(&[why.label()]).inc();
+    }
+
+    /// Creates the counters of another machine, so that a rate includes their first change.
+    pub(crate) fn add_machine(&self, name: &str) {
+        for counters in [&self.sent_bytes, &self.received_bytes, &self.unsent] {
+            counters.with_label_values(&[name]);
+        }
     }
 
     /// Counts bytes sent to another machine.

@@ -77,6 +77,8 @@ pub async fn start<L: LogStorage>(
     // A copy of the state must not remain: replaying the log would then copy all that it changes.
     let nothing = Checkpoint::empty(State::new(1));
     let checkpoint = std::mem::replace(&mut parts.start.checkpoint, nothing);
+    let write_times = parts.environment.metrics.event_writes();
+    parts.events = parts.events.map(|events| events.timed(write_times));
     let NodeParts { identity, environment, stored, start, .. } = &parts;
     let StartPoint { file, starts_after, .. } = start;
     let current = Checkpoints::new(stored.checkpoints.clone(), &checkpoint, file.as_ref());

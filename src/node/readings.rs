@@ -56,28 +56,27 @@ impl Node {
     fn read_state(&self, read: &mut Readings) {
         let inner = &self.inner;
         let root = |quota: &&Quota| quota.prefix.is_root();
-        let (index, keys, next, total, max) = {
+        let (index, keys, next, total, footprint, max) = {
             let now = self.current();
             let (state, quotas) = (&now.state, now.state.quotas());
             let next = state.expiry().next().map(|(deadline, _)| deadline);
             let max = quotas.iter().find(root).map(|quota| quota.most);
             let keys = state.tree().len() as u64;
-            (state.position().index.0, keys, next, quotas.total(), max)
+            (state.position().index.0, keys, next, quotas.total(), state.footprint(), max)
         };
         read.count("etcd_debugging_mvcc_keys_total", "Number of keys and directories.", keys);
         let help = "Size of all keys and values, in bytes.";
         read.count("etcd_mvcc_db_total_size_in_bytes", help, total);
         read.count("etcd_mvcc_db_total_size_in_use_in_bytes", help, total);
-        // Absent without a quota, as alerts divide by it.
-        if let Some(max) = max {
-            let help = "Quota for all keys and values, in bytes.";
-            read.count("etcd_server_quota_backend_bytes", help, max);
-        }
+        let limit = inner.data_limits.lowest().bytes;
+        let within_limit = limit.saturating_sub(footprint.saturating_sub(total));
+        let help = "Quota for all keys and values, or else the size at the data limit, in bytes.";
+        read.count("etcd_server_quota_backend_bytes", help, max.unwrap_or(within_limit));
         let help = "Estimated memory of all keys and values, in bytes.";
-        read.count("etcd_data_footprint_bytes", help, self.current().state.footprint());
+        read.count("etcd_data_footprint_bytes", help, footprint);
         let help =
             "Footprint from which writes that add data are refused: the lowest of all voters.";
-        read.count("etcd_data_limit_bytes", help, inner.data_limits.lowest().bytes);
+        read.count("etcd_data_limit_bytes", help, limit);
         let watches = inner.published.watches() as u64;
         read.count("etcd_debugging_mvcc_watcher_total", "Number of active watches.", watches);
         read.count("etcd_log_index", "Index of the last applied command.", index);

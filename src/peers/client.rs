@@ -124,6 +124,9 @@ impl Peers {
         if before.as_ref() != Some(name) {
             // The idle connections were not checked against the new name.
             self.drop_idle(node);
+            if node != self.inner.me {
+                self.inner.metrics.add_machine(name);
+            }
         }
     }
 

@@ -75,7 +75,6 @@ fn metrics_used_by_alerts_and_dashboard_exist() {
     let backups = TempDir::new().unwrap();
     let cluster = Cluster::start(2, &["--backup-to", backups.path().to_str().unwrap()]);
     let leader = cluster.leader();
-    assert_eq!(cluster.server(leader).put("/v1/quotas/", &[("bytes", "1GiB")]).status, 200);
     cluster.server(leader).put("/v1/keys/a", &[("value", "x")]);
     let dir = TempDir::new().unwrap();
     let secured = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--peer-auto-tls"]);

@@ -2,6 +2,7 @@
 
 use tempfile::TempDir;
 
+use crate::support::metrics::Metrics;
 use crate::support::{Server, etcd};
 
 fn ask(server: &Server, method: &str, path: &str) -> (u16, String) {
@@ -61,5 +62,9 @@ fn quota_is_set_and_shown_by_the_tool() {
     let metrics = server.get("/metrics").body;
     assert!(metrics.contains("\netcd_server_quota_backend_bytes 8589934592\n"), "{metrics}");
     assert_eq!(quota(&["remove"]), "quota of /: no limit\n");
-    assert!(!server.get("/metrics").body.contains("etcd_server_quota_backend_bytes"));
+    // What remains is the data limit, less the memory that keys take besides their bytes.
+    let metrics = Metrics::of(&server);
+    let left =
+        metrics.sum("etcd_data_limit_bytes", &[]) - metrics.sum("etcd_data_footprint_bytes", &[]);
+    assert_eq!(metrics.sum("etcd_server_quota_backend_bytes", &[]), left + 7);
 }

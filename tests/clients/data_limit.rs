@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::caller::{Caller, bytes, list, number};
 use crate::support::cluster::Cluster;
+use crate::support::metrics::Metrics;
 use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually, last_release};
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -62,8 +63,7 @@ fn alarms(server: &Server) -> Vec<Value> {
 }
 
 fn metric(server: &Server, name: &str) -> u64 {
-    let text = server.get("/metrics").body;
-    text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
+    Metrics::of(server).sum(name, &[])
 }
 
 /// Runs a command. Returns its exit status, and its output followed by its errors.

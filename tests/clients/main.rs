@@ -22,6 +22,7 @@ mod link;
 mod lock_command;
 mod locks;
 mod members;
+mod monitoring;
 mod old_revisions;
 mod permissions;
 mod ports;

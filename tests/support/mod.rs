@@ -9,6 +9,7 @@ pub mod certs;
 pub mod cluster;
 pub mod http;
 pub mod last_release;
+pub mod metrics;
 pub mod pages;
 pub mod port;
 pub mod proxy;

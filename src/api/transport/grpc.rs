@@ -65,6 +65,24 @@ pub(in crate::api) enum Code {
 }
 
 impl Code {
+    /// Returns its name, as gRPC for Go writes it.
+    pub(in crate::api) fn name(self) -> &'static str {
+        match self {
+            Self::Unknown => "Unknown",
+            Self::InvalidArgument => "InvalidArgument",
+            Self::DeadlineExceeded => "DeadlineExceeded",
+            Self::NotFound => "NotFound",
+            Self::PermissionDenied => "PermissionDenied",
+            Self::ResourceExhausted => "ResourceExhausted",
+            Self::FailedPrecondition => "FailedPrecondition",
+            Self::OutOfRange => "OutOfRange",
+            Self::Unimplemented => "Unimplemented",
+            Self::Internal => "Internal",
+            Self::Unavailable => "Unavailable",
+            Self::Unauthenticated => "Unauthenticated",
+        }
+    }
+
     /// Returns the code that stands for an HTTP status of an error.
     pub(in crate::api) fn of_http(status: StatusCode) -> Self {
         match status {
@@ -103,7 +121,7 @@ pub(in crate::api) struct Failure(pub(in crate::api) Code, pub(in crate::api) &'
 impl fmt::Display for Failure {
     /// Writes it as clients of gRPC show it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "rpc error: code = {:?} desc = {}", self.0, self.1)
+        write!(f, "rpc error: code = {} desc = {}", self.0.name(), self.1)
     }
 }
 
@@ -219,10 +237,9 @@ fn status(status: Status) -> HeaderMap {
     HeaderMap::from_iter([(STATUS, HeaderValue::from(code as u16)), (MESSAGE, text)])
 }
 
-/// Returns the HTTP status that stands for the status of a response, for metrics.
-pub(in crate::api) fn http_status(response: &Response<GrpcBody>) -> StatusCode {
-    let code = response.extensions().get::<Code>();
-    code.map_or_else(|| response.status(), |code| code.http_status())
+/// Returns the code of a response that has failed from its beginning.
+pub(in crate::api) fn code_of(response: &Response<GrpcBody>) -> Option<Code> {
+    response.extensions().get().copied()
 }
 
 fn response(body: GrpcBody) -> Response<GrpcBody> {

@@ -22,6 +22,7 @@ use super::connection_state::ConnectionState;
 use super::grpc::{Code, Failure};
 use super::response::TruncatedBody;
 use super::slow_readers::{RESPONSE_TIMEOUT, until_read};
+use crate::metrics::CountedCall;
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -93,6 +94,7 @@ pub(in crate::api) struct MessageStream {
     is_within_message: bool,
     /// Whether other tasks get their turn before the next part.
     yields: bool,
+    counted: CountedCall,
 }
 
 impl MessageStream {
@@ -115,7 +117,13 @@ impl MessageStream {
             // The client may be gone.
             let _sent = output.sender.send(Sent::End(status)).await;
         });
-        Self { sent, large: Weak::new(), is_within_message: false, yields: false }
+        let (large, counted) = (Weak::new(), CountedCall::default());
+        Self { sent, large, is_within_message: false, yields: false, counted }
+    }
+
+    /// Counts the bytes and the status that the connection takes as those of a call.
+    pub(in crate::api) fn counted_as(self, counted: CountedCall) -> Self {
+        Self { counted, ..self }
     }
 
     /// Waits for the next part. Nothing can follow half a message, so the stream must then be reset.
@@ -142,6 +150,10 @@ impl MessageStream {
             }
         };
         self.is_within_message = matches!(part, Part::Piece { ends_message: false, .. });
+        match &part {
+            Part::Piece { bytes, .. } => self.counted.sent(bytes.len()),
+            Part::End(status) => self.counted.end(status.err().map(|failure| failure.0.name())),
+        }
         Poll::Ready(Ok(part))
     }
 }

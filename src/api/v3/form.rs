@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
-use hyper::StatusCode;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -73,24 +72,21 @@ pub(super) struct Json {
 }
 
 impl Encoding for Json {
-    type Response = Response;
+    type Response = Result<Response, GatewayError>;
 
     fn decode<M: DeserializeOwned>(&self, body: Vec<u8>) -> Result<M, Self::Response> {
         // An empty body stands for a request without fields.
         let body = if body.trim_ascii().is_empty() { b"{}".to_vec() } else { body };
         let value = serde_json::from_slice(&body).map(in_snake_case);
-        value.and_then(serde_json::from_value).map_err(|error| invalid(&error))
+        value.and_then(serde_json::from_value).map_err(|error| Err(GatewayError::invalid(error)))
     }
 
     async fn respond<M: Serialize>(self, response: Result<Reply<M>, Failure>) -> Self::Response {
-        let Reply { message, permit, .. } = match response {
-            Ok(reply) => reply,
-            Err(failure) => return failed(failure),
-        };
+        let Reply { message, permit, .. } = response?;
         let mut body = line(&message);
-        let Some(permit) = permit else { return Response::json(body) };
+        let Some(permit) = permit else { return Ok(Response::json(body)) };
         body.push(b'\n');
-        Response::pieces(pieces_of(body.into(), self.connection, permit))
+        Ok(Response::pieces(pieces_of(body.into(), self.connection, permit)))
     }
 }
 
@@ -107,15 +103,51 @@ pub(super) fn check(body: Vec<u8>) -> io::Result<Vec<u8>> {
     without_mark(body)
 }
 
-/// Returns the response to a request that is not valid JSON for its method.
-pub(super) fn invalid(error: &impl Display) -> Response {
-    let text = format!("invalid request: {error}");
-    Response::json_with(StatusCode::BAD_REQUEST, described(Code::InvalidArgument, &text))
+/// Why a call of the gateway has failed.
+pub(in crate::api) enum GatewayError {
+    /// As a call of gRPC would.
+    Failed(Failure),
+    /// The request is not valid JSON for its method.
+    Invalid(String),
+    /// As a request of the v1 API would.
+    Http(Problem),
 }
 
-/// Returns the response to a call that failed.
-pub(in crate::api) fn failed(Failure(code, text): Failure) -> Response {
-    Response::json_with(code.http_status(), described(code, text))
+impl GatewayError {
+    pub(super) fn invalid(error: impl Display) -> Self {
+        Self::Invalid(format!("invalid request: {error}"))
+    }
+
+    pub(in crate::api) fn code(&self) -> Code {
+        match self {
+            Self::Failed(Failure(code, _)) => *code,
+            Self::Invalid(_) => Code::InvalidArgument,
+            Self::Http(problem) => Code::of_http(problem.status()),
+        }
+    }
+
+    /// Returns its response, or the problem that the caller responds to.
+    pub(in crate::api) fn into_response(self) -> Result<Response, Problem> {
+        let code = self.code();
+        let respond = |text| Response::json_with(code.http_status(), described(code, text));
+        match self {
+            Self::Failed(Failure(_, text)) => Ok(respond(text)),
+            Self::Invalid(ref text) => Ok(respond(text)),
+            Self::Http(problem) => Err(problem),
+        }
+    }
+}
+
+impl From<Failure> for GatewayError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<Problem> for GatewayError {
+    fn from(problem: Problem) -> Self {
+        Self::Http(problem)
+    }
 }
 
 /// Describes a problem that the gateway shares with the v1 API.

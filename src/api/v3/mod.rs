@@ -23,6 +23,7 @@ mod lock;
 mod maintenance;
 mod message;
 mod metadata;
+mod methods;
 mod queue;
 mod range;
 mod range_stream;
@@ -47,12 +48,14 @@ use self::error::REQUEST_TOO_LARGE;
 use self::form::Encoding;
 use self::wire::Empty;
 use super::transport::grpc::{Failure, Split};
+use crate::metrics::CountedCall;
 use crate::node::{Client, ReadPermit};
 
 pub(super) use error::{TOO_MANY_REQUESTS, resumable};
-pub(super) use form::{Protobuf, describe_problem, failed};
+pub(super) use form::{GatewayError, Protobuf, describe_problem};
 pub(super) use gateway::{gateway, gateway_method, is_gateway, version};
 pub(super) use metadata::Metadata;
+pub(super) use methods::{CallCounters, may_wait};
 pub(super) use streams::{StreamSettings, route_stream};
 
 /// The maximum size of a request, as in etcd.
@@ -78,6 +81,7 @@ pub(super) struct Call<'c, F> {
     /// The timeout that the client has set.
     pub(super) timeout: Option<Duration>,
     pub(super) form: F,
+    pub(super) counted: &'c CountedCall,
 }
 
 impl<'c, F: Encoding> Call<'c, F> {
@@ -91,16 +95,19 @@ impl<'c, F: Encoding> Call<'c, F> {
         A: Message + Serialize + 'static,
         R: Future<Output = Result<Reply<A>, Failure>>,
     {
-        let Self { client, body, timeout, form } = self;
+        let Self { client, body, timeout, form, counted } = self;
         let request: Q = match form.decode(body) {
             Ok(request) => request,
             Err(response) => return response,
         };
-        let response = if request.encoded_len() > REQUEST_BYTES {
+        let bytes = request.encoded_len();
+        counted.received(bytes);
+        let response = if bytes > REQUEST_BYTES {
             Err(REQUEST_TOO_LARGE)
         } else {
             method(client, request, timeout.unwrap_or(DEFAULT_TIMEOUT)).await
         };
+        counted.sent(response.as_ref().map_or(0, |reply| reply.message.encoded_len()));
         form.respond(response).await
     }
 }
@@ -109,11 +116,6 @@ impl<'c, F: Encoding> Call<'c, F> {
 /// that, as in etcd.
 fn cap_timeout(timeout: Duration) -> Duration {
     timeout.min(DEFAULT_TIMEOUT)
-}
-
-/// Returns whether a method waits for other clients, and may take any time.
-pub(super) fn may_wait(method: &str) -> bool {
-    matches!(method, "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign")
 }
 
 /// Responds to a call of a method, whose path is `/SERVICE/METHOD`.

@@ -12,14 +12,14 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{TryStreamExt as _, stream};
 use hyper::body::Frame;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::form::{in_snake_case, invalid, last_line, line};
+use super::form::{GatewayError, in_snake_case, last_line, line};
 use super::watch::watch;
 use super::{election, error, lease, range_stream, snapshot};
 use crate::api::transport::connection_state::ConnectionState;
@@ -27,6 +27,7 @@ use crate::api::transport::grpc::{self, Failure, GrpcBody};
 use crate::api::transport::grpc_request::{GrpcRequest, Requests};
 use crate::api::transport::message_stream::{MessageStream, Part, ResponseSender};
 use crate::api::transport::response::Response;
+use crate::metrics::CountedCall;
 use crate::node::Client;
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
@@ -44,15 +45,17 @@ pub(in crate::api) struct StreamSettings {
     pub(in crate::api) timeout: Option<Duration>,
 }
 
-/// Responds to a call of such a method. Returns the body if it is another one.
+/// Responds to a call of such a method; a stream that begins takes over `counted`. Returns the body if it
+/// is another method.
 pub(in crate::api) fn route_stream<B: StreamBody>(
     client: &Client,
     method: &str,
     body: B,
     connection: &Arc<ConnectionState>,
     settings: StreamSettings,
+    counted: &mut CountedCall,
 ) -> Result<B::Response, B> {
-    let stream = Stream { client, connection, settings };
+    let stream = Stream { client, connection, settings, counted };
     Ok(match method {
         "/etcdserverpb.Watch/Watch" => {
             let interval = settings.notify_interval;
@@ -69,16 +72,16 @@ pub(in crate::api) fn route_stream<B: StreamBody>(
 }
 
 /// What all streams have in common.
-#[derive(Clone, Copy)]
 struct Stream<'c> {
     client: &'c Client,
     connection: &'c Arc<ConnectionState>,
     settings: StreamSettings,
+    counted: &'c mut CountedCall,
 }
 
 /// Serves a stream with a method until it ends, its time is over, the machine shuts down, or a required leader is missing.
 fn serve<B, Q, A, F>(
-    Stream { client, connection, settings }: Stream<'_>,
+    Stream { client, connection, settings, counted }: Stream<'_>,
     body: B,
     method: impl FnOnce(Client, Requests<Q>, ResponseSender<A>) -> F,
 ) -> B::Response
@@ -92,8 +95,10 @@ where
         Ok(requests) => requests,
         Err(response) => return response,
     };
+    let count = counted.request_counter();
+    let requests = Box::pin(requests.inspect_ok(move |request: &Q| count(request.encoded_len())));
     let mut shutdown = client.shutdown();
-    B::respond(MessageStream::spawn(Arc::clone(connection), |output| {
+    let responses = MessageStream::spawn(Arc::clone(connection), |output| {
         let serving = method(client.clone(), requests, output.encoding(B::encode));
         let client = client.clone();
         async move {
@@ -104,7 +109,8 @@ where
                 () = until_leaderless(&client), if settings.requires_leader => Err(error::NO_LEADER),
             }
         }
-    }))
+    });
+    B::respond(responses.counted_as(std::mem::take(counted)))
 }
 
 /// Waits for the end of a timeout, if there is one.
@@ -162,12 +168,16 @@ impl StreamBody for GrpcRequest {
 
 /// JSON, read to its end.
 impl StreamBody for Vec<u8> {
-    type Response = Response;
+    type Response = Result<Response, GatewayError>;
 
-    fn requests<Q: Message + DeserializeOwned + 'static>(self) -> Result<Requests<Q>, Response> {
+    fn requests<Q: Message + DeserializeOwned + 'static>(
+        self,
+    ) -> Result<Requests<Q>, Self::Response> {
         let requests = serde_json::Deserializer::from_slice(&self).into_iter();
         let requests = requests.map(|request| serde_json::from_value(in_snake_case(request?)));
-        let requests = requests.collect::<Result<Vec<Q>, _>>().map_err(|error| invalid(&error))?;
+        let requests = requests
+            .collect::<Result<Vec<Q>, _>>()
+            .map_err(|error| Err(GatewayError::invalid(error)))?;
         Ok(Box::pin(stream::iter(requests.into_iter().map(Ok))))
     }
 
@@ -179,7 +189,7 @@ impl StreamBody for Vec<u8> {
         out.extend_from_slice(&with_newline(line(&json!({"result": response}))));
     }
 
-    fn respond(responses: MessageStream) -> Response {
+    fn respond(responses: MessageStream) -> Self::Response {
         let mut responses = Some(responses);
         let lines = stream::poll_fn(move |cx| {
             let Some(open) = &mut responses else { return Poll::Ready(None) };
@@ -192,7 +202,7 @@ impl StreamBody for Vec<u8> {
             };
             Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes))))
         });
-        Response::stream(Box::pin(lines), false)
+        Ok(Response::stream(Box::pin(lines), false))
     }
 }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use etcd_log::{Index, IoError};
 use etcd_projections::Position;
+use prometheus::Histogram;
 
 use super::block::{BlockBuilder, BlockPlace};
 use super::block_cache::Caching;
@@ -226,6 +227,7 @@ impl Recorder {
 
     /// Writes the block at the end of a file.
     fn write(&mut self, open: &OpenFile) -> Result<BlockPlace, IoError> {
+        let _timer = self.store.write_times.as_ref().map(Histogram::start_timer);
         let finished = self.builder.finish(open.end);
         let (bytes, block) = finished.map_err(IoError::at("compress", open.file.path()))?;
         open.file.write(bytes, open.end)?;

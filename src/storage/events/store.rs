@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_log::{ClusterId, EventNumber, Index, IoError, LogTime};
 use etcd_projections::Position;
+use prometheus::Histogram;
 use tokio::sync::Notify;
 
 use super::block::BlockPlace;
@@ -43,6 +44,8 @@ pub struct EventStore {
     verified: Arc<VerifiedIndex>,
     /// Whether the last write failed.
     is_failing: Arc<AtomicBool>,
+    /// Records how long it takes to write a block.
+    pub(super) write_times: Option<Histogram>,
 }
 
 /// The result of adding records.
@@ -105,7 +108,23 @@ impl EventStore {
         let (files, pending) = (Arc::new(Mutex::new(files)), Pending::new(newest));
         let (dir, pending) = (Arc::from(dir), Arc::new(Mutex::new(pending)));
         let (cache, upkeep, is_failing) = Default::default();
-        Ok(Self { dir, cluster, open_files, cache, upkeep, files, pending, verified, is_failing })
+        Ok(Self {
+            dir,
+            cluster,
+            open_files,
+            cache,
+            upkeep,
+            files,
+            pending,
+            verified,
+            is_failing,
+            write_times: None,
+        })
+    }
+
+    /// Returns a store that records how long it takes to write each block.
+    pub(crate) fn timed(self, write_times: Histogram) -> Self {
+        Self { write_times: Some(write_times), ..self }
     }
 
     /// Returns whether the store has no gap between a command and the newest record.
