@@ -14,7 +14,9 @@ const KEY: &str = "/v1/keys/service";
 
 /// Registers `/service`, and waits until its command runs. That ends with its standard input.
 fn start(server: &Server, value: &str, ttl: &str) -> Child {
-    let script = "trap 'exit 9' TERM; echo started; cat; exit 3";
+    // A shell runs its trap only after its child process has ended. So that process reports the
+    // start: a signal from before it exists would not end it.
+    let script = "trap 'exit 9' TERM; sh -c 'echo started; exec cat'; exit 3";
     let args = ["register", "/service", value, "--ttl", ttl, "-u", &server.url];
     let mut command = etcd(&args);
     let mut child = command.args(["--", "sh", "-c", script]).stdin(Stdio::piped()).spawn().unwrap();
