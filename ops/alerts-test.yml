@@ -183,8 +183,8 @@ tests:
     input_series:
       - {series: 'etcd_data_footprint_bytes{instance="a"}', values: '79x9 80x9 100x9 10x9'}
       - {series: 'etcd_data_limit_bytes{instance="a"}', values: '100x40'}
-      - {series: 'etcd_mvcc_db_total_size_in_bytes{instance="a"}', values: '69x9 70x9 90x9 5x9'}
-      - {series: 'etcd_server_quota_backend_bytes{instance="a"}', values: '90x40'}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{instance="a"}', values: '79x9 80x9 100x9 10x9'}
+      - {series: 'etcd_server_quota_backend_bytes{instance="a"}', values: '100x40'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
       - expr: 'ALERTS{alertstate="firing"}'

@@ -68,7 +68,7 @@ groups:
           todo: "Find the busiest keys (etcd log stats -d DIR), and limit their clients (--rate-limit). Or use a faster disk."
 
       - alert: EtcdQuotaFull
-        # Without a quota, the divisor follows from the data limit, which has its own alerts.
+        # Without a lower quota, the divisor follows from the data limit, which has its own alerts.
         expr: >-
           etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.9
           unless etcd_data_footprint_bytes / etcd_data_limit_bytes > 0.9

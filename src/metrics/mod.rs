@@ -6,9 +6,8 @@
 //! state of the machine     ─▶ readings, when scraped ──┘
 //! ```
 //!
-//! A metric has the name that etcd uses if it has the same meaning, so that existing dashboards and
-//! alerts work. Metrics of etcd without an equivalent are omitted. Labels contain no keys, values
-//! or users.
+//! A metric has the name that etcd uses for its counterpart, so that existing dashboards and
+//! alerts work. Metrics of etcd without one are omitted. Labels contain no keys, values or users.
 //!
 //! The readings are taken in `node`, and `api` decides who may see them.
 
@@ -73,7 +72,7 @@ impl Default for Metrics {
         let event_writes = timed(&all, "etcd_disk_backend_commit_duration_seconds", help);
         let help = "Number of leader changes that this machine has seen.";
         let leaders = counted(&all, "etcd_server_leader_changes_seen_total", help);
-        let help = "Proposals that failed, as far as known.";
+        let help = "Writes that were not committed in time, or whose outcome is unknown.";
         let failed_proposals = counted(&all, "etcd_server_proposals_failed_total", help);
         let help = "Requests refused for a wrong password or token, or for too many attempts.";
         let failed_logins = counted(&all, "etcd_auth_failures_total", help);
@@ -190,9 +189,9 @@ impl Metrics {
         self.leaders.inc();
     }
 
-    /// Counts commands that were proposed and, as far as is known, not committed.
-    pub fn proposals_failed(&self, count: usize) {
-        self.failed_proposals.inc_by(count as u64);
+    /// Counts a write that was not committed in time, or whose outcome is unknown.
+    pub fn proposal_failed(&self) {
+        self.failed_proposals.inc();
     }
 
     /// Counts a failed login.

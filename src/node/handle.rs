@@ -84,7 +84,6 @@ impl Node {
             peers: peers.clone(),
             published: published.clone(),
             clock: log_clock.clone(),
-            metrics: metrics.clone(),
             disk: parts.stored.disk.clone(),
             data_limits: data_limits.clone(),
         };
@@ -170,7 +169,11 @@ impl Node {
             command.encode_values();
         }
         self.inner.members.wait_for_format(command.format(), begun + timeout).await?;
-        self.inner.proposer.propose(command, (begun, timeout), at).await
+        let result = self.inner.proposer.propose(command, (begun, timeout), at).await;
+        if let Err(WriteError::Unavailable(_) | WriteError::Unknown) = result {
+            self.inner.metrics.proposal_failed();
+        }
+        result
     }
 
     /// Gives a command a request id, which makes it idempotent from here on.

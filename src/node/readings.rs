@@ -69,9 +69,9 @@ impl Node {
         read.count("etcd_mvcc_db_total_size_in_bytes", help, total);
         read.count("etcd_mvcc_db_total_size_in_use_in_bytes", help, total);
         let limit = inner.data_limits.lowest().bytes;
-        let within_limit = limit.saturating_sub(footprint.saturating_sub(total));
-        let help = "Quota for all keys and values, or else the size at the data limit, in bytes.";
-        read.count("etcd_server_quota_backend_bytes", help, max.unwrap_or(within_limit));
+        let max = size_at_limit(total, footprint, limit).min(max.unwrap_or(u64::MAX));
+        let help = "Size of all keys and values at the quota or the data limit, in bytes.";
+        read.count("etcd_server_quota_backend_bytes", help, max);
         let help = "Estimated memory of all keys and values, in bytes.";
         read.count("etcd_data_footprint_bytes", help, footprint);
         let help =
@@ -100,4 +100,11 @@ impl Node {
         let help = "Whether writes are refused because the disk is nearly full.";
         read.flag("etcd_disk_is_short", help, inner.disk.is_low());
     }
+}
+
+/// Estimates the size of keys and values at which their footprint reaches a limit, if further ones are
+/// like the present ones.
+fn size_at_limit(size: u64, footprint: u64, limit: u64) -> u64 {
+    let scaled = (u128::from(limit) * u128::from(size)).checked_div(footprint.into());
+    scaled.and_then(|it| u64::try_from(it).ok()).filter(|it| *it > 0).unwrap_or(limit)
 }

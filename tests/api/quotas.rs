@@ -59,12 +59,22 @@ fn quota_is_set_and_shown_by_the_tool() {
     assert_eq!(server.put("/v1/keys/a%20b/c", &[("value", "x")]).status, 200);
     let table = "KEY   QUOTA    USED\n/     8.0 GiB  7 B\n/a b  1.0 MiB  7 B\n";
     assert_eq!(quota(&["list"]), table);
-    let metrics = server.get("/metrics").body;
-    assert!(metrics.contains("\netcd_server_quota_backend_bytes 8589934592\n"), "{metrics}");
     assert_eq!(quota(&["remove"]), "quota of /: no limit\n");
-    // What remains is the data limit, less the memory that keys take besides their bytes.
-    let metrics = Metrics::of(&server);
-    let left =
-        metrics.sum("etcd_data_limit_bytes", &[]) - metrics.sum("etcd_data_footprint_bytes", &[]);
-    assert_eq!(metrics.sum("etcd_server_quota_backend_bytes", &[]), left + 7);
+}
+
+/// Alerts divide the size by this metric, so it has to show whichever limit is reached first.
+#[test]
+fn exported_quota_is_at_most_the_size_at_the_data_limit() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--data-limit", "64MiB"]);
+    let metric = |name| Metrics::of(&server).sum(name, &[]);
+    let exported = || metric("etcd_server_quota_backend_bytes");
+    assert_eq!(exported(), 64 << 20);
+    assert_eq!(server.put("/v1/keys/a", &[("value", &"x".repeat(100_000))]).status, 200);
+    for (quota, is_lower) in [("1MiB", true), ("8GiB", false)] {
+        assert_eq!(server.put("/v1/quotas/", &[("bytes", quota)]).status, 200);
+        let size = metric("etcd_mvcc_db_total_size_in_bytes");
+        let at_limit = (64 << 20) * size / metric("etcd_data_footprint_bytes");
+        assert_eq!(exported(), if is_lower { 1 << 20 } else { at_limit });
+    }
 }

@@ -61,6 +61,25 @@ fn every_member_has_the_series_of_etcds_mixin_before_any_failure() {
         }
         assert_eq!(open_watch_streams(server), 0);
     }
+    eventually("the leader has measured its heartbeats", || {
+        let metrics = Metrics::of(cluster.server(cluster.leader()));
+        metrics.values("etcd_network_peer_round_trip_time_seconds_count", &[]).count() == 2
+    });
+}
+
+#[test]
+fn loss_of_the_majority_shows_as_failures() {
+    let mut cluster = Cluster::start(2, &[]);
+    let leader = cluster.leader();
+    cluster.kill(1 - leader);
+    let server = cluster.server(leader);
+    let failed = || Metrics::of(server).sum("etcd_server_proposals_failed_total", &[]);
+    let before = failed();
+    assert!(server.put("/v1/keys/a?timeout=1", &[("value", "1")]).status >= 500);
+    assert!(failed() > before);
+    eventually("a request to the other machine has failed", || {
+        Metrics::of(server).sum("etcd_network_peer_sent_failures_total", &[]) > 0
+    });
 }
 
 #[tokio::test]

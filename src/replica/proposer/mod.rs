@@ -47,7 +47,6 @@ use super::data_limit::DataLimits;
 use super::error::{Unavailable, WriteError, unavailable};
 use super::proposed::Proposed;
 use crate::consensus::{Applied, Consensus, Role};
-use crate::metrics::Metrics;
 use crate::peers::{Peers, ProposalError, Response};
 use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
@@ -119,7 +118,6 @@ pub(crate) struct ProposerContext {
     pub(crate) peers: Peers,
     pub(crate) published: StateReader,
     pub(crate) clock: LogClock,
-    pub(crate) metrics: Metrics,
     pub(crate) disk: DiskSpace,
     pub(crate) data_limits: DataLimits,
 }
@@ -407,7 +405,6 @@ impl Task {
                 if error == ProposalError::Unknown {
                     self.note_in_flight(&batch.commands);
                 }
-                self.context.metrics.proposals_failed(waiting.len());
                 refuse_all(waiting, error);
                 self.gauge.failed();
             }
