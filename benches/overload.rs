@@ -23,7 +23,7 @@ use support::cluster::Cluster;
 use support::{Server, WAIT_TIMEOUT, agent};
 
 /// The bandwidth of each link, in bytes per second.
-const LINK_BANDWIDTH: u32 = 16 << 20;
+const LINK_BANDWIDTH: u32 = 4 << 20;
 
 /// The size of a value in bytes.
 const VALUE_BYTES: usize = 16 << 10;
@@ -32,13 +32,14 @@ const VALUE_BYTES: usize = 16 << 10;
 const CAPACITY_CLIENTS: u32 = 64;
 
 /// The number of clients for the overload: enough to send every write on schedule.
-const OVERLOAD_CLIENTS: u32 = 4000;
+const OVERLOAD_CLIENTS: u32 = 1500;
 
-/// The latencies of accepted and of rejected writes.
+/// The latencies of accepted and of rejected writes, and the number of those that timed out.
 #[derive(Default)]
 struct Latencies {
     accepted: Vec<Duration>,
     rejected: Vec<Duration>,
+    timed_out: usize,
 }
 
 fn main() {
@@ -61,19 +62,22 @@ fn main() {
         }
         (writers.join().unwrap(), peak_kib)
     });
-    let Latencies { accepted, rejected } = latencies;
+    let Latencies { accepted, rejected, timed_out } = latencies;
     let rate = accepted.len() as u64 / seconds;
     println!("| written under four times that load | {rate}/s, {} % |", 100 * rate / capacity);
     println!("| 99th percentile of accepted requests | {:?} |", percentile(accepted, 99));
     let count = rejected.len();
     println!("| 99th percentile of {count} rejected requests | {:?} |", percentile(rejected, 99));
+    println!("| writes that timed out | {timed_out} |");
     println!("| memory of the leader | {} MiB; {} MiB before |", peak_kib >> 10, idle_kib >> 10);
     println!("| elections | {} |", term() - first_term);
 }
 
 /// Writes for this duration, at this rate per second or as fast as possible.
 fn write(server: &Server, clients: u32, rate: Option<u32>, duration: Duration) -> Latencies {
-    let (value, next, started) = ("v".repeat(VALUE_BYTES), AtomicU32::new(0), Instant::now());
+    // Encoded once, since the clients share the cores with the machines.
+    let form = format!("value={}", "v".repeat(VALUE_BYTES));
+    let (next, started) = (AtomicU32::new(0), Instant::now());
     let run_client = |client: u32| {
         let (agent, mut latencies) = (agent(WAIT_TIMEOUT), Latencies::default());
         let url = format!("{}/v1/keys/overload/{client}", server.url);
@@ -84,11 +88,13 @@ fn write(server: &Server, clients: u32, rate: Option<u32>, duration: Duration) -
                 return latencies;
             }
             thread::sleep(due.saturating_sub(started.elapsed()));
-            let response = agent.put(&url).send_form([("value", &value)]).unwrap();
+            let request = agent.put(&url).content_type("application/x-www-form-urlencoded");
+            let response = request.send(&form).unwrap();
             let latency = started.elapsed().saturating_sub(due);
             match response.status().as_u16() {
                 200 => latencies.accepted.push(latency),
                 503 => latencies.rejected.push(latency),
+                504 => latencies.timed_out += 1,
                 status => panic!("unexpected status {status}"),
             }
         }
@@ -97,9 +103,10 @@ fn write(server: &Server, clients: u32, rate: Option<u32>, duration: Duration) -
         let threads: Vec<_> =
             (0..clients).map(|client| scope.spawn(move || run_client(client))).collect();
         threads.into_iter().fold(Latencies::default(), |mut all, thread| {
-            let Latencies { accepted, rejected } = thread.join().unwrap();
+            let Latencies { accepted, rejected, timed_out } = thread.join().unwrap();
             all.accepted.extend(accepted);
             all.rejected.extend(rejected);
+            all.timed_out += timed_out;
             all
         })
     })
