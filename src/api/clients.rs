@@ -22,11 +22,12 @@ use std::time::Duration;
 use futures_util::future::Either;
 use hyper::Request;
 use hyper::header::HeaderValue;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::access_log::AccessLog;
+use super::client_listener::{Accepted, ClientListener};
 use super::dispatch::{is_monitoring, respond};
 use super::multiplexed::serve_multiplexed;
 use super::reserve_slots::ReserveSlots;
@@ -48,13 +49,9 @@ use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};
 use crate::security::{LoginError, Principal, Proof};
 use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
-use crate::util::accept::{accept_any, accept_last};
 use crate::util::network::network;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
-
-/// The port at which clients look for etcd.
-pub const ETCD_PORT: u16 = 2379;
 
 /// Which requests a connection may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,30 +86,16 @@ pub(super) struct ClientSlots {
     pub(super) reserve: usize,
 }
 
-/// Serves the client port until the machine closes; requests in progress are then completed.
-pub async fn serve_clients(listener: TcpListener, node: Node, port: ClientPort) {
-    serve_client_ports(listener, None, node, port).await;
-}
-
-/// Serves the client port, as [`serve_clients`], and the port at which clients look for etcd. They have the
-/// same service.
-pub async fn serve_client_ports(
-    listener: TcpListener,
-    etcd: Option<TcpListener>,
-    node: Node,
-    port: ClientPort,
-) {
+/// Serves the client ports until the machine closes; requests in progress are then completed.
+pub async fn serve_clients(listeners: Vec<ClientListener>, node: Node, port: ClientPort) {
     let ConnectionBudget { regular, reserve, .. } = ConnectionBudget::divide();
     let slots = ClientSlots { regular, reserve };
-    let etcd_port = etcd.as_ref().and_then(|etcd| Some(etcd.local_addr().ok()?.port()));
-    let clients = Clients::with(node, port, Service::Full, etcd_port);
-    let listeners = [listener].into_iter().chain(etcd).collect();
-    serve_port(listeners, "client connections", slots, clients).await;
+    serve_port(listeners, "client connections", slots, Clients::new(node, port)).await;
 }
 
 /// Accepts connections to one port or several while there are free slots.
 pub(super) async fn serve_port(
-    listeners: Vec<TcpListener>,
+    listeners: Vec<ClientListener>,
     description: &str,
     slots: ClientSlots,
     clients: Clients,
@@ -125,9 +108,9 @@ pub(super) async fn serve_port(
     let mut regular = JoinSet::new();
     let mut reserve = ReserveSlots::new(slots.reserve);
     let (full, failed) = (RateLimit::default(), RateLimit::default());
-    let admit = |stream, regular: &mut JoinSet<()>, reserve: &mut ReserveSlots| {
+    let admit = |stream: Accepted, regular: &mut JoinSet<()>, reserve: &mut ReserveSlots| {
         let is_full = regular.len() >= slots.regular;
-        if !is_full && let Ok(counted) = address_limits.admit(&stream) {
+        if !is_full && let Ok(counted) = address_limits.admit(|| stream.address()) {
             let client = Clients { counted, ..clients.clone() };
             task::spawn_in(regular, client.serve(*service, stream, shutdown.clone(), pending()));
             return;
@@ -142,7 +125,7 @@ pub(super) async fn serve_port(
         full_flag.set(regular.len() >= slots.regular);
         let has_free_slot = regular.len() < slots.regular || reserve.has_free_slot();
         let stream = tokio::select! {
-            stream = accept_any(&listeners, description, &failed), if has_free_slot => stream,
+            stream = ClientListener::accept_any(&listeners, description, &failed), if has_free_slot => stream,
             // Removes finished connections from the sets.
             Some(_) = regular.join_next() => continue,
             Some(_) = reserve.connections.join_next() => continue,
@@ -151,7 +134,7 @@ pub(super) async fn serve_port(
         admit(stream, &mut regular, &mut reserve);
     }
     for listener in listeners {
-        for stream in accept_last(listener, slots.regular.saturating_sub(regular.len())) {
+        for stream in listener.close(slots.regular.saturating_sub(regular.len())) {
             admit(stream, &mut regular, &mut reserve);
         }
     }
@@ -177,8 +160,6 @@ pub(super) struct Port {
     /// The service of connections on regular slots.
     service: Service,
     pub(super) config: ClientPort,
-    /// The port whose clients ask for the version of etcd.
-    for_etcd: Option<u16>,
     pub(super) cluster: HeaderValue,
     /// Set while all regular slots are taken.
     pub(super) full_flag: FullFlag,
@@ -199,6 +180,8 @@ pub struct ClientPort {
     pub same_origin: SameOrigin,
     /// The TLS configuration; `None` for plain HTTP.
     pub tls: Option<ReloadableTls>,
+    /// Whether the common name of a client's certificate is its user.
+    pub has_certificate_users: bool,
     /// The limits of each client.
     pub limits: Limits,
     /// The duration from which a request is logged as slow.
@@ -218,6 +201,7 @@ impl Default for ClientPort {
         Self {
             same_origin: SameOrigin::default(),
             tls: None,
+            has_certificate_users: true,
             limits: Limits::default(),
             slow: Duration::MAX,
             watch_progress_interval: Duration::from_mins(10),
@@ -228,17 +212,25 @@ impl Default for ClientPort {
     }
 }
 
+impl ClientPort {
+    /// Returns the user that a client certificate names.
+    pub(super) fn certificate_user(&self, session: Option<&Session>) -> Option<Principal> {
+        let user = session.filter(|_| self.has_certificate_users)?.user()?.parse().ok()?;
+        Some(Principal::user(user, Proof::Certificate))
+    }
+}
+
 impl Clients {
     pub(super) fn new(node: Node, port: ClientPort) -> Self {
-        Self::with(node, port, Service::Full, None)
+        Self::with(node, port, Service::Full)
     }
 
     /// Serves health and metrics only.
     pub(super) fn for_monitoring(node: Node) -> Self {
-        Self::with(node, ClientPort::default(), Service::Monitoring, None)
+        Self::with(node, ClientPort::default(), Service::Monitoring)
     }
 
-    fn with(node: Node, config: ClientPort, service: Service, etcd_port: Option<u16>) -> Self {
+    fn with(node: Node, config: ClientPort, service: Service) -> Self {
         let cluster = HeaderValue::try_from(node.cluster().to_string());
         let cluster = cluster.expect("hexadecimal digits are valid in a header");
         let (address, principal) = (Ipv4Addr::UNSPECIFIED.into(), Principal::Anonymous);
@@ -254,7 +246,6 @@ impl Clients {
             node,
             service,
             config,
-            for_etcd: etcd_port,
             cluster,
         };
         Self { port: Arc::new(port), visitor, is_etcd_port: false, counted: None }
@@ -297,32 +288,32 @@ impl Clients {
     pub(super) fn serve<G: Future<Output = ()> + Send>(
         mut self,
         service: Service,
-        stream: TcpStream,
+        stream: Accepted,
         shutdown: Shutdown,
         evicted: G,
     ) -> impl Future<Output = ()> + use<G> {
-        // A client that has already disconnected has no address.
-        if let Ok(address) = stream.peer_addr() {
+        if let Some(address) = stream.address() {
             // The monitoring port reveals no data, so its clients need no authentication.
             let shows_nothing = self.port.service == Service::Monitoring;
             let principal = if shows_nothing { Principal::Owner } else { Principal::Anonymous };
-            let address = address.ip().to_canonical();
             self.visitor = Arc::new(Visitor { address, principal });
         }
-        self.is_etcd_port = is_etcd_port(&stream, self.port.for_etcd);
-        match self.port.config.tls.clone() {
-            None => Either::Left(self.serve_http(
-                service,
-                Socket::new(Wire::Plain(stream)),
-                shutdown,
-                evicted,
-                pending(),
-            )),
-            // Boxed, so that connections without TLS do not reserve memory for the handshake.
-            Some(tls) => {
-                Either::Right(Box::pin(self.serve_tls(tls, service, stream, shutdown, evicted)))
+        let wire = match stream {
+            Accepted::Tcp(stream, role) => {
+                self.is_etcd_port = role.is_etcd;
+                if let Some(tls) = self.port.config.tls.clone().filter(|_| !role.is_plain) {
+                    // Boxed, so that connections without TLS do not reserve memory for the handshake.
+                    let served = self.serve_tls(tls, service, stream, shutdown, evicted);
+                    return Either::Right(Box::pin(served));
+                }
+                Wire::Plain(stream)
             }
-        }
+            Accepted::Unix(stream) => {
+                self.is_etcd_port = true;
+                Wire::Unix(stream)
+            }
+        };
+        Either::Left(self.serve_http(service, Socket::new(wire), shutdown, evicted, pending()))
     }
 
     /// Performs the TLS handshake, then serves the connection.
@@ -342,7 +333,7 @@ impl Clients {
         };
         match accepted {
             Ok(Some((socket, session))) => {
-                if let Some(principal) = certificate_user(session.as_ref()) {
+                if let Some(principal) = self.port.config.certificate_user(session.as_ref()) {
                     let address = self.visitor.address;
                     self.visitor = Arc::new(Visitor { address, principal });
                 }
@@ -435,11 +426,6 @@ impl From<NotAdmitted> for Problem {
     }
 }
 
-/// Returns whether a client has connected to the usual port of etcd, or to the one that is set instead.
-pub(super) fn is_etcd_port(stream: &TcpStream, set: Option<u16>) -> bool {
-    stream.local_addr().is_ok_and(|local| local.port() == ETCD_PORT || Some(local.port()) == set)
-}
-
 /// Performs the TLS handshake. A client that speaks plain HTTP gets a response that names
 /// `https://`, and the result is `None`.
 pub(super) async fn accept_tls(
@@ -465,12 +451,6 @@ pub(super) async fn accept_tls(
         }
         None => Ok(None),
     }
-}
-
-/// Returns the user that a client certificate names.
-pub(super) fn certificate_user(session: Option<&Session>) -> Option<Principal> {
-    let user = session.and_then(Session::user)?.parse().ok()?;
-    Some(Principal::user(user, Proof::Certificate))
 }
 
 /// Waits until the client certificate expires or is revoked.

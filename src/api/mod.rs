@@ -14,6 +14,7 @@
 mod access_log;
 mod admin_socket;
 mod calls;
+mod client_listener;
 mod clients;
 mod dispatch;
 mod error_form;
@@ -30,7 +31,8 @@ pub mod v1;
 mod v3;
 
 pub use admin_socket::serve_admin_socket;
-pub use clients::{ClientPort, ETCD_PORT, serve_client_ports, serve_clients};
+pub use client_listener::{ClientListener, ETCD_PORT, PortRole};
+pub use clients::{ClientPort, serve_clients};
 pub use monitoring::{serve_monitoring, serve_page};
 pub(crate) use new_machine::NewMachine;
 pub use peer_port::{PeerPort, serve_peers};
@@ -39,3 +41,4 @@ pub use starting::{Stage, Startup};
 pub use transport::limits::Limits;
 pub use transport::memory_budget::MemoryBudget;
 pub use v1::idempotency::RequestIdUse;
+pub(crate) use v3::{MAX_STEPS as MAX_TXN_STEPS, REQUEST_BYTES as V3_REQUEST_BYTES};

@@ -13,12 +13,13 @@ use crate::node::Node;
 const SLOTS: ClientSlots = ClientSlots { regular: 32, reserve: 4 };
 
 /// Serves metrics and health without authentication, until the machine closes.
-pub async fn serve_monitoring(listener: TcpListener, node: Node) {
-    serve_port(vec![listener], "monitoring connections", SLOTS, Clients::for_monitoring(node))
-        .await;
+pub async fn serve_monitoring(listeners: Vec<TcpListener>, node: Node) {
+    let listeners = listeners.into_iter().map(Into::into).collect();
+    serve_port(listeners, "monitoring connections", SLOTS, Clients::for_monitoring(node)).await;
 }
 
 /// Serves the same API as the client port, for users of the web page, until the machine closes.
 pub async fn serve_page(listener: TcpListener, node: Node, port: ClientPort) {
-    serve_port(vec![listener], "web page connections", SLOTS, Clients::new(node, port)).await;
+    serve_port(vec![listener.into()], "web page connections", SLOTS, Clients::new(node, port))
+        .await;
 }

@@ -20,7 +20,7 @@ use crate::peers::{
     Stream,
 };
 use crate::tls::{HandshakeAddresses, PortKind, RefusalCause};
-use crate::util::accept::accept;
+use crate::util::accept::accept_any;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -60,10 +60,10 @@ impl NewMachine {
 
     /// Serves the peer port until the returned future is dropped. Accepted connections are then
     /// still answered.
-    pub(crate) async fn serve(&self, listener: &TcpListener, port: &PeerPort) -> Infallible {
+    pub(crate) async fn serve(&self, listeners: &[TcpListener], port: &PeerPort) -> Infallible {
         let (slots, failed) = (ConnectionSlots::new(SLOTS), RateLimit::default());
         loop {
-            let stream = accept(listener, "peer connections", &failed).await;
+            let stream = accept_any(listeners, "peer connections", &failed).await;
             let (machine, port, slot) = (self.clone(), port.clone(), slots.take());
             task::spawn(async move {
                 if let Err(error) = machine.serve_connection(&port, &slot, stream).await {

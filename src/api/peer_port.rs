@@ -31,7 +31,7 @@ use crate::peers::{
     Response, SAME_PROTOCOL, Secret, Stream,
 };
 use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
-use crate::util::accept::accept;
+use crate::util::accept::accept_any;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -65,7 +65,7 @@ impl PeerPort {
 /// Serves the peer port until `shutdown`. That comes after the machine has closed: the last writes of its
 /// clients are only answered when the leader has sent their entries.
 pub async fn serve_peers(
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
     node: Node,
     port: PeerPort,
     mut shutdown: Shutdown,
@@ -75,7 +75,7 @@ pub async fn serve_peers(
     let (mut connections, failed) = (JoinSet::new(), RateLimit::default());
     loop {
         let stream = tokio::select! {
-            stream = accept(&listener, "peer connections", &failed) => stream,
+            stream = accept_any(&listeners, "peer connections", &failed) => stream,
             // Removes finished connections from the set.
             Some(_) = connections.join_next() => continue,
             () = shutdown.begun() => break,

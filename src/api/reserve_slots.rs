@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use super::client_listener::Accepted;
 use super::clients::{Clients, Service};
 use crate::node::Shutdown;
 use crate::util::task;
@@ -35,7 +35,7 @@ impl ReserveSlots {
     }
 
     /// Serves a connection on a reserve slot. If none is free, the oldest connection is evicted.
-    pub(super) fn admit(&mut self, clients: &Clients, stream: TcpStream, shutdown: Shutdown) {
+    pub(super) fn admit(&mut self, clients: &Clients, stream: Accepted, shutdown: Shutdown) {
         self.waiting.retain(|waiting| !waiting.is_closed());
         if self.waiting.len() >= self.slots
             && let Some(oldest) = self.waiting.pop_front()

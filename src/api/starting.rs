@@ -21,9 +21,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use super::clients::{
-    ClientPort, Clients, Service, accept_tls, certificate_user, is_etcd_port, until_expired,
-};
+use super::client_listener::PortRole;
+use super::clients::{ClientPort, Clients, Service, accept_tls, until_expired};
 use super::dispatch::respond;
 use super::error_form::ErrorForm;
 use super::transport::connection_state::ConnectionState;
@@ -123,9 +122,15 @@ impl Startup {
     }
 
     /// Serves the client port until the machine takes it over, and completes the accepted requests.
-    pub async fn serve_clients(self, listener: TcpListener, port: ClientPort, metrics: Metrics) {
+    pub async fn serve_clients(
+        self,
+        (listener, role): (TcpListener, PortRole),
+        port: ClientPort,
+        metrics: Metrics,
+    ) {
         let early = EarlyPort {
             startup: self,
+            role,
             port: Some(port),
             metrics,
             waiting: Semaphore::new(WAITING),
@@ -135,7 +140,7 @@ impl Startup {
 
     /// Serves the monitoring port until the machine takes it over.
     pub async fn serve_monitoring(self, listener: TcpListener, metrics: Metrics) {
-        let early = EarlyPort { startup: self, port: None, metrics, waiting: Semaphore::new(0) };
+        let early = EarlyPort::for_monitoring(self, metrics);
         early.serve(listener, |stage| stage.node().is_some()).await;
     }
 }
@@ -146,11 +151,16 @@ struct EarlyPort {
     /// The configuration of the client port; `None` for the monitoring port, which has no TLS and
     /// serves only health and metrics.
     port: Option<ClientPort>,
+    role: PortRole,
     metrics: Metrics,
     waiting: Semaphore,
 }
 
 impl EarlyPort {
+    fn for_monitoring(startup: Startup, metrics: Metrics) -> Self {
+        Self { startup, port: None, role: PortRole::default(), metrics, waiting: Semaphore::new(0) }
+    }
+
     async fn serve(self, listener: TcpListener, is_over: impl Fn(&Stage) -> bool) {
         let (early, failed) = (Arc::new(self), RateLimit::default());
         let (mut stage, mut shutdown) = (early.startup.stage.subscribe(), early.startup.shutdown());
@@ -173,8 +183,8 @@ impl EarlyPort {
     /// Serves one connection.
     async fn serve_connection(self: Arc<Self>, stream: TcpStream) {
         let address = stream.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
-        let is_etcd_port = is_etcd_port(&stream, None);
-        let tls = self.port.as_ref().and_then(|port| port.tls.clone());
+        let PortRole { is_etcd: is_etcd_port, is_plain } = self.role;
+        let tls = self.port.as_ref().filter(|_| !is_plain).and_then(|port| port.tls.clone());
         let accepted = match tls {
             None => Ok(Some((Socket::new(Wire::Plain(stream)), None))),
             Some(tls) => accept_tls(&tls, stream, false).await,
@@ -184,7 +194,8 @@ impl EarlyPort {
             Ok(None) => return,
             Err(error) => return tracing::debug!("TLS handshake failed: {error}"),
         };
-        let principal = certificate_user(session.as_ref()).unwrap_or(Principal::Anonymous);
+        let user = self.port.as_ref().and_then(|port| port.certificate_user(session.as_ref()));
+        let principal = user.unwrap_or(Principal::Anonymous);
         let visitor = Arc::new(Visitor { address: address.to_canonical(), principal });
         let memory = self.port.as_ref().map_or_else(|| MemoryBudget::of(0), |it| it.memory.clone());
         let state = ConnectionState::new(memory);
@@ -273,7 +284,7 @@ mod tests {
             let shared = TcpListener::from_std(machine.try_clone().unwrap()).unwrap();
             let _client = TcpStream::connect(machine.local_addr().unwrap()).await.unwrap();
             let (startup, metrics) = (Startup::default(), Metrics::default());
-            let early = EarlyPort { startup, port: None, metrics, waiting: Semaphore::new(0) };
+            let early = EarlyPort::for_monitoring(startup, metrics);
             early.serve(shared, |_| true).await;
             // The system may list a connection a moment after its client knows of it.
             let machine = TcpListener::from_std(machine).unwrap();

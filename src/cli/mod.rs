@@ -58,6 +58,7 @@ use accounts::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
 use backup::{BackupCommand, RestoreArgs};
 use bench::BenchCommand;
 use cert::CertCommand;
+use etcd_settings::Contradiction;
 use home_dir::PathResolver;
 use import::ImportArgs;
 use joining::{CaCommand, JoinTokenArgs};
@@ -187,11 +188,11 @@ impl Cli {
                 [environment::warnings_of_tool(&variables), connection::warnings(&variables)];
             (Self::parse_with(command, &line), warnings.concat())
         } else {
-            let MergedSettings { line, ignored } = merge(&command, line, variables)?;
+            let MergedSettings { line, ignored, unmapped } = merge(&command, line, variables)?;
             // First, so that --help and --version work in any environment.
             let cli = Self::parse_with(command, &line);
-            etcd_settings::check_variables(&ignored).map_err(SettingError::from)?;
-            (cli, environment::warnings(&ignored))
+            let unmapped = unmapped.check().map_err(SettingError::from)?;
+            (cli, unmapped.into_iter().chain(environment::warnings(&ignored)).collect())
         };
         Ok(Self { warnings: [warnings, paths.warnings()].concat(), ..cli })
     }
@@ -216,7 +217,7 @@ impl Cli {
     ///
     /// If the command fails.
     pub fn run(self) -> Result<(), Box<dyn Error>> {
-        start_logging(self.serve.verbose, self.serve.log_format);
+        start_logging(self.serve.log_level(), self.serve.log_format);
         for warning in &self.warnings {
             tracing::warn!("{warning}");
         }
@@ -257,8 +258,8 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 /// Commands for keys have further ones: see [`KeyError::status`].
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
-        Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, OtherName, Removed, Tls,
-        Unadvertised, WasRemoved,
+        Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, NoCluster, OtherName,
+        Removed, Tls, Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
@@ -271,13 +272,22 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
     }
     let is_of_line = matches!(error.downcast_ref(), Some(ToolError::Trust(_)))
         || error.is::<TrustError>()
-        || error.is::<SettingError>();
+        || error.is::<SettingError>()
+        || error.is::<Contradiction>();
     if let Some(error) = error.downcast_ref::<ImportError>() {
         return error.status();
     }
     match error.downcast_ref() {
         Some(Name(_) | Election { .. } | Unadvertised(_) | Tls(_) | NoAuthority) => 2,
-        Some(Removed | WasRemoved(_) | Elsewhere(_) | OtherName { .. } | Joining(_) | Join(_)) => 3,
+        Some(
+            Removed
+            | WasRemoved(_)
+            | Elsewhere(_)
+            | OtherName { .. }
+            | Joining(_)
+            | Join(_)
+            | NoCluster,
+        ) => 3,
         Some(error) if is_of_later_version(error) => 3,
         Some(Consensus(error)) if error.is_permanent() => 3,
         Some(error) if advice::advice(error).is_some() => 3,

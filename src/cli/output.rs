@@ -38,14 +38,14 @@ pub(super) fn wait<E: Error + 'static>(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum LineFormat {
     /// Text.
+    #[value(alias = "console")]
     Text,
     /// One JSON object per line.
     Json,
 }
 
 /// Starts logging to standard error.
-pub(super) fn start_logging(verbose: bool, format: LineFormat) {
-    let level = if verbose { LevelFilter::DEBUG } else { LevelFilter::INFO };
+pub(super) fn start_logging(level: LevelFilter, format: LineFormat) {
     let targets =
         Targets::new().with_target("etcd", level).with_target("openraft", LevelFilter::OFF);
     // Values may come from clients, files or other machines, and must not break the line.

@@ -1,14 +1,18 @@
 //! The flags that run a machine.
 
+use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::builder::ArgPredicate;
+use clap::{ArgGroup, Args};
 use etcd_log::{LogFormat, MemberRole};
 use etcd_projections::{WatchRing, machine_key};
+use tracing::level_filters::LevelFilter;
 
+use super::etcd_settings::{EtcdArgs, HAS_NETWORK};
 use super::output::LineFormat;
 use super::retain_arg::RetainArg;
 use super::tls_args::TlsArgs;
@@ -16,10 +20,10 @@ use super::values::{
     parse_address, parse_data_limit, parse_election, parse_host, parse_host_and_port,
     parse_interval, parse_name, parse_segment_size, parse_size, parse_wait,
 };
-use crate::api::{Limits, Origin, RequestIdUse};
+use crate::api::{ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
-use crate::server::{Options, ServeError};
+use crate::server::{ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::disk_space::Reserve;
 use crate::util::host_name::host_name;
@@ -28,20 +32,36 @@ use crate::util::host_name::host_name;
 /// stands for a future format without new commands.
 const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + cfg!(debug_assertions) as i64;
 
+/// The default client port.
+const CLIENT_PORT: u16 = 4001;
+
+/// The default timing of elections.
+const TIMING: Timing = Timing {
+    heartbeat: Duration::from_millis(100),
+    election: (Duration::from_millis(600), Duration::from_millis(1200)),
+    seed: None,
+};
+
+/// The default name, and that of the data directory without its extension.
+const DEFAULT_NAME: &str = "default";
+
 /// How to run a machine.
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
+#[command(group = ArgGroup::new("members").args(["join", "initial_cluster"]))]
 pub(super) struct ServeArgs {
     /// Port for other machines
     ///
     /// 0 picks a free port.
     #[arg(short = 's', long, value_name = "PORT", verbatim_doc_comment, default_value_t = 7001)]
+    #[arg(default_value_if(HAS_NETWORK, ArgPredicate::IsPresent, "2380"))]
     pub(super) peer_port: u16,
 
     /// Port for clients
     ///
     /// 0 picks a free port.
-    #[arg(short = 'c', long, value_name = "PORT", verbatim_doc_comment, default_value_t = 4001)]
+    #[arg(short = 'c', long, value_name = "PORT", verbatim_doc_comment, default_value_t = CLIENT_PORT)]
+    #[arg(default_value_if(HAS_NETWORK, ArgPredicate::IsPresent, "2379"))]
     pub(super) client_port: u16,
 
     /// Second port for clients, which those of
@@ -51,9 +71,9 @@ pub(super) struct ServeArgs {
     #[arg(help_heading = "Network")]
     etcd_port: Option<u16>,
 
-    /// Data directory
-    #[arg(short = 'd', long, value_name = "DIR", default_value = "default.etcd")]
-    pub(super) data_dir: PathBuf,
+    /// Data directory [default: default.etcd]
+    #[arg(short = 'd', long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
 
     /// Peer ports of the machines of the cluster
     ///
@@ -132,7 +152,7 @@ pub(super) struct ServeArgs {
     /// Join as a read replica, which serves
     /// clients and gets no vote; only the first
     /// start uses this
-    #[arg(long, verbatim_doc_comment, requires = "join")]
+    #[arg(long, verbatim_doc_comment, requires = "members")]
     #[arg(help_heading = "Cluster")]
     replica: bool,
 
@@ -194,20 +214,18 @@ pub(super) struct ServeArgs {
     ballast_bytes: u64,
 
     /// Heartbeat interval of a leader, in
-    /// milliseconds
+    /// milliseconds [default: 100]
     #[arg(verbatim_doc_comment)]
-    #[arg(long, value_name = "MS", default_value_t = 100,
-          value_parser = clap::value_parser!(u64).range(20..=10_000))]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(20..=10_000))]
     #[arg(help_heading = "Cluster")]
-    heartbeat: u64,
+    heartbeat: Option<u64>,
 
     /// Start an election after a random time in
     /// this range without a heartbeat, in
-    /// milliseconds
-    #[arg(long, value_name = "MIN-MAX", verbatim_doc_comment,
-          default_value = "600-1200", value_parser = parse_election)]
+    /// milliseconds [default: 600-1200]
+    #[arg(long, value_name = "MIN-MAX", verbatim_doc_comment, value_parser = parse_election)]
     #[arg(help_heading = "Cluster")]
-    election: (Duration, Duration),
+    election: Option<(Duration, Duration)>,
 
     /// Refuse writes that add data once keys and
     /// values take this much memory [default:
@@ -280,26 +298,19 @@ pub(super) struct ServeArgs {
 
     #[command(flatten)]
     tls: TlsArgs,
+
+    #[command(flatten)]
+    etcd: EtcdArgs,
 }
 
 impl ServeArgs {
-    pub(super) fn into_options(self) -> Result<Options, ServeError> {
-        let is_named = self.name.is_some();
-        let name = match self.name {
-            Some(name) => name,
-            None => default_name(&self.data_dir, (!self.join.is_empty()).then(host_name)),
-        };
-        if machine_key(&name).is_none() {
-            return Err(ServeError::Name(name));
-        }
-        let heartbeat = Duration::from_millis(self.heartbeat);
-        if self.election.0 < 3 * heartbeat {
-            return Err(ServeError::Election { heartbeat, min: self.election.0 });
-        }
-        let is_advertised = self.advertise_peer.is_some() && self.advertise_client.is_some();
-        if self.address.is_unspecified() && !is_advertised {
-            return Err(ServeError::Unadvertised(self.address));
-        }
+    pub(super) fn log_level(&self) -> LevelFilter {
+        if self.verbose { LevelFilter::DEBUG } else { self.etcd.tuning.log_level() }
+    }
+
+    pub(super) fn into_options(self) -> Result<Options, Box<dyn Error>> {
+        let (name, data_dir) = self.name_and_data_dir()?;
+        let (timing, listen) = (self.timing()?, self.listen_addresses());
         if let Some(warning) = self.retain.warning() {
             tracing::warn!("{warning}");
         }
@@ -311,17 +322,13 @@ impl ServeArgs {
         } else {
             RequestIdUse::Logs
         };
-        Ok(Options {
+        let mut options = Options {
             name,
-            is_named,
-            data_dir: self.data_dir,
-            address: self.address,
-            client_port: self.client_port,
-            etcd_port: self.etcd_port,
-            peer_port: self.peer_port,
-            metrics_address: self.metrics_address,
+            is_named: self.name.is_some(),
+            data_dir,
+            listen,
             advertise_peer: self.advertise_peer,
-            advertise_client: self.advertise_client,
+            client_url: None,
             cors: self.cors,
             allowed_hosts: self.allowed_hosts,
             limits: Limits { connections: self.connections_per_ip, requests: self.rate_limit },
@@ -329,9 +336,9 @@ impl ServeArgs {
             watch_progress_interval: self.watch_progress,
             has_page: !self.no_ui,
             request_id_use,
-            page_port: self.web_port,
             tls: self.tls.into_options(),
             join: self.join,
+            may_found: true,
             role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },
             ring_capacity: self.ring_size as usize,
             checkpoint_distance: self
@@ -340,13 +347,73 @@ impl ServeArgs {
             segment_bytes: self.segment_bytes,
             retain: self.retain.policy,
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
-            timing: Timing { heartbeat, election: self.election, seed: None },
+            timing,
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
             data_limit: self.data_limit,
+            max_data_limit: None,
+            auto_compaction: None,
+            logs_ready_line: false,
             log_format: LogFormat(self.plays_format),
             start_empty: self.ignore,
-        })
+        };
+        self.etcd.apply(&mut options)?;
+        if let Some(address) = self.advertise_client {
+            let has_tls = options.tls.is_for_clients() && !options.listen.clients[0].1.is_plain;
+            let scheme = if has_tls { "https" } else { "http" };
+            options.client_url = Some(format!("{scheme}://{address}"));
+        }
+        check_advertised(&options)?;
+        Ok(options)
     }
+
+    fn name_and_data_dir(&self) -> Result<(String, PathBuf), ServeError> {
+        let of_etcd = self.etcd.has_network().then(|| self.name.as_deref().unwrap_or(DEFAULT_NAME));
+        let default_dir = || format!("{}.etcd", of_etcd.unwrap_or(DEFAULT_NAME)).into();
+        let data_dir = self.data_dir.clone().unwrap_or_else(default_dir);
+        let name = match self.name.as_deref().or(of_etcd) {
+            Some(name) => name.to_owned(),
+            None => default_name(&data_dir, (!self.join.is_empty()).then(host_name)),
+        };
+        if machine_key(&name).is_some() {
+            Ok((name, data_dir))
+        } else {
+            Err(ServeError::Name(name))
+        }
+    }
+
+    fn timing(&self) -> Result<Timing, ServeError> {
+        let default = self.etcd.tuning.timing().unwrap_or(TIMING);
+        let heartbeat = self.heartbeat.map_or(default.heartbeat, Duration::from_millis);
+        let election = self.election.unwrap_or(default.election);
+        if election.0 < 3 * heartbeat {
+            return Err(ServeError::Election { heartbeat, min: election.0 });
+        }
+        Ok(Timing { heartbeat, election, ..default })
+    }
+
+    fn listen_addresses(&self) -> ListenAddresses {
+        let at = |port| SocketAddr::new(self.address, port);
+        let role = |is_etcd| PortRole { is_etcd, is_plain: false };
+        let own = (at(self.client_port), role(self.client_port == ETCD_PORT));
+        let of_etcd = self.etcd_port.map(|port| (at(port), role(true)));
+        let has_defaults = self.client_port == CLIENT_PORT && of_etcd.is_none();
+        ListenAddresses {
+            clients: [own].into_iter().chain(of_etcd).collect(),
+            etcd_if_free: has_defaults.then(|| at(ETCD_PORT)),
+            sockets: Vec::new(),
+            peers: vec![at(self.peer_port)],
+            monitoring: self.metrics_address.into_iter().collect(),
+            page: self.web_port.map(at),
+        }
+    }
+}
+
+/// Checks that no address is announced that stands for all addresses.
+fn check_advertised(options: &Options) -> Result<(), ServeError> {
+    let peers = options.advertise_peer.is_none().then(|| options.listen.peers[0].ip());
+    let clients = options.client_url.is_none().then(|| options.listen.clients[0].0.ip());
+    let unspecified = peers.into_iter().chain(clients).find(IpAddr::is_unspecified);
+    unspecified.map_or(Ok(()), |address| Err(ServeError::Unadvertised(address)))
 }
 
 /// The names of directories that are the same on each computer: the default one, and that of the
@@ -371,7 +438,40 @@ fn name_of(dir: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::cli::Cli;
+
+    fn options(line: &str) -> Options {
+        Cli::parse_from(line.split(' ')).serve.into_options().unwrap()
+    }
+
+    #[test]
+    fn defaults_are_those_of_etcd_only_with_its_addresses() {
+        let defaults = |line| {
+            let Options { listen, name, data_dir, .. } = options(line);
+            format!(
+                "{} {} {name} {}",
+                listen.clients[0].0.port(),
+                listen.peers[0].port(),
+                data_dir.display()
+            )
+        };
+        assert_eq!(defaults("etcd --name a --log-level warn"), "4001 7001 a default.etcd");
+        assert_eq!(defaults("etcd --name a --initial-cluster-state new"), "2379 2380 a a.etcd");
+        assert_eq!(defaults("etcd -d b --listen-peer-urls http://:1"), "2379 1 default b");
+    }
+
+    #[test]
+    fn own_timing_wins_over_that_of_etcd() {
+        let millis = |line| {
+            let Timing { heartbeat, election, .. } = options(line).timing;
+            [heartbeat, election.0, election.1].map(|it| it.as_millis())
+        };
+        assert_eq!(millis("etcd --heartbeat-interval 250"), [250, 1000, 2000]);
+        assert_eq!(millis("etcd --election-timeout 5000 --election 700-900"), [100, 700, 900]);
+    }
 
     #[test]
     fn name_comes_from_the_directory() {

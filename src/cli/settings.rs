@@ -1,24 +1,26 @@
-//! Flags of a machine from the environment and the configuration file.
+//! Flags of a machine from the environment and the configuration files.
 //!
 //! ```text
-//! --client-port 4002  ▶  ETCD_CLIENT_PORT=4002  ▶  client-port = 4002, in --config FILE
+//! --name one  ▶  name: one, in etcd's --config-file  ▶  ETCD_NAME=one  ▶  name = "one", in --config
 //! ```
 //!
-//! The leftmost source wins. An unknown name in the file is an error. In the environment it may
-//! belong to another program (see `environment.rs`), unless it is an important setting of etcd 3 (see
-//! `etcd_settings.rs`).
+//! The leftmost source wins. An unknown name in the TOML file is an error. In the environment it may
+//! belong to another program (see `environment.rs`), and in the YAML file etcd ignores it, too.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 
 use super::environment::Variable;
-use super::etcd_settings::{self, EtcdSettings};
+use super::etcd_settings::{
+    CONFIG_FILE, InvalidYaml, Refused, Unmapped, current_name, is_of_etcd, normalize, parse_switch,
+    parse_yaml,
+};
 use super::home_dir::PathResolver;
 use crate::util::text_file;
 
@@ -54,16 +56,16 @@ pub(super) enum SettingError {
     /// A long flag has one dash, and would be read as a short flag with a value.
     #[error("{0} has one dash, but long flags need two; see etcd --help")]
     OneDash(String),
-    /// Flags or variables are settings of etcd 3.
+    /// There are settings of etcd 3 that must not be ignored.
     #[error(transparent)]
-    OfEtcd(#[from] EtcdSettings),
-    /// The file has settings of etcd 3.
+    OfEtcd(#[from] Refused),
+    /// The YAML file is invalid.
     #[error("{}", path.display())]
-    OfEtcdInFile {
+    Yaml {
         /// The file.
         path: PathBuf,
-        /// The settings.
-        source: EtcdSettings,
+        /// The error.
+        source: InvalidYaml,
     },
     /// The flag does not accept the value.
     #[error("{place}: {what}")]
@@ -81,6 +83,8 @@ pub(super) struct MergedSettings {
     pub(super) line: Vec<OsString>,
     /// The variables that are not for this program.
     pub(super) ignored: Vec<Variable>,
+    /// The settings of etcd 3 that have no flag here.
+    pub(super) unmapped: Unmapped,
 }
 
 /// Returns whether a command line runs a subcommand, not a machine.
@@ -98,52 +102,97 @@ pub(super) fn merge(
     line: Vec<OsString>,
     variables: Vec<Variable>,
 ) -> Result<MergedSettings, SettingError> {
-    check_flags(command, &line)?;
-    let mut given = given(command, &line);
-    let (mut added, mut ignored) = (Vec::new(), Vec::new());
-    let mut file = value_of("--config", &line);
-    for variable in variables.into_iter().filter(|it| it.flag_of_tools().is_none()) {
-        match flag(command, &variable.flag).filter(|_| !variable.is_link()) {
-            None => ignored.push(variable),
-            Some(_) if given.contains(&variable.flag) => {}
-            Some(flag) => {
-                added.extend(written(command, flag, &variable.value, &variable.name)?);
-                if variable.flag == "config" {
-                    file = Some(variable.value);
-                }
-                given.insert(variable.flag);
-            }
+    let mut unmapped = Unmapped::default();
+    let line = normalize(command, line, &mut unmapped);
+    check_dashes(command, &line)?;
+    let mut sources = Sources { command, given: given(command, &line), line, unmapped };
+    let variables: Vec<_> =
+        variables.into_iter().filter(|it| it.flag_of_tools().is_none()).collect();
+    let file = |line: &[OsString], name: &str| {
+        let variable = variables.iter().find(|it| it.flag == name && !it.is_link());
+        let path = value_of(&format!("--{name}"), line).or(variable.map(|it| it.value.clone()))?;
+        // A path that cannot be resolved is reported when the line is parsed.
+        PathResolver::default().resolve(path.into()).ok()
+    };
+    let (yaml, toml) = (file(&sources.line, CONFIG_FILE), file(&sources.line, "config"));
+    if let Some(path) = yaml {
+        sources.add_yaml(&path)?;
+    }
+    let mut ignored = Vec::new();
+    for variable in variables {
+        // No container link has the name of one of etcd's flags.
+        let is_link =
+            variable.is_link() && flag(command, &variable.flag).is_some_and(|it| !is_of_etcd(it));
+        if is_link || !sources.add(&variable.flag, &variable.value, &variable.name)? {
+            ignored.push(variable);
         }
     }
-    // A path that cannot be resolved is reported when the line is parsed.
-    if let Some(path) = file.and_then(|file| PathResolver::default().resolve(file.into()).ok()) {
-        for (name, value) in read(&path)? {
-            let place = path.display().to_string();
-            let Some(flag) = flag(command, &name).filter(|_| name != "config") else {
-                return Err(SettingError::Unknown { place, name });
-            };
-            if !given.contains(&name) {
-                let place = format!("{place}: {name}");
-                let Some(value) = text(&value) else {
-                    let what =
-                        "expected a string, a whole number, true or false, or a list".to_owned();
-                    return Err(SettingError::Value { place, what });
-                };
-                added.extend(written(command, flag, value.as_ref(), &place)?);
-            }
-        }
+    if let Some(path) = toml {
+        sources.add_toml(&path)?;
     }
-    Ok(MergedSettings { line: line.into_iter().chain(added).collect(), ignored })
+    Ok(MergedSettings { line: sources.line, ignored, unmapped: sources.unmapped })
 }
 
-/// Refuses flags of etcd 3. It accepts them with one dash too, and here `-initial-cluster=…` would
-/// mean `-i -n itial-cluster=…`, and `-data-dir=/data` a directory `ata-dir=/data`.
-fn check_flags(command: &Command, line: &[OsString]) -> Result<(), SettingError> {
+/// A command line that is being completed.
+struct Sources<'c> {
+    command: &'c Command,
+    line: Vec<OsString>,
+    /// The long names of the flags that a source has set.
+    given: BTreeSet<String>,
+    unmapped: Unmapped,
+}
+
+impl Sources<'_> {
+    /// Adds a setting, unless an earlier source has it. Returns whether its name is known.
+    fn add(&mut self, name: &str, value: &OsStr, place: &str) -> Result<bool, SettingError> {
+        let name = current_name(name);
+        let Some(flag) = flag(self.command, name) else {
+            return Ok(self.unmapped.take(name, place, value));
+        };
+        if self.given.insert(name.to_owned()) {
+            self.line.extend(written(self.command, flag, value, place)?);
+        }
+        Ok(true)
+    }
+
+    fn add_yaml(&mut self, path: &Path) -> Result<(), SettingError> {
+        let invalid = |source| SettingError::Yaml { path: path.to_owned(), source };
+        for (name, value) in parse_yaml(&read(path)?).map_err(invalid)? {
+            let place = format!("{name} in {}", path.display());
+            if is_file(&name) || !self.add(&name, value.as_ref(), &place)? {
+                self.unmapped.ignore(&place);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_toml(&mut self, path: &Path) -> Result<(), SettingError> {
+        for (name, value) in parse_toml(&read(path)?, path)? {
+            let place = format!("{}: {name}", path.display());
+            let Some(value) = text(&value) else {
+                let what = "expected a string, a whole number, true or false, or a list".to_owned();
+                return Err(SettingError::Value { place, what });
+            };
+            if is_file(&name) || !self.add(&name, value.as_ref(), &place)? {
+                return Err(SettingError::Unknown { place: path.display().to_string(), name });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a setting names a configuration file, which another one cannot.
+fn is_file(name: &str) -> bool {
+    ["config", CONFIG_FILE].contains(&name)
+}
+
+/// Refuses long flags with one dash, unless etcd has them: `-disk-reserve=1MiB` would mean a directory
+/// `isk-reserve=1MiB`, and `-initial-cluser=…` would mean `-i -n itial-cluser=…`.
+fn check_dashes(command: &Command, line: &[OsString]) -> Result<(), SettingError> {
     let words = line.iter().skip(1).filter_map(|word| word.to_str());
     let flags = words
         .filter(|word| word.starts_with('-'))
         .map(|word| word.split_once('=').map_or((word, false), |(name, _)| (name, true)));
-    etcd_settings::check_names(flags.clone().map(|(name, _)| name))?;
     for (written, has_value) in flags.filter(|(name, _)| !name.starts_with("--")) {
         let name = &written[1..];
         // `-dmy-data` is a short flag with its value.
@@ -201,11 +250,7 @@ fn written(
     let mut word = OsString::from("--");
     word.push(flag.get_long().unwrap_or_default());
     if matches!(flag.get_action(), ArgAction::SetTrue) {
-        return match value.to_str() {
-            Some("true" | "1") => Ok(Some(word)),
-            Some("false" | "0" | "") => Ok(None),
-            _ => Err(refused("expected true or false".to_owned())),
-        };
+        return Ok(parse_switch(&value.to_string_lossy()).map_err(refused)?.then_some(word));
     }
     word.push("=");
     word.push(value);
@@ -224,18 +269,17 @@ fn written(
     }
 }
 
-fn read(path: &PathBuf) -> Result<toml::Table, SettingError> {
+fn read(path: &Path) -> Result<String, SettingError> {
     let text = fs::read(path).and_then(text_file::text);
-    let text = text.map_err(|source| SettingError::File { path: path.clone(), source })?;
-    let failed = |error: toml::de::Error| {
+    text.map_err(|source| SettingError::File { path: path.to_owned(), source })
+}
+
+fn parse_toml(text: &str, path: &Path) -> Result<toml::Table, SettingError> {
+    text.parse().map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let (line, why) = (1 + before.matches('\n').count(), error.message().to_owned());
-        SettingError::Syntax { path: path.clone(), line, why }
-    };
-    let settings: toml::Table = text.parse().map_err(failed)?;
-    let of_etcd = |source| SettingError::OfEtcdInFile { path: path.clone(), source };
-    etcd_settings::check_names(settings.keys().map(String::as_str)).map_err(of_etcd)?;
-    Ok(settings)
+        SettingError::Syntax { path: path.to_owned(), line, why }
+    })
 }
 
 /// Converts a value to the text that a flag would have; `None` for types that no flag accepts.
@@ -265,7 +309,7 @@ mod tests {
         let line = line.split(' ').map(OsString::from).collect();
         let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
         let merged = merge(&Cli::command(), line, environment::read(variables));
-        let MergedSettings { line, ignored } = merged.map_err(|error| error.to_string())?;
+        let MergedSettings { line, ignored, .. } = merged.map_err(|error| error.to_string())?;
         let line: Vec<_> = line.iter().map(|word| word.to_string_lossy()).collect();
         Ok((line.join(" "), ignored.into_iter().map(|variable| variable.name).collect()))
     }

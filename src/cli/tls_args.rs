@@ -13,7 +13,7 @@ use clap::{Arg, ArgGroup, Args, Command, ValueEnum};
 
 use crate::security::JoinToken;
 use crate::server::TlsOptions;
-use crate::tls::{ClusterSecret, TlsFiles, TlsVersion};
+use crate::tls::{ClientProtocols, ClusterSecret, PeerCheck, TlsFiles, TlsVersion};
 
 /// The flags of the original etcd, and their current names.
 const FLAGS_OF_2013: [(&str, &str); 6] = [
@@ -189,17 +189,22 @@ impl TlsArgs {
             crl: self.server_crl,
             ca_of_others: self.client_ca_file,
         });
-        let min_version = match self.tls_min {
+        let min = match self.tls_min {
             MinimumTls::Tls12 => TlsVersion::Tls12,
             MinimumTls::Tls13 => TlsVersion::Tls13,
         };
-        let strict = self.peer_identity.map(|identity| identity == PeerIdentity::Strict);
+        let peer_check = match self.peer_identity {
+            None => PeerCheck::LikeOwn,
+            Some(PeerIdentity::Strict) => PeerCheck::Named,
+            Some(PeerIdentity::Any) => PeerCheck::AnyOfAuthority,
+        };
         TlsOptions {
             clients,
             auto: self.auto_tls,
-            min_version,
+            protocols: ClientProtocols { min, ..ClientProtocols::default() },
+            has_certificate_users: true,
             peers,
-            strict,
+            peer_check,
             plain_too: self.peer_plain_too,
             own: self.peer_auto_tls,
             cluster_secret: self.cluster_secret,

@@ -5,6 +5,7 @@
 
 mod accounts;
 pub mod assemble;
+mod auto_compaction;
 mod certificate_authority;
 mod client;
 mod cluster_events;
@@ -27,6 +28,7 @@ mod store_clock;
 mod transactions;
 mod writes;
 
+pub use auto_compaction::AutoCompaction;
 pub use certificate_authority::{PeerAutoTls, RotateError};
 pub use client::Client;
 pub use handle::Node;

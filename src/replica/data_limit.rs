@@ -38,11 +38,11 @@ const ROUNDS: u64 = 5;
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the limit of this process, given its setting, and logs it.
-pub(crate) fn of_this_process(setting: Option<u64>) -> u64 {
+/// Returns the limit of this process, given its setting and an upper bound, and logs it.
+pub(crate) fn of_this_process(setting: Option<u64>, max: Option<u64>) -> u64 {
     let memory = memory::limit();
     let (default, memory) = (default_limit(memory), ByteSize(memory));
-    let limit = setting.unwrap_or(default);
+    let limit = setting.unwrap_or(default).min(max.unwrap_or(u64::MAX));
     tracing::info!("data limit: {}, with {memory} of memory", ByteSize(limit));
     if limit > default {
         tracing::warn!(

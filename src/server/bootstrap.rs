@@ -33,7 +33,8 @@ pub(crate) async fn bootstrap(
         // cluster.
         return match joining {
             Some(identity) => Err(ServeError::Joining(identity.name)),
-            None => Ok(Identity::founder(&options.name)),
+            None if options.may_found => Ok(Identity::founder(&options.name)),
+            None => Err(ServeError::NoCluster),
         };
     }
     let mut identity = joining.unwrap_or_else(|| Identity {
@@ -64,6 +65,9 @@ pub(crate) async fn bootstrap(
                 tracing::info!("this machine was added as member {node}");
                 (identity.node, applicant.machine.node) = (node, node);
                 data_dir.save_pending_join(&identity)?;
+            }
+            Ok(BootstrapMode::Create { .. }) if !options.may_found => {
+                return Err(ServeError::NoCluster);
             }
             Ok(BootstrapMode::Create { machines }) => {
                 return found(data_dir, &identity.name, machines, &options.join);

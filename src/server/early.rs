@@ -8,7 +8,7 @@ use std::os::fd::AsFd as _;
 use tokio::net::TcpListener;
 
 use super::error::{ServeError, system};
-use super::listen::{Ports, local};
+use super::listen::{Ports, client_port, local};
 use super::options::Options;
 use crate::api::Startup;
 use crate::metrics::Metrics;
@@ -24,14 +24,14 @@ pub(super) struct EarlyPorts<'a> {
 }
 
 impl<'a> EarlyPorts<'a> {
-    /// Serves the monitoring port, if there is one.
+    /// Serves the monitoring ports.
     pub(super) fn open(
         ports: &'a Ports,
         options: &'a Options,
         startup: &'a Startup,
         metrics: &'a Metrics,
     ) -> Result<Self, ServeError> {
-        if let Some(listener) = &ports.monitoring {
+        for listener in &ports.monitoring {
             tracing::info!("monitoring: http://{}", local(listener)?);
             let startup = startup.clone();
             task::spawn(startup.serve_monitoring(share(listener)?, metrics.clone()));
@@ -39,13 +39,13 @@ impl<'a> EarlyPorts<'a> {
         Ok(Self { ports, options, startup, metrics })
     }
 
-    /// Serves the client port. With `--auto-tls`, its certificate may only be available after the
+    /// Serves the first client port. With `--auto-tls`, its certificate may only be available after the
     /// machine has contacted its cluster.
     pub(super) fn serve_clients(&self, tls: Option<ReloadableTls>) -> Result<(), ServeError> {
         let Self { ports, options, startup, metrics } = self;
-        let (listener, port) = (share(&ports.clients)?, ports.client_port(tls, options)?);
+        let ((listener, role), port) = (&ports.clients[0], client_port(tls, options));
         let startup = (*startup).clone();
-        task::spawn(startup.serve_clients(listener, port, (*metrics).clone()));
+        task::spawn(startup.serve_clients((share(listener)?, *role), port, (*metrics).clone()));
         Ok(())
     }
 }

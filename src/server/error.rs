@@ -78,6 +78,19 @@ pub enum ServeError {
         /// The cause.
         source: io::Error,
     },
+    /// A Unix socket is not available.
+    #[error("cannot listen on {}", path.display())]
+    ListenOnSocket {
+        /// The path of the socket.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A new machine has to join a cluster, and knows no other machine.
+    #[error(
+        "this machine has no data, and --initial-cluster-state is existing, so it does not create a cluster; list a running member in --initial-cluster, or restore its data"
+    )]
+    NoCluster,
     /// The log cannot be opened or written.
     #[error(transparent)]
     Log(#[from] LogError),

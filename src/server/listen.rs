@@ -1,15 +1,16 @@
 //! The ports of a machine, and its advertised addresses.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use etcd_log::Machine;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
 use super::error::{ServeError, system};
-use super::options::Options;
+use super::options::{ListenAddresses, Options};
 use super::security::Security;
-use crate::api::{ClientPort, ETCD_PORT, MemoryBudget, PeerPort, SameOrigin};
+use super::socket_file::SocketFile;
+use crate::api::{ClientPort, MemoryBudget, PeerPort, PortRole, SameOrigin};
 use crate::storage::data_dir::Identity;
 use crate::tls::ReloadableTls;
 use crate::util::error_chain::ErrorChain;
@@ -18,76 +19,71 @@ use crate::util::error_chain::ErrorChain;
 /// retried after a second, and the usual 128 are too few for many simultaneous clients.
 const MAX_WAITING: u32 = 4096;
 
-/// The default client port.
-const CLIENT_PORT: u16 = 4001;
-
 /// The bound ports of a starting machine.
 pub(super) struct Ports {
-    pub(super) clients: TcpListener,
-    /// The second port for clients.
-    pub(super) etcd: Option<TcpListener>,
-    pub(super) peers: TcpListener,
+    /// At least one.
+    pub(super) clients: Vec<(TcpListener, PortRole)>,
+    /// For clients, too.
+    pub(super) sockets: Vec<(UnixListener, SocketFile)>,
+    /// At least one.
+    pub(super) peers: Vec<TcpListener>,
     /// For metrics and health only.
-    pub(super) monitoring: Option<TcpListener>,
+    pub(super) monitoring: Vec<TcpListener>,
     /// For the web page only.
     pub(super) page: Option<TcpListener>,
 }
 
 impl Ports {
-    pub(super) fn bind(options: &Options) -> Result<Self, ServeError> {
-        let clients = listen(options.address, options.client_port)?;
-        let peers = listen(options.address, options.peer_port)?;
-        let etcd = listen_for_etcd(options)?;
-        let monitoring = match options.metrics_address {
-            Some(address) => Some(listen(address.ip(), address.port())?),
-            None => None,
-        };
-        let page = match options.page_port {
-            Some(port) => Some(listen(options.address, port)?),
-            None => None,
-        };
-        Ok(Self { clients, etcd, peers, monitoring, page })
+    pub(super) fn bind(addresses: &ListenAddresses) -> Result<Self, ServeError> {
+        let all = |all: &[SocketAddr]| all.iter().copied().map(listen).collect::<Result<_, _>>();
+        let clients = addresses.clients.iter().map(|(at, role)| Ok((listen(*at)?, *role)));
+        let mut clients = clients.collect::<Result<Vec<_>, ServeError>>()?;
+        let (peers, monitoring) = (all(&addresses.peers)?, all(&addresses.monitoring)?);
+        let page = addresses.page.map(listen).transpose()?;
+        let sockets = addresses.sockets.iter().map(|it| SocketFile::bind(it));
+        let sockets = sockets.collect::<Result<_, _>>()?;
+        // Last, since another port may have this address.
+        clients.extend(addresses.etcd_if_free.and_then(listen_for_etcd));
+        Ok(Self { clients, sockets, peers, monitoring, page })
     }
 
     /// Logs the local address of each port.
     pub(super) fn announce(&self) -> Result<(), ServeError> {
-        let ports = [
-            ("clients", Some(&self.clients)),
-            ("clients of etcd v3", self.etcd.as_ref()),
-            ("peers", Some(&self.peers)),
-            ("monitoring", self.monitoring.as_ref()),
-            ("the web page", self.page.as_ref()),
-        ];
+        let clients = self.clients.iter().enumerate().map(|(at, (listener, _))| {
+            (if at == 0 { "clients" } else { "clients of etcd v3" }, listener)
+        });
+        let ports = clients
+            .chain(self.peers.iter().map(|it| ("peers", it)))
+            .chain(self.monitoring.iter().map(|it| ("monitoring", it)))
+            .chain(self.page.iter().map(|it| ("the web page", it)));
         for (purpose, listener) in ports {
-            if let Some(listener) = listener {
-                tracing::info!("listening on {} for {purpose}", local(listener)?);
-            }
+            tracing::info!("listening on {} for {purpose}", local(listener)?);
+        }
+        for (_, file) in &self.sockets {
+            tracing::info!("listening on {} for clients of etcd v3", file.path().display());
         }
         Ok(())
     }
+}
 
-    /// Returns the configuration of the client port.
-    pub(super) fn client_port(
-        &self,
-        tls: Option<ReloadableTls>,
-        options: &Options,
-    ) -> Result<ClientPort, ServeError> {
-        let is_loopback = local(&self.clients)?.ip().is_loopback();
-        let (cors, hosts) = (options.cors.clone(), options.allowed_hosts.clone());
-        let same_origin = SameOrigin::new(cors, hosts, is_loopback);
-        let (limits, slow) = (options.limits, options.slow);
-        let (has_page, request_id_use) = (options.has_page, options.request_id_use);
-        let watch_progress_interval = options.watch_progress_interval;
-        Ok(ClientPort {
-            same_origin,
-            tls,
-            limits,
-            slow,
-            watch_progress_interval,
-            has_page,
-            request_id_use,
-            memory: MemoryBudget::default(),
-        })
+/// Returns the configuration of the client port.
+pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> ClientPort {
+    let is_loopback = options.listen.clients.iter().all(|(at, _)| at.ip().is_loopback());
+    let (cors, hosts) = (options.cors.clone(), options.allowed_hosts.clone());
+    let same_origin = SameOrigin::new(cors, hosts, is_loopback);
+    let (limits, slow) = (options.limits, options.slow);
+    let (has_page, request_id_use) = (options.has_page, options.request_id_use);
+    let watch_progress_interval = options.watch_progress_interval;
+    ClientPort {
+        same_origin,
+        tls,
+        has_certificate_users: options.tls.has_certificate_users,
+        limits,
+        slow,
+        watch_progress_interval,
+        has_page,
+        request_id_use,
+        memory: MemoryBudget::default(),
     }
 }
 
@@ -107,14 +103,17 @@ impl Listeners {
         options: &Options,
         security: &Security,
     ) -> Result<Self, ServeError> {
-        let client_port = ports.client_port(security.clients(), options)?;
+        let client_port = client_port(security.clients(), options);
         let peer_port = security.peer_port();
-        let (has_tls, advertised) = (client_port.tls.is_some(), &options.advertise_client);
+        let (clients, role) = &ports.clients[0];
         // With TLS being optional, some machines may not support it yet.
         let wants_tls = matches!(peer_port, PeerPort::Tls(_));
         let addresses = Addresses {
-            peers: url(&ports.peers, wants_tls, options.advertise_peer.as_deref())?,
-            clients: url(&ports.clients, has_tls, advertised.as_deref())?,
+            peers: url(&ports.peers[0], wants_tls, options.advertise_peer.as_deref())?,
+            clients: match options.client_url.as_deref() {
+                Some(url) => url.into(),
+                None => url(clients, client_port.tls.is_some() && !role.is_plain, None)?,
+            },
         };
         Ok(Self { ports, addresses, client_port, peer_port })
     }
@@ -131,12 +130,15 @@ impl Listeners {
 
     /// Warns of ports that are reachable from other hosts without TLS.
     pub(super) fn warn(&self) -> Result<(), ServeError> {
-        let has_tls = (self.client_port.tls.is_some(), matches!(self.peer_port, PeerPort::Tls(_)));
-        let ports = [
-            ("clients", &self.ports.clients, has_tls.0, "read and write every key"),
-            ("peers", &self.ports.peers, has_tls.1, "act as a machine of the cluster"),
-        ];
-        for (of, listener, has_tls, risk) in ports {
+        let clients = self.ports.clients.iter().map(|(listener, role)| {
+            let has_tls = self.client_port.tls.is_some() && !role.is_plain;
+            ("clients", listener, has_tls, "read and write every key")
+        });
+        let peers = self.ports.peers.iter().map(|listener| {
+            let has_tls = matches!(self.peer_port, PeerPort::Tls(_));
+            ("peers", listener, has_tls, "act as a machine of the cluster")
+        });
+        for (of, listener, has_tls, risk) in clients.chain(peers) {
             let address = local(listener)?;
             if !has_tls && !address.ip().is_loopback() {
                 tracing::warn!(
@@ -167,27 +169,18 @@ pub(crate) fn describe(identity: &Identity, addresses: &Addresses) -> Machine {
     }
 }
 
-/// Binds the second port for clients. Another machine on this host, or etcd itself, may have the
-/// default one.
-fn listen_for_etcd(options: &Options) -> Result<Option<TcpListener>, ServeError> {
-    match options.etcd_port {
-        Some(port) => listen(options.address, port).map(Some),
-        None if options.client_port != CLIENT_PORT => Ok(None),
-        None => {
-            let listener = listen(options.address, ETCD_PORT);
-            if let Err(error) = &listener {
-                tracing::warn!(
-                    "{}; clients of etcd v3 must use port {CLIENT_PORT}, or set --etcd-port",
-                    ErrorChain(error)
-                );
-            }
-            Ok(listener.ok())
-        }
-    }
+/// Binds the usual port of etcd. Another machine on this host, or etcd itself, may have it.
+fn listen_for_etcd(address: SocketAddr) -> Option<(TcpListener, PortRole)> {
+    let warn = |error| {
+        tracing::warn!(
+            "{}; clients of etcd v3 must use port 4001, or set --etcd-port",
+            ErrorChain(&error)
+        );
+    };
+    Some((listen(address).map_err(warn).ok()?, PortRole { is_etcd: true, is_plain: false }))
 }
 
-fn listen(address: IpAddr, port: u16) -> Result<TcpListener, ServeError> {
-    let address = SocketAddr::new(address, port);
+fn listen(address: SocketAddr) -> Result<TcpListener, ServeError> {
     let listen = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         // Connections of the previous process may still be in TIME_WAIT.

@@ -27,6 +27,7 @@ mod recovery;
 mod security;
 mod service_manager;
 mod signals;
+mod socket_file;
 mod stop;
 
 use std::convert::Infallible;
@@ -41,7 +42,7 @@ use etcd_projections::Position;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
 
-use crate::api::{self, Stage, Startup};
+use crate::api::{self, ClientListener, Stage, Startup};
 use crate::backup::{BackupTask, BackupUrl};
 use crate::consensus::{Consensus, Environment, NodeIdentity};
 use crate::metrics::Metrics;
@@ -78,7 +79,7 @@ use stop::OpenPorts;
 pub use allocator::use_one_arena;
 pub use error::ServeError;
 pub(crate) use error::end_process;
-pub use options::{Options, TlsOptions};
+pub use options::{ListenAddresses, Options, TlsOptions};
 pub use signals::survive_hangup;
 
 /// How long consensus may take to stop.
@@ -156,6 +157,7 @@ struct Server {
     listeners: Listeners,
     identity: Identity,
     recovery: Recovery,
+    logs_ready_line: bool,
 }
 
 /// The local parts of a machine, before it contacts the others.
@@ -199,7 +201,7 @@ impl LocalParts {
         if !options.start_empty {
             data_dir.check_other_etcd()?;
         }
-        let (ports, metrics) = (Ports::bind(options)?, Metrics::default());
+        let (ports, metrics) = (Ports::bind(&options.listen)?, Metrics::default());
         let is_joining =
             !options.join.is_empty() && (options.start_empty || data_dir.identity()?.is_none());
         if is_joining {
@@ -289,7 +291,7 @@ impl Server {
         let (from, applied) = (checkpoint.state.position().index, checkpoint.applied);
         let position = checkpoint.state.position();
         let events = block_in_place(|| open_events(data_dir, &identity, position));
-        let has_list = !options.join.is_empty();
+        let has_list = !options.join.is_empty() || !options.may_found;
         let (filled, reader) = (wal.clone(), wal.reader());
         let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
@@ -319,11 +321,14 @@ impl Server {
             clock_file: Some(ClockFile::of(data_dir.path())),
             peer_auto_tls: security.own(),
             backup_task: Some(backup),
-            data_limit: data_limit::of_this_process(options.data_limit),
+            data_limit: data_limit::of_this_process(options.data_limit, options.max_data_limit),
         })
         .await?;
         node.continue_founding(FoundingFile::of(data_dir.path())).map_err(DataDirError::from)?;
         security.recycle_connections(&node);
+        if let Some(policy) = options.auto_compaction {
+            task::spawn(node.clone().compact_regularly(policy));
+        }
         // After the start, because openraft needs the first entry of the log during it. Damaged
         // checkpoints, which are newer than the one that was read, must not be counted.
         let applied = applied.map(|id| id.index);
@@ -332,7 +337,8 @@ impl Server {
             .map_err(RecoveryError::from)?;
         startup.reach(Stage::CatchingUp(node.clone()));
         let recovery = Recovery { recovered, from, started, joined: identity.joined, has_list };
-        Ok(Self { node, consensus, wal, listeners, identity, recovery })
+        let logs_ready_line = options.logs_ready_line;
+        Ok(Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line })
     }
 
     /// Serves until it is stopped, or consensus fails. A new machine serves clients only after it has
@@ -343,17 +349,20 @@ impl Server {
         startup: &Startup,
         stop: impl Future<Output = ()>,
     ) -> Result<(), ServeError> {
-        let Self { node, consensus, wal, listeners, identity, recovery } = self;
+        let Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line } = self;
         let Listeners { ports, client_port, peer_port, .. } = listeners;
-        let Ports { clients, etcd, peers, monitoring, page } = ports;
+        let Ports { clients, sockets, peers, monitoring, page } = ports;
+        let (sockets, _files): (Vec<_>, Vec<_>) = sockets.into_iter().unzip();
+        let clients = clients.into_iter().map(|(port, role)| ClientListener::Tcp(port, role));
+        let clients = clients.chain(sockets.into_iter().map(ClientListener::Unix)).collect();
         let _owner = AdminSocket::open(data_dir.path(), node.clone(), client_port.request_id_use);
         let (close_peers, peers_close) = watch::channel(false);
         let peers = api::serve_peers(peers, node.clone(), peer_port, peers_close.into());
         let peers = task::spawn(peers);
         let mut serving = JoinSet::new();
-        if let Some(listener) = monitoring {
+        if !monitoring.is_empty() {
             // Also while the machine is not ready.
-            task::spawn_in(&mut serving, api::serve_monitoring(listener, node.clone()));
+            task::spawn_in(&mut serving, api::serve_monitoring(monitoring, node.clone()));
         }
         if let Some(listener) = page {
             task::spawn_in(
@@ -369,15 +378,15 @@ impl Server {
                 node.until_bootstrapped().await;
             }
             startup.reach(Stage::Serving(node.clone()));
-            task::spawn_in(
-                &mut serving,
-                api::serve_client_ports(clients, etcd, node.clone(), client_port),
-            );
+            task::spawn_in(&mut serving, api::serve_clients(clients, node.clone(), client_port));
             if !is_new {
                 node.introduce().await;
                 node.until_in_role().await;
             }
             recovery.report(wal.reader().archived(), &node);
+            if logs_ready_line {
+                tracing::info!("ready to serve client requests");
+            }
             std::future::pending::<Infallible>().await
         };
         let ended = tokio::select! {

@@ -1,6 +1,6 @@
 //! The options of a machine.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,29 +8,50 @@ use std::time::Duration;
 use etcd_log::{LogFormat, MemberRole, Retain};
 
 use super::error::ServeError;
-use crate::api::{Limits, Origin, RequestIdUse};
+use crate::api::{Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
+use crate::node::AutoCompaction;
 use crate::security::JoinToken;
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
-use crate::tls::{ClusterSecret, TlsFiles, TlsVersion};
+use crate::tls::{ClientProtocols, ClusterSecret, PeerCheck, TlsFiles};
+
+/// The addresses at which a machine listens. Port 0 stands for any free one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenAddresses {
+    /// For clients; at least one. The first is advertised by default.
+    pub clients: Vec<(SocketAddr, PortRole)>,
+    /// For clients of etcd, if it is free.
+    pub etcd_if_free: Option<SocketAddr>,
+    /// The Unix sockets for clients.
+    pub sockets: Vec<PathBuf>,
+    /// For other machines; at least one. The first is advertised by default.
+    pub peers: Vec<SocketAddr>,
+    /// For metrics and health only, without TLS and authentication.
+    pub monitoring: Vec<SocketAddr>,
+    /// For the web page.
+    pub page: Option<SocketAddr>,
+}
 
 /// The TLS options of the ports.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct TlsOptions {
     /// The files of the client port; `None` without TLS.
     pub clients: Option<TlsFiles>,
     /// Whether the client port uses a self-issued certificate.
     pub auto: bool,
-    /// The minimum version of TLS for clients.
-    pub min_version: TlsVersion,
+    /// The versions of TLS and the cipher suites for clients.
+    pub protocols: ClientProtocols,
+    /// Whether the common name of a client's certificate is its user.
+    pub has_certificate_users: bool,
     /// The files of the peer port; `None` without TLS.
     pub peers: Option<TlsFiles>,
-    /// Whether certificates must name their machine. By default, they must if this machine's own
-    /// does.
-    pub strict: Option<bool>,
+    /// The check of the certificates of other machines. With [`PeerCheck::Unverified`], the peer port has
+    /// TLS without files.
+    pub peer_check: PeerCheck,
     /// Whether machines may also connect without TLS.
     pub plain_too: bool,
     /// Whether the machines issue the certificates of their peer ports themselves.
@@ -43,8 +64,26 @@ pub struct TlsOptions {
     pub certificate_life: Duration,
 }
 
+impl TlsOptions {
+    /// Returns whether clients use TLS.
+    pub fn is_for_clients(&self) -> bool {
+        self.clients.is_some() || self.auto
+    }
+
+    /// Returns whether the options enable TLS between machines. The data directory may do that, too.
+    pub fn is_for_peers(&self) -> bool {
+        self.peers.is_some() || self.has_own_authority() || self.peer_check == PeerCheck::Unverified
+    }
+
+    /// Returns whether the options make the machines issue their own certificates.
+    pub fn has_own_authority(&self) -> bool {
+        self.own || self.cluster_secret.is_some() || self.join_token.is_some()
+    }
+}
+
 /// The options of a machine.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct Options {
     /// The name of a new machine.
     pub name: String,
@@ -52,21 +91,12 @@ pub struct Options {
     pub is_named: bool,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The address on which it listens, and which it advertises.
-    pub address: IpAddr,
-    /// The client port; 0 for any free one.
-    pub client_port: u16,
-    /// The second client port; 0 for any free one, and `None` for that of etcd if the client port is
-    /// the default one.
-    pub etcd_port: Option<u16>,
-    /// The peer port; 0 for any free one.
-    pub peer_port: u16,
-    /// The address of the monitoring port, which has neither TLS nor authentication.
-    pub metrics_address: Option<SocketAddr>,
+    /// The addresses at which it listens.
+    pub listen: ListenAddresses,
     /// The advertised address for other machines, if it differs: `host:port`.
     pub advertise_peer: Option<String>,
-    /// The advertised address for clients, if it differs: `host:port`.
-    pub advertise_client: Option<String>,
+    /// The advertised URL for clients, if it is not that of their first port.
+    pub client_url: Option<String>,
     /// The origins of web pages that may use the client port.
     pub cors: Vec<Origin>,
     /// The allowed host names of the client port, besides addresses and `localhost`. If there are
@@ -82,12 +112,12 @@ pub struct Options {
     pub has_page: bool,
     /// The use of `X-Request-Id` in writes.
     pub request_id_use: RequestIdUse,
-    /// An additional port for the web page.
-    pub page_port: Option<u16>,
     /// The TLS options of the ports.
     pub tls: TlsOptions,
     /// The machines through which a new machine joins.
     pub join: Vec<String>,
+    /// Whether a new machine may create a cluster.
+    pub may_found: bool,
     /// The role that a new machine requests when it joins.
     pub role: MemberRole,
     /// The number of events in the watch ring.
@@ -106,6 +136,12 @@ pub struct Options {
     pub reserve: Reserve,
     /// The data limit, in bytes; `None` to derive it from the memory.
     pub data_limit: Option<u64>,
+    /// An upper bound of the data limit, in bytes.
+    pub max_data_limit: Option<u64>,
+    /// Which revisions remain readable for clients of etcd v3; `None` for all.
+    pub auto_compaction: Option<AutoCompaction>,
+    /// Whether to log the line that scripts for etcd wait for.
+    pub logs_ready_line: bool,
     /// The newest log format that the machine reads. An earlier one simulates an earlier version.
     pub log_format: LogFormat,
     /// Whether the existing data is moved aside.

@@ -11,6 +11,7 @@
 //! needs only the original command. So does a machine that was restored from a cluster with TLS.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +28,8 @@ use crate::security::JoinToken;
 use crate::storage::data_dir::DataDir;
 use crate::tls::issuing::IssuedCertificate;
 use crate::tls::{
-    Authorities, ClientTls, ClusterSecret, Purpose, ReloadableTls, SelfIssuedCertificates,
-    authorities_of, fingerprint, only_certificate,
+    Authorities, ClientTls, ClusterSecret, PeerCheck, Purpose, ReloadableTls,
+    SelfIssuedCertificates, authorities_of, fingerprint, only_certificate,
 };
 
 /// How long a response may take, including a request to another machine.
@@ -41,7 +42,7 @@ pub(super) async fn prepare(
 ) -> Result<Option<PeerAutoTls>, ServeError> {
     let (tls, known) = (&options.tls, authorities_of(data_dir.path())?);
     let is_restored = !options.start_empty && data_dir.tls_required().exists();
-    let is_set = tls.own || tls.cluster_secret.is_some() || tls.join_token.is_some();
+    let is_set = tls.has_own_authority();
     if tls.peers.is_some() || !(is_set || known.is_some() || is_restored) {
         return Ok(None);
     }
@@ -65,7 +66,7 @@ pub(super) async fn prepare(
         certificates.adopt_client_authority(&clients)?;
     }
     certificates.adopt(&admitted.authorities)?;
-    let purpose = Purpose::Peers { strict: Some(true), allow_joining: true };
+    let purpose = Purpose::Peers { check: PeerCheck::Named, allow_joining: true };
     let live = ReloadableTls::open(certificates.files(), purpose)?;
     Ok(Some(PeerAutoTls { certificates, live }))
 }
@@ -119,10 +120,10 @@ async fn obtain(options: &Options, is_restored: bool) -> Result<Admitted, ServeE
 /// Machines with a cluster secret look for each other at the addresses of `-C`, and cannot know yet
 /// which one is their own. The name in a certificate still distinguishes them.
 fn hosts(options: &Options) -> Vec<String> {
-    let own = (!options.address.is_unspecified()).then(|| options.address.to_string());
+    let own = options.listen.peers.iter().map(SocketAddr::ip).filter(|it| !it.is_unspecified());
     let listed = options.join.iter().filter(|_| options.tls.cluster_secret.is_some());
     let others = options.advertise_peer.iter().chain(listed).filter_map(|it| host_of(it));
-    let hosts: BTreeSet<_> = own.into_iter().chain(others).collect();
+    let hosts: BTreeSet<_> = own.map(|it| it.to_string()).chain(others).collect();
     hosts.into_iter().collect()
 }
 

@@ -11,7 +11,7 @@ use crate::metrics::Metrics;
 use crate::node::{Node, PeerAutoTls};
 use crate::peers::Sockets;
 use crate::storage::data_dir::DataDir;
-use crate::tls::{Purpose, ReloadableTls};
+use crate::tls::{PeerCheck, Purpose, ReloadableTls};
 use crate::util::blocking::blocking;
 use crate::util::task;
 
@@ -19,8 +19,9 @@ use crate::util::task;
 #[derive(Clone, Debug)]
 pub(super) struct Security {
     clients: Option<ReloadableTls>,
-    /// The self-issued certificate of the client port.
+    /// The self-issued certificate of the client port, and of a peer port without verification.
     auto: Option<AutoTls>,
+    has_auto_for_clients: bool,
     peers: Option<ReloadableTls>,
     /// The self-issued certificates of the peer port.
     own: Option<PeerAutoTls>,
@@ -38,22 +39,25 @@ impl Security {
         let tls = &options.tls;
         // First, since the cluster may also provide the certificate authority of the client port.
         let own = peer_auto_tls::prepare(data_dir, options).await?;
-        let auto = if tls.auto {
-            Some(AutoTls::prepare(&options.data_dir, hosts(options), tls.certificate_life)?)
-        } else {
-            None
-        };
-        let clients = match &auto {
-            Some(auto) => {
-                Some(ReloadableTls::open(auto.files(), Purpose::Clients(tls.min_version))?)
+        let is_unverified = tls.peer_check == PeerCheck::Unverified && own.is_none();
+        let prepare = || AutoTls::prepare(&options.data_dir, hosts(options), tls.certificate_life);
+        let auto = (tls.auto || is_unverified).then(prepare).transpose()?;
+        let auto_files = |is_used: bool| auto.as_ref().filter(|_| is_used).map(AutoTls::files);
+        let clients = match auto_files(tls.auto) {
+            Some(files) => {
+                Some(ReloadableTls::open(files, Purpose::Clients(tls.protocols.clone()))?)
             }
             None => clients,
         };
-        let purpose = Purpose::Peers { strict: tls.strict, allow_joining: false };
-        let peers =
-            tls.peers.clone().map(|files| ReloadableTls::open(files, purpose)).transpose()?;
+        let purpose = Purpose::Peers { check: tls.peer_check.clone(), allow_joining: false };
+        let files = tls.peers.clone().or_else(|| auto_files(is_unverified));
+        let peers = files.map(|files| ReloadableTls::open(files, purpose)).transpose()?;
+        if peers.is_some() {
+            log_relaxed_check(&tls.peer_check);
+        }
         let peers = peers.or_else(|| own.as_ref().map(|own| own.live.clone()));
-        Ok(Self { clients, auto, peers, own, plain_too: tls.plain_too })
+        let (has_auto_for_clients, plain_too) = (tls.auto, tls.plain_too);
+        Ok(Self { clients, auto, has_auto_for_clients, peers, own, plain_too })
     }
 
     /// Watches the TLS files and renews certificates until the process ends.
@@ -86,7 +90,7 @@ impl Security {
 
     /// Logs a command that trusts the self-issued certificate.
     pub(super) fn log_hint(&self, url: &str) {
-        if let Some(auto) = &self.auto {
+        if let Some(auto) = self.auto.as_ref().filter(|_| self.has_auto_for_clients) {
             let authority = auto.authority();
             tracing::info!("try: curl --cacert {} {url}/version", authority.display());
         }
@@ -119,8 +123,26 @@ impl Security {
 /// Reads the TLS files of the client port, if they are given.
 pub(super) fn client_tls(options: &Options) -> Result<Option<ReloadableTls>, ServeError> {
     let files = options.tls.clients.clone();
-    let purpose = Purpose::Clients(options.tls.min_version);
+    let purpose = Purpose::Clients(options.tls.protocols.clone());
     Ok(files.map(|files| ReloadableTls::open(files, purpose)).transpose()?)
+}
+
+/// Logs a check of other machines that is less strict than with this program's own flags.
+fn log_relaxed_check(check: &PeerCheck) {
+    match check {
+        PeerCheck::Servers(names) if names.common_names.is_empty() && names.hosts.is_empty() => {
+            tracing::warn!(
+                "any server certificate of --peer-trusted-ca-file is accepted for any machine; restrict that with --peer-cert-allowed-cn or --peer-cert-allowed-hostname"
+            );
+        }
+        PeerCheck::Servers(_) => tracing::info!(
+            "a server certificate of --peer-trusted-ca-file with an allowed name is accepted for any machine"
+        ),
+        PeerCheck::Unverified => tracing::warn!(
+            "--peer-auto-tls with --initial-cluster encrypts, but does not authenticate: anyone who reaches the peer port can act as a machine; add --cluster-secret to a new cluster"
+        ),
+        PeerCheck::LikeOwn | PeerCheck::Named | PeerCheck::AnyOfAuthority => {}
+    }
 }
 
 /// Renews the certificate of the peer port for ever, and applies it immediately.
@@ -140,10 +162,9 @@ async fn renew(own: PeerAutoTls) {
 /// Returns the host names and addresses at which clients reach the machine.
 fn hosts(options: &Options) -> Vec<String> {
     let mut hosts: Vec<_> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into();
-    if !options.address.is_unspecified() {
-        hosts.push(options.address.to_string());
-    }
-    hosts.extend(options.advertise_client.as_deref().and_then(host_of));
+    let own = options.listen.clients.iter().map(|(address, _)| address.ip());
+    hosts.extend(own.filter(|it| !it.is_unspecified()).map(|it| it.to_string()));
+    hosts.extend(options.client_url.as_deref().and_then(|url| host_of(url.split_once("://")?.1)));
     hosts.extend(options.allowed_hosts.iter().cloned());
     hosts.sort();
     hosts.dedup();

@@ -24,6 +24,8 @@ pub(super) struct CertificateIdentity {
     pub machines: Vec<String>,
     /// The user: the common name.
     pub user: Option<String>,
+    /// Whether its extended key usages, if it has any, include that of a server.
+    pub is_for_servers: bool,
     /// The serial number.
     pub serial: Vec<u8>,
     /// The start of the validity.
@@ -108,9 +110,12 @@ impl CertificateIdentity {
         });
         let common_name = certificate.subject().iter_common_name().next();
         let validity = certificate.validity();
+        let usages = certificate.extended_key_usage();
         Some(Self {
             machines: machines.collect(),
             user: common_name.and_then(|name| name.as_str().ok()).map(str::to_owned),
+            is_for_servers: usages
+                .is_ok_and(|it| it.is_none_or(|it| it.value.server_auth || it.value.any)),
             serial: certificate.raw_serial().to_vec(),
             from: time(validity.not_before.timestamp()),
             until: time(validity.not_after.timestamp()),

@@ -13,7 +13,7 @@
 //! Each port has one [`ReloadableTls`], from which all of its connections are made, so that changed
 //! authorities and revocation lists apply to all of them. A client checks the host name of the
 //! server; a server does not check the address of a client. Certificates of machines contain the
-//! URI `etcd:NAME` (see `identity`).
+//! URI `etcd:NAME` (see `peer_check`).
 
 mod client;
 mod cluster_secret;
@@ -21,6 +21,8 @@ mod files;
 mod folder;
 mod identity;
 pub mod issuing;
+mod peer_check;
+mod protocols;
 mod refusal;
 mod reloading;
 mod revocation;
@@ -34,8 +36,10 @@ pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
 pub use files::{TlsFault, TlsFileError, TlsFiles};
 pub use folder::{CertError, CertFolder};
 pub use identity::written;
+pub use peer_check::{AllowedNames, PeerCheck};
+pub use protocols::{CipherSuites, ClientProtocols, NoCipherSuite, TlsVersion};
 pub(crate) use refusal::{HandshakeAddresses, PortKind, RefusalCause};
-pub use reloading::{Purpose, ReloadableTls, TlsVersion};
+pub use reloading::{Purpose, ReloadableTls};
 pub use self_issued::{
     Authorities, Fingerprint, SelfIssuedCertificates, authorities_of, client_folder, fingerprint,
     only_certificate,

@@ -8,10 +8,11 @@ use std::time::{Duration, SystemTime};
 
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache};
 use rustls::sign::SingleCertAndKey;
-use rustls::version::{TLS12, TLS13};
+use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,8 +20,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector, server};
 
-use super::files::{Contents, Material, TlsFault, TlsFileError, TlsFiles};
+use super::files::{Contents, Material, TlsFault, TlsFileError, TlsFiles, TrustedAuthorities};
 use super::identity::written;
+use super::peer_check::{AnyCertificate, PeerCheck};
+use super::protocols::ClientProtocols;
 use super::refusal::{HandshakeAddresses, PortKind};
 use super::revocation::{client_verifier, server_verifier};
 use super::session::{ServerConnection, Session};
@@ -45,44 +48,59 @@ const EXPIRY_WARNING: Duration = Duration::from_hours(30 * 24);
 const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// The use of a port.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Clients use HTTP, with this version of TLS or a later one.
-    Clients(TlsVersion),
-    /// The machines of the cluster use the peer protocol, and present certificates.
+    /// Clients use HTTP, with these versions of TLS.
+    Clients(ClientProtocols),
+    /// The machines of the cluster use the peer protocol with TLS 1.3, and present certificates.
     Peers {
-        /// Whether certificates must name the machine. By default, they must if the machine's own
-        /// does.
-        strict: Option<bool>,
+        /// The check of these certificates.
+        check: PeerCheck,
         /// Whether machines without a certificate are accepted, so that they can join.
         allow_joining: bool,
     },
 }
 
-/// The minimum version of TLS.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TlsVersion {
-    /// TLS 1.2 (RFC 5246).
-    #[default]
-    Tls12,
-    /// TLS 1.3 (RFC 8446).
-    Tls13,
-}
-
-/// The supported versions, the newest first.
-static VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
-
 impl Purpose {
-    fn versions(self) -> &'static [&'static SupportedProtocolVersion] {
+    fn versions_and_provider(
+        &self,
+    ) -> (Vec<&'static SupportedProtocolVersion>, Arc<CryptoProvider>) {
         match self {
-            Self::Clients(TlsVersion::Tls12) => &VERSIONS,
-            Self::Clients(TlsVersion::Tls13) | Self::Peers { .. } => &VERSIONS[..1],
+            Self::Clients(protocols) => (protocols.versions(), protocols.provider()),
+            Self::Peers { .. } => (vec![&TLS13], provider()),
+        }
+    }
+
+    /// Returns the verifier of those who connect to the port, if they need a certificate.
+    fn client_verifier(
+        &self,
+        authorities: Option<&TrustedAuthorities>,
+    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsFault> {
+        let allow_joining = match self {
+            Self::Peers { check: PeerCheck::Unverified, .. } => {
+                return Ok(Some(AnyCertificate::new()));
+            }
+            Self::Peers { allow_joining, .. } => *allow_joining,
+            Self::Clients(_) => false,
+        };
+        authorities.map(|it| client_verifier(it, allow_joining)).transpose()
+    }
+
+    /// Returns the verifier of the machines that this one connects to.
+    fn server_verifier(
+        &self,
+        authorities: Option<&TrustedAuthorities>,
+    ) -> Result<Option<Arc<dyn ServerCertVerifier>>, TlsFault> {
+        match self {
+            Self::Peers { check: PeerCheck::Unverified, .. } => Ok(Some(AnyCertificate::new())),
+            Self::Peers { .. } => authorities.map(server_verifier).transpose(),
+            Self::Clients(_) => Ok(None),
         }
     }
 
     /// Returns the names of the protocols for ALPN (RFC 7301). The first that a client offers is
     /// used: a proxy may offer both, and need HTTP/2 for gRPC.
-    fn protocols(self) -> Vec<Vec<u8>> {
+    fn protocols(&self) -> Vec<Vec<u8>> {
         match self {
             Self::Clients(_) => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
             Self::Peers { .. } => vec![b"etcd-peer/1".to_vec()],
@@ -123,6 +141,8 @@ pub(super) struct Current {
     pub(super) authorities_changed: u64,
     /// Whether the certificates of machines must name them.
     pub(super) is_strict: bool,
+    /// The check of the certificates of machines; `None` for client ports.
+    pub(super) check: Option<PeerCheck>,
 }
 
 impl ReloadableTls {
@@ -132,7 +152,7 @@ impl ReloadableTls {
     ///
     /// If a file is missing or invalid.
     pub fn open(files: TlsFiles, purpose: Purpose) -> Result<Self, TlsFileError> {
-        let current = Arc::new(Current::make(&files, files.read()?, purpose, None)?);
+        let current = Arc::new(Current::make(&files, files.read()?, &purpose, None)?);
         Ok(Self(Arc::new(Inner { files, purpose, current: watch::Sender::new(current) })))
     }
 
@@ -236,7 +256,7 @@ impl ReloadableTls {
 
     async fn check_files(&self, refused: &mut Option<String>) {
         let tls = self.clone();
-        let purpose = self.0.purpose;
+        let purpose = &self.0.purpose;
         match blocking(move || tls.reload()).await {
             Ok(is_new) => {
                 *refused = None;
@@ -264,7 +284,7 @@ impl ReloadableTls {
         if before.contents == contents {
             return Ok(false);
         }
-        let next = Current::make(files, contents, *purpose, Some(&before))?;
+        let next = Current::make(files, contents, purpose, Some(&before))?;
         current.send_replace(Arc::new(next));
         Ok(true)
     }
@@ -280,7 +300,7 @@ impl ReloadableTls {
             return;
         }
         *warned = Some((has_expired, Instant::now()));
-        let (purpose, path, until) = (self.0.purpose, self.0.files.cert.display(), written(until));
+        let (purpose, path, until) = (&self.0.purpose, self.0.files.cert.display(), written(until));
         if has_expired {
             tracing::error!("TLS for {purpose}: certificate {path} expired at {until}");
         } else {
@@ -293,7 +313,7 @@ impl Current {
     fn make(
         files: &TlsFiles,
         contents: Contents,
-        purpose: Purpose,
+        purpose: &Purpose,
         before: Option<&Self>,
     ) -> Result<Self, TlsFileError> {
         let material = files.parse(&contents)?;
@@ -314,15 +334,14 @@ impl Current {
         Ok(Self { authorities_changed: changed, ..current })
     }
 
-    fn of(material: Material, contents: Contents, purpose: Purpose) -> Result<Self, TlsFault> {
+    fn of(material: Material, contents: Contents, purpose: &Purpose) -> Result<Self, TlsFault> {
         let Material { own, identity, authorities, is_shared } = material;
         let until = identity.until;
         let own = Arc::new(SingleCertAndKey::from(own));
-        let allow_joining = matches!(purpose, Purpose::Peers { allow_joining: true, .. });
-        let verifier = |authorities| client_verifier(authorities, allow_joining);
-        let clients = authorities.as_ref().map(verifier).transpose()?;
-        let server = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(purpose.versions())?;
+        let clients = purpose.client_verifier(authorities.as_ref())?;
+        let (versions, provider) = purpose.versions_and_provider();
+        let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&versions)?;
         let server = match &clients {
             Some(verifier) => server.with_client_cert_verifier(Arc::clone(verifier)),
             None => server.with_no_client_auth(),
@@ -336,20 +355,22 @@ impl Current {
         } else {
             server.session_storage = ServerSessionMemoryCache::new(SESSIONS);
         }
-        let (mut servers, mut connector, mut is_strict) = (None, None, false);
-        if let (Purpose::Peers { strict, .. }, Some(authorities)) = (purpose, &authorities) {
-            let verifier = server_verifier(authorities)?;
-            let mut client = ClientConfig::builder_with_provider(provider())
-                .with_protocol_versions(purpose.versions())?
+        let (servers, mut connector) = (purpose.server_verifier(authorities.as_ref())?, None);
+        if let Some(verifier) = &servers {
+            let mut client = ClientConfig::builder_with_provider(provider)
+                .with_protocol_versions(&versions)?
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::clone(&verifier))
+                .with_custom_certificate_verifier(Arc::clone(verifier))
                 .with_client_cert_resolver(own);
             client.alpn_protocols = purpose.protocols();
             client.resumption = Resumption::disabled();
             connector = Some(TlsConnector::from(Arc::new(client)));
-            servers = Some(verifier);
-            is_strict = is_shared || strict.unwrap_or(!identity.machines.is_empty());
         }
+        let check = match purpose {
+            Purpose::Peers { check, .. } => Some(check.clone()),
+            Purpose::Clients(_) => None,
+        };
+        let is_strict = check.as_ref().is_some_and(|it| it.needs_name(&identity, is_shared));
         let acceptor = TlsAcceptor::from(Arc::new(server));
         let authorities_changed = 0;
         Ok(Self {
@@ -361,6 +382,7 @@ impl Current {
             until,
             authorities_changed,
             is_strict,
+            check,
         })
     }
 }

@@ -30,6 +30,8 @@ pub struct Session {
     /// The host, if the other side is the server.
     host: Option<ServerName<'static>>,
     identity: Arc<CertificateIdentity>,
+    /// Why the certificate is of no machine, whichever it names.
+    objection: Option<&'static str>,
     /// The number of changes that the last verification included.
     authorities_changed: u64,
     /// When the next certificate of the chain expires. Not all intermediates may be needed.
@@ -46,13 +48,14 @@ impl Session {
         host: Option<ServerName<'static>>,
     ) -> io::Result<Self> {
         let unreadable = || io::Error::other("cannot read a certificate");
-        let identity =
-            chain.first().and_then(|own| CertificateIdentity::of(own)).ok_or_else(unreadable)?;
+        let own = chain.first().ok_or_else(unreadable)?;
+        let identity = CertificateIdentity::of(own).ok_or_else(unreadable)?;
+        let objection = current.check.as_ref().and_then(|it| it.objection(own, &identity));
         let chain: Arc<[_]> =
             chain.iter().map(|certificate| certificate.clone().into_owned()).collect();
         let until = next_expiry(&chain, SystemTime::now());
         let (authorities_changed, identity) = (current.authorities_changed, Arc::new(identity));
-        Ok(Self { changes, chain, host, identity, authorities_changed, until })
+        Ok(Self { changes, chain, host, identity, objection, authorities_changed, until })
     }
 
     /// Returns whether the certificate is valid for the machine of this name.
@@ -68,6 +71,9 @@ impl Session {
 
     /// Returns whether the certificate has such a name, or has none and needs none.
     fn is_named(&self, is_match: impl Fn(&str) -> bool) -> bool {
+        if self.objection.is_some() {
+            return false;
+        }
         let names = &self.identity.machines;
         if names.is_empty() {
             return !self.changes.borrow().is_strict;
@@ -98,9 +104,10 @@ impl Session {
 
     /// Describes the subject of the certificate, for a refusal.
     pub fn describe(&self) -> String {
-        match &*self.identity.machines {
-            [] => "its certificate names no machine, expected the URI etcd:NAME".to_owned(),
-            names => format!("its certificate is of {}", names.join(", ")),
+        match (self.objection, &*self.identity.machines) {
+            (Some(objection), _) => objection.to_owned(),
+            (None, []) => "its certificate names no machine, expected the URI etcd:NAME".to_owned(),
+            (None, names) => format!("its certificate is of {}", names.join(", ")),
         }
     }
 

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::issuing::CertificateAuthority;
-use super::{CertFolder, ClientTls, Purpose, ReloadableTls, TlsFiles, TlsVersion};
+use super::{CertFolder, ClientProtocols, ClientTls, Purpose, ReloadableTls, TlsFiles};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -32,7 +32,7 @@ impl Port {
         let ((cert, key), (ca, _)) = (folder.paths("port"), folder.authority_paths());
         let client = ClientTls::open(&ca, Some(folder.paths("client"))).unwrap();
         let files = TlsFiles { cert, key, ca: Some(ca), crl: Some(crl), ca_of_others: None };
-        let tls = ReloadableTls::open(files, Purpose::Clients(TlsVersion::Tls12)).unwrap();
+        let tls = ReloadableTls::open(files, Purpose::Clients(ClientProtocols::default())).unwrap();
         Self { tls, client, folder, authority, _dir: dir }
     }
 }

@@ -97,7 +97,7 @@ fn machine_without_a_vote_is_not_healthy() {
         let node = start(dir.path(), log_in_joint_configuration(), true).await;
         let clients = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = clients.local_addr().unwrap();
-        tokio::spawn(api::serve_clients(clients, node.clone(), ClientPort::default()));
+        tokio::spawn(api::serve_clients(vec![clients.into()], node.clone(), ClientPort::default()));
         (node, address)
     });
     let ask = |path| {
@@ -125,7 +125,7 @@ fn health_check_has_a_bounded_timeout() {
         let node = start(dir.path(), MemoryLog::new(), false).await;
         let clients = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = clients.local_addr().unwrap();
-        tokio::spawn(api::serve_clients(clients, node, ClientPort::default()));
+        tokio::spawn(api::serve_clients(vec![clients.into()], node, ClientPort::default()));
         address
     });
     let a_year = format!("http://{address}/health?timeout=31536000");

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd::peers::{Peers, Request, Sockets};
-use etcd::tls::{Purpose, ReloadableTls, TlsFiles};
+use etcd::tls::{PeerCheck, Purpose, ReloadableTls, TlsFiles};
 use etcd_log::{LogFormat, Machine, NodeId, Term, Vote};
 use tokio::io::AsyncReadExt as _;
 
@@ -251,9 +251,11 @@ fn peer_client(ca: &Path, own: &Signed, me: NodeId, cluster: &Cluster) -> Peers 
         crl: None,
         ca_of_others: None,
     };
-    let tls =
-        ReloadableTls::open(files, Purpose::Peers { strict: Some(false), allow_joining: false })
-            .unwrap();
+    let tls = ReloadableTls::open(
+        files,
+        Purpose::Peers { check: PeerCheck::AnyOfAuthority, allow_joining: false },
+    )
+    .unwrap();
     let of = cluster.server(0).cluster().parse().unwrap();
     let peers = Peers::new(me, of, Arc::new(Sockets::Tls(tls)));
     for at in 0..3 {
@@ -329,9 +331,11 @@ async fn impostor_at_the_address_of_a_member_receives_no_messages() {
         ca.sign("aaa", &CertSpec { name: "aaa", uri: Some("etcd:aaa"), ..CertSpec::default() });
     let files =
         TlsFiles { cert: aaa.cert, key: aaa.key, ca: Some(file), crl: None, ca_of_others: None };
-    let tls =
-        ReloadableTls::open(files, Purpose::Peers { strict: Some(false), allow_joining: false })
-            .unwrap();
+    let tls = ReloadableTls::open(
+        files,
+        Purpose::Peers { check: PeerCheck::AnyOfAuthority, allow_joining: false },
+    )
+    .unwrap();
     let listener = tokio::net::TcpListener::bind(&address).await.unwrap();
     for _ in 0..5 {
         let (stream, _) = listener.accept().await.unwrap();

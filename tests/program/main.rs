@@ -5,6 +5,7 @@ mod advice;
 mod bench;
 mod connection;
 mod docs;
+mod etcd_certificates;
 mod etcd_settings;
 mod exact_keys;
 mod examples;

@@ -16,6 +16,7 @@ pub const PAGES: &[&str] = &[
     "docs/history.md",
     "docs/log-tools.md",
     "docs/operations.md",
+    "docs/replace-etcd.md",
     "docs/security.md",
 ];
 

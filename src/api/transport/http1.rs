@@ -29,7 +29,6 @@ use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use socket2::SockRef;
 use tokio::sync::oneshot;
 
 use super::connection_state::{ConnectionState, InProgress};
@@ -128,8 +127,7 @@ impl Http1 {
             End::Reset => {
                 // Where only the end of the connection marks the end of a body, a truncated one must not
                 // look complete. This fails only if the connection is already closed.
-                let _set =
-                    SockRef::from(self.socket.state().tcp()).set_linger(Some(Duration::ZERO));
+                let _set = self.socket.state().raw().set_linger(Some(Duration::ZERO));
                 tracing::debug!("connection reset: unread response or expired certificate");
                 return None;
             }
@@ -213,8 +211,10 @@ impl Http1 {
         }
         let is_new = self.state.requests() == 0;
         Poll::Ready(if is_new && socket.is_plain() && socket.unread[0] == HANDSHAKE {
-            HandshakeAddresses::of(socket.tcp(), PortKind::Clients)
-                .log_refusal(RefusalCause::TlsOnPlainPort);
+            if let Some(stream) = socket.tcp() {
+                let addresses = HandshakeAddresses::of(stream, PortKind::Clients);
+                addresses.log_refusal(RefusalCause::TlsOnPlainPort);
+            }
             Some(End::Tls)
         } else {
             (is_new && self.accepts_http2 && socket.unread.starts_with(HTTP2)).then_some(End::Http2)

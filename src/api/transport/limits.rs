@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use etcd_log::UserName;
-use tokio::net::TcpStream;
 
 use super::full_flag::FullFlag;
 use crate::util::lock::lock;
@@ -72,11 +71,10 @@ impl AddressLimits {
     /// If the address has reached its limit.
     pub(in crate::api) fn admit(
         &self,
-        stream: &TcpStream,
+        address: impl FnOnce() -> Option<IpAddr>,
     ) -> Result<Option<Arc<CountedConnection>>, TooMany> {
         // A client that has already disconnected has no address.
-        let (Some(_), Ok(address)) = (self.max, stream.peer_addr()) else { return Ok(None) };
-        self.admit_address(address.ip().to_canonical())
+        self.max.and_then(|_| address()).map_or(Ok(None), |address| self.admit_address(address))
     }
 
     /// As [`Self::admit`], for a client whose address is known.

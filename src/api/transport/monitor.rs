@@ -123,7 +123,7 @@ impl Monitor {
         }
         loop {
             ready!(self.poll_check(cx));
-            let has_failed = self.socket.state().tcp().take_error()?.is_some();
+            let has_failed = self.socket.state().raw().take_error()?.is_some();
             if has_failed || (self.is_half_closed && self.is_contended()) {
                 return Poll::Ready(Ok(()));
             }

@@ -11,7 +11,6 @@ use std::mem::MaybeUninit;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -68,7 +67,7 @@ pub(in crate::api) async fn close_with(
 pub(super) fn close_at_once(mut socket: Socket, bytes: &[u8]) {
     let _sent = send_last(&mut socket, bytes).now_or_never();
     let mut unread = [MaybeUninit::uninit(); MAX_HEADER_BYTES];
-    let _read = SockRef::from(socket.state().tcp()).recv(&mut unread);
+    let _read = socket.state().raw().recv(&mut unread);
 }
 
 async fn send_last(socket: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
 use super::request_guard::RequestGuard;
@@ -45,6 +45,7 @@ pub(super) struct SocketState {
 pub(in crate::api) enum Wire {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+    Unix(UnixStream),
 }
 
 impl Socket {
@@ -52,7 +53,7 @@ impl Socket {
         let state =
             SocketState { wire, unread: vec![], guard: RequestGuard::default(), is_writing: false };
         // If the connection is already closed, the first read fails as well.
-        let _prepared = prepare(state.tcp());
+        let _prepared = state.tcp().map(prepare);
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -62,15 +63,25 @@ impl Socket {
 }
 
 impl SocketState {
-    pub(super) fn tcp(&self) -> &TcpStream {
+    pub(super) fn tcp(&self) -> Option<&TcpStream> {
         match &self.wire {
-            Wire::Plain(stream) => stream,
-            Wire::Tls(stream) => stream.get_ref().0,
+            Wire::Plain(stream) => Some(stream),
+            Wire::Tls(stream) => Some(stream.get_ref().0),
+            Wire::Unix(_) => None,
+        }
+    }
+
+    /// Returns the socket of the operating system.
+    pub(super) fn raw(&self) -> SockRef<'_> {
+        match &self.wire {
+            Wire::Plain(stream) => stream.into(),
+            Wire::Tls(stream) => stream.get_ref().0.into(),
+            Wire::Unix(stream) => stream.into(),
         }
     }
 
     pub(super) fn is_plain(&self) -> bool {
-        matches!(self.wire, Wire::Plain(_))
+        !matches!(self.wire, Wire::Tls(_))
     }
 
     /// Reads ahead. Returns `false` if the client has closed its sending side.
@@ -101,6 +112,7 @@ impl SocketState {
         match &mut self.wire {
             Wire::Plain(stream) => Pin::new(stream),
             Wire::Tls(stream) => Pin::new(stream),
+            Wire::Unix(stream) => Pin::new(stream),
         }
     }
 }

@@ -57,9 +57,10 @@ pub(super) use gateway::{gateway, gateway_method, is_gateway, version};
 pub(super) use metadata::Metadata;
 pub(super) use methods::{CallCounters, may_wait};
 pub(super) use streams::{StreamSettings, route_stream};
+pub(crate) use txn::MAX_STEPS;
 
 /// The maximum size of a request, as in etcd.
-const REQUEST_BYTES: usize = 3 << 19;
+pub(crate) const REQUEST_BYTES: usize = 3 << 19;
 
 /// The timeout of a call that names none, as in etcd.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(7);

@@ -18,7 +18,7 @@ use crate::api::transport::grpc::Failure;
 
 /// The maximum number of conditions, and of steps in each branch. A nested transaction has what the
 /// one around it leaves.
-const MAX_STEPS: usize = 128;
+pub(crate) const MAX_STEPS: usize = 128;
 
 /// How many transactions may contain each other. The log's JSON reads no more than 40 levels.
 const MAX_LEVELS: usize = 16;

@@ -1,0 +1,86 @@
+//! The settings of etcd 3, translated into the options of this program.
+//!
+//! ```text
+//! flags with one dash or two (`line`) ─┐                ┌─▶ a flag here ─▶ `network`, `tls`, `tuning` ─▶ options
+//! the YAML file (`yaml`) ──────────────┼─▶ `unmapped` ──┼─▶ ignored, with one line
+//! ETCD_… variables ────────────────────┘                └─▶ refused
+//! ```
+//!
+//! A setting is only ignored if that cannot make a machine less protected, or put its data elsewhere.
+//! Names that both programs have (`name`, `data-dir`, `cors`, `auto-tls`) are flags of `serve`.
+
+mod line;
+mod network;
+mod tls;
+mod tuning;
+mod unmapped;
+mod values;
+mod yaml;
+
+use std::path::PathBuf;
+
+use clap::{Arg, Args};
+
+use crate::server::Options;
+
+pub(super) use line::normalize;
+pub(super) use network::HAS_NETWORK;
+pub(super) use unmapped::{Refused, Unmapped};
+pub(super) use values::parse_switch;
+pub(super) use yaml::{InvalidYaml, parse_yaml};
+
+/// The heading of the flags that etcd alone has.
+const HEADING: &str = "Of etcd 3";
+
+/// The long name of the flag for the YAML file.
+pub(super) const CONFIG_FILE: &str = "config-file";
+
+/// The flags that etcd alone has.
+#[derive(Debug, Args)]
+#[command(next_help_heading = HEADING)]
+pub(super) struct EtcdArgs {
+    /// Read settings from this YAML file
+    #[arg(long = CONFIG_FILE, value_name = "FILE")]
+    _config_file: Option<PathBuf>,
+    #[command(flatten)]
+    network: network::NetworkArgs,
+    #[command(flatten)]
+    tls: tls::EtcdTlsArgs,
+    #[command(flatten)]
+    pub(super) tuning: tuning::TuningArgs,
+}
+
+/// Settings that contradict each other, or cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Contradiction(String);
+
+impl EtcdArgs {
+    /// Returns whether addresses or members are set as for etcd. Its defaults then apply to the ports,
+    /// the name and the data directory.
+    pub(super) fn has_network(&self) -> bool {
+        self.network.is_given()
+    }
+
+    /// Changes the options that this program's own flags have set.
+    pub(super) fn apply(self, options: &mut Options) -> Result<(), Contradiction> {
+        // First, since the schemes of the URLs must agree with it.
+        self.tls.apply(&mut options.tls, self.network.initial_cluster.is_some())?;
+        self.network.apply(options)?;
+        self.tuning.apply(options)
+    }
+}
+
+/// Returns whether etcd alone has a flag.
+pub(super) fn is_of_etcd(flag: &Arg) -> bool {
+    flag.get_help_heading() == Some(HEADING)
+}
+
+/// Returns the name of a setting here. Until version 3.7, many of etcd's had a prefix.
+pub(super) fn current_name(name: &str) -> &str {
+    match name.strip_prefix("experimental-").unwrap_or(name) {
+        "watch-progress-notify-interval" => "watch-progress",
+        other if unmapped::is_ignored(other) => other,
+        _ => name,
+    }
+}

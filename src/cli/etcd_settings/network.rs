@@ -1,0 +1,209 @@
+//! The flags of etcd for addresses and members.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+
+use clap::{Args, ValueEnum};
+
+use super::Contradiction;
+use super::values::{ClientUrl, List, Url, list, parse_member};
+use crate::api::PortRole;
+use crate::cli::values::parse_own_host;
+use crate::server::Options;
+
+/// The id of the group of these flags. With any of them, the default ports are those of etcd.
+pub(in crate::cli) const HAS_NETWORK: &str = "network_of_etcd";
+
+#[derive(Debug, Args)]
+#[group(id = HAS_NETWORK)]
+pub(super) struct NetworkArgs {
+    /// Serve clients at these URLs, also unix://
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
+    #[arg(conflicts_with_all = ["client_port", "etcd_port"])]
+    listen_client_urls: Option<List<ClientUrl>>,
+
+    /// Serve clients at these URLs, too
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
+    listen_client_http_urls: Option<List<ClientUrl>>,
+
+    /// Serve other machines at these URLs
+    #[arg(long, value_name = "URL,...", value_parser = list(Url::to_listen))]
+    #[arg(conflicts_with = "peer_port")]
+    listen_peer_urls: Option<List<Url>>,
+
+    /// Serve metrics and health checks at these URLs
+    #[arg(long, value_name = "URL,...", value_parser = list(Url::to_listen))]
+    listen_metrics_urls: Option<List<Url>>,
+
+    /// Announce the first of these URLs to clients
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_connect))]
+    #[arg(conflicts_with = "advertise_client")]
+    advertise_client_urls: Option<List<ClientUrl>>,
+
+    /// Announce the first of these URLs to other machines
+    #[arg(long, value_name = "URL,...", value_parser = list(Url::to_connect))]
+    #[arg(conflicts_with = "advertise_peer")]
+    initial_advertise_peer_urls: Option<List<Url>>,
+
+    /// The machines of the cluster, in any order
+    #[arg(long, value_name = "NAME=URL,...", value_parser = list(parse_member))]
+    pub(super) initial_cluster: Option<List<(String, Url)>>,
+
+    /// With existing, never create a cluster
+    #[arg(long, value_name = "new|existing", hide_possible_values = true, ignore_case = true)]
+    initial_cluster_state: Option<ClusterState>,
+
+    /// As --allowed-hosts; * for the default
+    #[arg(long, value_name = "HOST,...", value_parser = list(parse_allowed_host))]
+    host_whitelist: Option<List<Option<String>>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ClusterState {
+    New,
+    Existing,
+}
+
+/// Parses a host; `None` stands for all.
+fn parse_allowed_host(text: &str) -> Result<Option<String>, String> {
+    (text != "*").then(|| parse_own_host(text)).transpose()
+}
+
+fn items<T>(list: Option<&List<T>>) -> &[T] {
+    list.map_or(&[], |List(all)| all)
+}
+
+impl NetworkArgs {
+    pub(super) fn is_given(&self) -> bool {
+        let clients =
+            [&self.listen_client_urls, &self.listen_client_http_urls, &self.advertise_client_urls];
+        let others =
+            [&self.listen_peer_urls, &self.listen_metrics_urls, &self.initial_advertise_peer_urls];
+        clients.iter().any(|it| it.is_some())
+            || others.iter().any(|it| it.is_some())
+            || self.initial_cluster.is_some()
+            || self.initial_cluster_state.is_some()
+            || self.host_whitelist.is_some()
+    }
+
+    pub(super) fn apply(&self, options: &mut Options) -> Result<(), Contradiction> {
+        options.logs_ready_line = self.is_given();
+        self.apply_to_clients(options)?;
+        self.apply_to_peers(options)?;
+        for url in items(self.listen_metrics_urls.as_ref()) {
+            if url.has_tls {
+                return Err(Contradiction(format!(
+                    "cannot serve metrics at {url}: that port has no TLS; use http://, or read /metrics at a client port"
+                )));
+            }
+            options.listen.monitoring.push(resolve(url)?);
+        }
+        let hosts: Option<Vec<_>> = items(self.host_whitelist.as_ref()).iter().cloned().collect();
+        options.allowed_hosts.extend(hosts.unwrap_or_default());
+        Ok(())
+    }
+
+    fn apply_to_clients(&self, options: &mut Options) -> Result<(), Contradiction> {
+        let (has_tls, listen) = (options.tls.is_for_clients(), &mut options.listen);
+        if self.listen_client_urls.is_some() {
+            listen.clients.clear();
+        }
+        let lists = [&self.listen_client_urls, &self.listen_client_http_urls];
+        for url in lists.into_iter().flat_map(|list| items(list.as_ref())) {
+            match url {
+                ClientUrl::Socket(path) => listen.sockets.push(path.clone()),
+                ClientUrl::Port(url) if url.has_tls && !has_tls => {
+                    return Err(Contradiction(format!(
+                        "{url} needs --cert-file and --key-file, or --auto-tls"
+                    )));
+                }
+                ClientUrl::Port(url) => {
+                    let port = (resolve(url)?, PortRole { is_etcd: true, is_plain: !url.has_tls });
+                    if port.0.port() == 0 || !listen.clients.contains(&port) {
+                        listen.clients.push(port);
+                    }
+                }
+            }
+        }
+        let plain = listen.clients.iter().filter(|(_, role)| role.is_plain).count();
+        if listen.clients.is_empty() {
+            let text = "--listen-client-urls needs a URL with http:// or https://";
+            return Err(Contradiction(text.to_owned()));
+        } else if has_tls && plain == listen.clients.len() {
+            let text =
+                "clients have a certificate, but no URL in --listen-client-urls has https://";
+            return Err(Contradiction(text.to_owned()));
+        } else if has_tls && plain + listen.sockets.len() > 0 {
+            tracing::warn!("clients of http:// and unix:// URLs use neither TLS nor certificates");
+        }
+        let advertised =
+            items(self.advertise_client_urls.as_ref()).iter().find_map(|it| match it {
+                ClientUrl::Port(url) => Some(url.to_string()),
+                ClientUrl::Socket(_) => None,
+            });
+        let first = options.listen.clients[0].0.ip();
+        if self.listen_client_urls.is_some() && advertised.is_none() && first.is_unspecified() {
+            let text =
+                format!("clients cannot use the address {first}; set --advertise-client-urls");
+            return Err(Contradiction(text));
+        }
+        options.client_url = advertised;
+        Ok(())
+    }
+
+    fn apply_to_peers(&self, options: &mut Options) -> Result<(), Contradiction> {
+        let listened = items(self.listen_peer_urls.as_ref());
+        let advertised = items(self.initial_advertise_peer_urls.as_ref());
+        let listed = items(self.initial_cluster.as_ref());
+        let mut all = listened.iter().chain(advertised).chain(listed.iter().map(|(_, url)| url));
+        if let Some(url) = all.find(|url| url.has_tls != options.tls.is_for_peers()) {
+            return Err(Contradiction(if url.has_tls {
+                format!(
+                    "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls"
+                )
+            } else {
+                format!("the machines are set to use TLS, but {url} has none; use https://")
+            }));
+        }
+        if !listened.is_empty() {
+            options.listen.peers = listened.iter().map(resolve).collect::<Result<_, _>>()?;
+        }
+        let members = members(listed);
+        let own = advertised.first().or_else(|| members.get(&*options.name).copied());
+        options.advertise_peer = options.advertise_peer.take().or(own.map(Url::address));
+        if let Some(all) =
+            listened.first().filter(|_| options.listen.peers[0].ip().is_unspecified())
+            && listed.is_empty()
+            && options.join.is_empty()
+            && all.port > 0
+        {
+            // The default of etcd, which is enough for a machine that is alone.
+            options.advertise_peer.get_or_insert_with(|| format!("localhost:{}", all.port));
+        }
+        options.may_found = self.initial_cluster_state != Some(ClusterState::Existing);
+        // A machine that is not in its own list never creates a cluster. One that is alone asks nobody.
+        let is_asked =
+            |name: &str| name != options.name || (options.may_found && members.len() > 1);
+        let asked = members.iter().filter(|(name, _)| is_asked(name)).map(|(_, url)| url.address());
+        let asked: Vec<_> = asked.collect();
+        options.join.extend(asked);
+        Ok(())
+    }
+}
+
+/// Returns one URL of each member, so that all machines get the same list from any order.
+fn members(listed: &[(String, Url)]) -> BTreeMap<&str, &Url> {
+    let mut members = BTreeMap::new();
+    for (name, url) in listed {
+        let first = members.entry(name.as_str()).or_insert(url);
+        *first = url.min(first);
+    }
+    members
+}
+
+/// Returns the address to listen on. Like etcd, it prefers IPv4.
+fn resolve(url: &Url) -> Result<SocketAddr, Contradiction> {
+    let found =
+        url.address().to_socket_addrs().ok().and_then(|it| it.min_by_key(SocketAddr::is_ipv6));
+    found.ok_or_else(|| Contradiction(format!("cannot listen at {url}: unknown host")))
+}

@@ -1,0 +1,122 @@
+//! The flags of etcd for timing, limits, compaction and logging. A flag of this program wins over them.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use tracing::level_filters::LevelFilter;
+
+use super::Contradiction;
+use crate::api::{MAX_TXN_STEPS, V3_REQUEST_BYTES};
+use crate::cli::values::parse_wait;
+use crate::consensus::Timing;
+use crate::node::AutoCompaction;
+use crate::server::Options;
+
+/// The defaults of etcd and the shortest heartbeat interval here, in milliseconds.
+const HEARTBEAT: u64 = 100;
+const ELECTION: u64 = 1000;
+const MIN_HEARTBEAT: u64 = 20;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct TuningArgs {
+    /// As --heartbeat
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    heartbeat_interval: Option<u64>,
+
+    /// As --election, from this time to twice as much
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=50_000))]
+    election_timeout: Option<u64>,
+
+    /// Lower the data limit to this size
+    #[arg(long, value_name = "BYTES")]
+    quota_backend_bytes: Option<i64>,
+
+    /// Compact all but so many hours or revisions, or this time
+    #[arg(long, value_name = "TIME|N")]
+    auto_compaction_retention: Option<String>,
+
+    /// The meaning of that number [default: periodic]
+    #[arg(long, value_name = "periodic|revision", hide_possible_values = true, ignore_case = true)]
+    auto_compaction_mode: Option<CompactionMode>,
+
+    /// Only checked: the limit is always 1.5 MiB
+    #[arg(long, value_name = "BYTES")]
+    max_request_bytes: Option<usize>,
+
+    /// Only checked: the limit is always 128
+    #[arg(long, value_name = "N")]
+    max_txn_ops: Option<usize>,
+
+    /// Log from this level on: debug, info, warn or error
+    #[arg(long, value_name = "LEVEL", hide_possible_values = true, ignore_case = true)]
+    log_level: Option<Level>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum CompactionMode {
+    Periodic,
+    Revision,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Level {
+    Debug,
+    Info,
+    Warn,
+    #[value(aliases = ["panic", "fatal"])]
+    Error,
+}
+
+impl TuningArgs {
+    /// Returns the timing of elections, if a flag sets it.
+    pub(in crate::cli) fn timing(&self) -> Option<Timing> {
+        self.heartbeat_interval.or(self.election_timeout)?;
+        let heartbeat = self.heartbeat_interval.unwrap_or(HEARTBEAT).max(MIN_HEARTBEAT);
+        let election = self.election_timeout.unwrap_or(ELECTION).max(3 * heartbeat);
+        let [heartbeat, election] = [heartbeat, election].map(Duration::from_millis);
+        Some(Timing { heartbeat, election: (election, 2 * election), seed: None })
+    }
+
+    pub(in crate::cli) fn log_level(&self) -> LevelFilter {
+        match self.log_level {
+            Some(Level::Debug) => LevelFilter::DEBUG,
+            Some(Level::Info) | None => LevelFilter::INFO,
+            Some(Level::Warn) => LevelFilter::WARN,
+            Some(Level::Error) => LevelFilter::ERROR,
+        }
+    }
+
+    pub(super) fn apply(&self, options: &mut Options) -> Result<(), Contradiction> {
+        // In etcd, 0 stands for the default, and a negative size for no quota.
+        let quota = self.quota_backend_bytes.and_then(|bytes| u64::try_from(bytes).ok());
+        options.max_data_limit = quota.filter(|bytes| *bytes > 0);
+        options.auto_compaction = self.auto_compaction()?;
+        for (flag, set, limit) in [
+            ("--max-request-bytes", self.max_request_bytes, V3_REQUEST_BYTES),
+            ("--max-txn-ops", self.max_txn_ops, MAX_TXN_STEPS),
+        ] {
+            if set.is_some_and(|set| set != limit) {
+                tracing::warn!("ignoring {flag}: the limit here is always {limit}");
+            }
+        }
+        Ok(())
+    }
+
+    fn auto_compaction(&self) -> Result<Option<AutoCompaction>, Contradiction> {
+        let Some(text) = &self.auto_compaction_retention else { return Ok(None) };
+        let policy =
+            match (self.auto_compaction_mode == Some(CompactionMode::Revision), text.parse()) {
+                (true, Ok(count)) => Ok(AutoCompaction::Count(count)),
+                (true, Err(_)) => Err("expected a number of revisions".to_owned()),
+                (false, Ok(hours)) => {
+                    Ok(AutoCompaction::Age(Duration::from_secs(u64::saturating_mul(hours, 3600))))
+                }
+                (false, Err(_)) => parse_wait(text).map(AutoCompaction::Age),
+            };
+        let policy =
+            policy.map_err(|why| Contradiction(format!("--auto-compaction-retention: {why}")))?;
+        let is_off =
+            matches!(policy, AutoCompaction::Count(0) | AutoCompaction::Age(Duration::ZERO));
+        Ok((!is_off).then_some(policy))
+    }
+}

@@ -1,0 +1,142 @@
+//! The certificates of an etcd cluster, with etcd's flags.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::process::Command;
+
+use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
+use tempfile::TempDir;
+
+use crate::etcd_settings::{READY, client_addresses, command, start_all};
+use crate::support::certs::{Ca, CertSpec, Signed};
+use crate::support::port::kept_port;
+use crate::support::{Server, etcd};
+
+/// One CA for members and clients, whose certificates name no machine: as kubeadm makes them.
+struct Deployment {
+    dir: TempDir,
+    ca: Ca,
+    peers: [String; 3],
+    client: Signed,
+}
+
+impl Deployment {
+    fn new() -> Self {
+        let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
+        let spec = CertSpec { name: "root", usages: &[ClientAuth], ..CertSpec::default() };
+        let peers = [(); 3].map(|()| format!("https://127.0.0.1:{}", kept_port()));
+        Self { client: ca.sign("client", &spec), dir, ca, peers }
+    }
+
+    fn certificate(&self, name: &str) -> Signed {
+        self.ca.sign(name, &CertSpec { name, ..CertSpec::default() })
+    }
+
+    /// Returns the command of kubeadm's manifest for a member. Each joins the ones before it.
+    fn member(&self, me: usize, own: &Signed, more: &str) -> Command {
+        let list: Vec<_> = (0..=me).map(|at| format!("cp{at}={}", self.peers[at])).collect();
+        let (list, state) = (list.join(","), if me == 0 { "new" } else { "existing" });
+        let (ca, peer, client) = (self.ca.file(), &self.peers[me], kept_port());
+        let (ca, cert, key) = (ca.display(), own.cert.display(), own.key.display());
+        let line = format!(
+            "--advertise-client-urls=https://127.0.0.1:{client} --cert-file={cert} \
+             --client-cert-auth=true --data-dir=cp{me} --feature-gates=InitialCorruptCheck=true \
+             --initial-advertise-peer-urls={peer} --initial-cluster={list} \
+             --initial-cluster-state={state} --key-file={key} \
+             --listen-client-urls=https://127.0.0.1:0,https://127.0.0.1:{client} \
+             --listen-metrics-urls=http://127.0.0.1:0 --listen-peer-urls={peer} --name=cp{me} \
+             --peer-cert-file={cert} --peer-client-cert-auth=true --peer-key-file={key} \
+             --peer-trusted-ca-file={ca} --snapshot-count=10000 --trusted-ca-file={ca} \
+             --watch-progress-notify-interval=5s {more}"
+        );
+        command(&self.dir, &line)
+    }
+
+    fn start(&self, me: usize, more: &str) -> Server {
+        let own = self.certificate(&format!("cp{me}"));
+        let [mut server] = start_all([self.member(me, &own, more)]);
+        server.trust = Some(self.ca.trust(Some(&self.client)));
+        server
+    }
+
+    /// Returns why the first member refuses a second one with a certificate.
+    fn refusal(&self, own: &Signed) -> String {
+        Server::launch(&mut self.member(1, own, "")).wait_for_log("etcd: cannot join")
+    }
+
+    fn enable_authentication(&self) {
+        let password = self.dir.path().join("password");
+        std::fs::write(&password, "secret").unwrap();
+        for args in [&["user", "add", "root"][..], &["auth", "enable"]] {
+            let mut command = etcd(args);
+            command.arg("-d").arg(self.dir.path().join("cp0"));
+            let output = command.stdin(std::fs::File::open(&password).unwrap()).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+    }
+}
+
+fn has_logged(server: &Server, text: &str) -> bool {
+    server.startup_log.iter().any(|line| line.contains(text))
+}
+
+#[test]
+fn members_of_kubeadm_form_a_cluster() {
+    let deployment = Deployment::new();
+    let mut servers = [0, 1, 2].map(|me| deployment.start(me, ""));
+    assert!(has_logged(&servers[0], "WARN any server certificate of --peer-trusted-ca-file"));
+    deployment.enable_authentication();
+    assert_eq!(servers[1].put("/v1/keys/a", &[("value", "one")]).status, 200);
+    assert!(servers[2].get("/v1/history/a").body.contains(r#""by":"root""#));
+    servers[2].trust = Some(deployment.ca.trust(None));
+    assert!(servers[2].try_get("/version").is_none());
+}
+
+#[test]
+fn client_cannot_pose_as_a_member() {
+    let deployment = Deployment::new();
+    let _first = deployment.start(0, "");
+    let error = deployment.refusal(&deployment.client);
+    assert!(error.contains("its certificate is for clients only"), "{error}");
+}
+
+#[test]
+fn only_allowed_names_are_members() {
+    let allowed = "--peer-cert-allowed-cn=cp0,cp1 --peer-cert-allowed-hostname=127.0.0.1";
+    let deployment = Deployment::new();
+    let first = deployment.start(0, allowed);
+    assert!(!has_logged(&first, "WARN any server certificate"));
+    let error = deployment.refusal(&deployment.certificate("web"));
+    assert!(error.contains("--peer-cert-allowed-cn"), "{error}");
+    let spec = CertSpec { name: "cp1", address: "127.0.0.2", ..CertSpec::default() };
+    let error = deployment.refusal(&deployment.ca.sign("elsewhere", &spec));
+    assert!(error.contains("--peer-cert-allowed-hostname"), "{error}");
+    deployment.start(1, allowed);
+}
+
+#[test]
+fn certificate_is_no_user_without_client_cert_auth_and_http_is_plain() {
+    let deployment = Deployment::new();
+    let more = "--client-cert-auth=false --listen-client-http-urls=http://127.0.0.1:0";
+    let mut server = deployment.start(0, more);
+    deployment.enable_authentication();
+    assert_eq!(server.get("/v1/keys/a").status, 401);
+    assert!(has_logged(&server, "use neither TLS nor certificates"));
+    server.url = format!("http://{}", client_addresses(&server)[2]);
+    assert_eq!(server.get("/v1/keys/a").status, 401);
+}
+
+#[test]
+fn automatic_peer_certificates_need_no_secret_only_beside_initial_cluster() {
+    let (dir, ports) = (TempDir::new().unwrap(), [(); 2].map(|()| kept_port()));
+    let list = format!("a=https://127.0.0.1:{},b=https://127.0.0.1:{}", ports[0], ports[1]);
+    let servers = start_all([("a", ports[0]), ("b", ports[1])].map(|(name, port)| {
+        let line = format!("--name {name} -c 0 -s {port} --peer-auto-tls --initial-cluster {list}");
+        command(&dir, &line)
+    }));
+    assert!(has_logged(&servers[0], "does not authenticate") && has_logged(&servers[1], READY));
+    assert_eq!(servers[1].put("/v1/keys/a", &[("value", "one")]).status, 200);
+
+    let line = format!("-c 0 -s 0 --peer-auto-tls -C 127.0.0.1:{}", ports[0]);
+    let error = Server::launch(&mut command(&dir, &line)).wait_for_log("etcd: ");
+    assert!(error.contains("requires --cluster-secret"), "{error}");
+}
