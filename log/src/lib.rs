@@ -135,9 +135,9 @@ pub use types::{
     KeyRange, LaterWord, LeaseChange, LeaseId, LeaseShift, LogFormat, LogId, LogTime, Machine,
     MemberChange, MemberRole, Membership, NodeId, Payload, PutLease, RaftIndex, RequestHash,
     RequestId, Restore, RestoreChange, Revision, Right, RoleChange, RoleName, SecretHash, SetBytes,
-    SetIf, Stage, StagedRestore, Target, Term, TestAndSet, TokenChange, TokenId, TokenOf, Ttl, Txn,
-    TxnStep, UnpackError, UserChange, UserName, Value, Vote, WRITTEN_LATER, decode_value,
-    encode_value, escape_key, is_packed, pack, unescape_key, unpack,
+    SetIf, Stage, StagedRestore, TakeOver, TakenChange, Target, Term, TestAndSet, TokenChange,
+    TokenId, TokenOf, Ttl, Txn, TxnStep, UnpackError, UserChange, UserName, Value, Vote,
+    WRITTEN_LATER, decode_value, encode_value, escape_key, is_packed, pack, unescape_key, unpack,
 };
 pub use wal::Wal;
 pub use wal::backfill::{Backfill, BackfillError};

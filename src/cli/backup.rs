@@ -4,13 +4,17 @@ use std::error::Error;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
+use clap::error::ErrorKind;
 use clap::{Args, Subcommand};
 
+use super::etcd_settings::{Members, parse_members};
 use super::output::{is_closed_pipe, wait};
+use super::serve::DEFAULT_NAME;
 use super::values::parse_name;
 use crate::backup::BackupUrl;
 use crate::tools::backup::{self, BackupCommandError};
 use crate::tools::restore::{self, Restore};
+use crate::tools::take_over::SnapshotRestore;
 use crate::util::point_in_time::PointInTime;
 
 #[derive(Debug, Subcommand)]
@@ -54,9 +58,13 @@ After the loss of all machines, restore one, and let new ones join it:
   etcd restore /mnt/backups -d node1 && etcd -d node1
   etcd -d node2 -c 4002 -s 7002 -C 127.0.0.1:7001
 
+Replace etcd, on each of its members:
+  etcd restore snapshot.db -d /var/lib/etcd --name a \\
+    --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380
+
 To restore earlier values of keys while the cluster runs, use etcd revert.")]
 pub(super) struct RestoreArgs {
-    /// Path or URL of the backups
+    /// Path or URL of the backups, or a snapshot of etcd
     #[arg(value_name = "PATH|URL")]
     from: BackupUrl,
     /// Restore the state at this point in time: an index, a
@@ -71,6 +79,13 @@ pub(super) struct RestoreArgs {
     #[arg(verbatim_doc_comment)]
     #[arg(short = 'n', long, value_name = "NAME", value_parser = parse_name)]
     name: Option<String>,
+    /// Members of the new cluster
+    #[arg(long, value_name = "NAME=URL,...", value_parser = parse_members, requires = "name")]
+    #[arg(help_heading = "Snapshot of etcd")]
+    initial_cluster: Option<Members>,
+    /// Accept a snapshot without a hash
+    #[arg(long, help_heading = "Snapshot of etcd")]
+    skip_hash_check: bool,
 }
 
 impl BackupCommand {
@@ -92,8 +107,23 @@ impl BackupCommand {
 
 impl RestoreArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { from, at, into, name } = self;
-        let what = Restore { from, at, into, name };
-        wait(async |out| restore::restore(&what, out).await)
+        let Self { from, at, into, name, initial_cluster, skip_hash_check: without_hash } = self;
+        let is_for_snapshot = initial_cluster.is_some() || without_hash;
+        match from {
+            BackupUrl::Folder(file) if file.is_file() || is_for_snapshot => {
+                if at.is_some() {
+                    let text = "--at is for backups; a snapshot of etcd has no times\n";
+                    return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text).into());
+                }
+                let name = name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
+                let members = initial_cluster.map(|it| it.0).unwrap_or_default();
+                let what = SnapshotRestore { file, without_hash, into, name, members };
+                wait(async |out| what.run(out))
+            }
+            from => {
+                let what = Restore { from, at, into, name };
+                wait(async |out| restore::restore(&what, out).await)
+            }
+        }
     }
 }

@@ -154,7 +154,7 @@ enum Command {
     /// Create, list or check backups
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Create a new cluster from a backup
+    /// Create a new cluster from a backup, or a snapshot of etcd
     Restore(RestoreArgs),
     /// Create a new cluster from one surviving machine
     Recover(RecoverArgs),

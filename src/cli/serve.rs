@@ -43,7 +43,7 @@ const TIMING: Timing = Timing {
 };
 
 /// The default name, and that of the data directory without its extension.
-const DEFAULT_NAME: &str = "default";
+pub(super) const DEFAULT_NAME: &str = "default";
 
 /// How to run a machine.
 #[derive(Debug, Args)]

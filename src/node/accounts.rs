@@ -61,6 +61,12 @@ impl Client {
         Ok(OwnAccount { user, is_root, may_write: may_write || is_root, readable })
     }
 
+    /// Returns the users and roles as this machine knows them, with their hashes. The caller must have
+    /// checked that the client is `root`.
+    pub(crate) fn known_accounts(&self) -> Access {
+        self.node.current().state.access().clone()
+    }
+
     /// Returns the current users and roles, if the client may read those that it wants.
     pub(crate) async fn accounts(
         &self,

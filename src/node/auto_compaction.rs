@@ -70,7 +70,7 @@ impl Node {
                 && self.inner.consensus.leads()
                 && let Err(error) = client.commit(Command::Compact { revision }, TIMEOUT).await
             {
-                tracing::debug!("cannot compact to revision {}: {error}", revision.0);
+                tracing::debug!("cannot compact to {revision}: {error}");
             }
             sleep(horizon.interval()).await;
         }

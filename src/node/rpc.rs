@@ -140,7 +140,9 @@ impl Node {
             return Err(PeerRefusal::Proposal(ProposalError::NoMajority));
         }
         let is_for_leader = |command: &Command| {
-            use Command::{ExtendLeases, Join, Leave, Member, ShiftLeases, Skip, Sync, Upgrade};
+            use Command::{
+                ExtendLeases, Join, Leave, Member, ShiftLeases, Skip, Sync, TakeOver, Upgrade,
+            };
             matches!(
                 command.inner(),
                 Sync { .. }
@@ -151,6 +153,7 @@ impl Node {
                     | Upgrade { .. }
                     | ExtendLeases { .. }
                     | ShiftLeases(_)
+                    | TakeOver(_)
             )
         };
         if commands.iter().any(is_for_leader) {

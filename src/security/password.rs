@@ -3,6 +3,8 @@
 //! Passwords are hashed with Argon2id, 19 MiB and two iterations (RFC 9106; OWASP, *Password
 //! Storage Cheat Sheet*), which takes 20 ms of a core and so limits guessing. A few threads with
 //! low priority do this. Tokens are 256 random bits, for which a plain hash is sufficient.
+//!
+//! Users that were taken over from etcd keep their bcrypt hashes until their passwords change.
 
 use std::num::NonZero;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -92,6 +94,9 @@ fn hash(password: &str, salt: &Salt, params: &Params) -> Result<Output, argon2::
 
 /// Returns whether a password matches a hash with its parameters; `None` if the hash is malformed.
 fn matches_hash(password: &str, known: &str) -> Option<bool> {
+    if known.starts_with("$2") {
+        return bcrypt::verify(password, known).ok();
+    }
     let known = PasswordHash::new(known).ok()?;
     let hash = hash(password, &known.salt?, &Params::try_from(&known).ok()?).ok()?;
     Some(hash.as_bytes().ct_eq(known.hash?.as_bytes()).into())

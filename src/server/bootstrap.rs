@@ -18,6 +18,19 @@ use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::recovery::RecoveryError;
 
+/// Makes a machine that `etcd restore` has prepared join the members that were named there. Its own
+/// settings may list none: those of the first member of a cluster often do not.
+pub(super) fn join_restored(data_dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
+    if options.start_empty || data_dir.identity()?.is_some() {
+        return Ok(());
+    }
+    let restored = FoundingFile::of(data_dir.path()).read(ClusterId(0));
+    if let Some(Founding { list, .. }) = restored.map_err(DataDirError::from)? {
+        (options.join, options.may_found) = (list, false);
+    }
+    Ok(())
+}
+
 /// Creates the identity of a new machine. With `-C`, it joins the cluster of the listed machines, or
 /// creates it with them.
 pub(crate) async fn bootstrap(
@@ -37,11 +50,7 @@ pub(crate) async fn bootstrap(
             None => Err(ServeError::NoCluster),
         };
     }
-    let mut identity = joining.unwrap_or_else(|| Identity {
-        cluster: ClusterId(0),
-        joined: true,
-        ..Identity::founder(&options.name)
-    });
+    let mut identity = joining.unwrap_or_else(|| Identity::joining(&options.name));
     options.check_name(&identity, data_dir)?;
     data_dir.save_pending_join(&identity)?;
     let machine = describe(&identity, &listeners.addresses);

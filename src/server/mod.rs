@@ -65,7 +65,7 @@ use crate::util::error_chain::ErrorChain;
 use crate::util::task;
 
 use admin_socket::AdminSocket;
-use bootstrap::bootstrap;
+use bootstrap::{bootstrap, join_restored};
 use early::EarlyPorts;
 use error::system;
 use join::warn_of_other_cluster;
@@ -94,8 +94,9 @@ const ABANDON_TIMEOUT: Duration = Duration::from_millis(100);
 ///
 /// If it cannot start, if consensus fails, or if the log cannot be closed. A failed write to the
 /// log ends the process immediately.
-pub fn run(options: Options) -> Result<(), ServeError> {
+pub fn run(mut options: Options) -> Result<(), ServeError> {
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
+    join_restored(&data_dir, &mut options)?;
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }

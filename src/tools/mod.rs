@@ -19,6 +19,7 @@ pub mod restore;
 mod starting;
 pub mod status;
 mod table;
+pub mod take_over;
 
 pub use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};
 pub use key_name::{KeyName, warn_of_unknown_key};

@@ -184,7 +184,7 @@ async fn restore_from(
 
 /// Returns whether a directory is missing or empty, except for files that any directory may
 /// contain.
-fn is_free(dir: &Path) -> bool {
+pub(super) fn is_free(dir: &Path) -> bool {
     let mut names =
         fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
     names.all(|name| name == "LOCK" || name == "lost+found")

@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -107,6 +108,14 @@ impl Caller {
         lines.map_while(|line| {
             Some(serde_json::from_str::<Value>(&line.ok()?).ok()?.get_mut("result")?.take())
         })
+    }
+
+    /// Saves a snapshot in a file.
+    pub(crate) fn save_snapshot(&self, file: &Path) {
+        let pieces = self.stream("maintenance/snapshot", &json!({}));
+        let pieces =
+            pieces.map(|it| STANDARD.decode(it["blob"].as_str().unwrap_or_default()).unwrap());
+        std::fs::write(file, pieces.collect::<Vec<_>>().concat()).unwrap();
     }
 
     /// Returns the first line of the response to a call or a stream, whether it is an error or not.

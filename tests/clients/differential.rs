@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use crate::caller::{Caller, bytes, list, number, revision};
 use crate::choices::Choices;
 use crate::support::Server;
+use crate::take_over::restore;
 use crate::tools::Etcd;
 
 /// The number of requests, unless the environment variable names another one.
@@ -123,6 +124,54 @@ fn keys_leases_and_watches_are_those_of_etcd() {
         }
         assert!(watches > 0, "no watch among {count} requests");
     });
+}
+
+/// etcd gets random requests. Then a machine is restored from its snapshot, and both get further ones.
+#[test]
+#[ignore = "builds etcd 3.7 first"]
+fn restored_snapshot_continues_as_etcd_does() {
+    let dir = TempDir::new().unwrap();
+    let Some(etcd) = Etcd::start_reference(&dir.path().join("theirs")) else { return };
+    let (theirs, mut choices) = (Caller::of(&etcd.url), Choices(0x9e37_79b9_7f4a_7c15));
+    let mut current = 1;
+    // The first snapshot has no compaction.
+    for round in 0..4 {
+        let mut compacted = 1;
+        for _ in 0..150 {
+            let (method, request) = choices.request(current);
+            if method != "kv/compaction" {
+                current = revision(&theirs.call(method, &request).1).max(current);
+            }
+        }
+        if round > 0 {
+            // A put, since the deletion at a compaction may have lost its key.
+            compacted = revision(&theirs.put("/last", "1"));
+            theirs.succeed("kv/compaction", &json!({"revision": compacted, "physical": true}));
+            for _ in 0..20 {
+                theirs.call("kv/txn", &json!({"success": [{"request_put": choices.put()}]}));
+                theirs.call("kv/deleterange", &choices.delete());
+            }
+        }
+        let (file, ours) =
+            (dir.path().join("snapshot.db"), dir.path().join(format!("ours{round}")));
+        theirs.save_snapshot(&file);
+        restore(&file, &ours, "").unwrap();
+        let server = Server::start(&ours);
+        let both = [theirs.clone(), Caller::of(&server.url)];
+        current = revision(&compare(&both, "lease/leases", &json!({})));
+        for at in compacted - 1..=current {
+            compare(
+                &both,
+                "kv/range",
+                &json!({"key": "AA==", "range_end": "AA==", "revision": at}),
+            );
+        }
+        for _ in 0..5 {
+            compare_watch(&both, &mut choices, compacted);
+            let (method, request) = ("kv/put", choices.put());
+            compare(&both, method, &request);
+        }
+    }
 }
 
 /// A client may cancel a watch twice, or after it has ended. That must not end a later one.

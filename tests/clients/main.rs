@@ -31,6 +31,7 @@ mod proxies;
 mod snapshots;
 #[path = "../support/mod.rs"]
 mod support;
+mod take_over;
 mod tools;
 mod upgrade;
 mod watches;

@@ -34,6 +34,7 @@ use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, Token
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
 use super::staged::{Stage, StagedRestore};
+use super::take_over::TakeOver;
 use super::txn::Txn;
 
 /// The lifetime of a key or token, in whole seconds, at least 1.
@@ -218,6 +219,8 @@ pub enum Command {
         /// The change.
         change: MemberChange,
     },
+    /// Repeats changes of another store at their revision, before any machine has joined (format 9).
+    TakeOver(TakeOver),
 }
 
 /// The fields of [`Command::TestAndSet`].
@@ -302,7 +305,7 @@ impl Command {
             | Self::Lease { .. }
             | Self::ExtendLeases { .. } => LogFormat(7),
             Self::Skip {} | Self::Alarm { .. } => LogFormat(8),
-            Self::ShiftLeases(_) | Self::Member { .. } => LogFormat(9),
+            Self::ShiftLeases(_) | Self::Member { .. } | Self::TakeOver(_) => LogFormat(9),
         }
     }
 
@@ -432,6 +435,7 @@ impl Command {
             Self::Restore(restore) => restore.changes.len(),
             Self::DeleteTree { .. } | Self::RestoreStaged(_) => Self::MAX_CHANGES,
             Self::Txn(txn) => txn.changes(),
+            Self::TakeOver(taken) => taken.changes.len(),
             _ => 1,
         }
     }

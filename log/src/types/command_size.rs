@@ -85,6 +85,7 @@ impl Command {
             }
             Self::RestoreStaged(restore) => 128 + size.key(&restore.scope()),
             Self::Txn(txn) => txn.sum(size),
+            Self::TakeOver(taken) => taken.sum(size),
             Self::As(asked) => 128 + size.text(asked.id.as_str()) + asked.command.sum(size),
             Self::By(authored) => {
                 32 + size.text(authored.user.as_str()) + authored.command.sum(size)

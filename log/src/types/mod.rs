@@ -21,6 +21,7 @@ mod packed;
 mod request;
 mod restore;
 mod staged;
+mod take_over;
 mod txn;
 mod value;
 
@@ -48,5 +49,6 @@ pub use packed::{UnpackError, is_packed, pack, unpack};
 pub use request::{IdempotentCommand, InvalidRequestId, RequestId};
 pub use restore::{Restore, RestoreChange};
 pub use staged::{Stage, StagedRestore};
+pub use take_over::{TakeOver, TakenChange};
 pub use txn::{Comparison, Condition, Target, Txn, TxnStep};
 pub use value::{Value, decode_value, encode_value};

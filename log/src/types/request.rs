@@ -171,6 +171,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
+        | Command::TakeOver(_)
         | Command::From(_)
         | Command::As(_)
         | Command::By(_)

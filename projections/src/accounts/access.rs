@@ -168,6 +168,7 @@ impl Access {
             Command::Lease { .. }
             | Command::ExtendLeases { .. }
             | Command::ShiftLeases(_)
+            | Command::TakeOver(_)
             | Command::Join(_)
             | Command::Sync { .. }
             | Command::Skip {}

@@ -71,6 +71,10 @@ pub fn decide<'c>(
             changes: changes.into_iter().map(to_text).collect(),
             secret: None,
         }),
+        Decision::TakeOver(plan) => Decided::Accounts(AccountChanges {
+            changes: plan.txn.changes.into_iter().map(to_text).collect(),
+            secret: None,
+        }),
         Decision::Refresh { key, time, deadline } => {
             let (number, index) = (tree.position.event, tree.position.index.next());
             let event =

@@ -11,6 +11,7 @@
 pub(crate) mod accounts;
 mod leases;
 mod members;
+pub(crate) mod take_over;
 pub(crate) mod txn;
 
 use std::num::NonZeroU64;
@@ -31,6 +32,7 @@ use crate::model::unknown::unknown_variant;
 use accounts::{AccountPlan, Before};
 use leases::{decide_lease, extend_leases, shift_leases};
 use members::{change_member, join, leave};
+use take_over::{TakeOverPlan, decide_take_over};
 use txn::{TxnPlan, compact, decide_txn};
 
 /// What an accepted command does.
@@ -54,6 +56,8 @@ pub(crate) enum Decision<'c> {
     RestoreStaged(&'c StagedRestore),
     /// It executes a transaction.
     Txn(TxnPlan),
+    /// It repeats changes of another store.
+    TakeOver(Box<TakeOverPlan>),
 }
 
 /// Decides what a command does at a logged time. `last` is the index of the command before it. The
@@ -109,6 +113,7 @@ pub(crate) fn decide<'c>(
             Change(tree.overwriting(cluster_key(), ClusterValue { format, ..value }.to_string()))
         }
         Command::Txn(txn) => Decision::Txn(decide_txn(tree, txn)?),
+        Command::TakeOver(taken) => Decision::TakeOver(Box::new(decide_take_over(tree, taken)?)),
         Command::Lease { id, change, from } => {
             decide_lease(tree.leases(), *id, *change, from.map_or(time, |from| from.max(time)))?
         }

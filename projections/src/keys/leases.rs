@@ -85,7 +85,7 @@ impl<'t> Leases<'t> {
     }
 
     /// Returns the number of keys that have a lease; 0 if it does not exist.
-    pub(crate) fn key_count(self, id: LeaseId) -> usize {
+    pub fn key_count(self, id: LeaseId) -> usize {
         self.tree.attachments.size_of(id)
     }
 

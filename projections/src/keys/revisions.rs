@@ -10,6 +10,9 @@
 //! When a cluster continues a restored history, its revisions continue `RESTORE_GAP` higher: the lost
 //! cluster may have had further ones, which its clients still know.
 //!
+//! A cluster that replaces an etcd takes its revisions over. Up to its last compaction they have gaps,
+//! and a large revision has several commands.
+//!
 //! They begin at 1 and are counted from log format 7 on. Keys that are older have the revision 1.
 
 use etcd_log::{Index, LogFormat, Revision, Value};
@@ -61,6 +64,11 @@ impl RevisionCounter {
     /// Returns whether nothing has been counted.
     pub(crate) fn is_first(&self) -> bool {
         self.current == FIRST
+    }
+
+    /// Gives the changes of a command the revision that they had in another store.
+    pub(crate) fn take_over(&mut self, revision: Revision, command: Index) {
+        (self.current, self.command) = (revision, command);
     }
 
     /// Counts an event. All changes of a command have the same revision.

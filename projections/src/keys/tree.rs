@@ -24,7 +24,7 @@
 mod key_values;
 mod listing;
 
-use etcd_log::{KeyPath, LogFormat, LogTime, Revision, Value};
+use etcd_log::{Index, KeyPath, LogFormat, LogTime, Revision, Value};
 
 use crate::compat::LentNodes;
 use crate::keys::attachments::Attachments;
@@ -224,6 +224,19 @@ impl KeyTree {
     /// Sets the counter of revisions of a restored tree.
     pub(crate) fn counting_from(self, revisions: RevisionCounter) -> Self {
         Self { revisions, ..self }
+    }
+
+    /// Gives the changes of a command the revision that they had in another store.
+    pub(crate) fn take_over_revision(&mut self, revision: Revision, command: Index) {
+        self.revisions.take_over(revision, command);
+    }
+
+    /// Lets a key that was just created continue the revisions that it had in another store.
+    pub(crate) fn inherit(&mut self, key: &KeyPath, before: KeyRevisions) {
+        let revision = self.revision();
+        if let Some(file) = self.files.get_mut(key.as_bytes()) {
+            file.revisions = before.set_at(revision);
+        }
     }
 
     /// Applies an event or a refresh. Returns the data that is needed to undo it, without the leases.

@@ -59,7 +59,8 @@ impl KeyRevisions {
 pub struct EventRevisions {
     /// The revision of the state after the event.
     pub revision: Revision,
-    /// The revisions that the key had before; irrelevant if it did not exist.
+    /// The revisions that the key had before. If it did not exist: the default, or those that it had in
+    /// the store from which it is taken over.
     pub replaced: KeyRevisions,
     /// The lease that the key had before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,7 +80,7 @@ impl Default for EventRevisions {
 impl EventRevisions {
     /// Returns the revisions of a key that the event has set. `existed` is whether it had a value.
     pub fn after_set(&self, existed: bool) -> KeyRevisions {
-        if existed {
+        if existed || !self.replaced.is_default() {
             self.replaced.set_at(self.revision)
         } else {
             KeyRevisions::created_at(self.revision)

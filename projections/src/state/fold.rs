@@ -19,6 +19,7 @@ use etcd_log::{
 use super::State;
 use super::digest::Item;
 use crate::cluster::skipped::Skipped;
+use crate::decide::take_over::TakeOverPlan;
 use crate::decide::txn::TxnPlan;
 use crate::decide::{Decision, decide, decide_step, max_changes};
 use crate::keys::staged::StagedPart;
@@ -29,7 +30,7 @@ use crate::model::key_change::{KeyChange, Refresh};
 use crate::model::position::Position;
 use crate::model::refusal::Refusal;
 use crate::model::request::Requested;
-use crate::model::revisions::EventRevisions;
+use crate::model::revisions::{EventRevisions, KeyRevisions};
 use crate::model::system_keys::{attachment_key, lease_of_key, leases_key, skipped_key};
 
 /// A commit in progress.
@@ -42,13 +43,15 @@ pub(super) struct Fold<'s> {
     by: Option<UserName>,
     request: Option<Arc<Requested>>,
     secret: Option<SecretHash>,
+    /// The revisions that the key of the next event had in another store.
+    inherited: Option<KeyRevisions>,
     changes: Vec<KeyChange>,
 }
 
 impl<'s> Fold<'s> {
     pub(super) fn new(state: &'s mut State, time: LogTime) -> Self {
-        let changes = Vec::new();
-        Self { state, time, takes_index: false, by: None, request: None, secret: None, changes }
+        let (by, request, secret, inherited, changes) = (None, None, None, None, Vec::new());
+        Self { state, time, takes_index: false, by, request, secret, inherited, changes }
     }
 
     /// Executes a command. Also returns the keys before it, if it is a transaction that reads.
@@ -133,6 +136,7 @@ impl<'s> Fold<'s> {
                 }
                 state.quotas.permit(changes)?;
             }
+            Decision::TakeOver(plan) => state.quotas.permit(&plan.txn.changes)?,
             // These add nothing to the keys of clients.
             Decision::Accounts(_) | Decision::EndLease(_) | Decision::Refresh { .. } => {}
         }
@@ -159,6 +163,7 @@ impl<'s> Fold<'s> {
                 self.state.staged.remove(&restore.scope());
             }
             Decision::Txn(plan) => return Ok(self.txn(plan)),
+            Decision::TakeOver(plan) => self.take_over(*plan),
         }
         Ok(Success::Changed)
     }
@@ -201,6 +206,14 @@ impl<'s> Fold<'s> {
         self.advance(Item::Txn { succeeded: result.succeeded, revision });
         self.change_and_prune(changes, &leases);
         Success::Txn(result)
+    }
+
+    fn take_over(&mut self, TakeOverPlan { revision, txn, inherited }: TakeOverPlan) {
+        self.state.tree.take_over_revision(revision, self.state.position.index.next());
+        for change in txn.changes {
+            self.inherited = inherited.get(&change.0).copied();
+            self.change_and_prune(vec![change], &txn.leases);
+        }
     }
 
     /// Applies changes, then removes the directories that they leave empty. `leases` has those of the
@@ -282,7 +295,11 @@ impl<'s> Fold<'s> {
         let event = Arc::new(TreeEvent { number, index, time, key, change, by: self.by.clone() });
         let secret = self.secret.clone().filter(|_| self.changes.is_empty());
         let state = &mut *self.state;
-        let (undo, revisions) = state.tree.apply(&event);
+        let (undo, mut revisions) = state.tree.apply(&event);
+        if let Some(before) = self.inherited.take() {
+            state.tree.inherit(&event.key, before);
+            revisions.replaced = before;
+        }
         let revisions = EventRevisions { released, lease, ..revisions };
         state.expiry.apply(&event);
         state.machines.apply(&event);

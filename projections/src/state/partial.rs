@@ -11,7 +11,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use etcd_log::{Batch, Command, KeyPath, LeaseChange, RaftIndex, Target, Txn, TxnStep, Value};
+use etcd_log::{
+    Batch, Command, KeyPath, LeaseChange, RaftIndex, TakenChange, Target, Txn, TxnStep, Value,
+};
 
 use super::State;
 use super::snapshot::{CheckpointItem, RestoreError, SnapshotHeader, check};
@@ -250,6 +252,9 @@ fn keys_of_command(
             }
         }
         Command::Txn(txn) => keys_of_txn(tree, txn, found),
+        Command::TakeOver(taken) => {
+            taken.changes.iter().filter_map(TakenChange::key).for_each(found)
+        }
         Command::Lease { id, change: LeaseChange::Revoke, .. } => {
             tree.leases().unsorted_keys(*id).for_each(|key| found(&key));
         }

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use etcd_log::{Command, UserName};
+use etcd_log::{Command, SecretHash, UserChange, UserName};
 use etcd_projections::Refusal;
 
 use super::Reply;
@@ -25,8 +25,6 @@ pub(super) const INVALID_NAME: Failure = Failure(
 const NO_ROOT: Failure = Failure(FailedPrecondition, "etcdserver: root user does not exist");
 const NO_ROOT_ROLE: Failure =
     Failure(FailedPrecondition, "etcdserver: root user does not have root role");
-const NO_ROOT_PASSWORD: Failure =
-    Failure(FailedPrecondition, "etcdserver: root user does not have a password");
 const NOT_ENABLED: Failure =
     Failure(FailedPrecondition, "etcdserver: authentication is not enabled");
 const WRONG_PASSWORD: Failure =
@@ -89,7 +87,12 @@ pub(super) async fn enable(
     if !access.is_enabled() && !access.user(UserName::ROOT).ok_or(NO_ROOT)?.has(UserName::ROOT) {
         return Err(NO_ROOT_ROLE);
     }
-    let explain = |why: &Refusal| (*why == Refusal::RootNeeded).then_some(NO_ROOT_PASSWORD);
+    let explain = |why: &Refusal| (*why == Refusal::RootNeeded).then_some(NO_ROOT);
+    if access.user(UserName::ROOT).is_some_and(|root| root.password.is_none()) {
+        // It authenticates with a certificate. The log needs a hash, if only one that nothing matches.
+        let (name, lock) = (UserName::root(), UserChange::Password(SecretHash::locked()));
+        change(client, Command::User { name, change: lock }, timeout, &explain).await?;
+    }
     change(client, Command::Auth { enabled: true }, timeout, &explain).await
 }
 

@@ -24,7 +24,7 @@ use clap::{Arg, Args};
 use crate::server::Options;
 
 pub(super) use line::normalize;
-pub(super) use network::HAS_NETWORK;
+pub(super) use network::{HAS_NETWORK, Members, parse_members};
 pub(super) use unmapped::{Refused, Unmapped};
 pub(super) use values::parse_switch;
 pub(super) use yaml::{InvalidYaml, parse_yaml};

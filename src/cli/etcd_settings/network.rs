@@ -191,6 +191,17 @@ impl NetworkArgs {
     }
 }
 
+/// The names and addresses of members, in the order in which all machines have them.
+#[derive(Clone, Debug)]
+pub(in crate::cli) struct Members(pub(in crate::cli) Vec<(String, String)>);
+
+/// Parses the value of `--initial-cluster`.
+pub(in crate::cli) fn parse_members(text: &str) -> Result<Members, String> {
+    let List(listed) = list(parse_member)(text)?;
+    let members = members(&listed).into_iter().map(|(name, url)| (name.to_owned(), url.address()));
+    Ok(Members(members.collect()))
+}
+
 /// Returns one URL of each member, so that all machines get the same list from any order.
 fn members(listed: &[(String, Url)]) -> BTreeMap<&str, &Url> {
     let mut members = BTreeMap::new();

@@ -62,6 +62,8 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         Command::Restore(other) => concerns(&other.scope(), key),
         Command::RestoreStaged(other) => concerns(&other.scope(), key),
         Command::Txn(txn) => touches_by_txn(txn, key),
+        // No machine proposes it.
+        Command::TakeOver(_) => true,
         // The keys of a lease that ends are not known here.
         Command::Lease { change, .. } => *change == LeaseChange::Revoke,
         Command::As(asked) => touches(&asked.command, key),

@@ -8,11 +8,13 @@
 //!             8       1              8
 //! lease    id                                         id and lifetime
 //! meta     finishedCompactRev, …                      a revision
+//! auth, authUsers, authRoles                          see `accounts`
 //! ```
 //!
 //! Numbers in keys are big-endian, values are protobuf. Only whole files are written and read, once and in
 //! order, which needs a small part of what a database does.
 
+mod accounts;
 mod page;
 mod page_reader;
 mod page_writer;
@@ -21,28 +23,33 @@ mod reader;
 mod tests;
 mod writer;
 
+pub(crate) use accounts::SnapshotAccounts;
 pub(crate) use page::is_database as is_snapshot;
-pub(crate) use reader::{SnapshotKey, read_snapshot};
+pub(crate) use reader::{SnapshotKey, SnapshotReader, read_snapshot};
 pub(crate) use writer::SnapshotWriter;
 
 const KEYS: &str = "key";
 const LEASES: &str = "lease";
+const META: &str = "meta";
+
+/// The keys in `meta` for the last compaction: when it was complete, and when it began.
+const COMPACTIONS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// A version of a key (`mvccpb.KeyValue`).
 #[derive(prost::Message)]
-struct KeyRecord {
+pub(crate) struct KeyRecord {
     #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     #[prost(uint64, tag = "2")]
-    created: u64,
+    pub(crate) created: u64,
     #[prost(uint64, tag = "3")]
-    modified: u64,
+    pub(crate) modified: u64,
     #[prost(uint64, tag = "4")]
-    version: u64,
+    pub(crate) version: u64,
     #[prost(bytes = "vec", tag = "5")]
-    value: Vec<u8>,
+    pub(crate) value: Vec<u8>,
     #[prost(uint64, tag = "6")]
-    lease: u64,
+    pub(crate) lease: u64,
 }
 
 /// A lease (`leasepb.Lease`).

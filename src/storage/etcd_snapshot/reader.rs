@@ -1,6 +1,6 @@
-//! Reads the current keys of a snapshot. It has all versions since the last compaction, oldest first.
+//! Reads a snapshot. It has all versions of its keys since the last compaction, oldest first.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Seek, SeekFrom};
 
 use prost::Message;
@@ -8,7 +8,7 @@ use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::page_reader::{PageReader, damaged};
-use super::{KEYS, KeyRecord, LEASES, LeaseRecord};
+use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META};
 
 /// The length of a revision as a key. That of a deletion is longer.
 const REVISION_BYTES: usize = 17;
@@ -27,19 +27,60 @@ pub(crate) struct SnapshotKey {
     pub(crate) ttl: Option<u64>,
 }
 
+/// An open snapshot, whose hash is verified if it has one.
+pub(crate) struct SnapshotReader<R> {
+    pub(super) database: PageReader<R>,
+    pub(crate) has_hash: bool,
+}
+
+/// Receives a revision with a version of a key, and whether that is its deletion.
+type EachVersion<'e> = &'e mut dyn FnMut(u64, KeyRecord, bool) -> io::Result<()>;
+
+impl<R: Read + Seek> SnapshotReader<R> {
+    pub(crate) fn open(mut file: R) -> io::Result<Self> {
+        let bytes = verify(&mut file)?;
+        let has_hash = bytes < file.seek(SeekFrom::End(0))?;
+        Ok(Self { database: PageReader::open(file, bytes)?, has_hash })
+    }
+
+    /// Returns the lifetime of each lease, in seconds.
+    pub(crate) fn leases(&mut self) -> io::Result<BTreeMap<u64, u64>> {
+        let mut lifetimes = BTreeMap::new();
+        self.database.bucket(LEASES, &mut |_, value| {
+            let LeaseRecord { id, ttl } = decode(value)?;
+            lifetimes.insert(id, ttl);
+            Ok(())
+        })?;
+        Ok(lifetimes)
+    }
+
+    /// Returns the first revision that is readable; 0 without a compaction. One that has begun counts.
+    pub(crate) fn compacted(&mut self) -> io::Result<u64> {
+        let mut compacted = 0;
+        self.database.bucket(META, &mut |name, value| {
+            if COMPACTIONS.iter().any(|it| it.as_bytes() == name) {
+                compacted = compacted.max(revision_of(value)?);
+            }
+            Ok(())
+        })?;
+        Ok(compacted)
+    }
+
+    /// Passes all versions of all keys to a function, in the order of their revisions.
+    pub(crate) fn versions(&mut self, each: EachVersion<'_>) -> io::Result<()> {
+        self.database.bucket(KEYS, &mut |revision, value| {
+            each(revision_of(revision)?, decode(value)?, revision.len() > REVISION_BYTES)
+        })
+    }
+}
+
 /// Passes each key that exists at the end of a snapshot to a function.
 pub(crate) fn read_snapshot(
-    mut file: impl Read + Seek,
+    file: impl Read + Seek,
     each: &mut dyn FnMut(SnapshotKey) -> io::Result<()>,
 ) -> io::Result<()> {
-    let bytes = verify(&mut file)?;
-    let mut database = PageReader::open(file, bytes)?;
-    let mut lifetimes = HashMap::new();
-    database.bucket(LEASES, &mut |_, value| {
-        let LeaseRecord { id, ttl } = decode(value)?;
-        lifetimes.insert(id, ttl);
-        Ok(())
-    })?;
+    let mut snapshot = SnapshotReader::open(file)?;
+    let (lifetimes, database) = (snapshot.leases()?, &mut snapshot.database);
     // The last revision of each key, by its hash; `None` if that has deleted it.
     let mut last = HashMap::<u128, Option<[u8; REVISION_BYTES]>>::new();
     database.bucket(KEYS, &mut |revision, value| {
@@ -55,7 +96,14 @@ pub(crate) fn read_snapshot(
     })
 }
 
-fn decode<M: Message + Default>(value: &[u8]) -> io::Result<M> {
+fn revision_of(key: &[u8]) -> io::Result<u64> {
+    key.first_chunk()
+        .copied()
+        .map(u64::from_be_bytes)
+        .ok_or_else(|| damaged("a revision is too short"))
+}
+
+pub(super) fn decode<M: Message + Default>(value: &[u8]) -> io::Result<M> {
     M::decode(value).map_err(|error| damaged(&error.to_string()))
 }
 

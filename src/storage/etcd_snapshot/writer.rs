@@ -1,23 +1,21 @@
-//! Writes the current keys as a snapshot, with their revisions and leases.
+//! Writes the current keys as a snapshot, with their revisions and leases, and the users and roles.
 //!
-//! Earlier revisions count as compacted. Users are left out: etcd cannot verify their passwords, which are
-//! hashed with Argon2.
+//! Earlier revisions count as compacted.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::iter::empty;
 
 use etcd_log::{KeyRange, LeaseId, LogTime, Revision};
-use etcd_projections::{KeyRef, KeyRevisions, KeyTree};
+use etcd_projections::{Access, KeyRef, KeyRevisions, KeyTree};
 use prost::Message as _;
 use ring::digest::{Context, SHA256};
 
 use super::page_writer::{Layout, PAGE, PageWriter, Pair};
-use super::{KEYS, KeyRecord, LEASES, LeaseRecord};
+use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META, SnapshotAccounts};
 
 /// The other buckets that etcd expects.
-const EMPTY_BUCKETS: [&str; 7] =
-    ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
+const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
 
 /// The snapshot of a tree. Values are only copied while they are written.
 pub(crate) struct SnapshotWriter<'t> {
@@ -26,12 +24,13 @@ pub(crate) struct SnapshotWriter<'t> {
     keys: Vec<KeyRef<'t>>,
     /// The lifetime of each lease, in seconds.
     leases: BTreeMap<LeaseId, u64>,
+    accounts: SnapshotAccounts,
     layout: Layout,
 }
 
 impl<'t> SnapshotWriter<'t> {
     /// Plans a snapshot. A key with a TTL of the v1 API gets a lease for what remains of it at `now`.
-    pub(crate) fn new(tree: &'t KeyTree, now: LogTime) -> io::Result<Self> {
+    pub(crate) fn new(tree: &'t KeyTree, access: &Access, now: LogTime) -> io::Result<Self> {
         let lifetime = |id| Some((id, tree.leases().get(id)?.ttl.get()));
         let mut leases: BTreeMap<_, _> = tree.leases().ids().filter_map(lifetime).collect();
         let mut keys: Vec<_> = tree.keys_in(&KeyRange::all()).collect();
@@ -44,7 +43,8 @@ impl<'t> SnapshotWriter<'t> {
             leases.insert(id, ttl);
             found.lease = Some(id);
         }
-        let planned = Self { revision: tree.revision(), keys, leases, layout: Layout::default() };
+        let (accounts, layout) = (SnapshotAccounts::of(access), Layout::default());
+        let planned = Self { revision: tree.revision(), keys, leases, accounts, layout };
         Ok(Self { layout: planned.write_database(&mut io::sink())?, ..planned })
     }
 
@@ -73,10 +73,8 @@ impl<'t> SnapshotWriter<'t> {
         database.bucket(LEASES, self.leases.iter().map(lease))?;
         // etcd continues after the compacted revision, even if the last one has only deleted keys.
         let compacted = |name: &str| (name.into(), revision_key(self.revision, 0));
-        database.bucket(
-            "meta",
-            ["finishedCompactRev", "scheduledCompactRev"].into_iter().map(compacted),
-        )?;
+        database.bucket(META, COMPACTIONS.into_iter().map(compacted))?;
+        self.accounts.write(&mut database)?;
         for name in EMPTY_BUCKETS {
             database.bucket(name, empty())?;
         }

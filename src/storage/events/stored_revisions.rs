@@ -53,7 +53,10 @@ pub(super) fn encode_revisions(out: &mut Vec<u8>, change: &KeyChange) {
     }
     out.extend([ORIGIN, REVISIONS]);
     number(out, change.event().number.0.wrapping_sub(revision.0));
-    if matches!(change.event().change, TreeChange::Set { prev: None, .. } | TreeChange::DeleteDir) {
+    let is_new =
+        matches!(change.event().change, TreeChange::Set { prev: None, .. } | TreeChange::DeleteDir);
+    // A key that is taken over from another store has a past there.
+    if is_new && replaced == KeyRevisions::default() {
         return number(out, 0);
     }
     number(out, version);

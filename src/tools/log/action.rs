@@ -37,9 +37,10 @@ pub enum Action {
     Quota,
     Alarm,
     Skip,
+    TakeOver,
 }
 
-const NAMES: [(Action, &str); 27] = [
+const NAMES: [(Action, &str); 28] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -67,6 +68,7 @@ const NAMES: [(Action, &str); 27] = [
     (Action::Quota, "quota"),
     (Action::Alarm, "alarm"),
     (Action::Skip, "skip"),
+    (Action::TakeOver, "takeOver"),
 ];
 
 impl Action {
@@ -84,6 +86,7 @@ impl Action {
             Command::Refresh { .. } => Self::Refresh,
             Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) => Self::Restore,
             Command::Txn(_) => Self::Txn,
+            Command::TakeOver(_) => Self::TakeOver,
             Command::Compact { .. } => Self::Compact,
             Command::Lease { .. } => Self::Lease,
             Command::ExtendLeases { .. } => Self::ExtendLeases,

@@ -57,6 +57,7 @@ pub use fork::{Fork, fork};
 pub use history::{HistoryQuery, history};
 pub use import::{Import, import};
 pub use lookup::{key_to_read, never_existed};
+pub(super) use new_log::write_log;
 pub(super) use opened::Opened;
 pub use remote::Following;
 pub(super) use remote::write_net_change;

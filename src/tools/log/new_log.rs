@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_log::{
-    Batch, Entry, IoError, LogId, LogStorage as _, Membership, NodeId, Payload, RaftIndex, Term,
-    Vote, WRITE_ENTRIES, Wal, WalOptions, Write as LogWrite,
+    Batch, Entry, IoError, LogError, LogId, LogStorage as _, Membership, NodeId, Payload,
+    RaftIndex, Term, Vote, WRITE_ENTRIES, Wal, WalOptions, Write as LogWrite,
 };
 
 use super::ToolError;
@@ -24,11 +24,11 @@ const CHUNK_BYTES: usize = 4 << 20;
 const WRITE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Writes a log, or removes it if that fails.
-pub(super) fn write_log(
+pub(in crate::tools) fn write_log<E: From<ToolError>>(
     data_dir: &DataDir,
     node: NodeId,
-    batches: impl Iterator<Item = Result<Arc<Batch>, ToolError>>,
-) -> Result<(), ToolError> {
+    batches: impl Iterator<Item = Result<Arc<Batch>, E>>,
+) -> Result<(), E> {
     let failure = Arc::new(Mutex::new(None));
     let failed = Arc::clone(&failure);
     let on_fatal = Arc::new(move |error| *lock(&failed) = Some(error));
@@ -36,33 +36,35 @@ pub(super) fn write_log(
         cache_bytes: 0,
         ..WalOptions::new(data_dir.wal(), data_dir.archive(), node, on_fatal)
     });
-    let written = opened.map_err(ToolError::from).and_then(|(wal, _)| {
+    let written = opened.map_err(of_log).and_then(|(wal, _)| {
         write_all(&wal, node, batches)?;
-        Ok(wal.close()?)
+        wal.close().map_err(of_log)
     });
     let Err(error) = written else { return Ok(()) };
     // Remove the incomplete log. The error of the failed write is more useful than the one of the
     // closed log.
     for part in [data_dir.wal(), data_dir.archive()].iter().filter(|part| part.exists()) {
-        fs::remove_dir_all(part).map_err(IoError::at("remove", part))?;
+        fs::remove_dir_all(part).map_err(IoError::at("remove", part)).map_err(ToolError::from)?;
     }
-    Err(lock(&failure).take().map_or(error, ToolError::Log))
+    Err(lock(&failure).take().map_or(error, of_log))
 }
 
-fn write_all(
+fn of_log<E: From<ToolError>>(error: LogError) -> E {
+    ToolError::Log(error).into()
+}
+
+fn write_all<E: From<ToolError>>(
     wal: &Wal,
     node: NodeId,
-    batches: impl Iterator<Item = Result<Arc<Batch>, ToolError>>,
-) -> Result<(), ToolError> {
-    wal.write_and_wait(
-        LogWrite::Vote(Vote { term: Term(1), node, committed: true }),
-        WRITE_TIMEOUT,
-    )?;
+    batches: impl Iterator<Item = Result<Arc<Batch>, E>>,
+) -> Result<(), E> {
+    let write = |write| wal.write_and_wait(write, WRITE_TIMEOUT).map_err(of_log::<E>);
+    write(LogWrite::Vote(Vote { term: Term(1), node, committed: true }))?;
     let mut last = None;
     for chunk in chunks(entries(node, batches)) {
         let chunk = chunk?;
         last = chunk.last().map(|entry| entry.id);
-        wal.write_and_wait(LogWrite::Append(chunk), WRITE_TIMEOUT)?;
+        write(LogWrite::Append(chunk))?;
     }
     if let Some(last) = last {
         wal.note_committed(last);
@@ -70,12 +72,12 @@ fn write_all(
     Ok(())
 }
 
-type NewEntry = Result<Arc<Entry>, ToolError>;
+type NewEntry<E> = Result<Arc<Entry>, E>;
 
 /// Groups entries into writes, within the limits on their number and size.
-fn chunks(
-    mut entries: impl Iterator<Item = NewEntry>,
-) -> impl Iterator<Item = Result<Vec<Arc<Entry>>, ToolError>> {
+fn chunks<E>(
+    mut entries: impl Iterator<Item = NewEntry<E>>,
+) -> impl Iterator<Item = Result<Vec<Arc<Entry>>, E>> {
     std::iter::from_fn(move || {
         let (mut bytes, mut chunk) = (0, Vec::new());
         while bytes < CHUNK_BYTES && chunk.len() < WRITE_ENTRIES {
@@ -92,10 +94,10 @@ fn chunks(
     })
 }
 
-fn entries(
+fn entries<E>(
     node: NodeId,
-    batches: impl Iterator<Item = Result<Arc<Batch>, ToolError>>,
-) -> impl Iterator<Item = NewEntry> {
+    batches: impl Iterator<Item = Result<Arc<Batch>, E>>,
+) -> impl Iterator<Item = NewEntry<E>> {
     let membership = Membership {
         voters: vec![BTreeSet::from([node])],
         nodes: BTreeMap::from([(node, Arc::from("127.0.0.1:7001"))]),
@@ -123,7 +125,8 @@ mod tests {
     #[test]
     fn long_idle_log_is_written_in_parts() {
         let ticks = (0..140_000).map(|time| Ok(Arc::new(Batch::new(LogTime(time), Vec::new()))));
-        let chunks: Vec<_> = chunks(entries(NodeId(1), ticks)).map(Result::unwrap).collect();
+        let chunks: Vec<_> =
+            chunks::<ToolError>(entries(NodeId(1), ticks)).map(Result::unwrap).collect();
         let sizes: Vec<_> = chunks.iter().map(Vec::len).collect();
         let last = chunks.last().and_then(|chunk| chunk.last()).map(|entry| entry.id);
         assert_eq!(sizes.iter().sum::<usize>(), 140_001);

@@ -315,6 +315,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::Compact { .. }
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
+        | Command::TakeOver(_)
         | Command::Alarm { .. }
         | Command::Skip {} => None,
         Command::Lease { id, .. } => Some(lease_key(*id)),

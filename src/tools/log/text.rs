@@ -85,6 +85,7 @@ impl fmt::Display for CommandText<'_> {
             }
             Command::SetBytes(set) => CommandText(&set.to_text()).fmt(f),
             Command::Txn(_) => f.write_str("transaction"),
+            Command::TakeOver(taken) => write!(f, "take over {}", taken.revision),
             Command::Alarm { alarm, raised: true } => write!(f, "raise alarm {alarm}"),
             Command::Alarm { alarm, raised: false } => write!(f, "clear alarm {alarm}"),
             Command::Skip {} => write!(f, "skip {} numbers", Command::SKIPPED),

@@ -1,0 +1,195 @@
+//! The users and roles of a snapshot.
+//!
+//! ```text
+//! bucket      key           value
+//! auth        authEnabled   1 or 0
+//! authUsers   name          name, bcrypt hash, roles
+//! authRoles   name          name, permissions
+//! ```
+
+use std::fmt::Display;
+use std::io::{self, Read, Seek};
+use std::str::FromStr;
+
+use etcd_log::{
+    Command, Grant, InvalidName, KeyRange, Right, RoleChange, RoleName, SecretHash, UserChange,
+    UserName,
+};
+use etcd_projections::Access;
+use prost::Message as _;
+
+use super::page_writer::PageWriter;
+use super::reader::{SnapshotReader, decode};
+
+const SETTINGS: &str = "auth";
+const USERS: &str = "authUsers";
+const ROLES: &str = "authRoles";
+const ENABLED: &[u8] = b"authEnabled";
+
+/// The rights, in the order of their numbers in etcd.
+const RIGHTS: [Right; 3] = [Right::Read, Right::Write, Right::ReadWrite];
+
+/// `authpb.User`.
+#[derive(prost::Message)]
+struct UserRecord {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    password: String,
+    #[prost(string, repeated, tag = "3")]
+    roles: Vec<String>,
+    #[prost(message, optional, tag = "4")]
+    options: Option<UserOptions>,
+}
+
+#[derive(prost::Message)]
+struct UserOptions {
+    #[prost(bool, tag = "1")]
+    no_password: bool,
+}
+
+/// `authpb.Role`.
+#[derive(prost::Message)]
+struct RoleRecord {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(message, repeated, tag = "2")]
+    permissions: Vec<PermissionRecord>,
+}
+
+#[derive(prost::Message)]
+struct PermissionRecord {
+    #[prost(uint32, tag = "1")]
+    right: u32,
+    #[prost(bytes = "vec", tag = "2")]
+    key: Vec<u8>,
+    /// Empty for one key, and a zero byte for no end.
+    #[prost(bytes = "vec", tag = "3")]
+    end: Vec<u8>,
+}
+
+/// Users and roles as etcd stores them, each sorted by name.
+#[derive(Default)]
+pub(crate) struct SnapshotAccounts {
+    is_enabled: bool,
+    users: Vec<UserRecord>,
+    roles: Vec<RoleRecord>,
+}
+
+impl SnapshotAccounts {
+    pub(crate) fn read(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<Self> {
+        let (mut accounts, database) = (Self::default(), &mut snapshot.database);
+        database.bucket(SETTINGS, &mut |name, value| {
+            accounts.is_enabled |= name == ENABLED && value == [1];
+            Ok(())
+        })?;
+        database.bucket(USERS, &mut |_, value| decode(value).map(|it| accounts.users.push(it)))?;
+        database.bucket(ROLES, &mut |_, value| decode(value).map(|it| accounts.roles.push(it)))?;
+        Ok(accounts)
+    }
+
+    /// Returns the commands that create these accounts. Fails if a name is not possible here.
+    pub(crate) fn commands(&self) -> io::Result<Vec<Command>> {
+        let mut commands = Vec::new();
+        // The role `root` always exists here, and has all permissions.
+        for role in self.roles.iter().filter(|role| role.name != UserName::ROOT) {
+            let name: RoleName = name_of("role", &role.name)?;
+            let grants = role.permissions.iter().filter_map(PermissionRecord::grant);
+            let changes = [RoleChange::Add].into_iter().chain(grants.map(RoleChange::Grant));
+            commands.extend(changes.map(|change| Command::Role { name: name.clone(), change }));
+        }
+        for user in &self.users {
+            if user.name == UserName::GUEST {
+                return Err(impossible("user", &user.name, "it stands for all clients here"));
+            }
+            let name: UserName = name_of("user", &user.name)?;
+            let password = match &*user.password {
+                // Authentication needs a hash of `root`, if only one that no password matches.
+                "" if user.name == UserName::ROOT => Some(SecretHash::locked()),
+                "" => None,
+                hash => Some(SecretHash::from(hash.to_owned())),
+            };
+            let mut changes = vec![UserChange::Add { password }];
+            for role in &user.roles {
+                changes.push(UserChange::Grant(name_of("role", role)?));
+            }
+            commands.extend(
+                changes.into_iter().map(|change| Command::User { name: name.clone(), change }),
+            );
+        }
+        commands.extend(self.is_enabled.then_some(Command::Auth { enabled: true }));
+        Ok(commands)
+    }
+
+    /// Converts the accounts of this store. etcd verifies only the hashes that were taken over from it.
+    /// If that of `root` is another one, authentication is disabled, or nobody could set new passwords.
+    pub(crate) fn of(access: &Access) -> Self {
+        let (mut users, mut can_log_in) = (Vec::new(), false);
+        // etcd has no permissions for clients without credentials.
+        for (name, user) in access.users().filter(|(name, _)| name.as_str() != UserName::GUEST) {
+            let hash = user.password.as_ref().filter(|hash| !hash.is_locked());
+            let password = hash.map(SecretHash::as_str).filter(|hash| hash.starts_with("$2"));
+            let mut roles: Vec<_> = user.roles.iter().map(ToString::to_string).collect();
+            if name.as_str() == UserName::ROOT {
+                can_log_in = hash.is_none() || password.is_some();
+                roles.extend((!user.has(UserName::ROOT)).then(|| UserName::ROOT.to_owned()));
+                roles.sort();
+            }
+            users.push(UserRecord {
+                name: name.to_string(),
+                password: password.unwrap_or_default().to_owned(),
+                roles,
+                options: Some(UserOptions { no_password: hash.is_none() }),
+            });
+        }
+        let role = |name: &RoleName| {
+            let grants = access.role(name.as_str()).into_iter().flat_map(|role| &role.0);
+            RoleRecord {
+                name: name.to_string(),
+                permissions: grants.map(PermissionRecord::of).collect(),
+            }
+        };
+        let mut roles: Vec<_> = access.roles().map(role).collect();
+        if users.iter().flat_map(|user| &user.roles).any(|role| role == UserName::ROOT) {
+            roles.push(RoleRecord { name: UserName::ROOT.to_owned(), permissions: Vec::new() });
+            roles.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+        Self { is_enabled: access.is_enabled() && can_log_in, users, roles }
+    }
+
+    pub(super) fn write(&self, database: &mut PageWriter<'_>) -> io::Result<()> {
+        database.bucket(SETTINGS, [(ENABLED.into(), vec![self.is_enabled.into()])].into_iter())?;
+        let roles = self.roles.iter().map(|it| (it.name.clone().into(), it.encode_to_vec()));
+        database.bucket(ROLES, roles)?;
+        let users = self.users.iter().map(|it| (it.name.clone().into(), it.encode_to_vec()));
+        database.bucket(USERS, users)
+    }
+}
+
+impl PermissionRecord {
+    fn of((range, right): (&KeyRange, &Right)) -> Self {
+        let right = (0..).zip(RIGHTS).find_map(|(number, it)| (it == *right).then_some(number));
+        let end = if range.is_one_key() { b"" } else { range.end().unwrap_or(b"\0") };
+        // etcd has no empty key, and refuses a permission that begins with it.
+        let key = if range.start().is_empty() { b"\0" } else { range.start() };
+        Self { right: right.unwrap_or_default(), key: key.into(), end: end.into() }
+    }
+
+    /// Returns the permission; `None` if it permits nothing.
+    fn grant(&self) -> Option<Grant> {
+        let range = match &*self.end {
+            b"" => KeyRange::new(&self.key, Some(&[&*self.key, b"\0"].concat())),
+            b"\0" => KeyRange::new(&self.key, None),
+            end => KeyRange::new(&self.key, Some(end)),
+        };
+        Some(Grant { right: *RIGHTS.get(self.right as usize)?, ranges: vec![range.ok()?] })
+    }
+}
+
+fn name_of<N: FromStr<Err = InvalidName>>(kind: &str, name: &str) -> io::Result<N> {
+    name.parse().map_err(|why| impossible(kind, name, why))
+}
+
+fn impossible(kind: &str, name: &str, why: impl Display) -> io::Error {
+    io::Error::other(format!("{kind} {name:?} needs another name in etcd first: {why}"))
+}

@@ -1,0 +1,223 @@
+//! Converts a snapshot of etcd to the commands of a log.
+//!
+//! ```text
+//! up to the compaction   the last version of each key, at its revision │ compact
+//! after it               every change, revision by revision
+//! ```
+//!
+//! Each command is folded, and its result compared with the snapshot. So a restore is exact, or fails.
+//!
+//! A snapshot has no times, so all batches have that of the restore. It also lacks the leases that have
+//! ended, though earlier versions name them. Each of these is granted for as long as a key has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Seek};
+use std::mem::take;
+use std::sync::Arc;
+
+use etcd_log::{
+    Batch, ClusterId, Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogFormat, LogTime,
+    Restore, Revision, TakeOver, TakenChange, Ttl, Value,
+};
+use etcd_projections::{Commit, KeyRevisions, State, compacted};
+
+use crate::storage::etcd_snapshot::{KeyRecord, SnapshotAccounts, SnapshotReader};
+use crate::util::clock::Clock;
+
+/// A command or a batch ends once it has so many changes or commands, or so many bytes.
+const MAX_COUNT: usize = 1000;
+const MAX_BYTES: usize = 512 << 10;
+
+/// The lifetime of a lease that the snapshot lacks, in seconds. If a current key has it, etcd keeps that
+/// key, too.
+const UNENDING: Ttl = Ttl::new(1_000_000_000).expect("it is not 0");
+
+/// What a log has.
+#[derive(Debug)]
+pub(super) struct Summary {
+    pub(super) keys: usize,
+    pub(super) revision: Revision,
+    /// The first revision that can be read.
+    pub(super) compacted: Revision,
+    pub(super) leases: usize,
+    pub(super) users: usize,
+}
+
+/// Receives the batches of the log.
+type Sink<'s> = &'s mut dyn FnMut(Arc<Batch>) -> io::Result<()>;
+
+/// Converts a snapshot to the log of a new cluster.
+pub(super) fn convert(
+    snapshot: &mut SnapshotReader<impl Read + Seek>,
+    cluster: ClusterId,
+    sink: Sink<'_>,
+) -> io::Result<Summary> {
+    let (accounts, leases) = (SnapshotAccounts::read(snapshot)?.commands()?, snapshot.leases()?);
+    let time = Clock::default().now();
+    let mut log = Log { state: State::new(1), time, commands: Vec::new(), bytes: 0, sink };
+    log.append(Command::Sync { cluster, format: LogFormat::NEWEST })?;
+    for (id, ttl) in &leases {
+        log.grant(LeaseId(*id), Ttl::new(*ttl).unwrap_or(Ttl::MIN))?;
+    }
+    let compact_at = Some(snapshot.compacted()?).filter(|it| *it > 1).map(Revision);
+    let last = compact_at.unwrap_or(Revision(1));
+    let mut revisions = Revisions { log, leases, compact_at, last, part: Part::default() };
+    snapshot.versions(&mut |revision, record, is_deletion| {
+        revisions.add(Revision(revision), &record, is_deletion)
+    })?;
+    let mut log = revisions.finish()?;
+    for command in accounts {
+        log.append(command)?;
+    }
+    log.flush()?;
+    let tree = log.state.tree();
+    Ok(Summary {
+        keys: tree.count(&KeyRange::all()),
+        revision: tree.revision(),
+        compacted: compacted(tree).unwrap_or(Revision(1)),
+        leases: tree.leases().ids().count(),
+        users: log.state.access().users().count(),
+    })
+}
+
+/// The log so far.
+struct Log<'s> {
+    state: State,
+    time: LogTime,
+    /// The next batch, and its size.
+    commands: Vec<Command>,
+    bytes: usize,
+    sink: Sink<'s>,
+}
+
+impl Log<'_> {
+    /// Appends a command, which must succeed.
+    fn append(&mut self, command: Command) -> io::Result<Commit> {
+        let mut batch = Batch::new(self.time, vec![command]);
+        let commit = self.state.commit(&batch).pop().expect("a command has a commit");
+        if let Err(refusal) = &commit.result {
+            return Err(io::Error::other(format!("this store cannot hold all of it: {refusal}")));
+        }
+        self.bytes += batch.written_size();
+        self.commands.append(&mut batch.commands);
+        if self.commands.len() >= MAX_COUNT || self.bytes >= MAX_BYTES {
+            self.flush()?;
+        }
+        Ok(commit)
+    }
+
+    fn grant(&mut self, id: LeaseId, ttl: Ttl) -> io::Result<()> {
+        self.append(Command::Lease { id, change: LeaseChange::Grant(ttl), from: None }).map(drop)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.bytes = 0;
+        (self.sink)(Arc::new(Batch::new(self.time, take(&mut self.commands))))
+    }
+}
+
+/// The changes of the next command.
+#[derive(Default)]
+struct Part {
+    revision: Revision,
+    changes: Vec<TakenChange>,
+    /// Their keys, each with its revisions afterwards; `None` if it is deleted.
+    expected: BTreeMap<KeyPath, Option<KeyRevisions>>,
+    bytes: usize,
+}
+
+/// Appends the versions of keys to a log.
+struct Revisions<'s> {
+    log: Log<'s>,
+    /// The leases of the snapshot.
+    leases: BTreeMap<u64, u64>,
+    /// The compaction that the log does not have yet.
+    compact_at: Option<Revision>,
+    /// The last revision of the snapshot, as far as it is read.
+    last: Revision,
+    part: Part,
+}
+
+impl<'s> Revisions<'s> {
+    fn add(&mut self, revision: Revision, record: &KeyRecord, is_deletion: bool) -> io::Result<()> {
+        self.last = self.last.max(revision);
+        // A record without a key only raises the revision (`etcdutl snapshot restore --bump-revision`).
+        let Some(key) = KeyPath::from_bytes(&record.key) else {
+            self.compact_at = self.compact_at.max(Some(revision));
+            return Ok(());
+        };
+        let (part, bytes) = (&self.part, record.key.len() + record.value.len());
+        let is_full = part.changes.len() >= MAX_COUNT || part.bytes + bytes > MAX_BYTES;
+        if revision != part.revision || is_full || part.expected.contains_key(&key) {
+            self.flush()?;
+        }
+        if let Some(compaction) = self.compact_at.take_if(|it| *it < revision) {
+            self.compact(compaction)?;
+        }
+        let (change, after) = if is_deletion {
+            if self.log.state.tree().value(&key).is_none() {
+                // What it has deleted is compacted, so it has no event here. A watch must not begin at it.
+                self.compact_at = self.compact_at.max(Some(revision.next()));
+                return Ok(());
+            }
+            (TakenChange::Delete(key.clone()), None)
+        } else {
+            let after = KeyRevisions::from((record.created, revision.0, record.version));
+            (self.put(key.clone(), record)?, Some(after))
+        };
+        (self.part.revision, self.part.bytes) = (revision, self.part.bytes + bytes);
+        self.part.changes.push(change);
+        self.part.expected.insert(key, after);
+        Ok(())
+    }
+
+    fn put(&mut self, key: KeyPath, record: &KeyRecord) -> io::Result<TakenChange> {
+        if record.key.len() + record.value.len() > Restore::MAX_BYTES / 2 {
+            return Err(io::Error::other(format!("{key} and its value exceed 4 MiB")));
+        }
+        let lease = Some(LeaseId(record.lease)).filter(|id| *id != LeaseId::NONE);
+        if let Some(id) = lease.filter(|id| self.log.state.tree().leases().get(*id).is_none()) {
+            self.log.grant(id, UNENDING)?;
+        }
+        let (value, created) = (Value::from_bytes(&record.value), Revision(record.created));
+        Ok(TakenChange::Put { key, value, lease, created, version: record.version })
+    }
+
+    /// Appends the collected changes, and revokes the ended leases that they have left without keys.
+    fn flush(&mut self) -> io::Result<()> {
+        let Part { revision, changes, expected, .. } = take(&mut self.part);
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let commit = self.log.append(Command::TakeOver(TakeOver { revision, changes }))?;
+        let mut released = BTreeSet::new();
+        for change in commit.changes.iter().filter(|change| !change.is_internal()) {
+            let key = &change.event().key;
+            if expected.get(key) != Some(&change.after().map(|it| it.revisions)) {
+                let text =
+                    format!("the versions of {key} do not fit together at {revision}");
+                return Err(io::Error::other(text));
+            }
+            released.extend(change.revisions().released);
+        }
+        for id in released.into_iter().filter(|id| !self.leases.contains_key(&id.0)) {
+            if self.log.state.tree().leases().key_count(id) == 0 {
+                self.log.append(Command::Lease { id, change: LeaseChange::Revoke, from: None })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn compact(&mut self, revision: Revision) -> io::Result<()> {
+        let changes = vec![TakenChange::Compact];
+        self.log.append(Command::TakeOver(TakeOver { revision, changes })).map(drop)
+    }
+
+    fn finish(mut self) -> io::Result<Log<'s>> {
+        self.flush()?;
+        if let Some(revision) = self.compact_at {
+            self.compact(revision.min(self.last))?;
+        }
+        Ok(self.log)
+    }
+}

@@ -1,0 +1,174 @@
+//! `etcd restore SNAPSHOT`: creates the machines of a cluster that replaces an etcd.
+//!
+//! ```text
+//! the first member   snapshot ─▶ log: sync │ leases │ revisions │ accounts     creates the cluster
+//! the others         the addresses of the members                              join it, and get the log
+//! ```
+//!
+//! So the log is written once, and the members cannot differ. As with any list of machines, the cluster accepts
+//! writes once a majority has joined.
+
+mod history;
+
+use std::fs::File;
+use std::io::{self, BufReader, Read as _, Write};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::sync_channel;
+use std::thread;
+
+use etcd_log::{ClusterId, IoError, LogFormat};
+
+use super::log::{ToolError, write_log};
+use super::restore::is_free;
+use crate::storage::data_dir::{DataDir, DataDirError, Identity};
+use crate::storage::etcd_snapshot::{SnapshotReader, is_snapshot};
+use crate::storage::founding_file::{Founding, FoundingFile};
+use crate::util::printable::Printable;
+use history::{Summary, convert};
+
+type Snapshot = SnapshotReader<BufReader<File>>;
+
+/// The arguments of a restore from a snapshot of etcd.
+#[derive(Clone, Debug)]
+pub struct SnapshotRestore {
+    /// The snapshot.
+    pub file: PathBuf,
+    /// Whether to accept one without a hash, such as the database of a stopped etcd.
+    pub without_hash: bool,
+    /// The data directory of the new machine: it must be empty or not exist.
+    pub into: PathBuf,
+    /// The name of the new machine.
+    pub name: String,
+    /// The names and peer addresses of all members, in the same order on each; empty for one member.
+    pub members: Vec<(String, String)>,
+}
+
+/// The reason why a snapshot is not restored.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SnapshotRestoreError {
+    /// The snapshot cannot be read, or has what this store cannot hold.
+    #[error("cannot restore {}", path.display())]
+    Snapshot {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The machine is not in the list of its cluster.
+    #[error("--initial-cluster has no member {0}; set --name to that of this member")]
+    Unlisted(String),
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The log cannot be written.
+    #[error(transparent)]
+    Tool(#[from] ToolError),
+    /// A file operation failed.
+    #[error(transparent)]
+    Io(#[from] IoError),
+    /// The output cannot be written.
+    #[error("cannot write the output")]
+    Output(#[from] io::Error),
+}
+
+impl SnapshotRestore {
+    /// Creates the data directory of one member.
+    ///
+    /// # Errors
+    ///
+    /// If the snapshot is damaged or cannot be taken over exactly, or if the directory is in use or not
+    /// empty. The directory is then left unchanged.
+    pub fn run(&self, out: &mut impl Write) -> Result<(), SnapshotRestoreError> {
+        let first = self.members.first().map_or(&self.name, |(name, _)| name);
+        if *first != self.name && !self.members.iter().any(|(name, _)| *name == self.name) {
+            return Err(SnapshotRestoreError::Unlisted(self.name.clone()));
+        }
+        let snapshot = open(&self.file, self.without_hash).map_err(|it| self.invalid(it))?;
+        if !is_free(&self.into) {
+            return Err(DataDirError::NotEmpty(self.into.clone()).into());
+        }
+        let (data_dir, name) = (DataDir::open(&self.into)?, Printable(&self.name));
+        if *first == self.name {
+            let Summary { keys, revision, compacted, leases, users } = self
+                .create_founder(snapshot, &data_dir)
+                .inspect_err(|_| data_dir.remove_created())?;
+            writeln!(
+                out,
+                "restored {revision}, with the history from {compacted} on"
+            )?;
+            writeln!(out, "keys: {keys}, leases: {leases}, users: {users}")?;
+        } else {
+            self.create_follower(&data_dir)?;
+            writeln!(out, "{name} gets the data from {} when both run", Printable(first))?;
+        }
+        let dir = Printable(self.into.display());
+        Ok(writeln!(out, "start {name} with the settings of etcd, and the data directory {dir}")?)
+    }
+
+    fn invalid(&self, source: io::Error) -> SnapshotRestoreError {
+        SnapshotRestoreError::Snapshot { path: self.file.clone(), source }
+    }
+
+    fn create_founder(
+        &self,
+        mut snapshot: Snapshot,
+        data_dir: &DataDir,
+    ) -> Result<Summary, SnapshotRestoreError> {
+        let identity = Identity::founder(&self.name);
+        let summary = thread::scope(|scope| {
+            let (sender, batches) = sync_channel(2);
+            let converter = scope.spawn(move || {
+                let mut send =
+                    |batch| sender.send(Ok(batch)).map_err(|_| io::ErrorKind::BrokenPipe.into());
+                let converted = convert(&mut snapshot, identity.cluster, &mut send);
+                // The writer removes the log if it gets an error, and has its own if it has ended.
+                converted.map_err(|error| sender.send(Err(self.invalid(error)))).ok()
+            });
+            write_log(data_dir, identity.node, batches.into_iter())?;
+            let summary = converter.join().ok().flatten();
+            summary.ok_or_else(|| self.invalid(io::ErrorKind::Interrupted.into()))
+        })?;
+        if self.members.len() > 1 {
+            write_members(data_dir, identity.cluster, &self.members)?;
+        }
+        // Write the identity last: it marks the directory as complete.
+        data_dir.claim(&identity, LogFormat::NEWEST)?;
+        Ok(summary)
+    }
+
+    /// Makes a machine that joins the first member, and never creates a cluster.
+    fn create_follower(&self, data_dir: &DataDir) -> Result<(), SnapshotRestoreError> {
+        let others = self.members.iter().filter(|(name, _)| *name != self.name);
+        write_members(data_dir, ClusterId(0), &others.cloned().collect::<Vec<_>>())?;
+        data_dir.save_pending_join(&Identity::joining(&self.name))?;
+        data_dir.restore_ownership();
+        Ok(())
+    }
+}
+
+fn write_members(
+    data_dir: &DataDir,
+    cluster: ClusterId,
+    members: &[(String, String)],
+) -> Result<(), IoError> {
+    let list = members.iter().map(|(_, address)| address.clone()).collect();
+    FoundingFile::of(data_dir.path()).write(&Founding::new(cluster, members.len(), list))
+}
+
+fn open(path: &Path, without_hash: bool) -> io::Result<Snapshot> {
+    let (file, mut start) = (File::open(path)?, Vec::new());
+    (&file).take(64).read_to_end(&mut start)?;
+    if !is_snapshot(&start) {
+        return Err(io::Error::other(
+            "it is neither a snapshot of etcd nor a directory with backups",
+        ));
+    }
+    let snapshot = SnapshotReader::open(BufReader::new(file))?;
+    if !snapshot.has_hash && !without_hash {
+        return Err(io::Error::other(
+            "it has no hash, so it may be incomplete; use the file of etcdctl snapshot save, or --skip-hash-check",
+        ));
+    }
+    Ok(snapshot)
+}

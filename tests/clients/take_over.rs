@@ -1,0 +1,178 @@
+//! `etcd restore` takes over the keys, revisions, leases and accounts of a snapshot.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::caller::{Caller, bytes, list, number, revision};
+use crate::etcdctl::Etcdctl;
+use crate::support::port::kept_port;
+use crate::support::{Server, etcd};
+use crate::tools::Etcd;
+
+/// Restores a snapshot. Returns the output, or the error.
+pub(crate) fn restore(file: &Path, dir: &Path, more: &str) -> Result<String, String> {
+    let mut command = etcd(&["restore"]);
+    let output =
+        command.arg(file).arg("-d").arg(dir).args(more.split_whitespace()).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+/// Returns all keys at a revision, and the current revision.
+fn keys_at(caller: &Caller, at: u64) -> (Value, u64) {
+    let mut response =
+        caller.succeed("kv/range", &json!({"key": "AA==", "range_end": "AA==", "revision": at}));
+    (response["kvs"].take(), revision(&response))
+}
+
+/// Writes keys that no path names, a large one, and versions. The last revision is a deletion.
+fn fill(caller: &Caller) {
+    caller.succeed("lease/grant", &json!({"ID": -7, "TTL": 900}));
+    for key in ["foo", "/app", "/app/port", "/routes/", "/a//b", "foo", "/gone", "foo"] {
+        caller.put(key, key);
+    }
+    caller.put("/large", &"x".repeat(1200 << 10));
+    caller.succeed("kv/put", &json!({"key": "/wA=", "value": "/wD+", "lease": -7}));
+    caller.succeed("kv/deleterange", &json!({"key": bytes("/gone")}));
+}
+
+/// Returns a snapshot of this store, its keys and its revision.
+fn own_snapshot(dir: &TempDir) -> (PathBuf, (Value, u64)) {
+    let (server, file) = (Server::start(&dir.path().join("first")), dir.path().join("keys.db"));
+    let caller = Caller::of(&server.url);
+    fill(&caller);
+    caller.save_snapshot(&file);
+    (file, keys_at(&caller, 0))
+}
+
+/// As with kubeadm, each member's own settings list only those that were there before it.
+#[test]
+fn members_that_are_restored_with_one_list_form_one_cluster() {
+    let dir = TempDir::new().unwrap();
+    let (file, expected) = own_snapshot(&dir);
+    let peers = [(); 3].map(|()| format!("http://127.0.0.1:{}", kept_port()));
+    let names = ["c", "a", "b"];
+    let members = [0, 1, 2].map(|at| format!("{}={}", names[at], peers[at]));
+    let mut servers = [0, 1, 2].map(|at| {
+        let (name, data) = (names[at], dir.path().join(names[at]));
+        let output = restore(
+            &file,
+            &data,
+            &format!("--name {name} --initial-cluster {}", members.join(",")),
+        );
+        assert_eq!(output.unwrap().contains("gets the data from a"), name != "a");
+        let mut command = etcd(&["--name", name, "-c", "0", "--listen-peer-urls", &peers[at]]);
+        Server::launch(
+            command.args(["--initial-cluster", &members[..=at].join(",")]).arg("-d").arg(data),
+        )
+    });
+    for server in &mut servers {
+        server.wait_until_ready();
+        assert_eq!(keys_at(&Caller::of(&server.url), 0), expected);
+    }
+    let [first, second] = [0, 2].map(|at| Caller::of(&servers[at].url));
+    assert_eq!(revision(&first.put("foo", "next")), expected.1 + 1);
+    // A client that has seen the last revision misses nothing.
+    let watch = json!({"create_request": {"key": bytes("foo"), "start_revision": expected.1 + 1}});
+    let events = second.stream("watch", &watch).nth(1).unwrap();
+    let changed = &events["events"][0]["kv"];
+    assert_eq!((number(&changed["create_revision"]), number(&changed["version"])), (2, 4));
+    assert_eq!(keys_at(&second, expected.1).0, expected.0);
+    let lease = second.succeed("lease/timetolive", &json!({"ID": -7, "keys": true}));
+    assert_eq!(lease["keys"], json!(["/wA="]));
+
+    let verified = etcd(&["log", "verify", "-d"]).arg(dir.path().join("a")).output().unwrap();
+    assert!(verified.status.success(), "{verified:?}");
+}
+
+#[test]
+fn doubtful_snapshots_are_refused_and_leave_nothing() {
+    let dir = TempDir::new().unwrap();
+    let ((file, expected), into) = (own_snapshot(&dir), dir.path().join("restored"));
+    let (whole, other) = (fs::read(&file).unwrap(), dir.path().join("other.db"));
+    let database = &whole[..whole.len() - 32];
+    let at = database.windows(6).position(|bytes| bytes == b"/large").unwrap();
+    let reserved = [&database[..at], b"/_etcd", &database[at + 6..]].concat();
+    for (content, more, cause) in [
+        (&b"a text"[..], "", "neither a snapshot"),
+        (&whole[..whole.len() - 1], "", "truncated"),
+        (database, "", "--skip-hash-check"),
+        (&reserved, "--skip-hash-check", "/_etcd"),
+        (&whole, "--name c --initial-cluster a=http://127.0.0.1:1", "no member c"),
+        (&whole, "--at 3", "no times"),
+    ] {
+        fs::write(&other, content).unwrap();
+        let error = restore(&other, &into, more).unwrap_err();
+        assert!(error.contains(cause) && !into.exists(), "{error}");
+    }
+    assert!(restore(&file, &dir.path().join("first"), "").unwrap_err().contains("first"));
+
+    fs::write(&other, database).unwrap();
+    restore(&other, &into, "--skip-hash-check").unwrap();
+    let server = Server::start(&into);
+    assert_eq!(keys_at(&Caller::of(&server.url), 0), expected);
+}
+
+#[test]
+fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
+    let dir = TempDir::new().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let Some(first) = Etcd::start(&path("first")) else { return };
+    let theirs = Caller::of(&first.url);
+    fill(&theirs);
+    theirs.succeed("kv/compaction", &json!({"revision": 8, "physical": true}));
+    // Earlier versions name a lease that has ended.
+    theirs.succeed("lease/revoke", &json!({"ID": -7}));
+    let [root, _] = theirs.enable_auth();
+    let permission = json!({"permType": "READ", "key": bytes("/app"), "range_end": bytes("/aq")});
+    root.succeed("auth/role/add", &json!({"name": "dev"}));
+    root.succeed("auth/role/grant", &json!({"name": "dev", "perm": permission}));
+    root.succeed("auth/user/grant", &json!({"user": "alice", "role": "dev"}));
+    root.save_snapshot(&path("theirs.db"));
+    let assert_has_accounts = |url: &str| {
+        let alice = Caller::of(url).log_in("alice", "secret");
+        assert_eq!(
+            list(&alice.succeed("kv/range", &json!({"key": bytes("/app")}))["kvs"]).len(),
+            1
+        );
+        assert!(
+            alice.fail("kv/range", &json!({"key": bytes("foo")})).contains("permission denied")
+        );
+        Caller::of(url).fail("auth/authenticate", &json!({"name": "root", "password": "wrong"}));
+        Caller::of(url).log_in("root", "secret")
+    };
+
+    let output = restore(&path("theirs.db"), &path("ours"), "").unwrap();
+    let summary = "revision 13, with the history from revision 8 on\nkeys: 6, leases: 0, users: 2";
+    assert!(output.contains(summary), "{output}");
+    let server = Server::start(&path("ours"));
+    let ours = assert_has_accounts(&server.url);
+    for at in 8..=13 {
+        assert_eq!(keys_at(&ours, at), keys_at(&root, at));
+    }
+    assert!(ours.fail("kv/range", &json!({"key": "AA==", "revision": 7})).contains("compacted"));
+
+    ours.save_snapshot(&path("ours.db"));
+    let [file, back] = ["ours.db", "back"].map(|name| path(name).display().to_string());
+    Etcdctl(server.url.clone()).run(&format!("snapshot restore {file} --data-dir {back}"));
+    let second = Etcd::start(&path("back")).unwrap();
+    assert_eq!(keys_at(&assert_has_accounts(&second.url), 0), keys_at(&ours, 0));
+}
+
+#[test]
+fn root_needs_no_password() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let caller = Caller::of(&server.url);
+    caller.succeed("auth/user/add", &json!({"name": "root", "options": {"no_password": true}}));
+    caller.succeed("auth/user/grant", &json!({"user": "root", "role": "root"}));
+    caller.succeed("auth/enable", &json!({}));
+    for password in ["", "*"] {
+        caller.fail("auth/authenticate", &json!({"name": "root", "password": password}));
+    }
+    caller.fail("kv/put", &json!({"key": bytes("/a")}));
+}
