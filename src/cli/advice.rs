@@ -35,7 +35,7 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             Some(format!("restore {path} from a copy; otherwise, {REPLACE_MACHINE}"))
         }
         ServeError::DataDir(DataDirError::OtherEtcd { dir, .. }) if dir.join("member").is_dir() => Some(
-            "choose another directory with -d; or take that data over: save a snapshot of the running etcd with etcdctl, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again"
+            "choose another directory with -d; or take that data over: run etcdctl snapshot save on the previous cluster, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again"
                 .to_owned(),
         ),
         ServeError::DataDir(DataDirError::OtherEtcd { .. }) => Some(

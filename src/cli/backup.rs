@@ -112,7 +112,7 @@ impl RestoreArgs {
         match from {
             BackupUrl::Folder(file) if file.is_file() || is_for_snapshot => {
                 if at.is_some() {
-                    let text = "--at is for backups; a snapshot of etcd has no times\n";
+                    let text = "--at is for backups; a snapshot has no times\n";
                     return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text).into());
                 }
                 let name = name.unwrap_or_else(|| DEFAULT_NAME.to_owned());

@@ -259,7 +259,7 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
         Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, NoCluster, OtherName,
-        Removed, Tls, Unadvertised, WasRemoved,
+        Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
@@ -286,7 +286,8 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
             | OtherName { .. }
             | Joining(_)
             | Join(_)
-            | NoCluster,
+            | NoCluster
+            | RestoredAlone,
         ) => 3,
         Some(error) if is_of_later_version(error) => 3,
         Some(Consensus(error)) if error.is_permanent() => 3,

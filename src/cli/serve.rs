@@ -25,6 +25,7 @@ use crate::backup::BackupUrl;
 use crate::consensus::Timing;
 use crate::server::{ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
+use crate::storage::data_dir::Identity;
 use crate::storage::disk_space::Reserve;
 use crate::util::host_name::host_name;
 
@@ -338,7 +339,9 @@ impl ServeArgs {
             request_id_use,
             tls: self.tls.into_options(),
             join: self.join,
+            jwt: None,
             may_found: true,
+            origin: None,
             role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },
             ring_capacity: self.ring_size as usize,
             checkpoint_distance: self
@@ -368,8 +371,7 @@ impl ServeArgs {
 
     fn name_and_data_dir(&self) -> Result<(String, PathBuf), ServeError> {
         let of_etcd = self.etcd.has_network().then(|| self.name.as_deref().unwrap_or(DEFAULT_NAME));
-        let default_dir = || format!("{}.etcd", of_etcd.unwrap_or(DEFAULT_NAME)).into();
-        let data_dir = self.data_dir.clone().unwrap_or_else(default_dir);
+        let data_dir = self.data_dir.clone().unwrap_or_else(|| default_dir(of_etcd));
         let name = match self.name.as_deref().or(of_etcd) {
             Some(name) => name.to_owned(),
             None => default_name(&data_dir, (!self.join.is_empty()).then(host_name)),
@@ -406,6 +408,16 @@ impl ServeArgs {
             page: self.web_port.map(at),
         }
     }
+}
+
+/// Returns the default data directory. With the settings of etcd, it has the name of the machine,
+/// unless that already lives in this program's default one.
+fn default_dir(name: Option<&str>) -> PathBuf {
+    let own = PathBuf::from(format!("{DEFAULT_NAME}.etcd"));
+    let identity = std::fs::read(own.join("node.json")).ok();
+    let identity = identity.and_then(|text| serde_json::from_slice::<Identity>(&text).ok());
+    let name = name.filter(|name| identity.is_none_or(|known| *known.name != **name));
+    name.map_or(own, |name| format!("{name}.etcd").into())
 }
 
 /// Checks that no address is announced that stands for all addresses.

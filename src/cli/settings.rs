@@ -159,6 +159,10 @@ impl Sources<'_> {
         let invalid = |source| SettingError::Yaml { path: path.to_owned(), source };
         for (name, value) in parse_yaml(&read(path)?).map_err(invalid)? {
             let place = format!("{name} in {}", path.display());
+            if value_of(&format!("--{name}"), &self.line).is_some_and(|flag| flag != *value) {
+                let what = format!("differs from --{name}; remove one of them");
+                return Err(SettingError::Value { place, what });
+            }
             if is_file(&name) || !self.add(&name, value.as_ref(), &place)? {
                 self.unmapped.ignore(&place);
             }
@@ -332,6 +336,14 @@ mod tests {
         let variables = [("ETCD_CONFIG", path.to_str().unwrap()), ("ETCD_VERBOSE", "0")];
         let (line, _) = merged("etcd", &variables).unwrap();
         assert!(line.ends_with("--join=a:1,b:2 --name=three --peer-port=2"), "{line}");
+    }
+
+    /// A setting of etcd that this program gets must leave the tables of those that it lacks.
+    #[test]
+    fn no_flag_is_unmapped() {
+        for name in Cli::command().get_arguments().filter_map(Arg::get_long) {
+            assert!(!Unmapped::default().take(name, name, "1".as_ref()), "{name}");
+        }
     }
 
     #[test]

@@ -61,6 +61,7 @@ impl Members {
     pub(crate) fn begin_founding(&self, founding: Founding, file: FoundingFile) {
         let listed = ListedMachines { votes: founding.votes, found: BTreeSet::new() };
         self.inner.founding.send_replace(Some(listed));
+        self.proposer.set_founding(true);
         task::spawn(self.clone().complete_founding(founding, file));
     }
 
@@ -104,6 +105,7 @@ impl Members {
                 ErrorChain(&error)
             );
         }
+        self.proposer.set_founding(false);
         self.inner.founding.send_replace(None);
     }
 

@@ -13,7 +13,7 @@ use super::client::Client;
 use super::login::Visitor;
 use super::reads::Freshness;
 use crate::replica::error::{ReadError, Unavailable};
-use crate::security::{LoginError, Principal, issue_session_token};
+use crate::security::{LoginError, Principal};
 
 /// The accounts that a client wants to read. Each user may read itself and its roles, `root` all.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +110,7 @@ impl Client {
             Some(principal) => principal,
             None => self.node.log_in(&visitor, header.as_bytes()).await?,
         };
-        Ok(issue_session_token(&principal, self.time(&self.node.current())))
+        let (access, now) = (self.node.access(), self.time(&self.node.current()));
+        Ok(self.node.inner.logins.issue(&principal, &access, now))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_projections::Access;
 
 use super::handle::{Inner, Node};
-use crate::security::{LoginError, Principal};
+use crate::security::{JwtKeys, LoginError, Principal};
 
 /// How long to wait for users that other machines know, if this one does not know the credentials.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,6 +21,11 @@ pub struct Visitor {
 }
 
 impl Node {
+    /// Accepts JSON Web Tokens. Call this before the machine serves clients.
+    pub(crate) fn use_jwt(&self, keys: JwtKeys) {
+        self.inner.logins.use_jwt(keys);
+    }
+
     /// Returns the principal of a request if that is possible without waiting.
     pub fn recall(&self, visitor: &Visitor, shown: Option<&[u8]>) -> Option<Principal> {
         let Some(shown) = shown.filter(|_| visitor.principal != Principal::Owner) else {

@@ -28,7 +28,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
-            | Command::TakeOver(_)
+        | Command::TakeOver(_)
         | Command::DeleteDir { .. }
         | Command::Restore(_)
         | Command::Stage(_)

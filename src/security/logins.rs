@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_log::{LogTime, TokenId, TokenOf, UserName};
 use etcd_projections::{Access, unknown_variant};
 
 use super::credentials::{Credentials, is_password};
+use super::jwt::JwtKeys;
 use super::login_throttle::LoginThrottle;
 use super::password::{Busy, verify_password, verify_token};
 use super::principal::{Principal, Proof};
@@ -24,6 +25,7 @@ pub struct Logins(Arc<Inner>);
 struct Inner {
     verified: VerifiedPasswords,
     login_throttle: LoginThrottle,
+    jwt: OnceLock<JwtKeys>,
     /// Limits the log lines about refused credentials.
     warnings: RateLimit,
 }
@@ -59,14 +61,36 @@ impl Logins {
         }
     }
 
-    /// Returns the user of a request with a valid session token.
+    /// Accepts JSON Web Tokens from now on, and issues them if the keys can. Only the first call counts.
+    pub(crate) fn use_jwt(&self, keys: JwtKeys) {
+        self.0.jwt.get_or_init(|| keys);
+    }
+
+    /// Returns a token for a session; `None` unless the principal was authenticated by a password.
+    pub(crate) fn issue(
+        &self,
+        principal: &Principal,
+        access: &Access,
+        now: LogTime,
+    ) -> Option<String> {
+        let Principal::User(user) = principal else { return None };
+        let (name, Proof::Password(hash)) = &**user else { return None };
+        let jwt = self.0.jwt.get().and_then(|keys| keys.issue((name, hash), access, now));
+        jwt.or_else(|| session_token::issue_session_token(principal, now))
+    }
+
+    /// Returns the user of a request with a valid session token, or JSON Web Token.
     pub(crate) fn resume(
         &self,
         access: &Access,
         shown: &[u8],
         now: impl FnOnce() -> LogTime,
     ) -> Option<Principal> {
-        let (token, verified) = (session_token::in_header(shown)?, &self.0.verified);
+        let Some(token) = session_token::in_header(shown) else {
+            let token = str::from_utf8(shown.strip_prefix(b"Bearer ")?).ok()?;
+            return self.0.jwt.get()?.verify(token, access, now());
+        };
+        let verified = &self.0.verified;
         let first_use = || Some(verified.note(shown, session_token::verify(token, access, now())?));
         verified.find(access, shown).or_else(first_use)
     }

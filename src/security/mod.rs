@@ -13,6 +13,7 @@
 
 mod credentials;
 mod join_token;
+mod jwt;
 mod login_throttle;
 mod logins;
 mod password;
@@ -22,7 +23,7 @@ mod verified_passwords;
 
 pub use credentials::Credentials;
 pub use join_token::{InvalidJoinToken, JoinToken};
+pub use jwt::{InvalidJwtOptions, JwtKeys};
 pub use logins::{LoginError, Logins, is_valid_join_token};
 pub use password::{PASSWORD_BYTES, generate_token, hash_password};
 pub use principal::{Principal, Proof};
-pub use session_token::issue_session_token;

@@ -26,6 +26,8 @@ pub enum Proof {
     Session(SecretHash),
     /// A token.
     Token(TokenId),
+    /// A JSON Web Token of another issuer.
+    Jwt,
     /// A client certificate. The connection ends when it is no longer valid.
     Certificate,
 }
@@ -67,7 +69,9 @@ impl Principal {
         match self {
             Self::Anonymous => false,
             Self::Owner => true,
-            Self::User(shown) => !matches!(shown.1, Proof::Token(_) | Proof::Session(_)),
+            Self::User(shown) => {
+                !matches!(shown.1, Proof::Token(_) | Proof::Session(_) | Proof::Jwt)
+            }
         }
     }
 
@@ -106,7 +110,7 @@ impl Proof {
                 let of = access.token(*id).map(|token| &token.of);
                 matches!(of, Some(TokenOf::User(user)) if user == name)
             }
-            Self::Certificate => access.user(name.as_str()).is_some(),
+            Self::Jwt | Self::Certificate => access.user(name.as_str()).is_some(),
         }
     }
 }

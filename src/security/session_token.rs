@@ -27,7 +27,7 @@ const ROUNDING: u64 = 60_000_000_000;
 const SEPARATOR: char = '~';
 
 /// Returns a token for a principal; `None` unless it was authenticated by a password.
-pub fn issue_session_token(principal: &Principal, now: LogTime) -> Option<String> {
+pub(super) fn issue_session_token(principal: &Principal, now: LogTime) -> Option<String> {
     let Principal::User(user) = principal else { return None };
     let (name, Proof::Password(hash)) = &**user else { return None };
     Some(signed(name, LogTime(now.plus_seconds(LIFE).0.next_multiple_of(ROUNDING)), hash))

@@ -17,16 +17,20 @@ use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::recovery::RecoveryError;
+use crate::storage::restored_file::Restored;
 
-/// Makes a machine that `etcd restore` has prepared join the members that were named there. Its own
-/// settings may list none: those of the first member of a cluster often do not.
-pub(super) fn join_restored(data_dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
-    if options.start_empty || data_dir.identity()?.is_some() {
+/// Makes a machine that `etcd restore` has prepared join the members that were named there. Refuses
+/// to start one that was restored alone among others, which would each be a cluster.
+pub(super) fn follow_restore(data_dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
+    let restored = Restored::read(data_dir.path()).map_err(DataDirError::from)?;
+    let Some(Restored { origin, others, .. }) = restored.filter(|_| !options.start_empty) else {
         return Ok(());
+    };
+    if others.is_empty() && options.join.len() > usize::from(options.may_found) {
+        return Err(ServeError::RestoredAlone);
     }
-    let restored = FoundingFile::of(data_dir.path()).read(ClusterId(0));
-    if let Some(Founding { list, .. }) = restored.map_err(DataDirError::from)? {
-        (options.join, options.may_found) = (list, false);
+    if data_dir.identity()?.is_none() {
+        (options.join, options.may_found, options.origin) = (others, false, Some(origin));
     }
     Ok(())
 }
@@ -50,7 +54,11 @@ pub(crate) async fn bootstrap(
             None => Err(ServeError::NoCluster),
         };
     }
-    let mut identity = joining.unwrap_or_else(|| Identity::joining(&options.name));
+    let mut identity = joining.unwrap_or_else(|| Identity {
+        cluster: ClusterId(0),
+        joined: true,
+        ..Identity::founder(&options.name)
+    });
     options.check_name(&identity, data_dir)?;
     data_dir.save_pending_join(&identity)?;
     let machine = describe(&identity, &listeners.addresses);
@@ -66,7 +74,8 @@ pub(crate) async fn bootstrap(
         is_replica: options.role == MemberRole::Replica,
     };
     loop {
-        match Search::new(&applicant, &options.join, Arc::clone(&network)).run(listeners).await {
+        let search = Search::new(&applicant, &options.join, options.origin, Arc::clone(&network));
+        match search.run(listeners).await {
             Ok(BootstrapMode::Accepted(Accepted::Joined(cluster))) => {
                 return Ok(Identity { cluster, ..identity });
             }

@@ -39,13 +39,17 @@ impl<'a> EarlyPorts<'a> {
         Ok(Self { ports, options, startup, metrics })
     }
 
-    /// Serves the first client port. With `--auto-tls`, its certificate may only be available after the
+    /// Serves the client ports. With `--auto-tls`, their certificate may only be available after the
     /// machine has contacted its cluster.
     pub(super) fn serve_clients(&self, tls: Option<ReloadableTls>) -> Result<(), ServeError> {
         let Self { ports, options, startup, metrics } = self;
-        let ((listener, role), port) = (&ports.clients[0], client_port(tls, options));
-        let startup = (*startup).clone();
-        task::spawn(startup.serve_clients((share(listener)?, *role), port, (*metrics).clone()));
+        let port = client_port(tls, options);
+        // A second port for etcd is for gRPC, whose connections rather wait until the start has ended.
+        let count = if ports.clients[0].1.is_etcd { ports.clients.len() } else { 1 };
+        for (listener, role) in &ports.clients[..count] {
+            let (startup, shared) = ((*startup).clone(), (share(listener)?, *role));
+            task::spawn(startup.serve_clients(shared, port.clone(), (*metrics).clone()));
+        }
         Ok(())
     }
 }

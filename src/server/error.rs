@@ -91,6 +91,11 @@ pub enum ServeError {
         "this machine has no data, and --initial-cluster-state is existing, so it does not create a cluster; list a running member in --initial-cluster, or restore its data"
     )]
     NoCluster,
+    /// A machine was restored as a cluster of its own, and its settings list other members.
+    #[error(
+        "this machine was restored as the only member, but its settings list others; restore each member with the same --initial-cluster, or start this one alone first"
+    )]
+    RestoredAlone,
     /// The log cannot be opened or written.
     #[error(transparent)]
     Log(#[from] LogError),

@@ -59,6 +59,11 @@ pub enum JoinRefused {
     /// A replica is the first machine in the list of a new cluster.
     #[error("a replica cannot create a cluster; list only the machines with a vote in -C")]
     ReplicaIsFirst,
+    /// This machine was restored from a snapshot, and the cluster at an address was not.
+    #[error(
+        "the cluster at {0} was not restored like this machine; restore all members from one snapshot, with one --initial-cluster"
+    )]
+    OtherOrigin(Arc<str>),
 }
 
 /// A machine that asks to join a cluster.

@@ -60,12 +60,13 @@ use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
 use crate::storage::recovery::{RecoveryError, start_state};
+use crate::storage::restored_file::Restored;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
 
 use admin_socket::AdminSocket;
-use bootstrap::{bootstrap, join_restored};
+use bootstrap::{bootstrap, follow_restore};
 use early::EarlyPorts;
 use error::system;
 use join::warn_of_other_cluster;
@@ -96,7 +97,7 @@ const ABANDON_TIMEOUT: Duration = Duration::from_millis(100);
 /// log ends the process immediately.
 pub fn run(mut options: Options) -> Result<(), ServeError> {
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
-    join_restored(&data_dir, &mut options)?;
+    follow_restore(&data_dir, &mut options)?;
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
@@ -284,6 +285,7 @@ impl Server {
             let (me, through) = ((identity.node, identity.cluster), options.join.clone());
             task::spawn(warn_of_other_cluster(me, through, Arc::clone(&network) as _));
         }
+        Restored::remove(data_dir.path()).map_err(DataDirError::from)?;
         let checkpoints = CheckpointStore::new(data_dir.checkpoints(), options.ring_capacity)
             .with_required_format(RequiredFormat::of(data_dir.path()));
         let start = || start_state(data_dir, &checkpoints, &wal, options.ring_capacity);
@@ -327,6 +329,9 @@ impl Server {
         .await?;
         node.continue_founding(FoundingFile::of(data_dir.path())).map_err(DataDirError::from)?;
         security.recycle_connections(&node);
+        if let Some(keys) = options.jwt {
+            node.use_jwt(keys);
+        }
         if let Some(policy) = options.auto_compaction {
             task::spawn(node.clone().compact_regularly(policy));
         }

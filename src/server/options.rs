@@ -12,10 +12,11 @@ use crate::api::{Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
 use crate::node::AutoCompaction;
-use crate::security::JoinToken;
+use crate::security::{JoinToken, JwtKeys};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
+use crate::storage::restored_file::RestoreOrigin;
 use crate::tls::{ClientProtocols, ClusterSecret, PeerCheck, TlsFiles};
 
 /// The addresses at which a machine listens. Port 0 stands for any free one.
@@ -114,10 +115,14 @@ pub struct Options {
     pub request_id_use: RequestIdUse,
     /// The TLS options of the ports.
     pub tls: TlsOptions,
+    /// The keys of JSON Web Tokens, if clients may use them.
+    pub jwt: Option<JwtKeys>,
     /// The machines through which a new machine joins.
     pub join: Vec<String>,
     /// Whether a new machine may create a cluster.
     pub may_found: bool,
+    /// The origin of the cluster that a restored machine has to join.
+    pub origin: Option<RestoreOrigin>,
     /// The role that a new machine requests when it joins.
     pub role: MemberRole,
     /// The number of events in the watch ring.

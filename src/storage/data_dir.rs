@@ -40,10 +40,11 @@ pub fn admin_socket_path(dir: &Path) -> PathBuf {
 const TLS_REQUIRED: &str = "tls-required";
 
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-const CONTENTS: [&str; 9] = [
+const CONTENTS: [&str; 10] = [
     "node.json",
     "joining.json",
     "founding.json",
+    "restored.json",
     "wal",
     "archive",
     "checkpoints",

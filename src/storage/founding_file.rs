@@ -7,8 +7,6 @@
 //! The founder writes the file before it gets the identity of its cluster, and removes it once
 //! enough of the listed machines have a vote. Until then, it refuses writes, also after a restart.
 //! A file of another cluster has no effect, so one that is left over does no harm.
-//!
-//! `etcd restore` writes it with the cluster 0 for a machine that has yet to join the listed ones.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -77,11 +77,6 @@ impl Identity {
         }
     }
 
-    /// Creates the identity of a machine that has yet to join a cluster.
-    pub fn joining(name: &str) -> Self {
-        Self { cluster: ClusterId(0), joined: true, ..Self::founder(name) }
-    }
-
     /// Raises the recorded log format. Never lowers it.
     #[must_use]
     pub fn requiring(self, log_format: LogFormat) -> Self {

@@ -14,4 +14,5 @@ pub mod log_stream;
 pub mod machine_storage;
 pub mod other_etcd;
 pub(crate) mod recovery;
+pub mod restored_file;
 pub mod value_file;

@@ -144,10 +144,17 @@ fn restored_snapshot_continues_as_etcd_does() {
             }
         }
         if round > 0 {
-            // A put, since the deletion at a compaction may have lost its key.
             compacted = revision(&theirs.put("/last", "1"));
+            if round > 1 {
+                compacted =
+                    revision(&theirs.succeed(
+                        "kv/deleterange",
+                        &json!({"key": "AA==", "range_end": bytes("/m")}),
+                    ));
+            }
             theirs.succeed("kv/compaction", &json!({"revision": compacted, "physical": true}));
-            for _ in 0..20 {
+            // The last snapshot ends with its compaction.
+            for _ in 0..if round < 3 { 20 } else { 0 } {
                 theirs.call("kv/txn", &json!({"success": [{"request_put": choices.put()}]}));
                 theirs.call("kv/deleterange", &choices.delete());
             }

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -87,6 +88,52 @@ fn members_that_are_restored_with_one_list_form_one_cluster() {
 
     let verified = etcd(&["log", "verify", "-d"]).arg(dir.path().join("a")).output().unwrap();
     assert!(verified.status.success(), "{verified:?}");
+}
+
+/// Restores a member of a cluster with these peer ports.
+fn restore_member(file: &Path, dir: &TempDir, name: &str, [a, b]: [u16; 2]) -> Command {
+    let members = format!("a=http://127.0.0.1:{a},b=http://127.0.0.1:{b}");
+    let (data, port) = (dir.path().join(name), if name == "a" { a } else { b }.to_string());
+    restore(file, &data, &format!("--name {name} --initial-cluster {members}")).unwrap();
+    let mut command = etcd(&["--name", name, "-c", "0", "-s", &port, "-d"]);
+    command.arg(data);
+    command
+}
+
+#[test]
+fn leases_do_not_end_while_the_first_member_waits_for_the_others() {
+    let dir = TempDir::new().unwrap();
+    let (first, file) = (Server::start(&dir.path().join("first")), dir.path().join("keys.db"));
+    Caller::of(&first.url).succeed("lease/grant", &json!({"ID": 7, "TTL": 8}));
+    Caller::of(&first.url).save_snapshot(&file);
+    let ports = [(); 2].map(|()| kept_port());
+    let mut server = Server::launch(&mut restore_member(&file, &dir, "a", ports));
+    // The line is repeated after ten seconds.
+    for _ in 0..2 {
+        server.startup_log.clear();
+        server.wait_for_log("refusing writes until");
+    }
+    let second = Server::start_command(&mut restore_member(&file, &dir, "b", ports));
+    let lease = Caller::of(&second.url).succeed("lease/timetolive", &json!({"ID": 7}));
+    assert_eq!(number(&lease["grantedTTL"]), 8, "{lease}");
+}
+
+#[test]
+fn restored_members_never_end_up_in_other_clusters() {
+    let dir = TempDir::new().unwrap();
+    let ((file, _), ports) = (own_snapshot(&dir), [(); 2].map(|()| kept_port()));
+    // The first member was not restored, and has created an empty cluster.
+    let empty =
+        Server::start_with(&dir.path().join("a"), &["-c", "0", "-s", &ports[0].to_string()]);
+    let error = Server::launch(&mut restore_member(&file, &dir, "b", ports)).wait_for_log("etcd: ");
+    assert!(error.contains("was not restored like this machine"), "{error}");
+
+    let alone = dir.path().join("alone");
+    assert!(restore(&file, &alone, "").unwrap().contains("the only member"));
+    let members = format!("default=http://127.0.0.1:{},a={}", ports[1], empty.peer_url);
+    let mut command = etcd(&["-c", "0", "-s", "0", "--initial-cluster", &members, "-d"]);
+    let error = Server::launch(command.arg(alone)).wait_for_log("etcd: ");
+    assert!(error.contains("restored as the only member"), "{error}");
 }
 
 #[test]

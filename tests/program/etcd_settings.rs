@@ -1,5 +1,4 @@
 //! The command lines, variables and files of etcd 3 start this program, or name what it cannot do.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -19,7 +18,7 @@ const REFUSED: &str = "\
     discovery-endpoints discovery-token discovery-srv discovery-srv-name discovery-cert \
     discovery-key discovery-cacert discovery-user discovery-password discovery-insecure-transport \
     discovery-insecure-skip-tls-verify force-new-cluster client-cert-file client-key-file \
-    client-cert-allowed-hostname peer-client-cert-file peer-client-key-file auth-token \
+    client-cert-allowed-hostname peer-client-cert-file peer-client-key-file \
     auth-token-ttl bcrypt-cost wal-dir";
 
 /// Returns a command that runs in a directory, with arguments that are separated by spaces.
@@ -257,6 +256,41 @@ fn urls_must_agree_with_the_certificates() {
         let error = failure(&dir, &mut command(&dir, line), 2);
         assert!(error.contains(expected), "{line}: {error}");
     }
+}
+
+/// The first is otherwise the start of a second cluster, and the others leave a CA without effect.
+#[test]
+fn settings_of_another_machine_or_of_both_programs_are_not_followed() {
+    let dir = TempDir::new().unwrap();
+    let (own, other) = (kept_port(), kept_port());
+    let line = format!(
+        "-c 0 -s {own} --name a --initial-advertise-peer-urls http://127.0.0.1:{own} --initial-cluster a=http://127.0.0.1:{other}"
+    );
+    Server::launch(&mut command(&dir, &line)).wait_for_log("cannot join the cluster yet");
+    for line in [
+        "--client-cert a --client-key b --key-file b --trusted-ca-file c",
+        "--cert-file a --key-file b --client-key b --client-ca-file c",
+        "--server-cert a --server-key b --server-ca-file c --peer-cert-allowed-cn d",
+    ] {
+        let output = machine(&dir).args(line.split(' ')).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("cannot be used with"),
+            "{output:?}"
+        );
+    }
+    fs::write(dir.path().join("etcd.yml"), "data-dir: one\n").unwrap();
+    let error = failure(&dir, machine(&dir).args(["--config-file=etcd.yml", "--data-dir=two"]), 2);
+    assert!(error.contains("differs from --data-dir"), "{error}");
+}
+
+#[test]
+fn machine_in_the_default_directory_stays_there() {
+    let dir = TempDir::new().unwrap();
+    Server::start_command(machine(&dir).arg("--name=a")).put("/v1/keys/a", &[("value", "one")]);
+    let server = Server::start_command(
+        machine(&dir).arg("--name=a").env("ETCD_INITIAL_CLUSTER_STATE", "new"),
+    );
+    assert!(server.get("/v1/keys/a").body.contains("one"));
 }
 
 /// They would be read as `-d isk-reserve=1MiB`, and `-i -n itial-…`.

@@ -22,10 +22,12 @@ const LICENCES: [&str; 11] = [
 ];
 
 /// Dependencies in several versions, and which crates need the earlier ones.
-const SEVERAL: [(&str, &str); 9] = [
+const SEVERAL: [(&str, &str); 11] = [
+    ("base64", "jsonwebtoken"),
     ("console", "goldenscript, in tests"),
     ("getrandom", "okaywal by flume, and imbl by rand_core"),
     ("nom", "x509-parser by asn1-rs"),
+    ("pem", "jsonwebtoken"),
     ("rand", "openraft, and turmoil in tests"),
     ("rand_chacha", "openraft by rand"),
     ("rand_core", "openraft by rand, and imbl"),

@@ -253,7 +253,7 @@ fn keys_of_command(
         }
         Command::Txn(txn) => keys_of_txn(tree, txn, found),
         Command::TakeOver(taken) => {
-            taken.changes.iter().filter_map(TakenChange::key).for_each(found)
+            taken.changes.iter().filter_map(TakenChange::key).for_each(found);
         }
         Command::Lease { id, change: LeaseChange::Revoke, .. } => {
             tree.leases().unsorted_keys(*id).for_each(|key| found(&key));

@@ -131,9 +131,9 @@ impl Query {
         })
     }
 
-    /// Returns how many keys a stream has at most. As in etcd, it neither sorts nor filters them.
+    /// Returns how many keys a stream has at most. As in etcd, it has neither an order nor filters.
     pub(super) fn streamed_keys(&self) -> Result<usize, Failure> {
-        if !self.is_sorted() {
+        if self.has_order && !self.is_sorted() {
             return Err(error::STREAM_SORTS);
         }
         if self.has_filter() {
@@ -170,11 +170,15 @@ impl Query {
         if is_empty {
             return Ok(Some(RangeResponse::default()));
         }
-        let needs_values = !self.keys_only || self.target == SortTarget::Value;
-        self.select(view.keys(self.visited_keys(), needs_values), view.count()?, max_bytes)
+        self.select(view.keys(self.visited_keys(), self.needs_values()), view.count()?, max_bytes)
     }
 
-    fn is_sorted(&self) -> bool {
+    /// Returns whether values are sent, or sorted.
+    pub(super) fn needs_values(&self) -> bool {
+        !self.keys_only || self.target == SortTarget::Value
+    }
+
+    pub(super) fn is_sorted(&self) -> bool {
         self.target == SortTarget::Key && self.order == SortOrder::Ascend
     }
 
@@ -233,7 +237,7 @@ impl Query {
         }))
     }
 
-    fn sort(&self, found: &mut [KeyState]) {
+    pub(super) fn sort(&self, found: &mut [KeyState]) {
         let compare = |left: &KeyState, right: &KeyState| {
             let (one, other) = (left.revisions, right.revisions);
             match self.target {

@@ -45,13 +45,14 @@ async fn send_keys(
     if request.key.is_empty() {
         return Err(error::EMPTY_KEY);
     }
-    let limit = Query::of(request)?.streamed_keys()?;
+    let query = Query::of(request)?;
+    let limit = query.streamed_keys()?;
     let revision = read_now(client, request, DEFAULT_TIMEOUT).await?.state.tree().revision();
     let open = |view: RangeView| Ok((view.count()?, view.without_deadline()));
     let ((count, view), revision) =
         read_lasting(client, request, revision, DEFAULT_TIMEOUT, open).await?;
     let count = range_of(&request.key, &request.range_end).map_or(0, |_| count);
-    let mut keys = busy(true, || view.keys(limit.min(count), !request.keys_only));
+    let mut keys = busy(true, || view.keys(limit.min(count), query.needs_values()));
     loop {
         let (part, bytes) = busy(true, || {
             let (mut part, mut bytes) = (Vec::new(), 0);
@@ -60,6 +61,10 @@ async fn send_keys(
             {
                 bytes += response_size(&next, request.keys_only);
                 part.push(next);
+            }
+            if !query.is_sorted() {
+                // As in etcd, a target without an order applies within each message.
+                query.sort(&mut part);
             }
             Ok::<_, PastError>((part, bytes))
         })?;

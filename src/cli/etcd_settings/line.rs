@@ -73,10 +73,10 @@ fn join(name: &str, value: Option<OsString>) -> OsString {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
+    use clap::Args as _;
 
+    use super::super::EtcdArgs;
     use super::*;
-    use crate::cli::Cli;
 
     #[test]
     fn flags_are_read_as_in_go() {
@@ -90,7 +90,11 @@ mod tests {
             ("--experimental-name=a --cert-file", "--experimental-name=a --cert-file"),
         ] {
             let words = ["etcd"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
-            let normal = normalize(&Cli::command(), words, &mut Unmapped::default());
+            let normal = normalize(
+                &EtcdArgs::augment_args(Command::new("etcd")),
+                words,
+                &mut Unmapped::default(),
+            );
             assert_eq!(normal[1..].join(" ".as_ref()), expected);
         }
     }

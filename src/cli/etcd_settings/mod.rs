@@ -21,6 +21,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args};
 
+use crate::security::{InvalidJwtOptions, JwtKeys};
 use crate::server::Options;
 
 pub(super) use line::normalize;
@@ -42,6 +43,9 @@ pub(super) struct EtcdArgs {
     /// Read settings from this YAML file
     #[arg(long = CONFIG_FILE, value_name = "FILE")]
     _config_file: Option<PathBuf>,
+    /// simple, or jwt with sign-method, pub-key, priv-key and ttl
+    #[arg(long, value_name = "KIND,NAME=VALUE,...")]
+    auth_token: Option<String>,
     #[command(flatten)]
     network: network::NetworkArgs,
     #[command(flatten)]
@@ -64,11 +68,22 @@ impl EtcdArgs {
 
     /// Changes the options that this program's own flags have set.
     pub(super) fn apply(self, options: &mut Options) -> Result<(), Contradiction> {
-        // First, since the schemes of the URLs must agree with it.
+        options.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
+        // Before the URLs, whose schemes must agree with it.
         self.tls.apply(&mut options.tls, self.network.initial_cluster.is_some())?;
         self.network.apply(options)?;
         self.tuning.apply(options)
     }
+}
+
+/// Reads the keys that `--auth-token` names; `None` for the tokens that this program has anyway.
+fn jwt_keys(text: &str) -> Result<Option<JwtKeys>, Contradiction> {
+    let keys = match text.split_once(',') {
+        None if text == "simple" => return Ok(None),
+        Some(("jwt", options)) => JwtKeys::open(options),
+        _ => Err(InvalidJwtOptions::Expected("simple, or jwt with its options")),
+    };
+    keys.map(Some).map_err(|error| Contradiction(format!("--auth-token: {error}")))
 }
 
 /// Returns whether etcd alone has a flag.

@@ -1,6 +1,6 @@
 //! The flags of etcd for addresses and members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use clap::{Args, ValueEnum};
@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use super::Contradiction;
 use super::values::{ClientUrl, List, Url, list, parse_member};
 use crate::api::PortRole;
-use crate::cli::values::parse_own_host;
+use crate::cli::values::{parse_host, parse_own_host};
 use crate::server::Options;
 
 /// The id of the group of these flags. With any of them, the default ports are those of etcd.
@@ -19,7 +19,7 @@ pub(in crate::cli) const HAS_NETWORK: &str = "network_of_etcd";
 pub(super) struct NetworkArgs {
     /// Serve clients at these URLs, also unix://
     #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
-    #[arg(conflicts_with_all = ["client_port", "etcd_port"])]
+    #[arg(conflicts_with_all = ["address", "client_port", "etcd_port"])]
     listen_client_urls: Option<List<ClientUrl>>,
 
     /// Serve clients at these URLs, too
@@ -28,7 +28,7 @@ pub(super) struct NetworkArgs {
 
     /// Serve other machines at these URLs
     #[arg(long, value_name = "URL,...", value_parser = list(Url::to_listen))]
-    #[arg(conflicts_with = "peer_port")]
+    #[arg(conflicts_with_all = ["address", "peer_port"])]
     listen_peer_urls: Option<List<Url>>,
 
     /// Serve metrics and health checks at these URLs
@@ -100,6 +100,15 @@ impl NetworkArgs {
         }
         let hosts: Option<Vec<_>> = items(self.host_whitelist.as_ref()).iter().cloned().collect();
         options.allowed_hosts.extend(hosts.unwrap_or_default());
+        if options.listen.clients.iter().all(|(at, _)| at.ip().is_loopback()) {
+            // Such ports refuse other names than `localhost`, but that of a computer may lead there, too.
+            let lists = [&self.listen_client_urls, &self.advertise_client_urls];
+            for url in lists.into_iter().flat_map(|list| items(list.as_ref())) {
+                if let ClientUrl::Port(url) = url {
+                    options.allowed_hosts.extend(parse_host(&url.host));
+                }
+            }
+        }
         Ok(())
     }
 
@@ -181,12 +190,19 @@ impl NetworkArgs {
             options.advertise_peer.get_or_insert_with(|| format!("localhost:{}", all.port));
         }
         options.may_found = self.initial_cluster_state != Some(ClusterState::Existing);
-        // A machine that is not in its own list never creates a cluster. One that is alone asks nobody.
-        let is_asked =
-            |name: &str| name != options.name || (options.may_found && members.len() > 1);
-        let asked = members.iter().filter(|(name, _)| is_asked(name)).map(|(_, url)| url.address());
-        let asked: Vec<_> = asked.collect();
-        options.join.extend(asked);
+        let is_own = |url: &Url| {
+            advertised.contains(url) || (advertised.is_empty() && listened.contains(url))
+        };
+        let asked: BTreeSet<_> = listed.iter().map(|(_, url)| url.address()).collect();
+        if !options.may_found {
+            let others = members.iter().filter(|(name, _)| **name != options.name);
+            options.join.extend(others.map(|(_, url)| url.address()));
+        } else if members.len() > 1 {
+            options.join.extend(members.values().map(|url| url.address()));
+        } else if !listed.iter().all(|(_, url)| is_own(url)) {
+            // It may be a copy of another machine's settings. Asking there tells.
+            options.join.extend(asked);
+        }
         Ok(())
     }
 }

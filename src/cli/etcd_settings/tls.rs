@@ -10,18 +10,34 @@ use crate::cli::values::parse_own_host;
 use crate::server::TlsOptions;
 use crate::tls::{AllowedNames, CipherSuites, PeerCheck, TlsFiles, TlsVersion};
 
+/// This program's own flags for each port. They exclude all of etcd's for it: clap does not require a
+/// flag that conflicts with a given one, so a CA could otherwise be left without effect.
+const OWN_FOR_CLIENTS: [&str; 4] = ["client_cert", "client_key", "client_ca_file", "client_crl"];
+const OWN_FOR_PEERS: [&str; 7] = [
+    "server_cert",
+    "server_key",
+    "server_ca_file",
+    "server_crl",
+    "peer_identity",
+    "cluster_secret",
+    "join_token",
+];
+
 #[derive(Debug, Args)]
 pub(super) struct EtcdTlsArgs {
     /// As --client-cert
-    #[arg(long, value_name = "FILE", requires = "key_file", conflicts_with = "client_cert")]
+    #[arg(long, value_name = "FILE", requires = "key_file")]
+    #[arg(conflicts_with_all = OWN_FOR_CLIENTS)]
     cert_file: Option<PathBuf>,
 
     /// As --client-key
     #[arg(long, value_name = "FILE", requires = "cert_file")]
+    #[arg(conflicts_with_all = OWN_FOR_CLIENTS)]
     key_file: Option<PathBuf>,
 
     /// Require clients to have a certificate of these CAs
     #[arg(long, value_name = "FILE", requires = "cert_file")]
+    #[arg(conflicts_with_all = OWN_FOR_CLIENTS)]
     trusted_ca_file: Option<PathBuf>,
 
     /// Take its common name as the user
@@ -31,19 +47,22 @@ pub(super) struct EtcdTlsArgs {
 
     /// As --client-crl
     #[arg(long, value_name = "FILE", requires = "trusted_ca_file")]
+    #[arg(conflicts_with_all = OWN_FOR_CLIENTS)]
     client_crl_file: Option<PathBuf>,
 
     /// As --server-cert
     #[arg(long, value_name = "FILE", requires_all = ["peer_key_file", "peer_trusted_ca_file"])]
-    #[arg(conflicts_with_all = ["server_cert", "cluster_secret", "join_token"])]
+    #[arg(conflicts_with_all = OWN_FOR_PEERS)]
     peer_cert_file: Option<PathBuf>,
 
     /// As --server-key
     #[arg(long, value_name = "FILE", requires = "peer_cert_file")]
+    #[arg(conflicts_with_all = OWN_FOR_PEERS)]
     peer_key_file: Option<PathBuf>,
 
     /// Accept any server certificate of these CAs for any machine
     #[arg(long, value_name = "FILE", requires = "peer_cert_file")]
+    #[arg(conflicts_with_all = OWN_FOR_PEERS)]
     peer_trusted_ca_file: Option<PathBuf>,
 
     /// Implied by --peer-trusted-ca-file
@@ -53,16 +72,19 @@ pub(super) struct EtcdTlsArgs {
 
     /// As --server-crl
     #[arg(long, value_name = "FILE", requires = "peer_cert_file")]
+    #[arg(conflicts_with_all = OWN_FOR_PEERS)]
     peer_crl_file: Option<PathBuf>,
 
     /// Accept only machines with one of these common names
     #[arg(long, value_name = "NAME,...", requires = "peer_cert_file")]
     #[arg(value_parser = list(|name| Ok(name.to_owned())))]
+    #[arg(conflicts_with_all = OWN_FOR_PEERS)]
     peer_cert_allowed_cn: Option<List<String>>,
 
     /// Accept only machines with a certificate for one of these hosts
     #[arg(long, value_name = "HOST,...", requires = "peer_cert_file")]
     #[arg(value_parser = list(parse_own_host))]
+    #[arg(conflicts_with_all = OWN_FOR_PEERS)]
     peer_cert_allowed_hostname: Option<List<String>>,
 
     /// Minimum version of TLS for clients

@@ -68,6 +68,11 @@ pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuar
         if !consensus.leads() {
             leases.interrupt();
         }
+        if leases.is_held(&published.now().state) {
+            tokio::time::sleep(heartbeat).await;
+            leases.interrupt();
+            continue;
+        }
         let (applied, next) = {
             let now = published.now();
             let until = |(deadline, _)| clock.until(deadline, now.state.position().time);

@@ -20,8 +20,8 @@
 //! | a jump of the log clock | as if they had been kept alive with its last batch |
 //! | a gain of the log clock beyond the margin of the last extension | as then, with a margin of twice the gain |
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, LogFormat, LogTime, Term};
@@ -50,6 +50,8 @@ pub(super) struct LeaseGuard {
     took: Duration,
     /// Whether clients could not extend their leases since.
     is_interrupted: AtomicBool,
+    /// Whether the cluster serves no clients yet. One that was restored has leases nevertheless.
+    pub(super) is_founding: Arc<AtomicBool>,
     /// When the proposer has last worked.
     worked: Mutex<Instant>,
     /// The last reading of the log clock.
@@ -67,6 +69,7 @@ impl Default for LeaseGuard {
             is_repeated: false,
             took: Duration::ZERO,
             is_interrupted: AtomicBool::default(),
+            is_founding: Arc::default(),
             worked: Mutex::new(Instant::now()),
             reading: None,
             catch_up_extension: None,
@@ -90,6 +93,11 @@ impl LeaseGuard {
     /// Notes that clients cannot extend their leases now.
     pub(super) fn interrupt(&self) {
         self.is_interrupted.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether there are leases that no client can extend yet, so that no time may pass for them.
+    pub(super) fn is_held(&self, state: &State) -> bool {
+        self.is_founding.load(Ordering::Relaxed) && !state.tree().leases().is_empty()
     }
 
     /// Notes that the proposer works. It does so at least every half a second while there are leases.

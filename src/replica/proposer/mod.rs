@@ -36,6 +36,7 @@ mod recipient;
 mod ticket;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, Term};
@@ -128,6 +129,7 @@ pub(crate) struct Proposer {
     queue: Queue,
     load: Load,
     consensus: Consensus,
+    is_founding: Arc<AtomicBool>,
 }
 
 impl Proposer {
@@ -139,7 +141,7 @@ impl Proposer {
         let gauge = LoadGauge::new(load.clone());
         let (waiting, after_large) = (Vec::new(), false);
         let (checks, leases) = (Checks::default(), LeaseGuard::default());
-        let after_disk_full = false;
+        let (after_disk_full, is_founding) = (false, Arc::clone(&leases.is_founding));
         let task = Task {
             context,
             requests,
@@ -153,7 +155,12 @@ impl Proposer {
             leases,
         };
         task::spawn(task.run());
-        Self { queue, load, consensus }
+        Self { queue, load, consensus, is_founding }
+    }
+
+    /// Sets whether the cluster waits for its first majority. That time does not count for leases.
+    pub(crate) fn set_founding(&self, is_founding: bool) {
+        self.is_founding.store(is_founding, Ordering::Relaxed);
     }
 
     /// Proposes a command, and waits for its commit up to `timeout` after `begun`. Retries while

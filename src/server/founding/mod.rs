@@ -57,6 +57,7 @@ use super::join::{Accepted, Applicant, JoinRefused, JoinRequest, PAUSES, speaks_
 use super::listen::Listeners;
 use crate::api::NewMachine;
 use crate::peers::{CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL};
+use crate::storage::restored_file::RestoreOrigin;
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
@@ -89,6 +90,8 @@ pub(super) struct Search<'a> {
     machine: NewMachine,
     /// The addresses of `-C`.
     list: &'a [String],
+    /// The origin that the cluster must have.
+    origin: Option<RestoreOrigin>,
     /// The client that asks whether others are new.
     peers: Peers,
     /// The request to join.
@@ -102,6 +105,7 @@ impl<'a> Search<'a> {
     pub(super) fn new(
         applicant: &Applicant,
         list: &'a [String],
+        origin: Option<RestoreOrigin>,
         network: Arc<dyn Connect>,
     ) -> Self {
         let new = NewMachine::new(list);
@@ -109,6 +113,7 @@ impl<'a> Search<'a> {
             peers: Peers::new(new.process(), ClusterId(0), Arc::clone(&network)),
             machine: new,
             list,
+            origin,
             join: JoinRequest::new(applicant, network),
             is_replica: applicant.is_replica,
             waiting: RateLimit::every(LOG_INTERVAL),
@@ -146,6 +151,7 @@ impl<'a> Search<'a> {
                     self.report_shared(address);
                 }
                 Decision::Join => {
+                    self.check_origin(&responses)?;
                     // A machine that may be a member from here on is not new for others.
                     self.machine.set_waiting(false);
                     if let Some(accepted) =
@@ -202,6 +208,18 @@ impl<'a> Search<'a> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Refuses a cluster that was not restored together with this machine.
+    fn check_origin(&self, responses: &[FoundingResponse]) -> Result<(), JoinRefused> {
+        for (address, response) in self.list.iter().zip(responses) {
+            if let FoundingResponse::Member(cluster) = response
+                && self.origin.is_some_and(|origin| !origin.is_of(*cluster))
+            {
+                return Err(JoinRefused::OtherOrigin(Arc::from(&**address)));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the addresses at which members have responded.

@@ -7,6 +7,7 @@
 //! authRoles   name          name, permissions
 //! ```
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{self, Read, Seek};
 use std::str::FromStr;
@@ -94,8 +95,7 @@ impl SnapshotAccounts {
         // The role `root` always exists here, and has all permissions.
         for role in self.roles.iter().filter(|role| role.name != UserName::ROOT) {
             let name: RoleName = name_of("role", &role.name)?;
-            let grants = role.permissions.iter().filter_map(PermissionRecord::grant);
-            let changes = [RoleChange::Add].into_iter().chain(grants.map(RoleChange::Grant));
+            let changes = [RoleChange::Add].into_iter().chain(role.grants().map(RoleChange::Grant));
             commands.extend(changes.map(|change| Command::Role { name: name.clone(), change }));
         }
         for user in &self.users {
@@ -154,6 +154,11 @@ impl SnapshotAccounts {
             roles.push(RoleRecord { name: UserName::ROOT.to_owned(), permissions: Vec::new() });
             roles.sort_by(|one, other| one.name.cmp(&other.name));
         }
+        if access.is_enabled() && !can_log_in {
+            tracing::warn!(
+                "a snapshot has authentication disabled, since the password of root has no bcrypt hash"
+            );
+        }
         Self { is_enabled: access.is_enabled() && can_log_in, users, roles }
     }
 
@@ -163,6 +168,20 @@ impl SnapshotAccounts {
         database.bucket(ROLES, roles)?;
         let users = self.users.iter().map(|it| (it.name.clone().into(), it.encode_to_vec()));
         database.bucket(USERS, users)
+    }
+}
+
+impl RoleRecord {
+    /// Returns one grant for each range. etcd may have several, and unites their rights.
+    fn grants(&self) -> impl Iterator<Item = Grant> {
+        let mut rights = BTreeMap::new();
+        for (range, right) in self.permissions.iter().filter_map(PermissionRecord::parse) {
+            let united = rights.entry(range).or_insert(right);
+            if *united != right {
+                *united = Right::ReadWrite;
+            }
+        }
+        rights.into_iter().map(|(range, right)| Grant { right, ranges: vec![range] })
     }
 }
 
@@ -176,13 +195,13 @@ impl PermissionRecord {
     }
 
     /// Returns the permission; `None` if it permits nothing.
-    fn grant(&self) -> Option<Grant> {
+    fn parse(&self) -> Option<(KeyRange, Right)> {
         let range = match &*self.end {
             b"" => KeyRange::new(&self.key, Some(&[&*self.key, b"\0"].concat())),
             b"\0" => KeyRange::new(&self.key, None),
             end => KeyRange::new(&self.key, Some(end)),
         };
-        Some(Grant { right: *RIGHTS.get(self.right as usize)?, ranges: vec![range.ok()?] })
+        Some((range.ok()?, *RIGHTS.get(self.right as usize)?))
     }
 }
 
@@ -191,5 +210,7 @@ fn name_of<N: FromStr<Err = InvalidName>>(kind: &str, name: &str) -> io::Result<
 }
 
 fn impossible(kind: &str, name: &str, why: impl Display) -> io::Error {
-    io::Error::other(format!("{kind} {name:?} needs another name in etcd first: {why}"))
+    io::Error::other(format!(
+        "{kind} {name:?} needs another name before the snapshot is taken: {why}"
+    ))
 }

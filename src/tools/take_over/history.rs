@@ -43,12 +43,43 @@ pub(super) struct Summary {
     pub(super) users: usize,
 }
 
+/// What has to be known of a snapshot before its first version.
+#[derive(Debug)]
+pub(super) struct Survey {
+    /// Its revision.
+    pub(super) last: Revision,
+    /// The first revision that is readable; `None` without a compaction.
+    compaction: Option<Revision>,
+    /// The keys that this revision has deleted. Their values may be gone.
+    deleted: Vec<KeyPath>,
+}
+
+impl Survey {
+    pub(super) fn of(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<Self> {
+        let mut compaction = snapshot.compacted()?;
+        let (mut last, mut deleted) = (compaction.max(1), Vec::new());
+        snapshot.versions(&mut |revision, record, is_deletion| {
+            last = last.max(revision);
+            match KeyPath::from_bytes(&record.key) {
+                // It only raises the revision (`etcdutl snapshot restore --bump-revision`).
+                None if revision > compaction => (compaction, deleted) = (revision, Vec::new()),
+                Some(key) if is_deletion && revision == compaction => deleted.push(key),
+                None | Some(_) => {}
+            }
+            Ok(())
+        })?;
+        let compaction = (compaction > 1).then_some(Revision(compaction));
+        Ok(Self { last: Revision(last), compaction, deleted })
+    }
+}
+
 /// Receives the batches of the log.
 type Sink<'s> = &'s mut dyn FnMut(Arc<Batch>) -> io::Result<()>;
 
 /// Converts a snapshot to the log of a new cluster.
 pub(super) fn convert(
     snapshot: &mut SnapshotReader<impl Read + Seek>,
+    survey: Survey,
     cluster: ClusterId,
     sink: Sink<'_>,
 ) -> io::Result<Summary> {
@@ -59,9 +90,8 @@ pub(super) fn convert(
     for (id, ttl) in &leases {
         log.grant(LeaseId(*id), Ttl::new(*ttl).unwrap_or(Ttl::MIN))?;
     }
-    let compact_at = Some(snapshot.compacted()?).filter(|it| *it > 1).map(Revision);
-    let last = compact_at.unwrap_or(Revision(1));
-    let mut revisions = Revisions { log, leases, compact_at, last, part: Part::default() };
+    let Survey { compaction: compact_at, deleted, .. } = survey;
+    let mut revisions = Revisions { log, leases, compact_at, deleted, part: Part::default() };
     snapshot.versions(&mut |revision, record, is_deletion| {
         revisions.add(Revision(revision), &record, is_deletion)
     })?;
@@ -133,19 +163,17 @@ struct Revisions<'s> {
     leases: BTreeMap<u64, u64>,
     /// The compaction that the log does not have yet.
     compact_at: Option<Revision>,
-    /// The last revision of the snapshot, as far as it is read.
-    last: Revision,
+    /// The keys that its revision deletes, until that begins.
+    deleted: Vec<KeyPath>,
     part: Part,
 }
 
 impl<'s> Revisions<'s> {
     fn add(&mut self, revision: Revision, record: &KeyRecord, is_deletion: bool) -> io::Result<()> {
-        self.last = self.last.max(revision);
-        // A record without a key only raises the revision (`etcdutl snapshot restore --bump-revision`).
-        let Some(key) = KeyPath::from_bytes(&record.key) else {
-            self.compact_at = self.compact_at.max(Some(revision));
-            return Ok(());
-        };
+        let Some(key) = KeyPath::from_bytes(&record.key) else { return Ok(()) };
+        if self.compact_at == Some(revision) {
+            self.put_deleted(Revision(revision.0 - 1))?;
+        }
         let (part, bytes) = (&self.part, record.key.len() + record.value.len());
         let is_full = part.changes.len() >= MAX_COUNT || part.bytes + bytes > MAX_BYTES;
         if revision != part.revision || is_full || part.expected.contains_key(&key) {
@@ -156,9 +184,8 @@ impl<'s> Revisions<'s> {
         }
         let (change, after) = if is_deletion {
             if self.log.state.tree().value(&key).is_none() {
-                // What it has deleted is compacted, so it has no event here. A watch must not begin at it.
-                self.compact_at = self.compact_at.max(Some(revision.next()));
-                return Ok(());
+                // It is left over from a compaction. After that, the snapshot is damaged.
+                return self.compact_at.map(drop).ok_or_else(|| misfit(&key, revision));
             }
             (TakenChange::Delete(key.clone()), None)
         } else {
@@ -168,6 +195,25 @@ impl<'s> Revisions<'s> {
         (self.part.revision, self.part.bytes) = (revision, self.part.bytes + bytes);
         self.part.changes.push(change);
         self.part.expected.insert(key, after);
+        Ok(())
+    }
+
+    /// A watch may begin at the compaction, and must get its deletions. So each of these keys gets an empty
+    /// value if its own is gone, at a revision that such clients cannot read.
+    fn put_deleted(&mut self, revision: Revision) -> io::Result<()> {
+        if !self.deleted.is_empty() {
+            self.flush()?;
+        }
+        for key in take(&mut self.deleted) {
+            if self.log.state.tree().value(&key).is_none() {
+                let (key, created) = (key.as_bytes().into(), revision.0);
+                self.add(
+                    revision,
+                    &KeyRecord { key, created, version: 1, ..KeyRecord::default() },
+                    false,
+                )?;
+            }
+        }
         Ok(())
     }
 
@@ -194,9 +240,7 @@ impl<'s> Revisions<'s> {
         for change in commit.changes.iter().filter(|change| !change.is_internal()) {
             let key = &change.event().key;
             if expected.get(key) != Some(&change.after().map(|it| it.revisions)) {
-                let text =
-                    format!("the versions of {key} do not fit together at {revision}");
-                return Err(io::Error::other(text));
+                return Err(misfit(key, revision));
             }
             released.extend(change.revisions().released);
         }
@@ -216,8 +260,12 @@ impl<'s> Revisions<'s> {
     fn finish(mut self) -> io::Result<Log<'s>> {
         self.flush()?;
         if let Some(revision) = self.compact_at {
-            self.compact(revision.min(self.last))?;
+            self.compact(revision)?;
         }
         Ok(self.log)
     }
+}
+
+fn misfit(key: &KeyPath, revision: Revision) -> io::Error {
+    io::Error::other(format!("the versions of {key} do not fit together at {revision}"))
 }

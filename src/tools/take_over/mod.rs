@@ -16,15 +16,16 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
-use etcd_log::{ClusterId, IoError, LogFormat};
+use etcd_log::{IoError, LogFormat};
 
 use super::log::{ToolError, write_log};
 use super::restore::is_free;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::etcd_snapshot::{SnapshotReader, is_snapshot};
 use crate::storage::founding_file::{Founding, FoundingFile};
+use crate::storage::restored_file::{RestoreOrigin, Restored};
 use crate::util::printable::Printable;
-use history::{Summary, convert};
+use history::{Summary, Survey, convert};
 
 type Snapshot = SnapshotReader<BufReader<File>>;
 
@@ -88,81 +89,84 @@ impl SnapshotRestore {
         if !is_free(&self.into) {
             return Err(DataDirError::NotEmpty(self.into.clone()).into());
         }
-        let (data_dir, name) = (DataDir::open(&self.into)?, Printable(&self.name));
-        if *first == self.name {
-            let Summary { keys, revision, compacted, leases, users } = self
-                .create_founder(snapshot, &data_dir)
-                .inspect_err(|_| data_dir.remove_created())?;
-            writeln!(
-                out,
-                "restored {revision}, with the history from {compacted} on"
-            )?;
-            writeln!(out, "keys: {keys}, leases: {leases}, users: {users}")?;
-        } else {
-            self.create_follower(&data_dir)?;
+        let data_dir = DataDir::open(&self.into)?;
+        let created = self.create(snapshot, &data_dir, *first == self.name);
+        let Summary { keys, revision, compacted, leases, users } =
+            created.inspect_err(|_| data_dir.remove_created())?;
+        writeln!(out, "restored {revision}, with the history from {compacted} on")?;
+        writeln!(out, "keys: {keys}, leases: {leases}, users: {users}")?;
+        let (name, dir) = (Printable(&self.name), Printable(self.into.display()));
+        if self.members.len() < 2 {
+            writeln!(out, "{name} is the only member of its cluster")?;
+        } else if *first != self.name {
             writeln!(out, "{name} gets the data from {} when both run", Printable(first))?;
         }
-        let dir = Printable(self.into.display());
         Ok(writeln!(out, "start {name} with the settings of etcd, and the data directory {dir}")?)
     }
 
-    fn invalid(&self, source: io::Error) -> SnapshotRestoreError {
-        SnapshotRestoreError::Snapshot { path: self.file.clone(), source }
-    }
-
-    fn create_founder(
+    fn create(
         &self,
         mut snapshot: Snapshot,
         data_dir: &DataDir,
+        is_first: bool,
     ) -> Result<Summary, SnapshotRestoreError> {
-        let identity = Identity::founder(&self.name);
-        let summary = thread::scope(|scope| {
-            let (sender, batches) = sync_channel(2);
-            let converter = scope.spawn(move || {
-                let mut send =
-                    |batch| sender.send(Ok(batch)).map_err(|_| io::ErrorKind::BrokenPipe.into());
-                let converted = convert(&mut snapshot, identity.cluster, &mut send);
-                // The writer removes the log if it gets an error, and has its own if it has ended.
-                converted.map_err(|error| sender.send(Err(self.invalid(error)))).ok()
-            });
-            write_log(data_dir, identity.node, batches.into_iter())?;
-            let summary = converter.join().ok().flatten();
-            summary.ok_or_else(|| self.invalid(io::ErrorKind::Interrupted.into()))
-        })?;
-        if self.members.len() > 1 {
-            write_members(data_dir, identity.cluster, &self.members)?;
+        let survey = Survey::of(&mut snapshot).map_err(|it| self.invalid(it))?;
+        let all: Vec<_> = self.members.iter().map(|(_, address)| address.clone()).collect();
+        let others = self.members.iter().filter(|(name, _)| *name != self.name);
+        let others = others.map(|(_, address)| address.clone()).collect();
+        let restored = Restored::new(RestoreOrigin::of(survey.last, &all), others);
+        let cluster = restored.origin.new_cluster();
+        if !is_first {
+            // Without a log, but so that a restore fails on all members if it fails on one.
+            let converted = convert(&mut snapshot, survey, cluster, &mut |_| Ok(()));
+            let summary = converted.map_err(|it| self.invalid(it))?;
+            restored.write(data_dir.path())?;
+            data_dir.restore_ownership();
+            return Ok(summary);
+        }
+        let identity = Identity { cluster, ..Identity::founder(&self.name) };
+        let summary = self.write_log(snapshot, survey, data_dir, &identity)?;
+        restored.write(data_dir.path())?;
+        if all.len() > 1 {
+            FoundingFile::of(data_dir.path()).write(&Founding::new(cluster, all.len(), all))?;
         }
         // Write the identity last: it marks the directory as complete.
         data_dir.claim(&identity, LogFormat::NEWEST)?;
         Ok(summary)
     }
 
-    /// Makes a machine that joins the first member, and never creates a cluster.
-    fn create_follower(&self, data_dir: &DataDir) -> Result<(), SnapshotRestoreError> {
-        let others = self.members.iter().filter(|(name, _)| *name != self.name);
-        write_members(data_dir, ClusterId(0), &others.cloned().collect::<Vec<_>>())?;
-        data_dir.save_pending_join(&Identity::joining(&self.name))?;
-        data_dir.restore_ownership();
-        Ok(())
+    fn write_log(
+        &self,
+        mut snapshot: Snapshot,
+        survey: Survey,
+        data_dir: &DataDir,
+        identity: &Identity,
+    ) -> Result<Summary, SnapshotRestoreError> {
+        thread::scope(|scope| {
+            let (sender, batches) = sync_channel(2);
+            let converter = scope.spawn(move || {
+                let mut send =
+                    |batch| sender.send(Ok(batch)).map_err(|_| io::ErrorKind::BrokenPipe.into());
+                let converted = convert(&mut snapshot, survey, identity.cluster, &mut send);
+                // The writer removes the log if it gets an error, and has its own if it has ended.
+                converted.map_err(|error| sender.send(Err(self.invalid(error)))).ok()
+            });
+            write_log(data_dir, identity.node, batches.into_iter())?;
+            let summary = converter.join().ok().flatten();
+            summary.ok_or_else(|| self.invalid(io::ErrorKind::Interrupted.into()))
+        })
     }
-}
 
-fn write_members(
-    data_dir: &DataDir,
-    cluster: ClusterId,
-    members: &[(String, String)],
-) -> Result<(), IoError> {
-    let list = members.iter().map(|(_, address)| address.clone()).collect();
-    FoundingFile::of(data_dir.path()).write(&Founding::new(cluster, members.len(), list))
+    fn invalid(&self, source: io::Error) -> SnapshotRestoreError {
+        SnapshotRestoreError::Snapshot { path: self.file.clone(), source }
+    }
 }
 
 fn open(path: &Path, without_hash: bool) -> io::Result<Snapshot> {
     let (file, mut start) = (File::open(path)?, Vec::new());
     (&file).take(64).read_to_end(&mut start)?;
     if !is_snapshot(&start) {
-        return Err(io::Error::other(
-            "it is neither a snapshot of etcd nor a directory with backups",
-        ));
+        return Err(io::Error::other("it is neither a snapshot nor a directory with backups"));
     }
     let snapshot = SnapshotReader::open(BufReader::new(file))?;
     if !snapshot.has_hash && !without_hash {
