@@ -9,7 +9,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from support import install, processes
+from support import go_tests, install
 from support.report import Report
 from support.settings import PROGRAM, selected
 
@@ -19,12 +19,10 @@ HERE = Path(__file__).parent
 MODULE = "go.etcd.io/etcd/tests/v3"
 # Most of their time is waiting.
 AT_ONCE = 3
-ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--kill-child", "sh", "-c"]
-WITH_LOOPBACK = 'ip link set lo up && "$@"'
 
 
 def run(report: Report) -> None:
-    install.fetch(*ISOLATED, WITH_LOOPBACK, "-", "true")
+    go_tests.require_namespaces()
     directory = install.once("etcd-common", build, (HERE / "go.sum").read_text())
     for name in "bin", "common":
         os.mkdir(name)
@@ -44,18 +42,12 @@ def run(report: Report) -> None:
 
 
 def run_test(program: Path, test: str) -> tuple[bool, str]:
-    arguments = "-test.v", "-test.run", f"^{test}$", "-bin-dir", Path("bin").absolute()
-    command = [*ISOLATED, WITH_LOOPBACK, "-", program, *arguments]
-    return processes.complete(test, command, TEST_LIMIT_S, cwd="common")
+    arguments = "-test.run", f"^{test}$", "-bin-dir", str(Path("bin").absolute())
+    return go_tests.run(test, [program, *arguments], TEST_LIMIT_S, cwd="common")
 
 
 def build(directory: Path, _sums: str) -> None:
-    """Builds without optimisations and debug information, which takes much less time."""
-    install.fetch("go", "mod", "download", cwd=HERE)
-    env, flags = {"CGO_ENABLED": "0"}, ["-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w"]
-    tests = "test", "-c", "-vet=off", "-tags=e2e", "-o", directory / "common.test"
-    install.build("go", *tests, *flags, f"{MODULE}/common", env=env, cwd=HERE)
-    etcdctl = "build", "-buildvcs=false", "-o", directory / "etcdctl"
-    install.build("go", *etcdctl, *flags, "go.etcd.io/etcd/etcdctl/v3", env=env, cwd=HERE)
-    source = install.build("go", "list", "-m", "-f", "{{.Dir}}", MODULE, env=env, cwd=HERE)
+    go_tests.build(HERE, ["test", "-c", "-vet=off", "-tags=e2e"], directory, f"{MODULE}/common")
+    go_tests.build(HERE, ["build"], directory, "go.etcd.io/etcd/etcdctl/v3")
+    source = install.fetch("go", "list", "-m", "-f", "{{.Dir}}", MODULE, cwd=HERE)
     os.symlink(Path(source.strip()) / "fixtures", directory / "fixtures")
