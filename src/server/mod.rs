@@ -263,6 +263,27 @@ async fn identify(
     }
 }
 
+/// Completes a directory whose log is open: a new one gets its identity. For a known one, checks that
+/// the listed machines are of its cluster.
+fn settle(
+    data_dir: &DataDir,
+    (identity, is_known): (&Identity, bool),
+    listed: &[String],
+    network: Arc<dyn Connect>,
+) -> Result<(), DataDirError> {
+    if !is_known {
+        data_dir.claim(identity, LogFormat::FIRST)?;
+    } else if !listed.is_empty() {
+        // In the background, since those machines may be down.
+        task::spawn(warn_of_other_cluster(
+            (identity.node, identity.cluster),
+            listed.to_vec(),
+            network,
+        ));
+    }
+    Ok(Restored::remove(data_dir.path())?)
+}
+
 impl Server {
     async fn start(
         data_dir: &DataDir,
@@ -277,15 +298,7 @@ impl Server {
         security.log_hint(&addresses.clients);
         let network = Arc::new(security.sockets());
         let machine = describe(&identity, addresses);
-        if !is_known {
-            // The log exists now, so the directory can get an identity.
-            data_dir.claim(&identity, LogFormat::FIRST)?;
-        } else if !options.join.is_empty() {
-            // In the background, since those machines may be down.
-            let (me, through) = ((identity.node, identity.cluster), options.join.clone());
-            task::spawn(warn_of_other_cluster(me, through, Arc::clone(&network) as _));
-        }
-        Restored::remove(data_dir.path()).map_err(DataDirError::from)?;
+        settle(data_dir, (&identity, is_known), &options.join, Arc::clone(&network) as _)?;
         let checkpoints = CheckpointStore::new(data_dir.checkpoints(), options.ring_capacity)
             .with_required_format(RequiredFormat::of(data_dir.path()));
         let start = || start_state(data_dir, &checkpoints, &wal, options.ring_capacity);
