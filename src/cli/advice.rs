@@ -24,6 +24,9 @@ use crate::storage::checkpoint::CheckpointError;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::recovery::RecoveryError;
 
+/// How to keep the data of an etcd 3.
+const TAKE_OVER: &str = "; to keep its keys, run etcdctl snapshot save on the previous cluster, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again";
+
 /// The remedy if no single file can be restored.
 const REPLACE_MACHINE: &str = "in a cluster, remove this machine (etcd machine remove NAME -u URL, with the URL of a running machine), and start it with -i and -C; if it is the only machine, use an intact copy of its directory (etcd log verify -d COPY), or restore a backup into a new directory (etcd restore BACKUPS -d DIR)";
 
@@ -34,14 +37,10 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             let path = path.display();
             Some(format!("restore {path} from a copy; otherwise, {REPLACE_MACHINE}"))
         }
-        ServeError::DataDir(DataDirError::OtherEtcd { dir, .. }) if dir.join("member").is_dir() => Some(
-            "choose another directory with -d; or take that data over: run etcdctl snapshot save on the previous cluster, stop it, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again"
-                .to_owned(),
-        ),
-        ServeError::DataDir(DataDirError::OtherEtcd { .. }) => Some(
-            "choose another directory with -d; or start with -i, which moves that data into a subdirectory"
-                .to_owned(),
-        ),
+        ServeError::DataDir(DataDirError::OtherEtcd { dir, .. }) => Some(format!(
+            "choose another directory with -d; or start with -i, which moves that data into a subdirectory{}",
+            if dir.join("member").is_dir() { TAKE_OVER } else { "" }
+        )),
         ServeError::Join(JoinRefused::Refused { why, .. }) => taken_name(why).map(|name| {
             format!(
                 "if this machine replaces {name}, whose disk was lost, run etcd machine remove {name} -u URL with the URL of a running machine, and then start this one again with the same command line; otherwise, choose another name with -n"
