@@ -19,6 +19,7 @@ use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
+use crate::util::files::if_found;
 use crate::util::task;
 
 /// The disk space that must stay free in addition, in bytes.
@@ -80,7 +81,8 @@ impl CheckpointWriter {
                 let (stored, described) =
                     (stored.clone(), checkpoint.with(checkpoint.state.position()));
                 match blocking(move || write(&stored, checkpoint)).await {
-                    Ok((file, length)) => {
+                    Ok(None) => {}
+                    Ok(Some((file, length))) => {
                         written(&described, &file);
                         bytes.store(length, Ordering::Relaxed);
                         tracing::debug!("wrote a checkpoint at index {}", file.index);
@@ -175,23 +177,28 @@ fn newest_bytes<L>(stored: &MachineStorage<L>) -> u64 {
     length.map_or(0, |metadata| metadata.len())
 }
 
+/// Returns the file and its size; `None` if it is removed already, because the log now continues
+/// after a checkpoint from another machine.
 fn write(
     stored: &MachineStorage<impl LogStorage>,
     checkpoint: Checkpoint,
-) -> Result<(CheckpointFile, u64), CheckpointError> {
+) -> Result<Option<(CheckpointFile, u64)>, CheckpointError> {
     let file = stored.checkpoints.write_owned(checkpoint)?;
     if let Err(error) = stored.checkpoints.thin(stored.log.first()) {
         // Surplus files only cost disk space, but without the next call the log would stop sealing.
         tracing::warn!("cannot remove old checkpoints: {}", ErrorChain(&error));
     }
     stored.note_checkpoints(|_| true)?;
-    let length = std::fs::metadata(&file.path).map_err(IoError::at("read", &file.path))?.len();
-    Ok((file, length))
+    let metadata =
+        if_found(std::fs::metadata(&file.path)).map_err(IoError::at("read", &file.path))?;
+    Ok(metadata.map(|metadata| (file, metadata.len())))
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::MemoryLog;
+    use std::time::Duration;
+
+    use etcd_log::{Index, LogId, MemoryLog, Write};
     use tempfile::TempDir;
 
     use super::*;
@@ -225,5 +232,19 @@ mod tests {
         let file = stored.checkpoints.write(&Checkpoint::empty(State::new(10))).unwrap();
         let length = std::fs::metadata(file.path).unwrap().len();
         assert_eq!(start().space_needed(), 2 * length + MARGIN);
+    }
+
+    #[test]
+    fn checkpoint_overtaken_by_a_received_one_is_dropped_without_error() {
+        timeout::begin();
+        let dir = TempDir::new().unwrap();
+        let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10);
+        let stored =
+            MachineStorage { log: MemoryLog::new(), checkpoints, disk: DiskSpace::default() };
+        let upto = LogId { index: RaftIndex(9), ..LogId::default() };
+        let install = Write::Install { upto, index: Index(9) };
+        stored.log.write_and_wait(install, Duration::from_secs(10)).unwrap();
+        assert_eq!(write(&stored, Checkpoint::empty(State::new(10))).unwrap(), None);
+        assert_eq!(stored.checkpoints.list().unwrap(), []);
     }
 }
