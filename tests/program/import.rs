@@ -4,10 +4,12 @@
 use std::io::Write as _;
 use std::process::Stdio;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Server, etcd};
+use crate::support::{Server, WAIT_TIMEOUT, etcd};
 
 /// An export of etcd 3: `/app` has a value and keys below it, and `/lock` has a lease.
 const ETCD3: &str = r#"{"header":{"revision":9},"kvs":[
@@ -94,6 +96,51 @@ fn exact_import_keeps_the_keys_of_etcd_3() {
     assert_eq!(imported, (0, "imported 5 keys\n".to_owned(), String::new()));
     let found = ["/app", "/app/empty", "/?exact=foo", "/foo"].map(|key| value(&server, key));
     assert_eq!(found, [json!("x"), json!(""), json!("bar"), json!(404)]);
+}
+
+/// Returns a key with its value, as etcd 3 exports it.
+fn key_value(key: &[u8], value: &[u8]) -> Value {
+    json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value)})
+}
+
+#[test]
+fn import_fails_if_it_would_merge_or_drop_a_key() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for key in [&b"foo"[..], b"/routes/", b"/a//b", b"/\xff", b"/", b"/_etcd/x"] {
+        let export = json!({"header": {}, "kvs": [key_value(b"/foo", b"1"), key_value(key, b"")]});
+        let (status, summary, why) = import(&["-u", &server.url], &export.to_string());
+        assert_eq!((status, &*summary), (8, "imported 1 key\n"), "{export}: {why}");
+        assert_eq!(value(&server, "/foo"), "1");
+    }
+}
+
+#[test]
+fn exact_import_takes_what_put_takes() {
+    let dir = TempDir::new().unwrap();
+    let [first, second] = ["first", "second"].map(|name| Server::start(&dir.path().join(name)));
+    let call = |server: &Server, method: &str, request: &Value| -> Value {
+        let call = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/{method}", server.url));
+        let mut response = call.send(request.to_string()).unwrap();
+        let text = response.body_mut().read_to_string().unwrap();
+        assert_eq!(response.status(), 200, "{text}");
+        text.parse().unwrap()
+    };
+    let (long, deep) = ("/k".to_owned() + &"k".repeat(100_000), "/d".repeat(500));
+    let keys = [&b"/"[..], b"//", b"\0", b"/\xff", b"/routes/", long.as_bytes(), deep.as_bytes()];
+    let mut puts = keys.map(|key| key_value(key, b"\xfe")).to_vec();
+    // With its key and the headers of both fields, this request has the maximum size.
+    puts.push(key_value(b"/v", &vec![b'v'; (3 << 19) - 8]));
+    for put in &puts {
+        call(&first, "put", put);
+    }
+    let export = json!({"header": {}, "kvs": puts}).to_string();
+    let imported = import(&["-u", &second.url, "--exact"], &export);
+    assert_eq!(imported, (0, "imported 8 keys\n".to_owned(), String::new()));
+    for (at, put) in puts.iter().enumerate() {
+        let found = call(&second, "range", &json!({"key": put["key"]}));
+        assert!(found["kvs"][0]["value"] == put["value"], "key {at}");
+    }
 }
 
 /// A file as people save it has the result of the clean one, or is refused as a whole.

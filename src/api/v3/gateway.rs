@@ -22,8 +22,8 @@ use crate::api::v1::problem::Problem;
 use crate::metrics::CountedCall;
 use crate::node::Client;
 
-/// The maximum size of a body: a value of 1.5 MiB takes a third more in Base64.
-const BODY_BYTES: usize = 2 << 20;
+/// The maximum size of a body: the largest request in Base64, and the JSON around it.
+const BODY_BYTES: usize = super::REQUEST_BYTES / 3 * 4 + (1 << 10);
 
 const NO_WEBSOCKET: &str =
     "WebSocket is not supported: send a POST, and read a line for each response";

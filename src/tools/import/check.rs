@@ -9,7 +9,7 @@
 //! These rules do not apply to *exact* keys: those of a listing, and all with `--exact`.
 //!
 //! The first pass over the input finds all directories. Only hashes of paths are kept: about 20
-//! bytes for each key and directory.
+//! bytes for each key and directory, and as much again for a key that gets a slash.
 
 use std::collections::HashSet;
 use std::num::NonZeroU64;
@@ -63,12 +63,22 @@ pub(super) struct Checker {
     with_new_slash: Paths,
     /// Whether keys are taken as they are written.
     pub(super) is_exact: bool,
+    /// Whether `app/` without a value stands for a directory. In etcd 3, it is a key like others.
+    pub(super) has_directory_marks: bool,
 }
 
 impl Checker {
     pub(super) fn new(prefix: KeyPath, lease_ttl: Option<NonZeroU64>) -> Self {
         let [directories, keys, with_new_slash] = Default::default();
-        Self { prefix, lease_ttl, directories, keys, with_new_slash, is_exact: false }
+        Self {
+            prefix,
+            lease_ttl,
+            directories,
+            keys,
+            with_new_slash,
+            is_exact: false,
+            has_directory_marks: true,
+        }
     }
 
     /// Records the directories above an entry. All entries must be surveyed before the first is
@@ -93,8 +103,8 @@ impl Checker {
             return Err(SkipReason::IsDirectory);
         }
         let is_new = self.keys.insert(path);
-        // Below a prefix, `a` and `/a` have the same path.
-        if self.is_exact && !self.prefix.is_root() {
+        // `a` and `/a` have the same path, unless both stay as they are.
+        if !self.is_exact || !self.prefix.is_root() {
             let has_new_slash = !key.starts_with(b"/");
             if !is_new && has_new_slash != self.with_new_slash.contains(path) {
                 return Err(SkipReason::SamePath);
@@ -114,7 +124,7 @@ impl Checker {
     ) -> Result<Write, SkipReason> {
         let Content { value, expires, has_lease } = content;
         let is_exact = self.is_exact;
-        if !is_exact && value.is_empty() && key.ends_with(b"/") {
+        if !is_exact && self.has_directory_marks && value.is_empty() && key.ends_with(b"/") {
             return Err(SkipReason::DirectoryMark);
         }
         let key = self.path(key)?;
@@ -247,8 +257,8 @@ mod tests {
                 .map(|(_, replaces)| replaces)
         };
         assert_eq!(
-            [replaces("foo"), replaces("bar"), replaces("/foo")],
-            [Ok(false), Ok(false), Ok(true)]
+            [replaces("foo"), replaces("bar"), replaces("foo"), replaces("/foo")],
+            [Ok(false), Ok(false), Ok(true), Err(SkipReason::SamePath)]
         );
     }
 

@@ -113,7 +113,7 @@ pub(super) enum SkipReason {
     UncleanPath(KeyPath),
     #[error("not a valid key: it is empty, or has only slashes")]
     NotAKey,
-    /// `a` and `/a` are two keys of an export, and one below a prefix.
+    /// `a` and `/a` are two keys of an export, and one as a path or below a prefix.
     #[error("another key of the export has the same path")]
     SamePath,
     #[error("reserved for the system")]

@@ -173,6 +173,7 @@ fn survey(input: &mut Input, import: &Import, checker: &mut Checker) -> Result<u
     let (mut has_entries, mut without_slash) = (false, 0);
     let mut each = |Entry { format, key, content, .. }: Entry| {
         checker.is_exact = import.exact || format == Format::Etcd;
+        checker.has_directory_marks = format != Format::Etcd3;
         has_entries |= content != Err(SkipReason::Header);
         has_text |= content == Err(SkipReason::NoTab);
         if let Ok(content) = content {

@@ -62,8 +62,11 @@ pub(in crate::tools) async fn put(
             Err(refusal) => return Ok(Err(refusal)),
         }
     }
+    if !if_absent {
+        // A transaction would add to the size of the request, which is limited.
+        return Ok(call(client, request("kv/put", &put)).await?.map(|_| true));
+    }
     let absence = json!({"key": key, "target": "CREATE", "create_revision": 0});
-    let conditions = if if_absent { vec![absence] } else { Vec::new() };
-    let txn = json!({"compare": conditions, "success": [{"request_put": put}]});
+    let txn = json!({"compare": [absence], "success": [{"request_put": put}]});
     Ok(call(client, request("kv/txn", &txn)).await?.map(|txn| txn["succeeded"] == true))
 }
