@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{Command, KeyPath, LogTime, RequestId};
+use etcd_log::{Command, KeyPath, LogFormat, LogTime, RequestId};
 use etcd_projections::{Denied, KeyTree, Permission, Position, TreeEntry};
 use tokio::time::Instant;
 
@@ -274,6 +274,11 @@ impl Client {
     /// Returns the position of the applied state.
     pub fn position(&self) -> Position {
         self.node.current().state.position()
+    }
+
+    /// Returns the log format in force, as this machine knows it.
+    pub(crate) fn log_format(&self) -> LogFormat {
+        self.node.inner.published.format()
     }
 
     /// Checks a permission against the current state.

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 use etcd_follow::{Client, Method, Request, StatusCode};
-use etcd_log::{KeyPath, KeyRange, Right, RoleName};
+use etcd_log::{KeyPath, KeyRange, Right, RoleName, UserName};
 use etcd_projections::{RoleValue, TokenValue, UserValue};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -154,7 +154,8 @@ pub async fn list_roles(client: &mut Client, out: &mut impl Write) -> Result<(),
     for line in lines(client, "roles").await? {
         let RoleValue(grants) = line.value.parse().unwrap_or_default();
         let name = line.key.name().to_owned();
-        if grants.is_empty() {
+        // The built-in role needs no grants.
+        if grants.is_empty() && name != UserName::ROOT {
             rows.push([name.clone(), "nothing".to_owned(), String::new()]);
         }
         rows.extend(

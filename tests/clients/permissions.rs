@@ -230,3 +230,39 @@ fn user_without_permissions_can_neither_administer_nor_wait_for_locks() {
     }
     assert!(root.fail("auth/user/add", &json!({"name": "guest"})).contains("without credentials"));
 }
+
+#[test]
+fn role_root_is_listed_once_it_is_added() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let caller = Caller::of(&server.url);
+    let roles = || caller.succeed("auth/role/list", &json!({}))["roles"].take();
+    caller.succeed("auth/user/add", &json!({"name": "bob", "password": "secret"}));
+    caller.succeed("auth/user/grant", &json!({"user": "bob", "role": "root"}));
+    assert!(list(&roles()).is_empty());
+    for _ in 0..2 {
+        caller.succeed("auth/role/add", &json!({"name": "root"}));
+        assert_eq!(roles(), json!(["root"]));
+    }
+    caller.succeed("auth/role/grant", &json!({"name": "root", "perm": range("a", "b")}));
+    let role = caller.succeed("auth/role/get", &json!({"role": "root"}));
+    assert_eq!(role["perm"][0]["range_end"], "AA==");
+    let grant = [("right", "read"), ("key", "/a")];
+    assert_eq!(server.put("/v1/auth/roles/root/grants", &grant).status, 404);
+
+    caller.succeed("auth/role/delete", &json!({"role": "root"}));
+    let bob = caller.succeed("auth/user/get", &json!({"name": "bob"}));
+    assert!(list(&roles()).is_empty() && list(&bob["roles"]).is_empty(), "{bob}");
+
+    let [root, _] = caller.enable_auth();
+    assert_ne!(server.client_as("root", "secret").delete("/v1/auth/roles/root").status, 200);
+    assert_eq!(root.succeed("auth/role/list", &json!({}))["roles"], json!(["root"]));
+}
+
+#[test]
+fn role_root_is_listed_with_its_users_before_log_format_9() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--plays-format", "8"]);
+    let [root, _] = Caller::of(&server.url).enable_auth();
+    assert_eq!(root.succeed("auth/role/list", &json!({}))["roles"], json!(["root"]));
+}

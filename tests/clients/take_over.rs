@@ -190,7 +190,9 @@ fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
             alice.fail("kv/range", &json!({"key": bytes("foo")})).contains("permission denied")
         );
         Caller::of(url).fail("auth/authenticate", &json!({"name": "root", "password": "wrong"}));
-        Caller::of(url).log_in("root", "secret")
+        let root = Caller::of(url).log_in("root", "secret");
+        assert_eq!(root.succeed("auth/role/list", &json!({}))["roles"], json!(["dev", "root"]));
+        root
     };
 
     let output = restore(&path("theirs.db"), &path("ours"), "").unwrap();

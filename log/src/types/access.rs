@@ -233,6 +233,8 @@ pub enum RoleChange {
     Revoke(Vec<KeyRange>),
     /// Delete the role, and withdraw it from all users.
     Remove,
+    /// Add the built-in role `root` to the list of roles. That changes no permission. Since log format 9.
+    Declare,
 }
 
 impl RoleChange {
@@ -248,7 +250,7 @@ impl RoleChange {
 
     fn ranges(&self) -> &[KeyRange] {
         match self {
-            Self::Add | Self::Remove => &[],
+            Self::Add | Self::Remove | Self::Declare => &[],
             Self::Grant(grant) => &grant.ranges,
             Self::Revoke(ranges) => ranges,
         }

@@ -276,7 +276,10 @@ impl Command {
     /// Returns the oldest log format that has this kind of command, and all its parts.
     fn format_of_kind(&self) -> LogFormat {
         match self {
-            Self::SetBytes(_) | Self::Stage(_) | Self::RestoreStaged(_) => LogFormat::BYTES,
+            Self::SetBytes(_)
+            | Self::Stage(_)
+            | Self::RestoreStaged(_)
+            | Self::Role { change: RoleChange::Declare, .. } => LogFormat::BYTES,
             Self::Txn(txn) if txn.needs_bytes() => LogFormat::BYTES,
             Self::Restore(restore) if restore.has_bytes() => LogFormat::BYTES,
             Self::Role { change, .. } if change.has_long_range() => LogFormat::BYTES,

@@ -88,18 +88,24 @@ impl Before<'_> {
 
     pub(crate) fn role(self, name: &RoleName, change: &RoleChange) -> Result<AccountPlan, Refusal> {
         let account = Account::Role(name.clone());
-        // This role always exists and permits everything.
+        // This role always exists and permits everything. It has a key only once it is declared.
         let is_root = name.as_str() == UserName::ROOT;
         let known = self.access.role(name.as_str());
         let not_found = || Refusal::AccountNotFound(account.key());
         let value = match change {
             RoleChange::Add if known.is_none() && !is_root => RoleValue::default(),
             RoleChange::Add => return Err(Refusal::KeyExists(account.key())),
+            RoleChange::Declare if is_root => RoleValue::default(),
+            RoleChange::Declare => return Err(not_found()),
+            RoleChange::Grant(_) if is_root => return Err(not_found()),
             RoleChange::Grant(grant) => with(known.ok_or_else(not_found)?, grant),
             RoleChange::Revoke(ranges) => {
                 without(known.ok_or_else(not_found)?, ranges).ok_or_else(not_found)?
             }
             RoleChange::Remove if known.is_none() => return Err(not_found()),
+            RoleChange::Remove if is_root && self.access.is_enabled() => {
+                return Err(Refusal::RootNeeded);
+            }
             RoleChange::Remove => return Ok(self.remove_role(name)),
             _ => unknown_variant(change),
         };

@@ -1,12 +1,12 @@
 //! The service `Auth`: roles, and their permissions on ranges of keys.
 //!
-//! In etcd, the role `root` has to be created. Here it always exists and permits everything, so creating it
-//! and granting to it succeed without effect.
+//! The role `root` permits everything, and can be granted without being created. As in etcd, it is listed once
+//! it is created. Creating it again and granting permissions to it succeed without effect.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_log::{Command, Grant, KeyRange, Right, RoleChange, UserChange, UserName};
+use etcd_log::{Command, Grant, KeyRange, LogFormat, Right, RoleChange, UserChange, UserName};
 use etcd_projections::Refusal;
 
 use super::Reply;
@@ -81,7 +81,19 @@ pub(super) async fn add(
     if request.name.is_empty() {
         return Err(EMPTY_NAME);
     }
-    change(client, &request.name, RoleChange::Add, timeout).await
+    if request.name != ROOT {
+        return change(client, &request.name, RoleChange::Add, timeout).await;
+    }
+    let is_listed = client.accounts(Accounts::All, timeout).await?.role(ROOT).is_some();
+    if is_listed || !can_declare_root(client) {
+        return Ok(header_only(client, client.revision()));
+    }
+    change(client, ROOT, RoleChange::Declare, timeout).await
+}
+
+/// Returns whether the log can record that the role `root` was created.
+fn can_declare_root(client: &Client) -> bool {
+    client.log_format() >= LogFormat::BYTES
 }
 
 /// Deletes a role, and revokes it from all users.
@@ -96,6 +108,9 @@ pub(super) async fn delete(
     let access = client.accounts(Accounts::All, timeout).await?;
     if access.is_enabled() {
         return Err(ROOT_IS_NEEDED);
+    }
+    if access.role(ROOT).is_some() {
+        return change(client, ROOT, RoleChange::Remove, timeout).await;
     }
     let mut revision = client.revision();
     for (name, user) in access.users() {
@@ -125,6 +140,10 @@ pub(super) async fn grant(
         PermissionType::ReadWrite => Right::ReadWrite,
     };
     let ranges = vec![range_of(&key, &range_end).ok_or(EMPTY_RANGE)?];
+    if request.name == ROOT {
+        client.accounts(Accounts::All, timeout).await?;
+        return Ok(header_only(client, client.revision()));
+    }
     change(client, &request.name, RoleChange::Grant(Grant { right, ranges }), timeout).await
 }
 
@@ -135,7 +154,8 @@ pub(super) async fn revoke(
     timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
     // The log has the same refusal for a missing role and for a missing permission.
-    if client.accounts(Accounts::All, timeout).await?.role(&request.role).is_none() {
+    let access = client.accounts(Accounts::All, timeout).await?;
+    if request.role == ROOT || access.role(&request.role).is_none() {
         return Err(if request.role == ROOT { ROOT_IS_NEEDED } else { ROLE_NOT_FOUND });
     }
     let range = range_of(&request.key, &request.range_end).ok_or(NOT_GRANTED)?;
@@ -151,21 +171,22 @@ pub(super) async fn get(
 ) -> Result<Reply<RoleResponse>, Failure> {
     let access = client.accounts(Accounts::Role(&request.role), timeout).await?;
     let perm = match access.role(&request.role) {
+        _ if request.role == ROOT => vec![permission(&KeyRange::all(), Right::ReadWrite)],
         Some(role) => role.0.iter().map(|(range, right)| permission(range, *right)).collect(),
-        None if request.role == ROOT => vec![permission(&KeyRange::all(), Right::ReadWrite)],
         None => return Err(ROLE_NOT_FOUND),
     };
     Ok(RoleResponse { header: header(client, client.revision()), perm }.into())
 }
 
-/// Returns the names of all roles. `root` is among them once a user has it.
+/// Returns the names of all roles. Before log format 9, `root` is among them once a user has it.
 pub(super) async fn list(
     client: &Client,
     _request: Empty,
     timeout: Duration,
 ) -> Result<Reply<RolesResponse>, Failure> {
     let access = client.accounts(Accounts::All, timeout).await?;
-    let granted = access.users().flat_map(|(_, user)| &user.roles);
+    let lists_granted = !can_declare_root(client);
+    let granted = access.users().filter(|_| lists_granted).flat_map(|(_, user)| &user.roles);
     let roles: BTreeSet<_> = access.roles().chain(granted).collect();
     let roles = roles.into_iter().map(ToString::to_string).collect();
     Ok(RolesResponse { header: header(client, client.revision()), roles }.into())
@@ -187,15 +208,12 @@ async fn change(
     change: RoleChange,
     timeout: Duration,
 ) -> Result<Reply<HeaderResponse>, Failure> {
-    if name == ROOT {
-        client.accounts(Accounts::All, timeout).await?;
-        return Ok(header_only(client, client.revision()));
-    }
     let invalid = if change == RoleChange::Add { INVALID_NAME } else { ROLE_NOT_FOUND };
     let name = auth::name_of(client, name, invalid, timeout).await?;
     let explain = |why: &Refusal| match why {
         Refusal::KeyExists(_) => Some(ROLE_EXISTS),
         Refusal::AccountNotFound(_) => Some(ROLE_NOT_FOUND),
+        Refusal::RootNeeded => Some(ROOT_IS_NEEDED),
         _ => None,
     };
     auth::change(client, Command::Role { name, change }, timeout, &explain).await

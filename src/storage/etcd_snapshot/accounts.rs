@@ -92,9 +92,13 @@ impl SnapshotAccounts {
     /// Returns the commands that create these accounts. Fails if a name is not possible here.
     pub(crate) fn commands(&self) -> io::Result<Vec<Command>> {
         let mut commands = Vec::new();
-        // The role `root` always exists here, and has all permissions.
-        for role in self.roles.iter().filter(|role| role.name != UserName::ROOT) {
+        for role in &self.roles {
             let name: RoleName = name_of("role", &role.name)?;
+            if role.name == UserName::ROOT {
+                // It has all permissions, whatever was granted.
+                commands.push(Command::Role { name, change: RoleChange::Declare });
+                continue;
+            }
             let changes = [RoleChange::Add].into_iter().chain(role.grants().map(RoleChange::Grant));
             commands.extend(changes.map(|change| Command::Role { name: name.clone(), change }));
         }
@@ -150,7 +154,9 @@ impl SnapshotAccounts {
             }
         };
         let mut roles: Vec<_> = access.roles().map(role).collect();
-        if users.iter().flat_map(|user| &user.roles).any(|role| role == UserName::ROOT) {
+        if access.role(UserName::ROOT).is_none()
+            && users.iter().flat_map(|user| &user.roles).any(|role| role == UserName::ROOT)
+        {
             roles.push(RoleRecord { name: UserName::ROOT.to_owned(), permissions: Vec::new() });
             roles.sort_by(|one, other| one.name.cmp(&other.name));
         }

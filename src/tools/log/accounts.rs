@@ -50,6 +50,7 @@ impl fmt::Display for RoleText<'_> {
             RoleChange::Revoke(revoked) => {
                 write!(f, "revoke access to {} from role {role}", ranges(revoked))
             }
+            RoleChange::Declare => write!(f, "declare role {role}"),
             RoleChange::Remove => write!(f, "remove role {role}"),
             _ => unknown_variant(change),
         }
