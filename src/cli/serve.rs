@@ -23,7 +23,7 @@ use super::values::{
 use crate::api::{ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
-use crate::server::{ListenAddresses, Options, ServeError};
+use crate::server::{EtcdFeatures, ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::Identity;
 use crate::storage::disk_space::Reserve;
@@ -339,7 +339,6 @@ impl ServeArgs {
             request_id_use,
             tls: self.tls.into_options(),
             join: self.join,
-            jwt: None,
             may_found: true,
             origin: None,
             role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },
@@ -354,7 +353,7 @@ impl ServeArgs {
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
             data_limit: self.data_limit,
             max_data_limit: None,
-            auto_compaction: None,
+            of_etcd: EtcdFeatures::default(),
             logs_ready_line: false,
             log_format: LogFormat(self.plays_format),
             start_empty: self.ignore,

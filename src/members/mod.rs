@@ -13,6 +13,7 @@
 //! |---|---|
 //! | a machine joins | `join` |
 //! | an operator adds, updates or promotes a member, or makes it the leader | `action` |
+//! | a client of etcd changes the members soon after a failure | `stability` |
 //! | a member moves to another address | `relocation` |
 //! | a member is removed, and learns of it | `removal` |
 //! | the machines of a new cluster are started together | `founding` |
@@ -35,6 +36,7 @@ mod reconcile;
 mod register;
 mod relocation;
 mod removal;
+mod stability;
 mod upgrade;
 
 use std::collections::BTreeSet;
@@ -55,11 +57,13 @@ use admission::KnownPeers;
 use founding::ListedMachines;
 use register::Registration;
 use relocation::AddressChecks;
+use stability::Stability;
 
 pub use action::MemberError;
 pub use join::JoinError;
 pub(crate) use join::taken_name;
 pub use removal::LeaveError;
+pub(crate) use stability::Reconfiguration;
 
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -102,6 +106,8 @@ struct Inner {
     known_peers: Mutex<KnownPeers>,
     address_checks: Mutex<AddressChecks>,
     registration: Mutex<Registration>,
+    /// Since when the members respond; `None` if that is not checked.
+    stability: Mutex<Option<Stability>>,
     /// The machines that this founder waits for; `None` if it does not.
     founding: watch::Sender<Option<ListedMachines>>,
     /// Held during a change of the members.
@@ -139,6 +145,7 @@ impl Members {
             known_peers: Mutex::default(),
             address_checks: Mutex::default(),
             registration: Mutex::default(),
+            stability: Mutex::default(),
             founding: watch::Sender::default(),
             changing: AsyncMutex::default(),
             checking_removal: AsyncMutex::default(),

@@ -6,8 +6,9 @@ use std::time::Duration;
 use etcd_log::{MemberRole, NodeId};
 
 use super::client::Client;
+use super::handle::Node;
 use super::reads::Freshness;
-use crate::members::{LeaveError, MemberError, peer_urls};
+use crate::members::{LeaveError, MemberError, Reconfiguration, peer_urls};
 use crate::peers::MemberAction;
 use crate::replica::error::ReadError;
 
@@ -33,7 +34,19 @@ impl Member {
     }
 }
 
+impl Node {
+    /// Enables the check of [`Client::is_stable_for`]. Call this before the machine serves clients.
+    pub(crate) fn require_stable_members(&self) {
+        self.inner.members.require_stability();
+    }
+}
+
 impl Client {
+    /// Returns whether the members have responded long enough for a change, or that is not required.
+    pub(crate) async fn is_stable_for(&self, change: Reconfiguration) -> bool {
+        self.node.inner.members.is_stable_for(change).await
+    }
+
     /// Returns all members, in a state that is fresh enough.
     ///
     /// # Errors

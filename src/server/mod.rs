@@ -80,7 +80,7 @@ use stop::OpenPorts;
 pub use allocator::use_one_arena;
 pub use error::ServeError;
 pub(crate) use error::end_process;
-pub use options::{ListenAddresses, Options, TlsOptions};
+pub use options::{EtcdFeatures, ListenAddresses, Options, TlsOptions};
 pub use signals::survive_hangup;
 
 /// How long consensus may take to stop.
@@ -342,12 +342,7 @@ impl Server {
         .await?;
         node.continue_founding(FoundingFile::of(data_dir.path())).map_err(DataDirError::from)?;
         security.recycle_connections(&node);
-        if let Some(keys) = options.jwt {
-            node.use_jwt(keys);
-        }
-        if let Some(policy) = options.auto_compaction {
-            task::spawn(node.clone().compact_regularly(policy));
-        }
+        options.of_etcd.enable(&node);
         // After the start, because openraft needs the first entry of the log during it. Damaged
         // checkpoints, which are newer than the one that was read, must not be counted.
         let applied = applied.map(|id| id.index);

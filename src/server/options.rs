@@ -11,13 +11,14 @@ use super::error::ServeError;
 use crate::api::{Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::BackupUrl;
 use crate::consensus::Timing;
-use crate::node::AutoCompaction;
+use crate::node::{AutoCompaction, Node};
 use crate::security::{JoinToken, JwtKeys};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
 use crate::storage::restored_file::RestoreOrigin;
 use crate::tls::{ClientProtocols, ClusterSecret, PeerCheck, TlsFiles};
+use crate::util::task;
 
 /// The addresses at which a machine listens. Port 0 stands for any free one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +83,32 @@ impl TlsOptions {
     }
 }
 
+/// The features that only settings of etcd enable.
+#[derive(Clone, Debug, Default)]
+pub struct EtcdFeatures {
+    /// The keys of JSON Web Tokens, if clients may use them.
+    pub jwt: Option<JwtKeys>,
+    /// Which revisions remain readable for clients of etcd v3; `None` for all.
+    pub auto_compaction: Option<AutoCompaction>,
+    /// Whether clients of etcd v3 can change the members only after those have responded for a while.
+    pub requires_stable_members: bool,
+}
+
+impl EtcdFeatures {
+    /// Enables them on a machine that does not serve clients yet.
+    pub(super) fn enable(self, node: &Node) {
+        if let Some(keys) = self.jwt {
+            node.use_jwt(keys);
+        }
+        if let Some(policy) = self.auto_compaction {
+            task::spawn(node.clone().compact_regularly(policy));
+        }
+        if self.requires_stable_members {
+            node.require_stable_members();
+        }
+    }
+}
+
 /// The options of a machine.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
@@ -115,8 +142,6 @@ pub struct Options {
     pub request_id_use: RequestIdUse,
     /// The TLS options of the ports.
     pub tls: TlsOptions,
-    /// The keys of JSON Web Tokens, if clients may use them.
-    pub jwt: Option<JwtKeys>,
     /// The machines through which a new machine joins.
     pub join: Vec<String>,
     /// Whether a new machine may create a cluster.
@@ -143,8 +168,8 @@ pub struct Options {
     pub data_limit: Option<u64>,
     /// An upper bound of the data limit, in bytes.
     pub max_data_limit: Option<u64>,
-    /// Which revisions remain readable for clients of etcd v3; `None` for all.
-    pub auto_compaction: Option<AutoCompaction>,
+    /// The features that only settings of etcd enable.
+    pub of_etcd: EtcdFeatures,
     /// Whether to log the line that scripts for etcd wait for.
     pub logs_ready_line: bool,
     /// The newest log format that the machine reads. An earlier one simulates an earlier version.

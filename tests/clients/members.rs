@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::caller::{Caller, list, revision};
 use crate::support::cluster::Cluster;
 use crate::support::port::kept_port;
-use crate::support::{Server, WAIT_TIMEOUT, agent, etcd};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 use crate::tools::Etcd;
 
 #[test]
@@ -222,4 +222,17 @@ fn errors_about_members_are_those_of_etcd() {
         })
     });
     assert_eq!(ours, theirs);
+}
+
+#[test]
+fn strict_check_refuses_changes_soon_after_a_restart() {
+    let mut cluster = Cluster::start(3, &["--strict-reconfig-check"]);
+    let last = json!({"ID": cluster.id(2).to_string()});
+    let new = json!({"peerURLs": [format!("http://127.0.0.1:{}", kept_port())]});
+    cluster.restart(1);
+    let caller = Caller::of(&cluster.server(1).url);
+    for (method, request) in [("cluster/member/add", &new), ("cluster/member/remove", &last)] {
+        assert_eq!(caller.fail(method, request), "etcdserver: unhealthy cluster");
+    }
+    eventually("the member is removed", || caller.call("cluster/member/remove", &last).0 == 200);
 }

@@ -13,6 +13,7 @@ use crate::api::transport::grpc::Code::{
     FailedPrecondition, InvalidArgument, NotFound, Unavailable, Unknown,
 };
 use crate::api::transport::grpc::Failure;
+use crate::members::Reconfiguration;
 use crate::node::{self, Client, Freshness, LeaveError, MemberAction, MemberError, MemberRefusal};
 
 const MEMBER_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: member not found");
@@ -123,6 +124,10 @@ pub(super) async fn member_add(
     request: MemberAddRequest,
     timeout: Duration,
 ) -> Result<Reply<MemberAddResponse>, Failure> {
+    if !client.is_stable_for(Reconfiguration::Add).await {
+        client.require_root(Freshness::Stale, timeout).await?;
+        return Err(UNHEALTHY);
+    }
     let MemberAddRequest { peer_urls, is_learner } = request;
     let (node, peer_urls) = (NodeId::random(), sorted(&peer_urls));
     let role = if is_learner { MemberRole::Learner } else { MemberRole::Voter };
@@ -161,6 +166,9 @@ pub(super) async fn member_remove(
     // Listed before, since this may be the machine that stops.
     let mut members = client.known_members();
     let at = members.iter().position(|it| it.node.0 == request.id).ok_or(MEMBER_NOT_FOUND)?;
+    if !client.is_stable_for(Reconfiguration::Remove(NodeId(request.id))).await {
+        return Err(UNHEALTHY);
+    }
     match client.leave(&members.remove(at).name_or_id(), timeout).await {
         Ok(()) => Ok(list(client, members).into()),
         Err(LeaveError::NotFound(_)) => Err(MEMBER_NOT_FOUND),

@@ -46,6 +46,10 @@ pub(super) struct EtcdArgs {
     /// simple, or jwt with sign-method, pub-key, priv-key and ttl
     #[arg(long, value_name = "KIND,NAME=VALUE,...")]
     auth_token: Option<String>,
+    /// Change members only after a majority has responded for 5 s
+    #[arg(long, value_name = "true|false", value_parser = parse_switch)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    strict_reconfig_check: Option<bool>,
     #[command(flatten)]
     network: network::NetworkArgs,
     #[command(flatten)]
@@ -68,7 +72,9 @@ impl EtcdArgs {
 
     /// Changes the options that this program's own flags have set.
     pub(super) fn apply(self, options: &mut Options) -> Result<(), Contradiction> {
-        options.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
+        options.of_etcd.requires_stable_members =
+            self.strict_reconfig_check.unwrap_or(self.has_network());
+        options.of_etcd.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
         // Before the URLs, whose schemes must agree with it.
         self.tls.apply(&mut options.tls, self.network.initial_cluster.is_some())?;
         self.network.apply(options)?;

@@ -90,7 +90,7 @@ impl TuningArgs {
         // In etcd, 0 stands for the default, and a negative size for no quota.
         let quota = self.quota_backend_bytes.and_then(|bytes| u64::try_from(bytes).ok());
         options.max_data_limit = quota.filter(|bytes| *bytes > 0 && options.data_limit.is_none());
-        options.auto_compaction = self.auto_compaction()?;
+        options.of_etcd.auto_compaction = self.auto_compaction()?;
         for (flag, set, limit) in [
             ("--max-request-bytes", self.max_request_bytes, V3_REQUEST_BYTES),
             ("--max-txn-ops", self.max_txn_ops, MAX_TXN_STEPS),

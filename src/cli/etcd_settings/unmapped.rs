@@ -13,7 +13,7 @@ const IGNORED_SWITCHES: &str = "\
     compact-hash-check-enabled debug enable-distributed-tracing enable-lease-checkpoint \
     enable-lease-checkpoint-persist enable-log-rotation enable-pprof enable-v2 initial-corrupt-check \
     initial-election-tick-advance memory-mlock peer-skip-client-san-verification pre-vote \
-    socket-reuse-address socket-reuse-port stop-grpc-service-on-defrag strict-reconfig-check \
+    socket-reuse-address socket-reuse-port stop-grpc-service-on-defrag \
     txn-mode-write-with-shared-buffer unsafe-no-fsync";
 
 /// The other settings without a meaning here. Clusters are told apart by random ids, not by a token.
