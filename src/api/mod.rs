@@ -18,6 +18,7 @@ mod client_listener;
 mod clients;
 mod dispatch;
 mod error_form;
+mod etcd_peer;
 mod monitoring;
 mod multiplexed;
 mod new_machine;

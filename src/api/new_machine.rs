@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use etcd_log::{ClusterId, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::etcd_peer::PeerCaller;
 use super::peer_port::PeerPort;
 use super::transport::protocol_detection::{HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte};
 use super::transport::socket::prepare;
@@ -66,7 +67,9 @@ impl NewMachine {
             let stream = accept_any(listeners, "peer connections", &failed).await;
             let (machine, port, slot) = (self.clone(), port.clone(), slots.take());
             task::spawn(async move {
+                let caller = PeerCaller::of(&stream);
                 if let Err(error) = machine.serve_connection(&port, &slot, stream).await {
+                    caller.check_failure(&error);
                     tracing::debug!("peer connection closed: {error}");
                 }
             });

@@ -14,6 +14,7 @@ use etcd_log::{ClusterId, Machine, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+use super::etcd_peer::PeerCaller;
 use super::transport::connection_budget::ConnectionBudget;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
@@ -84,8 +85,10 @@ pub async fn serve_peers(
         let (port, node, slot) = (port.clone(), node.clone(), slots.take());
         let (shutdown, mismatch) = (shutdown.clone(), Arc::clone(&mismatch));
         task::spawn_in(&mut connections, async move {
+            let caller = PeerCaller::of(&stream);
             let served = serve_connection(port, node.clone(), slot, stream, shutdown).await;
             if let Err(error) = served {
+                caller.check_failure(&error);
                 report_failure(&error, &node, &mismatch);
             }
         });
@@ -136,12 +139,13 @@ async fn serve_connection(
             serve_machine(&slot, stream, handler, shutdown).await
         }
         (Some(_), _) if port.accepts_plain() => {
+            let caller = PeerCaller::of(&stream);
             let (socket, state) =
                 (Socket::new(Wire::Plain(stream)), ConnectionState::new(MemoryBudget::of(0)));
             let http1 = Http1 { socket, state, full_flags: vec![], accepts_http2: false };
             http1
                 .serve(
-                    |request| ready(serve_version(&request)),
+                    |request| ready(serve_version(&request, caller)),
                     shutdown,
                     slot.evicted(),
                     pending(),
@@ -159,7 +163,8 @@ async fn serve_connection(
 }
 
 /// Responds to HTTP requests with the version.
-fn serve_version<B>(request: &hyper::Request<B>) -> HandlerResult {
+fn serve_version<B>(request: &hyper::Request<B>, caller: PeerCaller) -> HandlerResult {
+    caller.check_path(request.uri().path());
     let response = match request.uri().path() {
         "/version" => response::Response::text(concat!("etcd ", env!("CARGO_PKG_VERSION"))),
         _ => Problem::unknown_path().into_response(),
