@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::etcd_settings::{READY, client_addresses, command, start_all};
 use crate::support::certs::{Ca, CertSpec, Signed};
 use crate::support::port::kept_port;
-use crate::support::{Server, etcd};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
 
 /// One CA for members and clients, whose certificates name no machine: as kubeadm makes them.
 struct Deployment {
@@ -139,4 +139,74 @@ fn automatic_peer_certificates_need_no_secret_only_beside_initial_cluster() {
     let line = format!("-c 0 -s 0 --peer-auto-tls -C 127.0.0.1:{}", ports[0]);
     let error = Server::launch(&mut command(&dir, &line)).wait_for_log("etcd: ");
     assert!(error.contains("requires --cluster-secret"), "{error}");
+}
+
+#[test]
+fn member_of_etcd_at_the_peer_port_is_logged() {
+    let deployment = Deployment::new();
+    let mut with_tls = deployment.start(0, "");
+    with_tls.trust = Some(deployment.ca.trust(Some(&deployment.certificate("cp1"))));
+    let [a, b, c] = [(); 3].map(|()| format!("http://127.0.0.1:{}", kept_port()));
+    let [running, waiting] = [
+        format!("-c 0 --name a --listen-peer-urls {a}"),
+        format!("-c 0 --name b --listen-peer-urls {b} --initial-cluster b={b},c={c}"),
+    ]
+    .map(|line| Server::launch(&mut command(&deployment.dir, &line)));
+    for (mut server, url) in [(with_tls, &deployment.peers[0]), (running, &a), (waiting, &b)] {
+        server.url.clone_from(url);
+        eventually("the warning", || {
+            assert!(server.try_get("/raft/stream/message/1").is_none_or(|it| it.status == 404));
+            server.new_log_lines().iter().any(|line| line.contains("cannot be one cluster"))
+        });
+    }
+}
+
+/// Kubespray sets only variables, and uses one certificate for both ports.
+#[test]
+fn members_of_kubespray_form_a_cluster() {
+    let deployment = Deployment::new();
+    let list = [0, 1, 2].map(|at| format!("etcd{at}={}", deployment.peers[at])).join(",");
+    let mut servers = start_all([0, 1, 2].map(|me| {
+        let (own, peer) = (deployment.certificate(&format!("member{me}")), &deployment.peers[me]);
+        let client = format!("https://127.0.0.1:{}", kept_port());
+        let settings = format!(
+            "NAME=etcd{me} DATA_DIR=data{me} INITIAL_CLUSTER={list} INITIAL_CLUSTER_STATE=new \
+             INITIAL_CLUSTER_TOKEN=token LISTEN_PEER_URLS={peer} INITIAL_ADVERTISE_PEER_URLS={peer} \
+             LISTEN_CLIENT_URLS={client},https://127.0.0.1:0 ADVERTISE_CLIENT_URLS={client} \
+             CLIENT_CERT_AUTH=true PEER_CLIENT_CERT_AUTH=True ELECTION_TIMEOUT=5000 \
+             HEARTBEAT_INTERVAL=250 AUTO_COMPACTION_RETENTION=8 SNAPSHOT_COUNT=10000 METRICS=basic \
+             PROXY=off"
+        );
+        let mut command = command(&deployment.dir, "");
+        for (name, value) in settings.split(' ').map(|it| it.split_once('=').unwrap()) {
+            command.env(format!("ETCD_{name}"), value);
+        }
+        for (name, file) in [("TRUSTED_CA", deployment.ca.file()), ("CERT", own.cert), ("KEY", own.key)] {
+            command.env(format!("ETCD_{name}_FILE"), &file).env(format!("ETCD_PEER_{name}_FILE"), &file);
+        }
+        command
+    }));
+    for server in &mut servers {
+        server.trust = Some(deployment.ca.trust(Some(&deployment.client)));
+    }
+    assert_eq!(servers[1].put("/v1/keys/a", &[("value", "one")]).status, 200);
+    assert!(servers[2].get("/v1/keys/a").body.contains("one"));
+}
+
+#[test]
+fn root_without_a_password_authenticates_with_its_certificate() {
+    let deployment = Deployment::new();
+    let mut server = deployment.start(0, "");
+    for (method, request) in [
+        ("user/add", r#"{"name":"root","options":{"no_password":true}}"#),
+        ("user/grant", r#"{"user":"root","role":"root"}"#),
+        ("enable", "{}"),
+        ("user/list", "{}"),
+    ] {
+        let call = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/auth/{method}", server.url));
+        assert_eq!(call.send(request).unwrap().status(), 200, "{method}");
+    }
+    assert_eq!(server.put("/v1/keys/a", &[("value", "one")]).status, 200);
+    server.trust = Some(deployment.ca.trust(Some(&deployment.certificate("web"))));
+    assert!(matches!(server.get("/v1/keys/a").status, 401 | 403));
 }

@@ -94,11 +94,17 @@ fn members_with_variables_and_host_names_form_one_cluster() {
     let dir = TempDir::new().unwrap();
     let peers = [(); 2].map(|()| format!("http://localhost:{}", kept_port()));
     let servers = start_all([0, 1].map(|me| {
-        let mut command = command(&dir, &format!("--name etcd{me} --auto-compaction-retention=1"));
+        let (peer, client) = (&peers[me], format!("http://localhost:{}", kept_port()));
+        let line = format!(
+            "--name etcd{me} --initial-advertise-peer-urls {peer} --auto-compaction-retention=1 \
+             -advertise-client-urls {client}"
+        );
+        let mut command = command(&dir, &line);
         command.env("ETCD_INITIAL_CLUSTER", format!("etcd0={},etcd1={}", peers[0], peers[1]));
         command.envs([
             ("ETCD_LISTEN_PEER_URLS", &*peers[me]),
-            ("ETCD_LISTEN_CLIENT_URLS", "http://localhost:0"),
+            ("ETCD_LISTEN_CLIENT_URLS", &*client),
+            ("ETCD_INITIAL_CLUSTER_TOKEN", "token"),
             ("ETCD_INITIAL_CLUSTER_STATE", "new"),
             ("ETCD_UNSUPPORTED_ARCH", "arm64"),
             ("ETCD_ELECTION_TIMEOUT", "5000"),

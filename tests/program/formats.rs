@@ -170,6 +170,7 @@ fn data_of_another_etcd_is_refused_and_can_be_moved_away() {
         let printed = refused(dir.path(), &[]);
         assert_eq!(error_line_in(&printed), expected);
         assert!(printed.contains("what to do: choose another directory with -d"), "{printed}");
+        assert_eq!(printed.contains("etcd restore SNAPSHOT"), version != "0.x", "{printed}");
         assert_eq!(
             fs::read_dir(dir.path()).unwrap().count(),
             names.len(),

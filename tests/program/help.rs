@@ -45,6 +45,7 @@ fn commands_and_flags_are_grouped() {
         "{short}"
     );
     let long = help(&[], "--help");
+    assert!(long.contains("--listen-client-urls") && !short.contains("-urls"), "{short}");
     for heading in ["Keys", "Security", "Network", "Storage", "TLS"] {
         assert!(long.contains(&format!("\n\n{heading}:\n")), "{heading}: {long}");
     }
