@@ -124,8 +124,9 @@ fn unit_restarts_the_service_unless_an_operator_must_act() {
 /// Backups to S3 verify the certificate of the server.
 #[test]
 fn image_and_package_have_ca_certificates() {
-    let (_, image) = include_str!("../../ops/Containerfile").rsplit_once("\nFROM ").unwrap();
-    assert!(image.contains("--no-install-recommends ca-certificates"), "{image}");
+    let (_, images) = include_str!("../../ops/Containerfile").split_once(" AS drop-in\n").unwrap();
+    let (base, _) = images.split_once("\nFROM drop-in\n").unwrap();
+    assert!(base.contains("--no-install-recommends ca-certificates"), "{base}");
     let manifest: toml::Table = toml::from_str(include_str!("../../Cargo.toml")).unwrap();
     let depends = manifest["package"]["metadata"]["deb"]["depends"].as_str().unwrap();
     assert!(depends.split(", ").any(|package| package == "ca-certificates"), "{depends}");
