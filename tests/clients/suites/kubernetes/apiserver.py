@@ -3,7 +3,6 @@
 import http.client
 import json
 import secrets
-import shutil
 import ssl
 import threading
 from pathlib import Path
@@ -13,6 +12,7 @@ from support import install, processes
 from support.loopback import free_port
 
 VERSION = "1.34.3"
+SERVER_PACKAGE = f"kubernetes-server={VERSION}"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 TOKEN = secrets.token_hex()
 HEADERS = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
@@ -20,22 +20,15 @@ HEADERS = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json
 
 def prepare():
     """Installs the program, and links it into the working directory, beside its credentials."""
-    directory = install.once("kubernetes", download, VERSION)
+    directory = install.once("kubernetes", install.conda, SERVER_PACKAGE, "kube-apiserver")
     Path("kube-apiserver").symlink_to(directory / "kube-apiserver")
     Path("tokens.csv").write_text(f"{TOKEN},admin,admin,system:masters\n")
     certificate = "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=test"
     install.fetch("openssl", *certificate.split(), "-addext", "subjectAltName=IP:127.0.0.1")
 
 
-def download(directory, version):
-    prefix = Path("conda").absolute()
-    source = "--override-channels", "--channel=conda-forge", f"kubernetes-server={version}"
-    install.fetch("micromamba", "create", "--yes", "--no-deps", "--prefix", prefix, *source)
-    shutil.copy(prefix / "bin/kube-apiserver", directory)
-
-
 class ApiServer:
-    def __init__(self, name, cluster, watch_cache, compaction_interval="0"):
+    def __init__(self, name, cluster, watch_cache, compaction_interval="0", more_flags=None):
         self.name, self.port, self.thread = name, free_port(), threading.local()
         self.tls = ssl.create_default_context(cafile="cert.pem")
         flags = {
@@ -54,9 +47,14 @@ class ApiServer:
             "service-account-issuer": f"https://127.0.0.1:{self.port}",
             "service-account-key-file": "key.pem",
             "service-account-signing-key-file": "key.pem",
+            **(more_flags or {}),
         }
-        command = ["./kube-apiserver", *(f"--{flag}={value}" for flag, value in flags.items())]
-        self.process = processes.start(name, command)
+        self.arguments = [f"--{flag}={value}" for flag, value in flags.items()]
+        self.start()
+
+    def start(self):
+        """Starts the process, also after it was killed, and waits until it is ready."""
+        self.process = processes.start(self.name, ["./kube-apiserver", *self.arguments])
         for path in "/readyz", "/api/v1/namespaces/default":
             processes.wait_for(path, lambda: self.send("GET", path)[0] == 200, limit_s=180)
 

@@ -76,6 +76,14 @@ def debian(directory, *packages):
             fetch("dpkg", "-x", package, directory)
 
 
+def conda(directory: Path, package: str, program: str) -> None:
+    """Takes a program out of a package of conda-forge."""
+    prefix = Path(f"conda-{program}").absolute()
+    source = "--override-channels", "--channel=conda-forge", package
+    fetch("micromamba", "create", "--yes", "--no-deps", "--prefix", prefix, *source)
+    shutil.copy(prefix / "bin" / program, directory)
+
+
 def library_path(directory):
     """Returns LD_LIBRARY_PATH for unpacked packages."""
     return ":".join(map(str, directory.glob("usr/lib/*-linux-*")))
