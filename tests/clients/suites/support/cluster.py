@@ -7,28 +7,33 @@ from .settings import PROGRAM
 
 
 class Machine:
-    def __init__(self, name):
-        self.name = name
+    def __init__(self, name, flags=(), tls=None):
+        self.name, self.flags, self.tls = name, flags, tls
         self.client_port, self.peer_port, self.port = free_port(), free_port(), free_port()
         self.address = f"127.0.0.1:{self.port}"
         self.process = None
 
     def start(self, peers):
         ports = ["-c", self.client_port, "-s", self.peer_port, "--etcd-port", self.port]
-        self.process = processes.start(self.name, [PROGRAM, "-d", self.name, *ports, "-C", peers])
+        command = [PROGRAM, "-d", self.name, *ports, "-C", peers, *self.flags]
+        self.process = processes.start(self.name, command)
+
+    def request(self, path, body=None):
+        return request(self.port, path, body, self.tls)
 
     def is_healthy(self):
         assert self.process.poll() is None, f"{self.name} exited: see {self.name}.log"
-        return request(self.port, "/health")
+        return self.request("/health")
 
     def is_leader(self):
-        status = request(self.port, "/v3/maintenance/status", {})
+        status = self.request("/v3/maintenance/status", {})
         return status.get("leader") == status["header"]["member_id"]
 
 
 class Cluster:
-    def __init__(self, size=3, name="machine"):
-        self.machines = [Machine(f"{name}{number}") for number in range(size)]
+    def __init__(self, size=3, name="machine", flags=(), tls=None):
+        """`tls` is the context of a client, if the flags enable TLS."""
+        self.machines = [Machine(f"{name}{number}", flags, tls) for number in range(size)]
         self.start()
 
     def start(self):
@@ -51,4 +56,4 @@ class Cluster:
 
     def call(self, method, **body):
         """Calls a method of the JSON gateway, with retries."""
-        return wait_for(method, lambda: request(self.leader().port, f"/v3/{method}", body))
+        return wait_for(method, lambda: self.leader().request(f"/v3/{method}", body))

@@ -22,9 +22,13 @@ def free_port(count=1):
             return ports[0]
 
 
-def request(port, path, body=None):
+def request(port, path, body=None, tls=None):
     """Sends GET, or POST with a body. Raises HTTPException unless the status is 200."""
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=10)) as server:
+    if tls:
+        server = http.client.HTTPSConnection("127.0.0.1", port, timeout=10, context=tls)
+    else:
+        server = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
+    with contextlib.closing(server):
         if body is None:
             server.request("GET", path)
         else:
