@@ -13,6 +13,8 @@ pub const PAGES: &[&str] = &[
     "docs/embedding.md",
     "docs/etcd.md",
     "docs/formats.md",
+    "docs/guides/from-etcd.md",
+    "docs/guides/kubeadm.md",
     "docs/history.md",
     "docs/log-tools.md",
     "docs/operations.md",

@@ -168,7 +168,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
 #[test]
 fn documentation_pages_are_listed() {
     for path in files_where("docs", |path| path.extension().is_some_and(|end| end == "md")) {
-        let page = format!("docs/{}", path.file_name().unwrap().display());
+        let page = path.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap().display().to_string();
         assert!(PAGES.contains(&&*page), "{page}");
     }
 }
