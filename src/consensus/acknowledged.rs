@@ -2,22 +2,22 @@
 //!
 //! The leader counts acknowledged entries towards the majority that commits them. A follower that
 //! no longer has such an entry runs on an older copy of its directory, or on a disk that was reset.
-//! openraft panics on its response, so the response is withheld: the follower is not counted, and
+//! openraft does not expect its response, so the response is withheld: the follower is not counted, and
 //! the log names the cause.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use etcd_log::{LogId, NodeId, Vote};
 
 use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
 
-/// The last entry that each machine has acknowledged, and to which leader. Clones share the state.
-#[derive(Clone, Debug, Default)]
+/// The last entry that each machine has acknowledged, and to which leader.
+#[derive(Debug, Default)]
 pub(crate) struct Acknowledged {
-    by: Arc<Mutex<BTreeMap<NodeId, (Vote, LogId)>>>,
-    log_limit: Arc<RateLimit>,
+    by: Mutex<BTreeMap<NodeId, (Vote, LogId)>>,
+    log_limit: RateLimit,
 }
 
 /// An entry that a machine has acknowledged and no longer has.

@@ -1,274 +1,211 @@
 //! openraft's network interface, on top of the peer connections.
 //!
-//! ```text
-//! openraft ─┬─ entries ───▶ completed even if openraft abandons them; on long links sent ahead
-//!           ├─ heartbeat ─▶ in parallel; skipped if entries follow, which serve the same purpose
-//!           └─ vote, checkpoint
-//! ```
-//!
-//! After this machine has stepped down in a term, nothing is sent in that term, even though
-//! openraft still leads.
+//! While this machine has stepped down, it sends no entries, heartbeats or checkpoints.
 
-use std::future::Future;
-use std::io;
-use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use etcd_log::NodeId;
-use openraft::error::{Fatal, NetworkError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+use etcd_log::{LogId, NodeId, Vote};
+use openraft::BasicNode;
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{
+    Backoff, NetBackoff, NetSnapshot, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
-use openraft::{BasicNode, Snapshot, Vote};
-use tokio::task::JoinHandle;
+use openraft::raft::{
+    SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::VoteOf;
 use tokio::time::Instant;
 
-use super::append::{AppendResult, Appends, Order, append};
+use super::acknowledged::Acknowledged;
+use super::liveness::Liveness;
 use super::message_validation::check_response_vote;
-use super::network::{Network, RpcResult, failed, unexpected};
-use super::types::{TypeConfig, from_log_id, from_vote, to_log_id, to_vote};
-use crate::peers::{Request, Response};
+use super::sent_checkpoints::SentCheckpoints;
+use super::snapshot::Snapshot;
+use super::timing::Timing;
+use super::types::{SnapshotData, TypeConfig, from_log_id, from_vote, to_log_id, to_vote};
+use crate::peers::{Peers, Request, Response};
+use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
-use crate::util::task;
-
-/// How many times a heartbeat yields to the scheduler to let entries be sent first. They make it
-/// unnecessary. On an idle machine this takes microseconds.
-const MAX_YIELDS: usize = 8;
+use crate::util::rate_limit::RateLimit;
 
 /// The delay before an unreachable machine is tried again.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// The result of a request to another machine. The first retries after a [`NetworkError`] have no delay.
+pub(super) type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
+
+/// The state that all connections share.
+#[derive(Debug)]
+pub(super) struct Network {
+    pub(super) peers: Peers,
+    pub(super) clock: Clock,
+    pub(super) timing: Timing,
+    pub(super) liveness: Liveness,
+    /// To the nearest majority.
+    pub(super) round_trip: Mutex<Duration>,
+    /// The last single entry that was encoded. Every follower gets the same bytes.
+    pub(super) encoded: Mutex<Option<(LogId, Arc<[u8]>)>>,
+    /// The first entry that is not to be purged.
+    pub(super) first_kept: AtomicU64,
+    pub(super) acknowledged: Acknowledged,
+    pub(super) sent_checkpoints: SentCheckpoints,
+    /// Limits the log lines about checkpoints that cannot be sent.
+    log_limit: RateLimit,
+}
 
 /// Creates connections to other machines.
 pub(super) struct Connections(pub(super) Arc<Network>);
 
 /// The connection to one machine.
-pub(crate) struct Connection {
+pub(super) struct Connection {
     pub(super) network: Arc<Network>,
     pub(super) target: NodeId,
-    /// The last heartbeat. It may still be in flight while later entries are sent.
-    heartbeat: Option<JoinHandle<AppendResult>>,
-    /// Whether the last request on this connection succeeded.
-    has_responded: bool,
-    /// The appends in flight.
-    appends: Appends,
-    /// The number of appends that were sent, without heartbeats in the background.
-    begun: Arc<AtomicU64>,
+}
+
+impl Network {
+    pub(super) fn new(peers: Peers, clock: Clock, timing: Timing) -> Self {
+        Self {
+            peers,
+            clock,
+            timing,
+            liveness: Liveness::default(),
+            round_trip: Mutex::default(),
+            encoded: Mutex::default(),
+            first_kept: AtomicU64::default(),
+            acknowledged: Acknowledged::default(),
+            sent_checkpoints: SentCheckpoints::default(),
+            log_limit: RateLimit::default(),
+        }
+    }
+
+    /// Fails if this machine has stepped down in the term of a vote.
+    pub(super) fn check_leads(&self, vote: Vote) -> Result<(), Unreachable<TypeConfig>> {
+        let leads = !self.liveness.has_stepped_down(vote.term);
+        leads.then_some(()).ok_or_else(|| Unreachable::from_string("this machine has stepped down"))
+    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Connections {
     type Network = Connection;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
-        let (Self(network), target) = (self, NodeId(target));
+        let (network, target) = (Arc::clone(&self.0), NodeId(target));
         // The machine itself may have reported a newer address.
         if network.peers.address(target).is_none() {
             network.peers.learn(target, &node.addr);
         }
-        Connection {
-            network: Arc::clone(network),
-            target,
-            heartbeat: None,
-            has_responded: false,
-            appends: Appends::new(Arc::clone(network), target),
-            begun: Arc::default(),
-        }
+        Connection { network, target }
     }
 }
 
 impl Connection {
-    async fn append_once(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> AppendResult {
-        let (network, target) = (&self.network, self.target);
-        match request.entries.last().map(|entry| entry.log_id) {
-            Some(last) => self.appends.append(network, target, request, last, option).await,
-            None => {
-                Box::pin(append(Arc::clone(network), target, request, option, Order::InTurn)).await
-            }
+    /// Sends a request, followed by `payload`, and returns the response.
+    pub(super) async fn ask(
+        &self,
+        request: &Request,
+        payload: &[u8],
+        timeout: Duration,
+    ) -> RpcResult<Response> {
+        match self.network.peers.ask(self.target, request, payload, timeout).await {
+            Ok(response) => Ok(response),
+            Err(error) if error.is_timeout() => Err(NetworkError::new(&error).into()),
+            Err(error) => Err(Unreachable::new(&error).into()),
         }
     }
 }
 
-impl RaftNetwork<TypeConfig> for Connection {
-    /// Appends entries. openraft sends a heartbeat after every commit, and the next entries would
-    /// wait for its response. A heartbeat is therefore sent in the background: this call succeeds
-    /// at once, and the next heartbeat returns its result. It is not sent at all if entries follow
-    /// immediately.
-    ///
-    /// The first call on a connection always waits for the other machine: openraft makes a new
-    /// connection to confirm its leadership for a read.
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> AppendResult {
-        let is_heartbeat = request.entries.is_empty();
-        let next = request.prev_log_id.map_or(0, |id| id.index + 1);
-        if is_heartbeat && self.network.unreadable.take(next) {
-            // After this error openraft looks again, and finds that it has to send a checkpoint.
-            return Err(
-                Unreachable::new(&io::Error::other("cannot read the entries to send")).into()
-            );
-        }
-        if is_heartbeat && self.has_responded && !self.appends.ahead.is_empty() {
-            // The commit is declared when openraft asks for those entries (`SentAhead::acknowledged`).
-            return Ok(AppendEntriesResponse::Success);
-        }
-        let before = self.heartbeat.take_if(|before| is_heartbeat || before.is_finished());
-        if let Some(before) = before {
-            let before = before.await.unwrap_or(Ok(AppendEntriesResponse::Success));
-            if !matches!(before, Ok(AppendEntriesResponse::Success)) {
-                self.has_responded = false;
-                return before;
-            }
-        }
-        if is_heartbeat && self.has_responded {
-            let (network, target) = (Arc::clone(&self.network), self.target);
-            let begun = Arc::clone(&self.begun);
-            let before = begun.load(Ordering::Relaxed);
-            self.heartbeat = Some(task::spawn(async move {
-                for _ in 0..MAX_YIELDS {
-                    tokio::task::yield_now().await;
-                    if begun.load(Ordering::Relaxed) > before {
-                        return Ok(AppendEntriesResponse::Success);
-                    }
-                }
-                // Boxed: the future is large, and most heartbeats are not sent.
-                Box::pin(append(network, target, request, option, Order::InTurn)).await
-            }));
-            return Ok(AppendEntriesResponse::Success);
-        }
-        // Every read asks every machine, and does not wait for all responses. The
-        // timeout keeps requests to a machine that does not respond from piling up.
-        let check = is_heartbeat.then(|| self.network.begin_leadership_check(self.target));
-        if matches!(check, Some(None)) {
-            return Err(Unreachable::new(&io::Error::other("too many requests in flight")).into());
-        }
-        self.begun.fetch_add(1, Ordering::Relaxed);
-        let appended = self.append_once(request, option).await;
-        self.has_responded = matches!(appended, Ok(AppendEntriesResponse::Success));
-        appended
+impl NetBackoff<TypeConfig> for Connection {
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY)))
     }
+}
 
-    /// Returns the delays between failed attempts.
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY))
-    }
-
+impl NetVote<TypeConfig> for Connection {
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcResult<VoteResponse<u64>> {
-        let asked = Instant::now();
-        let last = request.last_log_id.map(to_log_id);
-        let vote = to_vote(request.vote);
-        let message = if self.network.liveness.succeeds_in(vote.term) {
-            Request::SuccessorVote { vote, last }
-        } else {
-            Request::Vote { vote, last }
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
+        let (vote, last) = (to_vote(request.vote), request.last_log_id.map(to_log_id));
+        let message = match request.leadership_transfer_from.map(to_vote) {
+            Some(leader) => Request::SuccessorVote { leader, vote, last },
+            None => Request::Vote { vote, last },
         };
-        let asked_for = self.network.peers.ask(self.target, &message, &[], option.hard_ttl());
-        match asked_for.await.map_err(|error| failed(&error))? {
-            Response::Voted { vote, last, granted } => {
-                let checked = check_response_vote(to_vote(request.vote), vote);
-                checked.map_err(|error| Unreachable::new(&error))?;
+        let asked = Instant::now();
+        match self.ask(&message, &[], option.hard_ttl()).await? {
+            Response::Voted { vote: known, last, granted } => {
+                check_response_vote(vote, known).map_err(|error| Unreachable::new(&error))?;
                 if granted {
                     self.network.liveness.note_response(self.target, asked);
                 }
-                Ok(VoteResponse::new(from_vote(vote), last.map(from_log_id), granted))
+                Ok(VoteResponse::new(from_vote(known), last.map(from_log_id), granted))
             }
-            response => Err(NetworkError::new(&unexpected(&response)).into()),
-        }
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote<u64>,
-        snapshot: Snapshot<TypeConfig>,
-        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        if let Some(stepped_down) = self.network.stepped_down(&vote) {
-            return Err(stepped_down.into());
-        }
-        self.network.sent_checkpoints.note(self.target, snapshot.snapshot.applied.index);
-        let sending = self.send(vote, &snapshot.snapshot);
-        let mut cancel = pin!(cancel);
-        let sent = tokio::select! {
-            sent = sending => sent,
-            closed = &mut cancel => return Err(closed.into()),
-        };
-        match sent {
-            Ok(responded) => {
-                if responded == vote {
-                    // openraft counts the checkpoint as acknowledged from here on.
-                    let applied = snapshot.snapshot.applied;
-                    self.network.acknowledged.note(self.target, to_vote(vote), applied);
-                }
-                Ok(SnapshotResponse { vote: responded })
-            }
-            Err(error) => {
-                if self.network.log_limit.is_due() {
-                    let (target, why) = (self.target, ErrorChain(&error));
-                    tracing::warn!("cannot send a checkpoint to machine {target}: {why}");
-                }
-                Err(Unreachable::new(&error).into())
-            }
+            response => Err(unexpected(&response)),
         }
     }
 }
 
+impl NetTransferLeader<TypeConfig> for Connection {
+    /// Names the successor of a leader that was removed without a handover. The other voters learn
+    /// of it from its vote request.
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
+        let (vote, last) = (to_vote(*request.from_leader()), request.last_log_id().copied());
+        if *request.to_node_id() == self.target.0 {
+            let message = Request::TakeOver { vote, last: last.map(to_log_id) };
+            self.ask(&message, &[], option.hard_ttl()).await?;
+        }
+        Ok(Ok(()))
+    }
+}
+
+impl NetSnapshot<TypeConfig> for Connection {
+    type SnapshotData = SnapshotData;
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<TypeConfig>,
+        Snapshot { snapshot: data, .. }: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let (network, target, own) = (&self.network, self.target, to_vote(vote));
+        network.check_leads(own)?;
+        network.sent_checkpoints.note(target, data.applied.index);
+        let sent = tokio::select! {
+            sent = self.send(own, &data) => sent,
+            closed = cancel => return Err(closed.into()),
+        };
+        let known = sent.map(from_vote).map_err(|error| {
+            if network.log_limit.is_due() {
+                let why = ErrorChain(&error);
+                tracing::warn!("cannot send a checkpoint to machine {target}: {why}");
+            }
+            Unreachable::new(&error)
+        })?;
+        if known <= vote {
+            // openraft counts the checkpoint as acknowledged from here on.
+            network.acknowledged.note(target, own, data.applied);
+        }
+        Ok(SnapshotResponse::new(known))
+    }
+}
+
+pub(super) fn unexpected(response: &Response) -> RPCError<TypeConfig> {
+    Unreachable::from_string(format!("unexpected response: {response:?}")).into()
+}
+
 #[cfg(test)]
-mod tests {
-    use etcd_log::ClusterId;
-    use openraft::error::RPCError;
-
-    use super::*;
-    use crate::peers::{Connect, Connecting, Peers};
-    use crate::util::timeout;
-
-    /// A network that refuses all connections.
-    #[derive(Debug)]
-    struct NoAddress;
-
-    impl Connect for NoAddress {
-        fn connect<'a>(&'a self, _address: &'a str, _name: Option<&'a str>) -> Connecting<'a> {
-            Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
-        }
-    }
-
-    fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
-        let vote = Vote::new_committed(1, 1);
-        AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() }
-    }
-
-    /// A linearizable read relies on an empty append over a new connection. If that succeeded
-    /// without the other machine, a deposed leader could serve reads.
-    #[tokio::test]
-    async fn first_heartbeat_waits_for_the_other_machine() {
-        timeout::begin();
-        let node = BasicNode::new("nowhere:1");
-        let peers = Peers::new(NodeId(1), ClusterId(1), Arc::new(NoAddress));
-        let mut connection = Connections(Network::for_tests(peers)).new_client(2, &node).await;
-        let option = RPCOption::new(Duration::from_secs(1));
-        for _ in 0..3 {
-            let responded = connection.append_entries(heartbeat(), option.clone()).await;
-            assert!(matches!(responded, Err(RPCError::Unreachable(_))), "{responded:?}");
-        }
-        // On a connection with a successful request, the next call returns the result.
-        connection.has_responded = true;
-        let responded = connection.append_entries(heartbeat(), option.clone()).await;
-        assert!(matches!(responded, Ok(AppendEntriesResponse::Success)));
-        while !connection.heartbeat.as_ref().is_some_and(JoinHandle::is_finished) {
-            tokio::task::yield_now().await;
-        }
-        let responded = connection.append_entries(heartbeat(), option).await;
-        assert!(responded.is_err() && !connection.has_responded);
+impl Connection {
+    /// Connects to a machine in this process.
+    pub(super) fn to(machine: impl crate::peers::testing::Respond) -> Self {
+        let (peers, target) = (crate::peers::testing::peers_with(machine), NodeId(2));
+        peers.learn(target, "machine2:1");
+        Self { network: Arc::new(Network::new(peers, Clock::default(), Timing::default())), target }
     }
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use etcd_log::{LogId, NodeId};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
@@ -66,7 +67,7 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
             }
             let would_be_elected = may_stand && consensus.would_be_elected(&hints).await;
             if would_be_elected && consensus.may_stand(begun) {
-                let _campaigned = consensus.raft.trigger().elect().await;
+                consensus.campaign().await;
             }
         }
         wait = jitter.between(consensus.timing.election);
@@ -74,11 +75,25 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
 }
 
 impl Consensus {
+    /// Stands for election. A leader that has stepped down and knows no later term resumes its own
+    /// instead: to Raft, its silence was a partition.
+    async fn campaign(&self) {
+        if self.elected_by().is_some() {
+            return self.liveness.resume();
+        }
+        // openraft refuses a candidate with a shorter log without entering its term. This machine
+        // skips that term, where it could lose to the candidate's vote for itself.
+        if self.liveness.refused_in() > self.term() {
+            let _skipped = self.raft.trigger().elect(false).await;
+        }
+        let _campaigned = self.raft.trigger().elect(false).await;
+    }
+
     /// Returns whether this machine is fit to lead, or no other machine has become leader for a
     /// long time.
     fn may_stand(&self, begun: Instant) -> bool {
         let max_wait = self.timing.election.1 * 3;
-        self.is_fit_to_lead() || self.liveness.last_heard().unwrap_or(begun).elapsed() >= max_wait
+        self.is_fit_to_lead() || self.liveness.last_led().unwrap_or(begun).elapsed() >= max_wait
     }
 
     /// Returns whether nothing speaks against this machine as the leader.
@@ -87,8 +102,7 @@ impl Consensus {
     /// one whose clock they would refuse. While a write takes long, this machine's vote would be written
     /// after it, for an election that is over by then.
     pub(super) fn is_fit_to_lead(&self) -> bool {
-        let (delay, _) = self.unsynced.delay(Duration::ZERO);
-        delay < self.timing.election.0
+        self.unsynced.stall() < self.timing.election.0
             && !self.liveness.is_cooling_down()
             && !self.has_wrong_clock()
     }
@@ -136,7 +150,7 @@ impl Consensus {
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.raft.metrics().borrow().running_state.is_err()
+        self.raft.metrics().borrow_watched().running_state.is_err()
     }
 
     /// Sends a pre-vote request to the other machines. Returns whether a majority would vote for
@@ -154,10 +168,12 @@ impl Consensus {
             asking.push(async move { (*node, self.peers.ask(*node, request, &[], timeout).await) });
         }
         let mut granted = vec![self.me];
+        // Until its removal is committed, a machine may be the only one whose log can win.
+        let voted = self.committed_membership().voters.iter().any(|it| it.contains(&self.me));
+        let may_lead = voted || self.is_voter(self.me);
         let elected = |granted: &[NodeId]| {
-            let voters = &membership.voters;
-            self.is_voter(self.me)
-                && quorum::has_majority(voters, None, |node| granted.contains(&node))
+            may_lead
+                && quorum::has_majority(&membership.voters, None, |node| granted.contains(&node))
         };
         while !elected(&granted) {
             let Some((node, response)) = asking.next().await else { break };

@@ -2,32 +2,33 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_log::{Batch, LogState, NodeId, RaftIndex};
-use openraft::error::{ClientWriteError, Fatal, RaftError};
+use futures_util::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{ClientWriteError, Fatal, ForwardReason, RaftError};
 use openraft::metrics::RaftServerMetrics;
-use openraft::{BasicNode, Raft};
-use tokio::sync::{RwLock, Semaphore, watch};
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{Raft, ReadPolicy};
+use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 
-use super::in_flight::InFlight;
+use super::connection::Network;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
 use super::liveness::Liveness;
 use super::message_validation::MessageValidator;
 use super::permanent_failure::PermanentFailure;
-use super::sent_checkpoints::SentCheckpoints;
+use super::state_machine::StateMachine;
 use super::timing::Timing;
-use super::types::TypeConfig;
+use super::types::{RaftBatch, TypeConfig};
 use super::unsynced::Unsynced;
 use crate::peers::{Peers, ProposalError};
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Receipt;
 use crate::storage::checkpoint::CheckpointError;
-use crate::util::clock::Clock;
-use crate::util::error_chain::ErrorChain;
 
 /// The maximum number of appends that wait for the disk at a time. A leader resends after a
 /// timeout, and each of these requests is held in memory.
@@ -35,6 +36,9 @@ pub(super) const MAX_APPENDS: usize = 8;
 
 /// The maximum number of heartbeats that wait behind these appends.
 pub(super) const MAX_HEARTBEATS: usize = 16;
+
+/// The role of this machine, its vote, and the members.
+pub(super) type ServerMetrics = WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>;
 
 /// The consensus engine of this machine. Clones share it.
 #[derive(Clone)]
@@ -44,18 +48,17 @@ pub struct Consensus {
 
 /// The parts of the engine.
 pub struct ConsensusParts {
-    pub(super) raft: Raft<TypeConfig>,
-    /// The role, vote and members. Kept, because every read looks at them.
-    pub(super) server_metrics: watch::Receiver<RaftServerMetrics<u64, BasicNode>>,
+    pub(super) raft: Raft<TypeConfig, StateMachine>,
+    /// Kept, because every read looks at them.
+    pub(super) server_metrics: ServerMetrics,
     pub(super) me: NodeId,
     /// The address at which other machines reach this one.
     pub(super) address: Arc<str>,
     pub(super) peers: Peers,
     pub(crate) liveness: Liveness,
     pub(crate) timing: Timing,
-    pub(super) clock: Clock,
+    pub(super) network: Arc<Network>,
     pub(super) incoming_checkpoints: IncomingCheckpoints,
-    pub(super) sent_checkpoints: SentCheckpoints,
     pub(super) log_state: Box<dyn Fn() -> LogState + Send + Sync>,
     /// Reports the existing checkpoints to the log.
     pub(super) note_checkpoints: Box<dyn Fn() -> Result<(), CheckpointError> + Send + Sync>,
@@ -64,14 +67,13 @@ pub struct ConsensusParts {
     pub(super) appends: Arc<Semaphore>,
     /// Permits for heartbeats that wait behind these appends.
     pub(super) heartbeats: Arc<Semaphore>,
-    pub(super) in_flight: InFlight,
-    pub(super) round_trip: Mutex<Duration>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
     pub(super) unsynced: Unsynced,
     pub(crate) leader_validation: LeaderValidation,
     pub(super) published: StateReader,
     pub(super) permanent_failure: PermanentFailure,
+    pub(super) is_stopping: AtomicBool,
     /// When the engine was started.
     pub(super) begun: Instant,
 }
@@ -110,17 +112,17 @@ impl Consensus {
     /// If this machine does not lead, or the engine stops meanwhile.
     pub async fn propose(&self, batch: Arc<Batch>) -> Result<Applied, ProposalError> {
         let (ticket, count) = (self.published.take_ticket(), batch.commands.len());
-        let proposal = self.in_flight.begin(&batch);
-        let written = self.raft.client_write(batch).await;
-        match written {
+        match self.raft.client_write(RaftBatch(batch)).await {
             Ok(response) => {
                 let entry = RaftIndex(response.log_id.index);
                 let receipts = ticket.receipts(entry, 0, count).ok_or(ProposalError::Unknown)?;
                 Ok(Applied { entry, receipts })
             }
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))
-                if !proposal.is_appended() =>
-            {
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal))) => {
+                if refusal.reason == ForwardReason::LeaseExpired {
+                    // After a pause, a round of heartbeats renews the lease for the next attempt.
+                    self.read_barrier().await?;
+                }
                 Err(ProposalError::NotLeader)
             }
             Err(_) => Err(ProposalError::Unknown),
@@ -134,8 +136,8 @@ impl Consensus {
     ///
     /// If this machine does not lead, or cannot confirm it.
     pub async fn read_barrier(&self) -> Result<Option<RaftIndex>, ProposalError> {
-        match self.raft.get_read_log_id().await {
-            Ok((read, _)) => Ok(read.map(|id| RaftIndex(id.index))),
+        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).boxed().await {
+            Ok(read) => Ok(Some(RaftIndex(read.read_log_id().index()))),
             Err(_) => Err(ProposalError::NotLeader),
         }
     }
@@ -143,31 +145,26 @@ impl Consensus {
     /// Waits until the engine fails. The machine must stop then. Never returns after an ordinary
     /// shutdown.
     pub async fn failure(&self) -> ConsensusError {
-        self.stopped().await;
-        let running_state = self.raft.metrics().borrow().running_state.clone();
+        // openraft closes all its channels when it ends. This one changes least often before that.
+        let mut votes = self.raft.watch_vote_progress();
+        while votes.changed().await.is_ok() {}
+        let running_state = self.raft.metrics().borrow_watched().running_state.clone();
         match running_state {
-            Err(fatal) if fatal != Fatal::Stopped => {
-                failed("continue", fatal, &self.permanent_failure)
+            // openraft also reports an ordinary stop if applying has failed just before.
+            Err(Fatal::Stopped) if self.is_stopping.load(Ordering::Acquire) => {
+                std::future::pending().await
             }
-            _ => std::future::pending().await,
+            ended => {
+                failed("continue", ended.err().unwrap_or(Fatal::Panicked), &self.permanent_failure)
+            }
         }
-    }
-
-    /// Waits until openraft has ended, normally or with an error.
-    ///
-    /// It drops the senders of its metrics then, after it has set `running_state`. Of the metrics,
-    /// those of the server change rarely. The others change with every entry, and would wake the
-    /// task each time.
-    pub(super) async fn stopped(&self) {
-        let mut metrics = self.raft.server_metrics();
-        while metrics.changed().await.is_ok() {}
     }
 
     /// Stops the engine. Work in progress is finished or aborted.
     pub async fn shutdown(&self) {
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!("consensus did not stop cleanly: {}", ErrorChain(&error));
-        }
+        self.is_stopping.store(true, Ordering::Release);
+        // `failure` reports why it has ended, if it has ended earlier.
+        let _ended = self.raft.shutdown().await;
     }
 }
 

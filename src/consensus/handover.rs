@@ -10,19 +10,22 @@
 //! steps. Requests wait in the proposer's queue meanwhile, and no batch is in flight: none fails, and
 //! none has an unknown outcome.
 //!
-//! A successor that refuses changes nothing. If one fails after it has accepted, the others elect a
-//! leader after their timeout.
+//! A successor that refuses changes nothing. So the leader sends the request itself: openraft's
+//! trigger would end its term in any case. If a successor fails after it has accepted, the machines
+//! elect a leader after their timeout.
 
 use std::time::Duration;
 
 use etcd_log::{LogId, NodeId, Vote};
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::TransferLeaderRequest;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{sleep, timeout};
 
 use super::engine::Consensus;
-use super::types::from_log_id;
+use super::types::{from_log_id, from_vote};
 use crate::peers::{CallError, PeerRefusal, Request, Response};
 
 /// The interval at which a former leader checks whether its successor leads.
@@ -87,7 +90,7 @@ impl Consensus {
                 },
                 Err(error) => error,
             };
-            if self.leads_by() != Some(vote) || self.liveness.has_stepped_down(vote.term) {
+            if self.leads_by() != Some(vote) {
                 break;
             }
         }
@@ -131,7 +134,7 @@ impl Consensus {
     /// Waits until a machine has the entries that this one has now.
     async fn until_matched(&self, node: NodeId) {
         let (last, mut metrics) = (self.last_entry().map(from_log_id), self.raft.data_metrics());
-        let matched = metrics.wait_for(|metrics| {
+        let matched = metrics.wait_until(|metrics| {
             // A machine that no longer leads has no replication.
             let replication = metrics.replication.as_ref();
             replication.is_none_or(|all| all.get(&node.0).is_some_and(|has| *has >= last))
@@ -197,8 +200,10 @@ impl Consensus {
         if !(has_applied && is_current && self.is_voter(self.me)) {
             return Err(PeerRefusal::NotReady);
         }
-        self.liveness.note_succession(vote.term.next());
-        self.raft.trigger().elect().await.map_err(|_| PeerRefusal::NotReady)?;
-        Ok(Response::Done)
+        let request = TransferLeaderRequest::new(from_vote(vote), self.me.0, last.map(from_log_id));
+        match self.raft.handle_transfer_leader(request).boxed().await {
+            Ok(Ok(())) => Ok(Response::Done),
+            Ok(Err(_)) | Err(_) => Err(PeerRefusal::NotReady),
+        }
     }
 }

@@ -6,12 +6,12 @@
 //!                     ◀─ responses: a majority is reachable
 //! ```
 //!
-//! openraft sends no heartbeat to a follower while entries are in flight to it. These heartbeats
-//! are sent beside the entries, and their responses need neither the disk nor openraft.
+//! openraft's heartbeats wait while either machine writes a vote, a truncation or a checkpoint. Those
+//! here need neither a disk nor openraft.
 //!
-//! openraft also keeps a leader in office without responses from a majority, or whose disk hangs.
-//! Its heartbeats would prevent an election for ever. Such a leader therefore steps down (check
-//! quorum; Raft dissertation, section 6.2) when:
+//! openraft keeps a leader in office without responses from a majority, or whose disk hangs.
+//! Its heartbeats would prevent an election for ever. Such a leader therefore steps down, and sends
+//! nothing more (check quorum; Raft dissertation, section 6.2), when:
 //!
 //! * no majority has responded for an election timeout, or
 //! * its own disk delays what the others have on theirs, for an election timeout or for half of the
@@ -21,18 +21,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_log::{NodeId, Term, Vote};
+use etcd_log::{NodeId, Vote};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::engine::{Consensus, ConsensusParts};
-use super::snapshot::empty_snapshot;
-use super::types::from_vote;
+use super::unsynced::DELAY_PERIOD;
 use crate::peers::{Request, Response};
 use crate::util::task;
-
-/// The period over which the delays of a slow disk are added up.
-const DELAY_PERIOD: Duration = Duration::from_secs(10);
 
 /// The number of consecutive heartbeats without a majority after which a leader steps down.
 const MAX_MISSED: u32 = 3;
@@ -47,8 +43,8 @@ struct HeartbeatState {
     without_response: BTreeMap<NodeId, JoinHandle<bool>>,
     /// The number of consecutive heartbeats without a majority.
     missed: u32,
-    /// The attempt in progress to make openraft step down.
-    demotion: Option<JoinHandle<()>>,
+    /// Since when this machine leads.
+    since: Option<Instant>,
 }
 
 /// Why a leader steps down.
@@ -65,15 +61,18 @@ enum StepDownReason {
 pub(super) async fn run(consensus: Consensus) {
     let (mut state, mut timer) = (HeartbeatState::default(), consensus.idle_timer());
     while !consensus.has_stopped() {
-        // openraft's timer has work only if there are other members: it sends them heartbeats, and
-        // ends the leadership of a leader that has left them.
+        // openraft's timer has work only if there are other members.
         let has_others = consensus.membership().nodes.keys().any(|node| *node != consensus.me);
         consensus.raft.runtime_config().tick(has_others);
         timer.next(consensus.timing.heartbeat).await;
+        // As after an election, nothing is decided on a state that lacks earlier proposals.
+        if consensus.published.applied() >= consensus.last_entry() {
+            consensus.liveness.end_resuming();
+        }
         match consensus.leads_by() {
-            None => state = HeartbeatState::default(),
-            Some(vote) if consensus.liveness.has_stepped_down(vote.term) => {
-                state.demote_openraft(&consensus, vote);
+            None => {
+                state = HeartbeatState::default();
+                consensus.unsynced.forget_delay();
             }
             Some(vote) => match state.reason_to_step_down(&consensus) {
                 None => state.send_heartbeats(&consensus, vote),
@@ -83,7 +82,6 @@ pub(super) async fn run(consensus: Consensus) {
     }
 }
 
-/// Steps down: from here on nothing is sent in this term.
 fn step_down(consensus: &Consensus, vote: Vote, reason: StepDownReason) {
     tracing::warn!("stepped down as leader in term {}: {reason}", vote.term.0);
     if let StepDownReason::SlowDisk(_) = reason {
@@ -115,41 +113,22 @@ impl HeartbeatState {
         // A machine that was paused has responses that it has not read yet. Therefore heartbeats
         // are counted, not time.
         self.missed = if consensus.has_quorum(None) { 0 } else { self.missed + 1 };
+        let is_new = self.since.get_or_insert_with(Instant::now).elapsed() < timing.election.0;
         if self.missed > 0 {
-            return (self.missed >= MAX_MISSED).then_some(StepDownReason::NoMajority);
+            return (self.missed >= MAX_MISSED && !is_new).then_some(StepDownReason::NoMajority);
         }
-        let (now, total) = unsynced.delay(DELAY_PERIOD);
+        let (now, total) = unsynced.delay();
         let is_slow = now >= timing.election.1 || total >= DELAY_PERIOD / 2;
         (is_slow && consensus.has_quorum(Some(consensus.me)))
             .then_some(StepDownReason::SlowDisk(total))
     }
-
-    /// Makes openraft step down. While the disk hangs, openraft cannot store the vote and keeps
-    /// leading, but nothing that it sends leaves this machine.
-    fn demote_openraft(&mut self, consensus: &Consensus, vote: Vote) {
-        if self.demotion.as_ref().is_some_and(|before| !before.is_finished()) {
-            return;
-        }
-        // The next heartbeat tries again if this fails.
-        let (consensus, next_term) = (consensus.clone(), vote.term.next());
-        self.demotion = Some(task::spawn(async move { consensus.enter_term(next_term).await }));
-    }
 }
 
 impl Consensus {
-    /// Moves openraft into a later term without a leader. It has no call for that, and refuses vote
-    /// requests while it hears a leader. So it receives an empty snapshot from [`NodeId::NONE`], which
-    /// no machine has (see [`Self::start`]). That id is lower than any other, so the first real
-    /// candidate of that term still gets this machine's vote.
-    pub(super) async fn enter_term(&self, term: Term) {
-        let vote = Vote { term, node: NodeId::NONE, committed: false };
-        let _entered = self.raft.install_full_snapshot(from_vote(vote), empty_snapshot()).await;
-    }
-
     /// Sends a heartbeat to a machine, and notes its response. Returns whether it has accepted it.
     pub(super) async fn send_heartbeat(&self, node: NodeId, vote: Vote, timeout: Duration) -> bool {
         let sent = Instant::now();
-        let request = Request::Pulse { vote, time: self.clock.now() };
+        let request = Request::Pulse { vote, time: self.network.clock.now() };
         let response = self.peers.ask(node, &request, &[], timeout).await;
         // A machine that follows another leader tells openraft so in its response to the next
         // entries.

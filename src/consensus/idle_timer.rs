@@ -12,20 +12,17 @@
 
 use std::time::Duration;
 
-use openraft::BasicNode;
-use openraft::metrics::RaftServerMetrics;
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::engine::Consensus;
+use super::engine::{Consensus, ServerMetrics};
 use super::status::Role;
 
 /// The timer of a task that only has work while there are other machines, or after a change.
-#[derive(Debug)]
 pub(crate) struct IdleTimer {
     consensus: Consensus,
-    /// The role of this machine, and the members of the group.
-    group: watch::Receiver<RaftServerMetrics<u64, BasicNode>>,
+    group: ServerMetrics,
     /// Changes of the system's keys, which name the machines.
     system: watch::Receiver<()>,
 }

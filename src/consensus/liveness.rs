@@ -39,12 +39,14 @@ struct Contacts {
     responded: BTreeMap<NodeId, Instant>,
     /// When each machine was last heard from.
     reached: BTreeMap<NodeId, Instant>,
-    /// The latest term in which this machine has stepped down, whatever openraft assumes.
-    stepped_down: Option<Term>,
+    /// The latest term in which this machine has stepped down, and when.
+    stepped_down: Option<(Term, Instant)>,
+    /// The term that it has resumed, until it has applied what it proposed before.
+    resuming: Option<Term>,
     /// Until when this machine does not campaign.
     cooldown_until: Option<Instant>,
-    /// The term in which this machine campaigns because its leader has asked it to.
-    succeeds_in: Option<Term>,
+    /// The term of the last candidate that this machine has refused.
+    refused_in: Term,
 }
 
 impl Liveness {
@@ -66,9 +68,10 @@ impl Liveness {
         ((heard.term, heard.node) > (vote.term, vote.node)).then_some(leader)
     }
 
-    /// Returns when a leader was last heard from.
-    pub(crate) fn last_heard(&self) -> Option<Instant> {
-        lock(&self.heard).leader.map(|(_, at)| at)
+    /// Returns when a leader was last heard from, or this machine has stepped down.
+    pub(crate) fn last_led(&self) -> Option<Instant> {
+        let contacts = lock(&self.heard);
+        contacts.leader.map(|(_, at)| at).max(contacts.stepped_down.map(|(_, at)| at))
     }
 
     /// Notes that this machine has voted for another one.
@@ -111,24 +114,39 @@ impl Liveness {
         lock(&self.heard).reached.get(&node).is_some_and(|at| at.elapsed() < within)
     }
 
-    /// Steps down in a term: nothing is sent in it any more.
+    /// Steps down in a term: no entries or heartbeats are sent in it, unless this machine resumes.
     pub(crate) fn step_down(&self, term: Term) {
-        lock(&self.heard).stepped_down = Some(term);
+        lock(&self.heard).stepped_down = Some((term, Instant::now()));
     }
 
     /// Returns whether this machine has stepped down in a term.
     pub(crate) fn has_stepped_down(&self, term: Term) -> bool {
-        lock(&self.heard).stepped_down.is_some_and(|stepped_down| stepped_down >= term)
+        lock(&self.heard).stepped_down.is_some_and(|(last, _)| last >= term)
     }
 
-    /// Notes that this machine campaigns in a term as the successor of its leader.
-    pub(super) fn note_succession(&self, term: Term) {
-        lock(&self.heard).succeeds_in = Some(term);
+    /// Leads again in the term in which this machine has stepped down.
+    pub(super) fn resume(&self) {
+        let mut contacts = lock(&self.heard);
+        contacts.resuming =
+            contacts.stepped_down.take().map(|(term, _)| term).or(contacts.resuming);
     }
 
-    /// Returns whether this machine campaigns in a term as the successor of its leader.
-    pub(super) fn succeeds_in(&self, term: Term) -> bool {
-        lock(&self.heard).succeeds_in == Some(term)
+    pub(super) fn is_resuming(&self, term: Term) -> bool {
+        lock(&self.heard).resuming == Some(term)
+    }
+
+    pub(super) fn end_resuming(&self) {
+        lock(&self.heard).resuming = None;
+    }
+
+    /// Notes that this machine has refused its vote to a candidate of a term.
+    pub(super) fn refused(&self, term: Term) {
+        lock(&self.heard).refused_in = term;
+    }
+
+    /// Returns the term of the last candidate that this machine has refused.
+    pub(super) fn refused_in(&self) -> Term {
+        lock(&self.heard).refused_in
     }
 
     /// Keeps this machine from standing for election for a while.
@@ -205,7 +223,7 @@ mod tests {
         let voters: Vec<_> = voters.collect();
         let nodes = voters.iter().flatten().map(|node| (*node, BasicNode::new("")));
         let nodes: BTreeMap<_, _> = nodes.collect();
-        Membership::new(voters, nodes)
+        Membership::new(voters, nodes).unwrap()
     }
 
     #[test]
@@ -245,15 +263,17 @@ mod tests {
         let heard = liveness.timeout_reset();
         liveness.voted();
         assert!(heard.is_some() && liveness.timeout_reset() > heard);
-        assert_eq!(liveness.last_heard(), heard, "a candidate is no leader yet");
+        assert_eq!(liveness.last_led(), heard, "a candidate is no leader yet");
     }
 
     #[test]
-    fn stepping_down_lasts_for_the_term() {
+    fn stepping_down_lasts_for_the_term_unless_it_is_resumed() {
         let liveness = Liveness::default();
         assert!(!liveness.has_stepped_down(Term(1)));
         liveness.step_down(Term(3));
         assert!(liveness.has_stepped_down(Term(2)) && liveness.has_stepped_down(Term(3)));
         assert!(!liveness.has_stepped_down(Term(4)), "it was elected again");
+        liveness.resume();
+        assert!(!liveness.has_stepped_down(Term(3)));
     }
 }

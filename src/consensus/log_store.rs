@@ -1,39 +1,34 @@
 //! openraft's log storage, on top of etcd-log.
-#![expect(clippy::result_large_err, reason = "openraft's error is what its traits return")]
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
-use etcd_log::{Entry, Index, LogError, LogFormat, LogId, LogStorage, NodeId, RaftIndex, Write};
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, LogState, RaftLogReader, StorageError, StorageIOError};
+use etcd_log::{Entry, Index, LogError, LogFormat, LogId, LogStorage, RaftIndex, Write};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
+use openraft::{LogIdOptionExt as _, LogState, RaftLogReader};
 use tokio::sync::oneshot;
 
-use super::in_flight::InFlight;
 use super::incoming_checkpoints::IncomingCheckpoints;
-use super::permanent_failure::PermanentFailure;
+use super::permanent_failure::{PermanentFailure, fatal};
+use super::purge::Unreadable;
 use super::types::{TypeConfig, from_entry, from_log_id, from_vote, to_entry, to_log_id, to_vote};
-use super::unreadable::Unreadable;
 use super::unsynced::Unsynced;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::identity::RequiredFormat;
 use crate::util::blocking::{blocking, busy};
-use crate::util::error_chain::ErrorChain;
 
 /// The size of the entries in one message to another machine.
 const MESSAGE_BYTES: usize = 1 << 20;
-
-type StorageResult<T> = Result<T, StorageError<u64>>;
 
 /// The log in the form that openraft needs.
 #[derive(Clone, Debug)]
 pub struct LogStore<L> {
     pub(super) log: L,
-    pub(super) me: NodeId,
     /// Replaces the purge point of the log, if given.
     pub(super) starts_after: Option<LogStart>,
-    pub(super) in_flight: InFlight,
     pub(super) incoming_checkpoints: IncomingCheckpoints,
     pub(super) unsynced: Unsynced,
     pub(super) unreadable: Unreadable,
@@ -49,12 +44,10 @@ pub(super) struct LogStart(pub(super) Option<LogId>);
 
 impl<L: LogStorage> LogStore<L> {
     /// Wraps the log of this machine.
-    pub fn new(log: L, me: NodeId) -> Self {
+    pub fn new(log: L) -> Self {
         Self {
             log,
-            me,
             starts_after: None,
-            in_flight: InFlight::default(),
             incoming_checkpoints: IncomingCheckpoints::default(),
             unsynced: Unsynced::default(),
             unreadable: Unreadable::default(),
@@ -70,14 +63,6 @@ impl<L: LogStorage> LogStore<L> {
             self.starts_after.map_or(state.purged, |LogStart(upto)| upto.max(state.missing));
         // Forgotten history is gone for Raft, too.
         [purged, state.forgotten].into_iter().flatten().max_by_key(|id| id.index)
-    }
-
-    /// Returns the index of the entry if it carries a batch that this leader proposes.
-    fn proposed(&self, entries: &[Arc<Entry>], log: &etcd_log::LogState) -> Option<RaftIndex> {
-        match entries {
-            [entry] if self.in_flight.appended(entry, log) => Some(entry.id.index),
-            _ => None,
-        }
     }
 
     /// Records the log format of entries in the data directory, before they are written.
@@ -98,27 +83,24 @@ impl<L: LogStorage> LogStore<L> {
     }
 
     /// Writes to the log, and waits until the write is durable.
-    async fn write(&self, write: Write) -> Result<(), LogError> {
+    async fn write(&self, write: Write) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        let _writing = self.unsynced.writing();
         self.log.write(write, Box::new(move |result| drop(sender.send(result))));
-        receiver.await.unwrap_or(Err(LogError::Closed))
+        self.unsynced.measure(receiver).await.unwrap_or(Err(LogError::Closed)).map_err(fatal)
     }
 
-    /// Converts a read error for openraft, which ends with it.
-    fn read_failed(&self, start: u64, error: LogError) -> StorageError<u64> {
-        let error = match error {
-            too_new @ LogError::LaterWord { .. } => self.permanent_failure.noted(too_new),
-            other => other,
-        };
-        StorageIOError::read_log_at_index(start, &error).into()
+    fn read_failed(&self, error: LogError) -> io::Error {
+        match error {
+            LogError::LaterWord { .. } => fatal(self.permanent_failure.noted(error)),
+            _ => fatal(error),
+        }
     }
 
     fn read(
         &self,
         range: Range<u64>,
         max_bytes: usize,
-    ) -> Result<Vec<openraft::Entry<TypeConfig>>, LogError> {
+    ) -> Result<Vec<EntryOf<TypeConfig>>, LogError> {
         let range = RaftIndex(range.start)..RaftIndex(range.end);
         let reads_disk = self.log.reads_disk(range.start);
         let entries = busy(reads_disk, || self.log.entries(range, max_bytes))?;
@@ -126,22 +108,16 @@ impl<L: LogStorage> LogStore<L> {
     }
 
     /// Reads entries for another machine. Returns none if they are in a damaged sealed file.
-    fn read_for_another(
-        &self,
-        range: Range<u64>,
-    ) -> StorageResult<Vec<openraft::Entry<TypeConfig>>> {
+    fn read_for_another(&self, range: Range<u64>) -> io::Result<Vec<EntryOf<TypeConfig>>> {
         let start = range.start;
         let error = match self.read(range, MESSAGE_BYTES) {
             Ok(entries) => return Ok(entries),
             Err(error) => error,
         };
         let Some(upto) = self.log.sealed_upto(RaftIndex(start)) else {
-            return Err(self.read_failed(start, error));
+            return Err(self.read_failed(error));
         };
-        if self.unreadable.note(start, upto) {
-            let error = ErrorChain(&error);
-            tracing::error!("cannot read entries, sending a checkpoint instead: {error}");
-        }
+        self.unreadable.note(upto, &error);
         Ok(Vec::new())
     }
 }
@@ -150,7 +126,7 @@ impl<L: LogStorage> RaftLogReader<TypeConfig> for LogStore<L> {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
-    ) -> StorageResult<Vec<openraft::Entry<TypeConfig>>> {
+    ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
         // openraft expects missing entries for what is no longer kept, not an error.
         let first = self.purged().map_or(0, |id| id.index.0 + 1).max(self.log.first().0);
         let start = match range.start_bound() {
@@ -167,7 +143,7 @@ impl<L: LogStorage> RaftLogReader<TypeConfig> for LogStore<L> {
         let mut next = start.max(first);
         while next < end {
             let chunk = self.read(next..end, usize::MAX);
-            let chunk = chunk.map_err(|error| self.read_failed(next, error))?;
+            let chunk = chunk.map_err(|error| self.read_failed(error))?;
             if chunk.is_empty() {
                 break;
             }
@@ -177,16 +153,20 @@ impl<L: LogStorage> RaftLogReader<TypeConfig> for LogStore<L> {
         Ok(entries)
     }
 
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<TypeConfig>>> {
+        Ok(self.log.state().vote.map(from_vote))
+    }
+
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
         end: u64,
-    ) -> StorageResult<Vec<openraft::Entry<TypeConfig>>> {
+    ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
         let mut entries = self.read_for_another(start..end)?;
         // JSON makes entries longer, so the encoded size counts. Usually there is one entry.
         if entries.len() > 1 {
             let mut bytes = 0;
-            let fits = |entry: &openraft::Entry<TypeConfig>| {
+            let fits = |entry: &EntryOf<TypeConfig>| {
                 bytes += to_entry(entry.clone()).written_size();
                 bytes <= MESSAGE_BYTES
             };
@@ -200,7 +180,7 @@ impl<L: LogStorage> RaftLogReader<TypeConfig> for LogStore<L> {
 impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> StorageResult<LogState<TypeConfig>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let state = self.log.state();
         Ok(LogState {
             last_purged_log_id: self.purged().map(from_log_id),
@@ -212,38 +192,24 @@ impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &openraft::Vote<u64>) -> StorageResult<()> {
-        let written = self.write(Write::Vote(to_vote(*vote))).await;
-        written.map_err(|error| StorageIOError::write_vote(&error).into())
+    async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> io::Result<()> {
+        self.write(Write::Vote(to_vote(*vote))).await
     }
 
-    /// Reads the vote. A machine that led before it stopped has to campaign again:
-    /// otherwise it would lead without proof that no other machine does.
-    async fn read_vote(&mut self) -> StorageResult<Option<openraft::Vote<u64>>> {
-        let mut vote = self.log.state().vote;
-        if let Some(vote) = vote.as_mut().filter(|vote| vote.node == self.me) {
-            vote.committed = false;
-        }
-        Ok(vote.map(from_vote))
-    }
-
-    async fn save_committed(
-        &mut self,
-        committed: Option<openraft::LogId<u64>>,
-    ) -> StorageResult<()> {
+    async fn save_committed(&mut self, committed: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
         if let Some(upto) = committed {
             self.log.note_committed(to_log_id(upto));
         }
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> StorageResult<Option<openraft::LogId<u64>>> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogIdOf<TypeConfig>>> {
         Ok(self.log.state().committed.map(from_log_id))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> StorageResult<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
-        I: IntoIterator<Item = openraft::Entry<TypeConfig>> + Send,
+        I: IntoIterator<Item = EntryOf<TypeConfig>> + Send,
         I::IntoIter: Send,
     {
         let state = self.log.state();
@@ -252,50 +218,42 @@ impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
         let purged = state.purged.map(|id| id.index);
         let entries = entries.into_iter().map(|entry| Arc::new(to_entry(entry)));
         let entries: Vec<_> = entries.filter(|entry| Some(entry.id.index) > purged).collect();
-        let noted = self.note_format(&entries).await;
-        noted.map_err(|error| StorageIOError::write_logs(&error))?;
-        let proposed = self.proposed(&entries, &state);
-        let since = entries.first().map(|entry| entry.id.index);
-        let last = state.last.map(|id| id.index);
-        if let Some(since) = since.filter(|since| Some(*since) <= last) {
+        self.note_format(&entries).await.map_err(fatal)?;
+        let next = state.last.map_or(RaftIndex(0), |id| id.index.next());
+        let since = entries.first().map_or(next, |entry| entry.id.index);
+        if since < next {
             self.log.write(Write::Truncate { since }, Box::new(drop));
         }
-        let write = |done| self.log.write(Write::Append(entries), done);
-        if let Some(entry) = proposed {
-            self.unsynced.write_in_background(entry, callback, write);
-            return Ok(());
-        }
-        let writing = self.unsynced.writing();
-        write(Box::new(move |result| {
-            drop(writing);
-            callback.log_io_completed(result.map_err(std::io::Error::other));
-        }));
+        let unsynced = self.unsynced.clone();
+        unsynced.begin(since);
+        // After an error, nothing that waits for these entries may continue.
+        let done = move |result: Result<(), LogError>| {
+            callback.io_completed(result.map(|()| unsynced.end()).map_err(fatal));
+        };
+        self.log.write(Write::Append(entries), Box::new(done));
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: openraft::LogId<u64>) -> StorageResult<()> {
-        let written = self.write(Write::Truncate { since: RaftIndex(log_id.index) }).await;
-        written.map_err(|error| StorageIOError::write_logs(&error).into())
+    async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
+        self.write(Write::Truncate { since: RaftIndex(last.next_index()) }).await
     }
 
-    async fn purge(&mut self, log_id: openraft::LogId<u64>) -> StorageResult<()> {
+    async fn purge(&mut self, log_id: LogIdOf<TypeConfig>) -> io::Result<()> {
         let upto = to_log_id(log_id);
         let last = self.log.state().last;
-        let write = if last.is_some_and(|last| last.index > upto.index || last == upto) {
-            Write::Purge { upto }
+        if last.is_some_and(|last| last.index > upto.index || last == upto) {
+            self.write(Write::Purge { upto }).await?;
         } else {
             let index = match self.incoming_checkpoints.index(upto) {
                 Some(index) => index,
                 // openraft's test suite purges without a checkpoint, and without commands.
                 None if self.starts_after.is_none() => Index(0),
-                None => {
-                    let error = AnyError::error(format!("no checkpoint received for {upto}"));
-                    return Err(StorageIOError::write_logs(error).into());
-                }
+                None => return Err(io::Error::other(format!("no checkpoint received for {upto}"))),
             };
-            Write::Install { upto, index }
-        };
-        self.write(write).await.map_err(|error| StorageIOError::write_logs(&error))?;
+            self.unsynced.begin(upto.index);
+            self.write(Write::Install { upto, index }).await?;
+            self.unsynced.end();
+        }
         self.incoming_checkpoints.promote(upto).await;
         Ok(())
     }
@@ -319,7 +277,7 @@ mod tests {
         let data_dir = DataDir::open(dir.path()).unwrap();
         data_dir.update_identity(&Identity::founder("node1")).unwrap();
         let required_format = RequiredFormat::of(dir.path());
-        let store = LogStore { required_format, ..LogStore::new(MemoryLog::new(), NodeId(1)) };
+        let store = LogStore { required_format, ..LogStore::new(MemoryLog::new()) };
         let key = KeyPath::clean("/a").unwrap();
         for (command, expected) in [
             (Command::Delete { key: key.clone() }, None),

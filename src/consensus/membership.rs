@@ -1,14 +1,15 @@
-//! Changes of the Raft group, one at a time (Raft, section 6).
+//! Changes of the Raft group, one machine at a time (Raft dissertation, section 4.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_log::NodeId;
+use futures_util::FutureExt as _;
 use openraft::{BasicNode, ChangeMembers};
 
 use super::engine::{Consensus, ConsensusError, failed};
 
 impl Consensus {
-    /// Completes an interrupted change of the group by leaving the joint configuration.
+    /// Completes a change that a leader of version 0.5 has begun with a joint configuration.
     pub(crate) async fn leave_joint_config(&self) -> Result<(), ConsensusError> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::new());
         self.change("leave the joint configuration", change, false).await
@@ -59,7 +60,7 @@ impl Consensus {
         retain: bool,
     ) -> Result<(), ConsensusError> {
         let _proposing = self.begin_proposing().await;
-        let changed = self.raft.change_membership(change, retain).await;
+        let changed = self.raft.change_membership(change, retain).boxed().await;
         changed.map(drop).map_err(|error| failed(action, error, &self.permanent_failure))
     }
 }

@@ -25,8 +25,7 @@ use std::sync::Arc;
 use etcd_log::{Entry, LogId, LogState, Membership, NodeId, Payload, RaftIndex, Term, Vote};
 use tokio::sync::Mutex;
 
-use super::acknowledged::LostEntry;
-use crate::peers::{Appended, PeerRefusal};
+use crate::peers::PeerRefusal;
 use crate::util::rate_limit::RateLimit;
 
 /// How far a term may be ahead of the known one. A cluster in trouble has about two elections a
@@ -90,14 +89,6 @@ pub(super) enum Implausible {
     ImplausibleTerm(#[from] ImplausibleTerm),
     #[error("the response claims a vote of this machine in {0}, a term that it has not reached")]
     NotMine(Term),
-    #[error("the response acknowledges entries that were not sent, up to {0}")]
-    NotSent(LogId),
-    #[error("the response reports an empty log")]
-    NoEntry,
-    #[error("the response reports that the entry before the first is missing")]
-    NoPrevious,
-    #[error(transparent)]
-    LostEntry(#[from] LostEntry),
 }
 
 /// Checks that a term is at most `ahead` terms after the known one.
@@ -137,29 +128,6 @@ pub(super) fn check_last_entry(vote: Vote, last: Option<LogId>) -> Result<(), Pe
             Err(PeerRefusal::Implausible(format!("last entry {last} is out of range")))
         }
         Some(_) | None => Ok(()),
-    }
-}
-
-/// Checks the response to an append of these entries after `previous`.
-pub(super) fn check_append_response(
-    asked: Vote,
-    previous: Option<LogId>,
-    entries: &[Arc<Entry>],
-    response: Appended,
-) -> Result<(), Implausible> {
-    match response {
-        Appended::All => Ok(()),
-        Appended::UpTo(upto) => {
-            let was_sent = upto == previous || entries.iter().any(|entry| Some(entry.id) == upto);
-            match upto {
-                _ if was_sent => Ok(()),
-                Some(upto) => Err(Implausible::NotSent(upto)),
-                None => Err(Implausible::NoEntry),
-            }
-        }
-        // openraft panics on a conflict with an append from the start of the log.
-        Appended::Conflict => previous.map(drop).ok_or(Implausible::NoPrevious),
-        Appended::NewerVote(vote) => check_response_vote(asked, vote),
     }
 }
 
@@ -257,7 +225,12 @@ impl MessageValidator {
             known.check_committed(append.from, previous, self.id_at(known, previous.index))?;
         }
         self.compare(known, append)?;
-        self.check_commit_index(known, append)
+        let committed = self.check_commit_index(known, append)?;
+        // openraft would take the commit even from an append that it refuses.
+        let is_here = |id: LogId| {
+            Some(id.index) <= index(known.committed) || self.id_at(known, id.index) == Some(id)
+        };
+        Ok(committed.filter(|_| append.previous.is_none_or(is_here)))
     }
 
     /// Logs a refusal if it shows a fault of the sender, at a limited rate.

@@ -10,7 +10,7 @@
 //! special case.
 //!
 //! `docs/architecture.md` lists the behaviours of openraft that this folder works around, each with
-//! its file.
+//! its file. openraft's futures are nested deeply: some are boxed to stay within the compiler's limit.
 
 mod acknowledged;
 mod append;
@@ -21,20 +21,19 @@ mod environment;
 mod handover;
 mod heartbeat;
 mod idle_timer;
-mod in_flight;
 mod incoming_checkpoints;
 mod leader_validation;
 mod liveness;
 pub mod log_store;
 mod membership;
 mod message_validation;
-mod network;
 mod permanent_failure;
+mod pipeline;
 mod probe;
+mod purge;
 mod quorum;
 mod round_trip;
 mod rpc;
-mod send_ahead;
 mod send_checkpoint;
 mod sent_checkpoints;
 pub mod snapshot;
@@ -43,7 +42,6 @@ pub mod state_machine;
 mod status;
 mod timing;
 pub mod types;
-mod unreadable;
 mod unsynced;
 
 pub use engine::{Applied, Consensus, ConsensusError};
@@ -51,8 +49,6 @@ pub use environment::{Environment, NodeIdentity};
 pub use handover::HandoverError;
 pub use incoming_checkpoints::CheckpointHeader;
 pub use leader_validation::LeaderValidation;
-pub use rpc::Candidacy;
 pub(crate) use start::ConsensusOptions;
 pub use status::Role;
 pub use timing::Timing;
-pub use unsynced::Unsynced;

@@ -5,8 +5,12 @@
 //! and the state machine note the reason here before openraft ends. The exit status of the process
 //! depends on it.
 
+use std::error::Error;
 use std::fmt::Display;
+use std::io;
 use std::sync::{Arc, OnceLock};
+
+use crate::util::error_chain::ErrorChain;
 
 /// The reason of the first permanent failure, if there was one. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -25,4 +29,9 @@ impl PermanentFailure {
     pub(super) fn reason(&self) -> Option<&str> {
         self.reason.get().map(String::as_str)
     }
+}
+
+/// Converts an error for openraft, which ends with it.
+pub(super) fn fatal(error: impl Error + 'static) -> io::Error {
+    io::Error::other(ErrorChain(&error).to_string())
 }

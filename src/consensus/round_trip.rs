@@ -6,7 +6,6 @@ use etcd_log::NodeId;
 use tokio::time::Instant;
 
 use super::engine::Consensus;
-use super::in_flight::MAX_BATCHES;
 use crate::util::lock::lock;
 
 /// The interval of the measurements, and the timeout of each.
@@ -19,7 +18,7 @@ pub(super) async fn run(consensus: Consensus) {
         timer.next(INTERVAL).await;
         let (begun, voters) = (Instant::now(), consensus.membership().voters);
         if consensus.probe_quorum_without(NodeId::NONE, |_| true, INTERVAL).await {
-            let mut known = lock(&consensus.round_trip);
+            let mut known = lock(&consensus.network.round_trip);
             // Load makes a heartbeat slow far more often than its link does.
             let max = if voters == measured_voters { *known + *known / 32 } else { INTERVAL };
             (*known, measured_voters) = (begun.elapsed().min(max), voters);
@@ -30,11 +29,11 @@ pub(super) async fn run(consensus: Consensus) {
 impl Consensus {
     /// Returns the round trip to the nearest majority; zero until this machine has led.
     pub(crate) fn round_trip(&self) -> Duration {
-        *lock(&self.round_trip)
+        *lock(&self.network.round_trip)
     }
 
-    /// Returns how many batches this leader may have in flight: several from a round trip of 5 ms on.
+    /// Returns how many batches this leader may have in flight.
     pub(crate) fn max_batches(&self) -> usize {
-        if self.round_trip() < Duration::from_millis(5) { 1 } else { MAX_BATCHES }
+        self.network.window()
     }
 }

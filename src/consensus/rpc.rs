@@ -1,25 +1,20 @@
 //! Responses to the Raft requests of other machines: append, heartbeat, vote, checkpoint.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_log::{LogId, NodeId, RaftIndex, Vote};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
-use openraft::{Raft, Snapshot};
-use tokio::runtime::Handle;
-use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
+use futures_util::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::engine::Consensus;
-use super::in_flight::MAX_BATCHES;
+use super::engine::{Consensus, MAX_APPENDS};
 use super::incoming_checkpoints::{CheckpointHeader, ReceiveError};
 use super::message_validation::{Append, LocalState, check_last_entry};
-use super::snapshot::meta_of;
-use super::types::{
-    SnapshotData, TypeConfig, from_entry, from_log_id, from_vote, to_log_id, to_vote,
-};
-use super::unsynced::Synced;
+use super::snapshot::{Snapshot, meta_of};
+use super::types::{SnapshotData, from_entry, from_log_id, from_vote, to_log_id, to_vote};
 use crate::peers::{Appended, Incoming, PeerRefusal, Response, decode_entries};
 use crate::util::blocking::{LONG_BYTES, blocking};
 use crate::util::error_chain::ErrorChain;
@@ -31,15 +26,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How many times an append waits a millisecond for an entry that it may have overtaken.
 const OVERTAKEN_WAITS: usize = 10;
-
-/// Why a machine stands for election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Candidacy {
-    /// It hears no leader. A machine that does refuses its vote.
-    AfterTimeout,
-    /// The leader has asked it to (`handover`).
-    AsSuccessor,
-}
 
 impl Consensus {
     /// Appends a leader's entries, and responds once they are durable.
@@ -56,7 +42,7 @@ impl Consensus {
         entries: &Bytes,
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, true)?;
-        // Heartbeats are small, but their responses wait for the disk as well.
+        // Heartbeats are small, but their responses may wait for the disk as well.
         let permits = if entries.is_empty() { &self.heartbeats } else { &self.appends };
         let permit = Arc::clone(permits).try_acquire_owned().map_err(|_| PeerRefusal::NotReady)?;
         let entries = if entries.len() > LONG_BYTES {
@@ -73,17 +59,16 @@ impl Consensus {
         if let Some(entry) = self.leader_validation.needs_applied(committed, &entries) {
             self.apply_committed_first(&append, entry).await?;
         }
-        let response = self.append_validated(&append, permit).await?;
-        Ok(Response::Appended(appended(&self.unsynced.to_acknowledge(response).await)))
+        self.append_validated(&append, permit).await.map(Response::Appended)
     }
 
-    /// Waits briefly for the previous entry, if this append may have overtaken it (`send_ahead`).
+    /// Waits briefly for the previous entry, if this append may have overtaken it (`pipeline`).
     async fn wait_for_overtaken(&self, vote: Vote, previous: Option<LogId>) {
         let Some(previous) = previous.filter(|previous| previous.term == vote.term) else { return };
         for _ in 0..OVERTAKEN_WAITS {
             let last = self.last_entry().filter(|last| last.term == vote.term);
             let missing = last.map_or(0, |last| previous.index.0.saturating_sub(last.index.0));
-            if !(1..=MAX_BATCHES as u64).contains(&missing) {
+            if !(1..=MAX_APPENDS as u64).contains(&missing) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -102,7 +87,7 @@ impl Consensus {
         let committed = append.committed.map(|id| id.index);
         let count = append.entries.partition_point(|entry| Some(entry.id.index) <= committed);
         let first = Append { entries: &append.entries[..count], ..*append };
-        if let AppendEntriesResponse::Success = self.append_validated(&first, permit).await? {
+        if self.append_validated(&first, permit).await? == Appended::All {
             self.leader_validation.until_applied(entry, APPLY_TIMEOUT).await;
         }
         Ok(())
@@ -113,10 +98,21 @@ impl Consensus {
         &self,
         append: &Append<'_>,
         permit: OwnedSemaphorePermit,
-    ) -> Result<AppendEntriesResponse<u64>, PeerRefusal> {
-        // Held so that nothing else is committed between the comparison and the append.
-        let turn = Arc::clone(&self.validator.turn).lock_owned().await;
+    ) -> Result<Appended, PeerRefusal> {
+        // Held so that nothing else is committed between the comparison and the append. A heartbeat
+        // that names only committed entries changes nothing, and so need not wait for the disk.
+        let named =
+            [append.previous, append.committed].into_iter().flatten().map(|id| id.index).max();
+        let turn = if append.entries.is_empty() && named <= self.committed().map(|id| id.index) {
+            None
+        } else {
+            Some(Arc::clone(&self.validator.turn).lock_owned().await)
+        };
         let checked = self.validator.append(&self.known(), append);
+        if matches!(checked, Err(PeerRefusal::Differs { .. })) && self.is_overruled(append.vote) {
+            // The last entries of a deposed leader may differ from those that were committed.
+            return Ok(Appended::NewerVote(self.known_vote()));
+        }
         let committed = checked.map_err(|refusal| self.validator.refused(append.from, refusal))?;
         let validated =
             self.leader_validation.validate(append.vote, append.committed, append.entries);
@@ -125,16 +121,22 @@ impl Consensus {
         // Otherwise an invalid leader would prevent elections for ever, and a slow disk would cause
         // them.
         self.heard(append.vote);
-        let request: AppendEntriesRequest<TypeConfig> = AppendEntriesRequest {
+        let request = AppendEntriesRequest {
             vote: from_vote(append.vote),
             prev_log_id: append.previous.map(from_log_id),
             leader_commit: committed.map(from_log_id),
             entries: append.entries.iter().map(from_entry).collect(),
         };
-        let guard = AppendGuard { raft: self.raft.clone(), held: Some((permit, turn)) };
-        let response = self.raft.append_entries(request).await.map_err(stopped);
-        guard.release();
-        response
+        let raft = self.raft.clone();
+        let appending = task::uncancellable(async move {
+            let _held = (permit, turn);
+            raft.append_entries(request).await
+        });
+        Ok(match appending.await.map_err(stopped)? {
+            Ok(_) => Appended::All,
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::HigherVote(vote)) => Appended::NewerVote(to_vote(vote)),
+        })
     }
 
     pub(super) fn check_vote(
@@ -150,18 +152,23 @@ impl Consensus {
     /// Returns the local state that messages are validated against.
     fn known(&self) -> LocalState {
         let log = (self.log_state)();
-        let applied = self.raft.data_metrics().borrow().last_applied.map(to_log_id);
+        let applied = self.raft.data_metrics().borrow_watched().last_applied.map(to_log_id);
         let marks = [log.committed, log.purged, applied];
         let committed = marks.into_iter().flatten().max_by_key(|id| id.index);
-        LocalState { me: self.me, vote: self.known_vote(), log, committed }
+        LocalState { me: self.me, vote: log.vote.unwrap_or_default(), log, committed }
     }
 
     /// Notes that a leader was heard from, unless a later one is known.
     fn heard(&self, vote: Vote) {
-        let known = self.known_vote();
-        if (vote.term, vote.node) >= (known.term, known.node) {
+        if !self.is_overruled(vote) {
             self.liveness.heard_leader(vote);
         }
+    }
+
+    /// Returns whether this machine knows a later vote than that of a leader.
+    fn is_overruled(&self, vote: Vote) -> bool {
+        let known = self.known_vote();
+        (vote.term, vote.node) < (known.term, known.node)
     }
 
     /// Responds to a heartbeat. The entries beside it are handled by `append`.
@@ -178,11 +185,13 @@ impl Consensus {
         Ok(Response::Pulse { vote: self.known_vote() })
     }
 
+    /// Returns the latest vote. openraft's metrics may lack one that was granted already.
     pub(super) fn known_vote(&self) -> Vote {
-        to_vote(self.raft.server_metrics().borrow().vote)
+        (self.log_state)().vote.unwrap_or_default()
     }
 
-    /// Responds to a vote request.
+    /// Responds to a vote request. A machine that hears a leader refuses it, unless the candidate
+    /// `succeeds` that leader (`handover`).
     ///
     /// # Errors
     ///
@@ -192,24 +201,17 @@ impl Consensus {
         from: NodeId,
         vote: Vote,
         last: Option<LogId>,
-        candidacy: Candidacy,
+        succeeds: Option<Vote>,
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, false)?;
         check_last_entry(vote, last).map_err(|refusal| self.validator.refused(from, refusal))?;
-        let request = VoteRequest::new(from_vote(vote), last.map(from_log_id));
-        let mut response = self.raft.vote(request.clone()).await.map_err(stopped)?;
-        let is_for_lease = response.vote.committed && request.last_log_id >= response.last_log_id;
-        if candidacy == Candidacy::AsSuccessor && !response.vote_granted && is_for_lease {
-            self.enter_term(vote.term).await;
-            response = self.raft.vote(request).await.map_err(stopped)?;
-        }
+        let mut request = VoteRequest::new(from_vote(vote), last.map(from_log_id));
+        request.leadership_transfer_from = succeeds.map(from_vote);
+        let response = self.raft.vote(request).boxed().await.map_err(stopped)?;
         if response.vote_granted {
             self.liveness.voted();
-        } else if last < self.last_entry() && !self.hears_leader() {
-            // openraft refuses a candidate with a shorter log without entering its term. This
-            // machine would then campaign in the same term, and lose to the candidate's vote for
-            // itself, again and again.
-            self.enter_term(vote.term).await;
+        } else {
+            self.liveness.refused(vote.term);
         }
         Ok(Response::Voted {
             vote: to_vote(response.vote),
@@ -232,13 +234,10 @@ impl Consensus {
         let CheckpointHeader { applied, index, .. } = offer;
         let from = incoming.from;
         self.check_vote(from, vote, true)?;
-        let known = self.known_vote();
-        let is_overruled = (vote.term, vote.node) < (known.term, known.node);
-        let is_of_no_use = is_overruled || self.check_offer(from, vote, applied)?;
-        if is_of_no_use {
+        if self.is_overruled(vote) || self.check_offer(from, vote, applied)? {
             // It may contradict entries that this machine no longer has. So it does not prove that its
             // sender leads.
-            return Ok(Response::Installed { vote: known });
+            return Ok(Response::Installed { vote: self.known_vote() });
         }
         self.heard(vote);
         let failed = |error: ReceiveError| {
@@ -254,7 +253,7 @@ impl Consensus {
                 .await
                 .map_err(failed)?;
             let this = self.clone();
-            run_to_completion(async move {
+            task::uncancellable(async move {
                 let _held = (pending, this.validator.turn.lock().await);
                 // More may have been committed during the transfer.
                 if this.check_offer(from, vote, applied)? {
@@ -272,7 +271,12 @@ impl Consensus {
     /// Validates the offer of a checkpoint. Returns whether its entries are already here.
     fn check_offer(&self, from: NodeId, vote: Vote, applied: LogId) -> Result<bool, PeerRefusal> {
         let checked = self.known().check_offer(&self.validator, from, vote, applied);
-        checked.map_err(|refusal| self.validator.refused(from, refusal))
+        let is_here = checked.map_err(|refusal| self.validator.refused(from, refusal))?;
+        // The response acknowledges them.
+        if is_here && !self.unsynced.is_synced(applied.index) {
+            return Err(PeerRefusal::NotReady);
+        }
+        Ok(is_here)
     }
 
     async fn install_received(&self, vote: Vote, data: SnapshotData) -> Result<Vote, PeerRefusal> {
@@ -282,7 +286,7 @@ impl Consensus {
             PeerRefusal::Impossible(ErrorChain(&error).to_string())
         })?;
         let meta = data.checkpoint.as_deref().map(meta_of).unwrap_or_default();
-        let snapshot = Snapshot { meta, snapshot: Box::new(data) };
+        let snapshot = Snapshot { meta, snapshot: data };
         let installed = self.raft.install_full_snapshot(from_vote(vote), snapshot).await;
         let installed = installed.map_err(stopped)?;
         // A checkpoint that arrived too late was not installed, but its file is as good as any
@@ -294,60 +298,6 @@ impl Consensus {
             tracing::warn!("cannot list the checkpoints: {}", ErrorChain(&error));
         }
         Ok(to_vote(installed.vote))
-    }
-}
-
-/// Converts openraft's response to an append, which acknowledges entries.
-fn appended(response: &Synced<AppendEntriesResponse<u64>>) -> Appended {
-    match **response {
-        AppendEntriesResponse::Success => Appended::All,
-        AppendEntriesResponse::PartialSuccess(upto) => Appended::UpTo(upto.map(to_log_id)),
-        AppendEntriesResponse::Conflict => Appended::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => Appended::NewerVote(to_vote(vote)),
-    }
-}
-
-/// What an append holds until openraft has processed it, even if the caller has been dropped: its
-/// permit, and the validation lock.
-///
-/// A task for each append would do the same, and costs 3 % of all writes.
-struct AppendGuard {
-    raft: Raft<TypeConfig>,
-    held: Option<(OwnedSemaphorePermit, OwnedMutexGuard<()>)>,
-}
-
-impl AppendGuard {
-    /// Releases both: openraft has responded.
-    fn release(mut self) {
-        self.held = None;
-    }
-}
-
-impl Drop for AppendGuard {
-    fn drop(&mut self) {
-        // Without a runtime openraft has stopped, too.
-        if let (Some(held), Ok(_)) = (self.held.take(), Handle::try_current()) {
-            let raft = self.raft.clone();
-            task::spawn(async move {
-                // openraft processes its requests in order, so this response comes after the
-                // append.
-                let _responded = raft.with_raft_state(|_| ()).await;
-                drop(held);
-            });
-        }
-    }
-}
-
-/// Runs a future to completion, even if the caller is dropped.
-async fn run_to_completion<T: Send + 'static>(
-    work: impl Future<Output = Result<T, PeerRefusal>> + Send + 'static,
-) -> Result<T, PeerRefusal> {
-    match task::spawn(work).await {
-        Ok(done) => done,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            Err(error) => Err(stopped(error)),
-        },
     }
 }
 

@@ -5,13 +5,11 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_log::IoError;
-use openraft::Vote;
+use etcd_log::{IoError, Vote};
 
 use super::connection::Connection;
 use super::message_validation::{Implausible, check_response_vote};
 use super::types::SnapshotData;
-use super::types::{from_vote, to_vote};
 use crate::peers::{
     CallError, Conversation, Part, ProgressTimeout, Request, Response, transfer_time,
 };
@@ -43,16 +41,12 @@ pub(super) enum SendError {
 
 impl Connection {
     /// Sends a checkpoint in pieces, unless the other machine has no use for it.
-    pub(super) async fn send(
-        &self,
-        vote: Vote<u64>,
-        data: &SnapshotData,
-    ) -> Result<Vote<u64>, SendError> {
+    pub(super) async fn send(&self, vote: Vote, data: &SnapshotData) -> Result<Vote, SendError> {
         let path = data.file.path.clone();
         let opened = blocking(move || open(&path)).await;
         let (mut file, bytes) = opened.map_err(IoError::at("open", &data.file.path))?;
         let request = Request::Checkpoint {
-            vote: to_vote(vote),
+            vote,
             applied: data.applied,
             index: data.file.index,
             event: data.file.event,
@@ -97,14 +91,14 @@ async fn next_within(
 }
 
 fn installed(
-    asked: Vote<u64>,
+    asked: Vote,
     conversation: &Conversation,
     response: &Response,
-) -> Result<Vote<u64>, SendError> {
+) -> Result<Vote, SendError> {
     match response {
         Response::Installed { vote } => {
-            check_response_vote(to_vote(asked), *vote)?;
-            Ok(from_vote(*vote))
+            check_response_vote(asked, *vote)?;
+            Ok(*vote)
         }
         response => Err(conversation.unexpected(response).into()),
     }
@@ -128,15 +122,11 @@ mod tests {
     use std::future::pending;
 
     use etcd_log::{EventNumber, Index, LogId, RaftIndex};
-    use openraft::BasicNode;
-    use openraft::network::RaftNetworkFactory as _;
     use tempfile::NamedTempFile;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::consensus::connection::Connections;
-    use crate::consensus::network::Network;
-    use crate::peers::testing::{Respond, peers_with};
+    use crate::peers::testing::Respond;
     use crate::peers::{Incoming, PeerRefusal};
     use crate::storage::checkpoint::CheckpointFile;
     use crate::util::timeout;
@@ -169,14 +159,13 @@ mod tests {
 
     /// Sends an empty file, and returns the whole seconds until that fails.
     async fn seconds_until_failure(receiver: Receiver) -> u64 {
-        let mut connections = Connections(Network::for_tests(peers_with(receiver)));
-        let connection = connections.new_client(2, &BasicNode::new("machine2:1")).await;
+        let connection = Connection::to(receiver);
         let empty = NamedTempFile::new().unwrap();
         let (raft_index, index, event) = (RaftIndex(1), Index(1), EventNumber(1));
         let file = CheckpointFile { raft_index, index, event, path: empty.path().to_owned() };
         let data = SnapshotData { file, applied: LogId::default(), checkpoint: None };
         let begun = Instant::now();
-        assert!(connection.send(Vote::new_committed(1, 1), &data).await.is_err());
+        assert!(connection.send(Vote::default(), &data).await.is_err());
         begun.elapsed().as_secs()
     }
 

@@ -1,9 +1,11 @@
 //! openraft's snapshots: the checkpoints that exist already.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use openraft::{BasicNode, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageError};
+use openraft::RaftSnapshotBuilder;
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 
 use super::types::{SnapshotData, TypeConfig, from_log_id, from_stored};
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile, CheckpointStore};
@@ -12,7 +14,10 @@ use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
 
 /// openraft's description of a checkpoint.
-pub(super) type Meta = SnapshotMeta<u64, BasicNode>;
+pub(super) type Meta = SnapshotMetaOf<TypeConfig>;
+
+/// A checkpoint with that description.
+pub(super) type Snapshot = SnapshotOf<TypeConfig, SnapshotData>;
 
 /// The checkpoint directory, and the newest checkpoint that can be sent to another machine. Clones
 /// share the state.
@@ -32,10 +37,12 @@ pub struct CheckpointBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
+    type SnapshotData = SnapshotData;
+
     /// Returns the last written checkpoint if openraft does not have it yet. Otherwise writes one.
     /// If that fails, it returns the last checkpoint, or an empty one, which openraft skips: a
     /// failed build would be fatal to openraft.
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError<u64>> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         if let Some(unreported) = self.checkpoints.take_unreported() {
             return Ok(unreported);
         }
@@ -45,12 +52,13 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
             Ok(file) => file,
             Err(error) => {
                 tracing::warn!("cannot write a checkpoint: {}", ErrorChain(&error));
-                return Ok(self.checkpoints.current().unwrap_or_else(empty_snapshot));
+                let empty = Snapshot { meta: Meta::default(), snapshot: SnapshotData::default() };
+                return Ok(self.checkpoints.current().unwrap_or(empty));
             }
         };
         let data = snapshot_data(&self.checkpoint, &file);
         self.checkpoints.set_current(meta.clone(), data.clone());
-        Ok(Snapshot { meta, snapshot: Box::new(data) })
+        Ok(Snapshot { meta, snapshot: data })
     }
 }
 
@@ -69,14 +77,14 @@ impl Checkpoints {
     }
 
     /// Returns the last written checkpoint, once.
-    fn take_unreported(&self) -> Option<Snapshot<TypeConfig>> {
+    fn take_unreported(&self) -> Option<Snapshot> {
         if self.is_unreported.swap(false, Ordering::AcqRel) { self.current() } else { None }
     }
 
     /// Returns the newest checkpoint.
-    pub(super) fn current(&self) -> Option<Snapshot<TypeConfig>> {
+    pub(super) fn current(&self) -> Option<Snapshot> {
         let current = lock(&self.current);
-        current.clone().map(|(meta, data)| Snapshot { meta, snapshot: Box::new(data) })
+        current.clone().map(|(meta, data)| Snapshot { meta, snapshot: data })
     }
 
     /// Makes a checkpoint the current one, unless there is a later one.
@@ -88,11 +96,6 @@ impl Checkpoints {
     }
 }
 
-/// Returns a snapshot without entries, which openraft neither keeps nor installs.
-pub(super) fn empty_snapshot() -> Snapshot<TypeConfig> {
-    Snapshot { meta: Meta::default(), snapshot: Box::default() }
-}
-
 fn snapshot_data<S>(checkpoint: &Checkpoint<S>, file: &CheckpointFile) -> SnapshotData {
     let applied = checkpoint.applied.unwrap_or_default();
     SnapshotData { file: file.clone(), applied, checkpoint: None }
@@ -101,10 +104,6 @@ fn snapshot_data<S>(checkpoint: &Checkpoint<S>, file: &CheckpointFile) -> Snapsh
 /// Returns openraft's description of a checkpoint.
 pub(super) fn meta_of<S>(checkpoint: &Checkpoint<S>) -> Meta {
     let (at, membership) = &checkpoint.membership;
-    let applied = checkpoint.applied;
-    SnapshotMeta {
-        last_log_id: applied.map(from_log_id),
-        last_membership: from_stored(*at, membership),
-        snapshot_id: applied.map(|id| id.to_string()).unwrap_or_default(),
-    }
+    let last_log_id = checkpoint.applied.map(from_log_id);
+    Meta { last_log_id, last_membership: from_stored(*at, membership) }
 }

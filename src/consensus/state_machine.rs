@@ -3,22 +3,26 @@
 //! The apply path reads no clock, no environment and no file. A state is published before any
 //! client learns that one of its commands was applied.
 
-use etcd_log::{LogFormat, LogId, Membership};
-use etcd_projections::Diverged;
-use openraft::storage::RaftStateMachine;
-use openraft::{BasicNode, EntryPayload, Snapshot, StorageError, StorageIOError, StoredMembership};
+use std::io;
 
-use super::permanent_failure::PermanentFailure;
-use super::snapshot::{CheckpointBuilder, Checkpoints, Meta};
-use super::types::{SnapshotData, TypeConfig, from_log_id, from_stored, to_log_id, to_membership};
+use etcd_log::{LogFormat, LogId, Membership, RaftIndex};
+use etcd_projections::Diverged;
+use futures_util::{Stream, TryStreamExt as _};
+use openraft::EntryPayload;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf};
+
+use super::permanent_failure::{PermanentFailure, fatal};
+use super::snapshot::{CheckpointBuilder, Checkpoints, Meta, Snapshot};
+use super::types::{
+    RaftBatch, SnapshotData, TypeConfig, from_log_id, from_stored, to_log_id, to_membership,
+};
 use super::unsynced::{Synced, Unsynced};
 use crate::state::published::{Published, Publisher};
 use crate::storage::checkpoint::{Checkpoint, CheckpointWriter};
 use crate::storage::data_dir::DataDirError;
 use crate::storage::identity::{NewerLogFormat, reader_of};
 use crate::util::blocking::{blocking, busy};
-
-type StorageResult<T> = Result<T, StorageError<u64>>;
 
 /// An entry with more changes than this takes long to apply: about a millisecond.
 const LONG: usize = 512;
@@ -47,7 +51,7 @@ pub struct StateMachine {
     reads: LogFormat,
     membership: (Option<LogId>, Membership),
     publisher: Publisher,
-    unsynced: Unsynced,
+    pub(super) unsynced: Unsynced,
     /// Notes an entry that cannot be applied.
     pub(super) permanent_failure: PermanentFailure,
     checkpoints: Checkpoints,
@@ -59,7 +63,6 @@ impl StateMachine {
     pub fn new(
         membership: (Option<LogId>, Membership),
         publisher: Publisher,
-        unsynced: Unsynced,
         checkpoints: Checkpoints,
         writer: CheckpointWriter,
     ) -> Self {
@@ -67,7 +70,7 @@ impl StateMachine {
             reads: LogFormat::NEWEST,
             membership,
             publisher,
-            unsynced,
+            unsynced: Unsynced::default(),
             permanent_failure: PermanentFailure::default(),
             writer,
             checkpoints,
@@ -100,15 +103,12 @@ impl StateMachine {
     }
 
     /// Applies an entry, which has to be on this machine's disk.
-    fn apply_entry(
-        &mut self,
-        entry: Synced<&openraft::Entry<TypeConfig>>,
-    ) -> Result<(), ApplyError> {
+    fn apply_entry(&mut self, entry: Synced<&EntryOf<TypeConfig>>) -> Result<(), ApplyError> {
         let id = to_log_id(entry.log_id);
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.membership = (Some(id), to_membership(membership));
         }
-        let EntryPayload::Normal(batch) = &entry.payload else {
+        let EntryPayload::Normal(RaftBatch(batch)) = &entry.payload else {
             self.publisher.apply(id, None, false);
             return Ok(());
         };
@@ -138,38 +138,36 @@ fn checkpoint(now: &Published, membership: &(Option<LogId>, Membership)) -> Chec
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = CheckpointBuilder;
 
     async fn applied_state(
         &mut self,
-    ) -> StorageResult<(Option<openraft::LogId<u64>>, StoredMembership<u64, BasicNode>)> {
+    ) -> io::Result<(Option<LogIdOf<TypeConfig>>, StoredMembershipOf<TypeConfig>)> {
         let (at, membership) = &self.membership;
         let applied = self.publisher.now().applied;
         Ok((applied.map(from_log_id), from_stored(*at, membership)))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> StorageResult<Vec<()>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = openraft::Entry<TypeConfig>> + Send,
-        I::IntoIter: Send,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let mut replies = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             self.publisher.until_room().await;
-            let entry = self.unsynced.to_apply(&entry).await;
-            if let EntryPayload::Normal(batch) = &entry.payload
+            let entry = self.unsynced.wait_for(RaftIndex(entry.log_id.index), &entry).await;
+            if let EntryPayload::Normal(RaftBatch(batch)) = &entry.payload
                 && let Some(format) = batch.puts_in_force()
             {
-                let noted = self.note_format(format).await;
-                noted.map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
+                self.note_format(format).await.map_err(fatal)?;
             }
-            let applied = self.apply_entry(entry);
-            replies.push(applied.map_err(|error| {
-                StorageIOError::apply(entry.log_id, &self.permanent_failure.noted(error))
-            })?);
+            self.apply_entry(entry).map_err(|error| fatal(self.permanent_failure.noted(error)))?;
+            if let Some(responder) = responder {
+                responder.send(());
+            }
         }
         self.checkpoint_if_due();
-        Ok(replies)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
@@ -177,40 +175,29 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         CheckpointBuilder { checkpoint, checkpoints: self.checkpoints.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> StorageResult<Box<SnapshotData>> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &Meta,
-        snapshot: Box<SnapshotData>,
-    ) -> StorageResult<()> {
+    async fn install_snapshot(&mut self, meta: &Meta, snapshot: SnapshotData) -> io::Result<()> {
         let checkpoint = if let Some(checkpoint) = &snapshot.checkpoint {
             Checkpoint::clone(checkpoint)
         } else {
             // Only openraft's test suite takes this path. A checkpoint from another machine has
             // been read already: the apply path reads no file.
             let (store, path) = (self.checkpoints.store.clone(), snapshot.file.path.clone());
-            let read = blocking(move || store.read(&path)).await;
-            read.map_err(|error| StorageIOError::read_snapshot(Some(meta.signature()), &error))?
+            blocking(move || store.read(&path)).await.map_err(fatal)?
         };
         let Checkpoint { applied, membership, state } = checkpoint;
-        NewerLogFormat::check(state.format(), self.reads).map_err(|too_new| {
-            let too_new = self.permanent_failure.noted(ApplyError::from(too_new));
-            StorageIOError::read_snapshot(Some(meta.signature()), &too_new)
-        })?;
+        NewerLogFormat::check(state.format(), self.reads)
+            .map_err(|too_new| fatal(self.permanent_failure.noted(too_new)))?;
         self.membership = membership;
         self.writer.note_covered(&state);
         self.publisher.install(state, applied);
-        let mut data = SnapshotData { checkpoint: None, ..*snapshot };
+        let mut data = SnapshotData { checkpoint: None, ..snapshot };
         // The file gets this name once the log continues after it.
         data.file.path = self.checkpoints.store.path_of(&data.file);
         self.checkpoints.set_current(meta.clone(), data);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> StorageResult<Option<Snapshot<TypeConfig>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self.checkpoints.current())
     }
 }

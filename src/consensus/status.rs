@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use etcd_log::{LogId, Membership, NodeId, RaftIndex, Term, Vote};
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::{BasicNode, ServerState};
 
 use super::engine::Consensus;
@@ -18,7 +19,7 @@ const MISSING_AFTER: Duration = Duration::from_secs(3);
 pub enum Role {
     /// It leads, and a majority has answered recently.
     Leader,
-    /// It led, but no majority has answered recently, or it has stepped down because of its disk.
+    /// It leads, but no majority has answered recently, or has its entries after it has resumed.
     LeaderWithoutQuorum,
     /// It hears from this leader.
     Follower(NodeId),
@@ -29,32 +30,37 @@ pub enum Role {
 impl Consensus {
     /// Returns openraft's own metrics as text, for debugging.
     pub fn debug(&self) -> String {
-        self.raft.metrics().borrow().to_string()
+        self.raft.metrics().borrow_watched().to_string()
     }
 
     /// Returns the role of this machine.
     pub fn role(&self) -> Role {
-        let metrics = self.server_metrics.borrow();
         let within = self.timing.election.1;
-        if metrics.state != ServerState::Leader {
+        let Some(vote) = self.elected_by() else {
             return self.liveness.leader(within).map_or(Role::NoLeader, Role::Follower);
-        }
-        let vote = to_vote(metrics.vote);
-        let membership = metrics.membership_config.membership();
-        if !self.liveness.has_stepped_down(vote.term)
-            && self.liveness.has_majority(self.me, membership, within, None)
-        {
-            return Role::Leader;
-        }
+        };
+        let role = match self.liveness.has_stepped_down(vote.term) {
+            true => Role::NoLeader,
+            false if self.has_quorum(None) && !self.liveness.is_resuming(vote.term) => {
+                return Role::Leader;
+            }
+            false => Role::LeaderWithoutQuorum,
+        };
         // Another machine may lead: while the disk hangs, openraft cannot store the later term.
-        self.liveness.leader_beyond(vote, within).map_or(Role::LeaderWithoutQuorum, Role::Follower)
+        self.liveness.leader_beyond(vote, within).map_or(role, Role::Follower)
     }
 
-    /// Returns the vote with which this machine leads according to openraft. Another machine may
-    /// have been elected since.
+    /// Returns the vote with which this machine was elected, until openraft learns of a later one.
+    pub(super) fn elected_by(&self) -> Option<Vote> {
+        let metrics = self.server_metrics.borrow_watched();
+        // The metrics have a vote only once it is on disk.
+        (metrics.state == ServerState::Leader && metrics.vote.committed)
+            .then(|| to_vote(metrics.vote))
+    }
+
+    /// Returns that vote unless this machine has stepped down.
     pub(super) fn leads_by(&self) -> Option<Vote> {
-        let metrics = self.server_metrics.borrow();
-        (metrics.state == ServerState::Leader).then(|| to_vote(metrics.vote))
+        self.elected_by().filter(|vote| !self.liveness.has_stepped_down(vote.term))
     }
 
     /// Returns the other voters that have been silent recently. This works without a leader, too.
@@ -72,7 +78,7 @@ impl Consensus {
     /// Returns whether this machine is a voter in a configuration that is settled and applied here.
     pub fn has_settled_vote(&self) -> bool {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let membership = &metrics.membership_config;
         let config = membership.membership().get_joint_config();
         let votes = matches!(&config[..], [voters] if voters.contains(&self.me.0));
@@ -82,7 +88,7 @@ impl Consensus {
     /// Returns whether a majority has answered this leader recently. With `without`, the other
     /// members need a majority of themselves.
     pub(crate) fn has_quorum(&self, without: Option<NodeId>) -> bool {
-        let metrics = self.server_metrics.borrow();
+        let metrics = self.server_metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         self.liveness.has_majority(self.me, membership, self.timing.election.1, without)
     }
@@ -106,7 +112,7 @@ impl Consensus {
         self.role() == Role::Leader
     }
 
-    /// Returns the term in which this machine leads according to openraft.
+    /// Returns the term in which this machine leads, with or without a majority.
     pub fn leads_in(&self) -> Option<Term> {
         self.leads_by().map(|vote| vote.term)
     }
@@ -114,11 +120,10 @@ impl Consensus {
     /// Returns the term in which this machine leads as the only member, and the entry that made it
     /// the only one; `None` if there are others.
     ///
-    /// No other machine can lead then, as it would need this one's vote. Other voters are added
-    /// through a joint configuration, which still needs that vote, and which the metrics show before
-    /// the final configuration can be proposed.
+    /// No other machine can lead then, as it would need this one's vote. Another machine gets a
+    /// vote only after the metrics have shown it as a learner.
     pub(crate) fn leads_alone(&self) -> Option<(Term, Option<RaftIndex>)> {
-        let metrics = self.server_metrics.borrow();
+        let metrics = self.server_metrics.borrow_watched();
         let (config, term) = (&metrics.membership_config, Term(metrics.vote.leader_id.term));
         let is_alone = is_only_member(self.me, config.membership());
         let leads = metrics.state == ServerState::Leader && !self.liveness.has_stepped_down(term);
@@ -128,12 +133,17 @@ impl Consensus {
 
     /// Returns the latest term that this machine knows.
     pub fn term(&self) -> Term {
-        Term(self.server_metrics.borrow().vote.leader_id.term)
+        Term(self.server_metrics.borrow_watched().vote.leader_id.term)
     }
 
     /// Returns the members of the group according to this machine's log.
     pub fn membership(&self) -> Membership {
-        to_membership(self.server_metrics.borrow().membership_config.membership())
+        to_membership(self.server_metrics.borrow_watched().membership_config.membership())
+    }
+
+    /// Returns the members of the group without a change that is not committed yet.
+    pub(crate) fn committed_membership(&self) -> Membership {
+        to_membership(self.server_metrics.borrow_watched().committed_membership_config.membership())
     }
 
     /// Returns whether a machine has a vote.
@@ -145,7 +155,7 @@ impl Consensus {
     /// leader has this.
     pub fn matched(&self) -> BTreeMap<NodeId, RaftIndex> {
         let metrics = self.raft.data_metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let matched = metrics.replication.iter().flatten();
         let matched =
             matched.filter_map(|(node, id)| Some((NodeId(*node), RaftIndex((*id)?.index))));
@@ -193,7 +203,7 @@ mod tests {
             let voters = voters.iter().map(|voters| voters.iter().copied().collect()).collect();
             let nodes: BTreeMap<_, _> =
                 nodes.iter().map(|node| (*node, BasicNode::default())).collect();
-            is_only_member(NodeId(1), &openraft::Membership::new(voters, nodes))
+            is_only_member(NodeId(1), &openraft::Membership::new(voters, nodes).unwrap())
         };
         assert!(is_only(&[&[1]], &[1]));
         for (voters, nodes) in [

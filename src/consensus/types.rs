@@ -1,21 +1,30 @@
 //! openraft's type configuration, and conversions between its types and those of etcd-log.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use etcd_log::{Batch, Entry, LogId, Membership, NodeId, Payload, RaftIndex, Term, Vote};
-use openraft::{BasicNode, EntryPayload, LeaderId, StoredMembership};
+use openraft::impls::leader_id_adv::LeaderId;
+use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
+use openraft::{BasicNode, EntryPayload, StoredMembership};
 
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile};
 
 openraft::declare_raft_types!(
     /// openraft's type configuration for this store.
-    pub TypeConfig:
-        D = Arc<Batch>,
-        R = (),
-        NodeId = u64,
-        Node = BasicNode,
-        SnapshotData = SnapshotData,
+    pub TypeConfig: D = RaftBatch, R = ()
 );
+
+/// A batch in the form that openraft passes around.
+#[derive(Clone, Debug)]
+pub struct RaftBatch(pub Arc<Batch>);
+
+impl fmt::Display for RaftBatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} commands", self.0.commands.len())
+    }
+}
 
 /// A checkpoint in the form that openraft passes around.
 #[derive(Clone, Debug, Default)]
@@ -29,45 +38,45 @@ pub struct SnapshotData {
 }
 
 /// Converts an entry from openraft's type.
-pub fn to_entry(entry: openraft::Entry<TypeConfig>) -> Entry {
+pub fn to_entry(entry: EntryOf<TypeConfig>) -> Entry {
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank,
-        EntryPayload::Normal(batch) => Payload::Batch(batch),
+        EntryPayload::Normal(RaftBatch(batch)) => Payload::Batch(batch),
         EntryPayload::Membership(membership) => Payload::Membership(to_membership(&membership)),
     };
     Entry { id: to_log_id(entry.log_id), payload }
 }
 
 /// Converts an entry to openraft's type.
-pub fn from_entry(entry: &Entry) -> openraft::Entry<TypeConfig> {
+pub fn from_entry(entry: &Entry) -> EntryOf<TypeConfig> {
     let payload = match &entry.payload {
         Payload::Blank => EntryPayload::Blank,
-        Payload::Batch(batch) => EntryPayload::Normal(Arc::clone(batch)),
+        Payload::Batch(batch) => EntryPayload::Normal(RaftBatch(Arc::clone(batch))),
         Payload::Membership(membership) => EntryPayload::Membership(from_membership(membership)),
     };
     openraft::Entry { log_id: from_log_id(entry.id), payload }
 }
 
 /// Converts a log id from openraft's type.
-pub fn to_log_id(id: openraft::LogId<u64>) -> LogId {
+pub fn to_log_id(id: LogIdOf<TypeConfig>) -> LogId {
     let LeaderId { term, node_id } = id.leader_id;
     LogId { term: Term(term), node: NodeId(node_id), index: RaftIndex(id.index) }
 }
 
 /// Converts a log id to openraft's type.
-pub fn from_log_id(id: LogId) -> openraft::LogId<u64> {
-    openraft::LogId::new(LeaderId::new(id.term.0, id.node.0), id.index.0)
+pub fn from_log_id(id: LogId) -> LogIdOf<TypeConfig> {
+    openraft::LogId::new(LeaderId { term: id.term.0, node_id: id.node.0 }, id.index.0)
 }
 
 /// Converts a vote from openraft's type.
-pub fn to_vote(vote: openraft::Vote<u64>) -> Vote {
+pub fn to_vote(vote: VoteOf<TypeConfig>) -> Vote {
     let LeaderId { term, node_id } = vote.leader_id;
     Vote { term: Term(term), node: NodeId(node_id), committed: vote.committed }
 }
 
 /// Converts a vote to openraft's type.
-pub fn from_vote(vote: Vote) -> openraft::Vote<u64> {
-    let leader_id = LeaderId::new(vote.term.0, vote.node.0);
+pub fn from_vote(vote: Vote) -> VoteOf<TypeConfig> {
+    let leader_id = LeaderId { term: vote.term.0, node_id: vote.node.0 };
     openraft::Vote { leader_id, committed: vote.committed }
 }
 
@@ -85,11 +94,13 @@ pub fn to_membership(membership: &openraft::Membership<u64, BasicNode>) -> Membe
 pub fn from_membership(membership: &Membership) -> openraft::Membership<u64, BasicNode> {
     let voters = membership.voters.iter();
     let voters = voters.map(|voters| voters.iter().map(|id| id.0).collect()).collect();
-    let nodes = membership.nodes.iter().map(|(id, addr)| (id.0, BasicNode::new(addr)));
-    openraft::Membership::new(voters, nodes.collect::<std::collections::BTreeMap<_, _>>())
+    let address = |id| membership.nodes.get(id).map_or("", |address| address);
+    let ids = membership.nodes.keys().chain(membership.voters.iter().flatten());
+    let nodes: BTreeMap<_, _> = ids.map(|id| (id.0, BasicNode::new(address(id)))).collect();
+    openraft::Membership::new(voters, nodes).expect("each voter is a node")
 }
 
 /// Converts a membership, and the entry that set it, to openraft's type.
-pub fn from_stored(at: Option<LogId>, members: &Membership) -> StoredMembership<u64, BasicNode> {
+pub fn from_stored(at: Option<LogId>, members: &Membership) -> StoredMembershipOf<TypeConfig> {
     StoredMembership::new(at.map(from_log_id), from_membership(members))
 }

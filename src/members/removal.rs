@@ -149,7 +149,9 @@ impl Members {
         let node = self.check_removable(name, &change).await?;
         propose(Command::Leave { name: Arc::clone(name) }).await?;
         let followed = async {
-            while self.consensus.membership().nodes.contains_key(&node) {
+            // A leader that removes itself must not stop before the others have the new group.
+            let groups = || [self.consensus.membership(), self.consensus.committed_membership()];
+            while groups().iter().any(|group| group.nodes.contains_key(&node)) {
                 tokio::time::sleep(GROUP_INTERVAL).await;
             }
         };

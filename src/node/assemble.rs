@@ -12,7 +12,6 @@ use crate::consensus::snapshot::Checkpoints;
 use crate::consensus::state_machine::StateMachine;
 use crate::consensus::{
     Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
-    Unsynced,
 };
 use crate::peers::Peers;
 use crate::state::log_clock::LogClock;
@@ -91,7 +90,6 @@ pub async fn start<L: LogStorage>(
     let publisher = publisher.storing(recording.clone());
     let stored_clock = parts.clock_file.as_ref().and_then(ClockFile::read);
     let log_clock = LogClock::resumed(environment.clock.clone(), stored_clock);
-    let unsynced = Unsynced::default();
     let (sender, written) = mpsc::unbounded_channel();
     let (noted, distance) = (current.clone(), parts.checkpoint_distance);
     let writer =
@@ -100,9 +98,8 @@ pub async fn start<L: LogStorage>(
             // The receiver is gone once the engine has stopped.
             let _sent = sender.send(file.clone());
         });
-    let state_machine =
-        StateMachine::new(checkpoint.membership, publisher, unsynced.clone(), current, writer)
-            .reading(identity.reads);
+    let state_machine = StateMachine::new(checkpoint.membership, publisher, current, writer)
+        .reading(identity.reads);
     // Boxed: the future is large, and would enlarge that of every caller.
     let consensus = Box::pin(Consensus::start(ConsensusOptions {
         identity: identity.clone(),
@@ -110,7 +107,6 @@ pub async fn start<L: LogStorage>(
         stored: stored.clone(),
         starts_after: *starts_after,
         state_machine,
-        unsynced,
         written,
         peers: peers.clone(),
         leader_validation: LeaderValidation::new(log_clock.clone(), reader.clone()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_log::{Check, ClusterId, Command, LogTime, MemberRole, NodeId, RaftIndex};
 
 use super::handle::{Inner, Node};
-use crate::consensus::{Candidacy, CheckpointHeader, Role};
+use crate::consensus::{CheckpointHeader, Role};
 use crate::peers::{Handler, Incoming, PeerRefusal, ProposalError, Request, Response};
 use crate::replica::keep_alive::has_space;
 use crate::replica::proposer;
@@ -40,11 +40,9 @@ impl Handler for Node {
                 self.compare_clocks(vote.node, time);
                 consensus.heartbeat(incoming.from, vote)
             }
-            Request::Vote { vote, last } => {
-                consensus.vote(incoming.from, vote, last, Candidacy::AfterTimeout).await
-            }
-            Request::SuccessorVote { vote, last } => {
-                consensus.vote(incoming.from, vote, last, Candidacy::AsSuccessor).await
+            Request::Vote { vote, last } => consensus.vote(incoming.from, vote, last, None).await,
+            Request::SuccessorVote { leader, vote, last } => {
+                consensus.vote(incoming.from, vote, last, Some(leader)).await
             }
             Request::TakeOver { vote, last } => {
                 consensus.take_over(incoming.from, vote, last).await

@@ -47,6 +47,8 @@ pub enum Request {
     /// Ask for a vote as the successor of the leader: the receiver may still hear that one. Earlier
     /// versions refuse this request.
     SuccessorVote {
+        /// The leader that has asked the candidate to succeed it, and its term.
+        leader: Vote,
         /// The candidate and its term.
         vote: Vote,
         /// The candidate's last entry.
@@ -354,8 +356,6 @@ impl fmt::Debug for Secret {
 pub enum Appended {
     /// All entries are durable.
     All,
-    /// Only the entries up to this one are durable.
-    UpTo(Option<LogId>),
     /// The entry before the first one is missing or differs.
     Conflict,
     /// The receiver has a newer vote.

@@ -116,12 +116,16 @@ fn two_diverged_machines_continue_and_log_the_difference() {
     let (_, leader) = restart_without_a_key(&mut cluster);
     let leader = cluster.server(leader);
     leader.delete("/v1/keys/lost");
+    let write_until_a_check = || {
+        for number in 0..COMMANDS {
+            let key = format!("/v1/keys/n/{}", number % 50);
+            assert_eq!(leader.post(&key, &[("value", "x")]).status, 200);
+        }
+    };
+    write_until_a_check();
     eventually("the difference is logged", || {
         assert_eq!(leader.post("/v1/keys/m", &[("value", "x")]).status, 200);
         leader.new_log_lines().iter().any(|line| line.contains("no majority agrees with either"))
     });
-    for number in 0..COMMANDS {
-        let key = format!("/v1/keys/n/{}", number % 50);
-        assert_eq!(leader.post(&key, &[("value", "x")]).status, 200);
-    }
+    write_until_a_check();
 }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use etcd::consensus::Unsynced;
 use etcd::consensus::log_store::LogStore;
 use etcd::consensus::snapshot::Checkpoints;
 use etcd::consensus::state_machine::StateMachine;
@@ -17,13 +16,11 @@ use etcd::storage::machine_storage::MachineStorage;
 use etcd_log::{LogStorage, MemoryLog, NodeId, Wal, WalOptions};
 use etcd_projections::State;
 use openraft::StorageError;
-use openraft::storage::RaftLogStorage as _;
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use crate::support::timeout;
 
-/// Not the node that the suite votes for, because a machine's own vote is demoted when it is read.
 const ME: NodeId = NodeId(77);
 
 fn state_machine(dir: &TempDir, log: &impl LogStorage) -> StateMachine {
@@ -35,14 +32,15 @@ fn state_machine(dir: &TempDir, log: &impl LogStorage) -> StateMachine {
     let writer =
         CheckpointWriter::start(stored, CheckpointDistance::Fixed(u64::MAX), None, |_, _| {});
     let checkpoints = Checkpoints::new(store, &start, None);
-    let unsynced = Unsynced::default();
-    StateMachine::new(start.membership, publisher, unsynced, checkpoints, writer)
+    StateMachine::new(start.membership, publisher, checkpoints, writer)
 }
 
 struct OnDisk;
 
 impl StoreBuilder<TypeConfig, LogStore<Wal>, StateMachine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, LogStore<Wal>, StateMachine), StorageError<u64>> {
+    async fn build(
+        &self,
+    ) -> Result<(TempDir, LogStore<Wal>, StateMachine), StorageError<TypeConfig>> {
         let dir = TempDir::new().unwrap();
         let on_fatal = Arc::new(|error| panic!("the log failed: {error}"));
         let (wal, archive) = (dir.path().join("wal"), dir.path().join("archive"));
@@ -53,7 +51,7 @@ impl StoreBuilder<TypeConfig, LogStore<Wal>, StateMachine, TempDir> for OnDisk {
         };
         let (wal, _) = Wal::open(&options).unwrap();
         let state_machine = state_machine(&dir, &wal);
-        Ok((dir, LogStore::new(wal, ME), state_machine))
+        Ok((dir, LogStore::new(wal), state_machine))
     }
 }
 
@@ -62,35 +60,22 @@ struct InMemory;
 impl StoreBuilder<TypeConfig, LogStore<MemoryLog>, StateMachine, TempDir> for InMemory {
     async fn build(
         &self,
-    ) -> Result<(TempDir, LogStore<MemoryLog>, StateMachine), StorageError<u64>> {
+    ) -> Result<(TempDir, LogStore<MemoryLog>, StateMachine), StorageError<TypeConfig>> {
         let dir = TempDir::new().unwrap();
         let log = MemoryLog::new();
         let state_machine = state_machine(&dir, &log);
-        Ok((dir, LogStore::new(log, ME), state_machine))
+        Ok((dir, LogStore::new(log), state_machine))
     }
 }
 
-#[test]
-fn log_on_disk_passes_the_openraft_suite() {
-    timeout::begin();
-    Suite::test_all(OnDisk).unwrap();
-}
-
-#[test]
-fn log_in_memory_passes_the_openraft_suite() {
-    timeout::begin();
-    Suite::test_all(InMemory).unwrap();
-}
-
-/// After a restart, a machine must not continue to lead without an election.
 #[tokio::test]
-async fn own_committed_vote_is_not_committed_after_a_restart() {
+async fn log_on_disk_passes_the_openraft_suite() {
     timeout::begin();
-    let log = MemoryLog::new();
-    let vote = etcd_log::Vote { term: etcd_log::Term(3), node: ME, committed: true };
-    log.write(etcd_log::Write::Vote(vote), Box::new(drop));
-    let read = LogStore::new(log.clone(), ME).read_vote().await.unwrap().unwrap();
-    assert_eq!((read.committed, read.leader_id.term), (false, 3));
-    let other = LogStore::new(log, NodeId(1)).read_vote().await.unwrap().unwrap();
-    assert!(other.committed);
+    Suite::test_all(OnDisk).await.unwrap();
+}
+
+#[tokio::test]
+async fn log_in_memory_passes_the_openraft_suite() {
+    timeout::begin();
+    Suite::test_all(InMemory).await.unwrap();
 }

@@ -144,6 +144,7 @@ impl Forger<'_> {
             }
             11 => (
                 Request::SuccessorVote {
+                    leader: self.leader_to_impersonate().unwrap_or(implausible),
                     vote: Vote { committed: false, ..implausible },
                     last: None,
                 },

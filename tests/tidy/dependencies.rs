@@ -22,18 +22,19 @@ const LICENCES: [&str; 11] = [
 ];
 
 /// Dependencies in several versions, and which crates need the earlier ones.
-const SEVERAL: [(&str, &str); 11] = [
+const SEVERAL: [(&str, &str); 12] = [
     ("base64", "jsonwebtoken"),
+    ("block-buffer", "openraft by sha2"),
     ("console", "goldenscript, in tests"),
+    ("cpufeatures", "openraft by sha2"),
+    ("crypto-common", "openraft by sha2"),
+    ("digest", "openraft by sha2"),
     ("getrandom", "okaywal by flume, and imbl by rand_core"),
     ("nom", "x509-parser by asn1-rs"),
     ("pem", "jsonwebtoken"),
-    ("rand", "openraft, and turmoil in tests"),
-    ("rand_chacha", "openraft by rand"),
-    ("rand_core", "openraft by rand, and imbl"),
+    ("rand", "turmoil, in tests"),
+    ("rand_core", "imbl, and turmoil in tests"),
     ("syn", "macros of derive_more, and others, when they are built"),
-    ("thiserror", "openraft"),
-    ("thiserror-impl", "openraft"),
 ];
 
 #[derive(Deserialize)]

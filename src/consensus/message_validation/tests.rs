@@ -229,21 +229,14 @@ fn responses_are_checked_against_the_request() {
         let refused = check_response_vote(asked, vote(term, OTHER, false));
         assert!(matches!(refused, Err(Implausible::ImplausibleTerm(_))), "{refused:?}");
     }
-    let entries = [Arc::new(entry(5, 5)), Arc::new(entry(6, 5))];
-    let response_vote =
-        |previous, response| check_append_response(asked, previous, &entries, response);
-    assert_eq!(response_vote(None, Appended::All), Ok(()));
-    assert_eq!(response_vote(Some(id(4, 4)), Appended::Conflict), Ok(()));
-    assert_eq!(response_vote(None, Appended::Conflict), Err(Implausible::NoPrevious));
-    assert_eq!(response_vote(None, Appended::UpTo(Some(id(5, 5)))), Ok(()));
-    let beyond = id(7, 5);
-    assert_eq!(
-        response_vote(None, Appended::UpTo(Some(beyond))),
-        Err(Implausible::NotSent(beyond))
-    );
-    let before = Some(id(4, 4));
-    assert_eq!(response_vote(before, Appended::UpTo(before)), Ok(()));
-    assert_eq!(response_vote(before, Appended::UpTo(None)), Err(Implausible::NoEntry));
+}
+
+/// The log would record the commit of an entry that it does not have, and the machine could not start.
+#[test]
+fn append_that_does_not_follow_commits_nothing() {
+    for missing in [id(1_000_000, 3), id(1_000_000, 5), id(4, 5)] {
+        assert_eq!(append(Some(missing), &[], Some(missing)), Ok(None), "{missing}");
+    }
 }
 
 #[test]

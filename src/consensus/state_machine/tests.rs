@@ -36,22 +36,22 @@ fn start(
     let distance = CheckpointDistance::Fixed(distance);
     let writer = CheckpointWriter::start(stored, distance, recording, written);
     let checkpoints = Checkpoints::new(store, &start, None);
-    (
-        StateMachine::new(start.membership, publisher, Unsynced::default(), checkpoints, writer),
-        events,
-    )
+    (StateMachine::new(start.membership, publisher, checkpoints, writer), events)
 }
 
 /// Returns entries that overwrite a key with a value of this length, each this many times.
-fn entries(length: usize, commands: &[usize]) -> Vec<openraft::Entry<TypeConfig>> {
+fn entries(
+    length: usize,
+    commands: &[usize],
+) -> impl Stream<Item = io::Result<EntryResponder<TypeConfig>>> {
     let (key, value) = (KeyPath::clean("/key").unwrap(), "v".repeat(length));
     let set = Command::Set { key, value: value.as_str().into(), ttl: None };
     let entry = |(index, commands): (u64, &usize)| {
         let batch = Arc::new(Batch::new(LogTime(1), vec![set.clone(); *commands]));
         let id = LogId { index: RaftIndex(index), ..LogId::default() };
-        from_entry(&Entry { id, payload: Payload::Batch(batch) })
+        Ok((from_entry(&Entry { id, payload: Payload::Batch(batch) }), None))
     };
-    (0..).zip(commands).map(entry).collect()
+    futures_util::stream::iter((0..).zip(commands).map(entry).collect::<Vec<_>>())
 }
 
 /// A start and a machine that catches up apply entries faster than their events are compressed.

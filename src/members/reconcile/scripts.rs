@@ -12,7 +12,7 @@
 //! settle                                      takes steps until none is left
 //! ```
 //!
-//! Steps work as in openraft. A change of the voters takes two entries: the first has both sets of
+//! A change of the voters takes two entries, as under a leader of version 0.5: the first has both sets of
 //! voters, and the second removes the machines that have lost their vote. Other steps take one
 //! entry. The next leader continues from the entries that a crashed one has written.
 //!

@@ -3,10 +3,12 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use etcd_log::{
     Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, RaftIndex, Write,
 };
+use futures_util::FutureExt as _;
 
 use crate::util::lock::lock;
 
@@ -35,7 +37,7 @@ impl Disk {
     /// Makes a log with these entries.
     pub(super) fn with(entries: Vec<Arc<Entry>>) -> Self {
         let disk = Self { memory: MemoryLog::new(), state: Arc::default() };
-        disk.write(Write::Append(entries), Box::new(drop));
+        disk.memory.write(Write::Append(entries), Box::new(drop));
         disk
     }
 
@@ -48,7 +50,7 @@ impl Disk {
     pub(super) fn resume(&self) {
         let waiting = lock(&self.state).waiting.take();
         for done in waiting.into_iter().flatten() {
-            done(Ok(()));
+            sync(done);
         }
     }
 
@@ -62,6 +64,12 @@ impl Disk {
         let first = first.max(LogStorage::first(&self.memory));
         self.memory.entries(first..RaftIndex(u64::MAX), usize::MAX).unwrap()
     }
+}
+
+/// Completes a write. That takes a microsecond: openraft would wait for its timer after two at one instant.
+fn sync(done: Done) {
+    let _yielded = tokio::time::advance(Duration::from_micros(1)).now_or_never();
+    done(Ok(()));
 }
 
 impl LogStorage for Disk {
@@ -92,7 +100,7 @@ impl LogStorage for Disk {
         if let Some(waiting) = &mut lock(&self.state).waiting {
             return waiting.push(done);
         }
-        done(Ok(()));
+        sync(done);
     }
 
     fn first(&self) -> RaftIndex {

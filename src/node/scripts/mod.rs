@@ -11,7 +11,7 @@
 //! many N KEY [ttl=S] [bytes=N] [batch=N] [every=MS]     sets KEY/1, KEY/2, …; batch: at a time
 //! group KEY=VALUE… [bytes=N]         forwards commands, as another machine does
 //! cancel KEY                         cancels a request
-//! sleep MS                           advances the time; no other command does
+//! sleep MS                           advances the time; otherwise only a sync does, by a microsecond
 //! pause  resume                      makes the disk of a machine hang
 //! step                               lets a hanging disk complete the writes so far
 //! cut ONE OTHER  heal                disconnects two machines; reconnects all
@@ -196,11 +196,13 @@ impl Runner {
             Action::Restart { on: name } => world.start(on(name.as_ref())),
             Action::Sleep(millis) => world.pass(Duration::from_millis(*millis)),
             Action::Pause { on: name } => world.machines[on(name.as_ref())].log.pause(),
-            Action::Resume { on: name } => world.machines[on(name.as_ref())].log.resume(),
-            Action::Step => {
+            Action::Resume { on: name } => {
+                world.run(async { world.machines[on(name.as_ref())].log.resume() })
+            }
+            Action::Step => world.run(async {
                 world.machines["n1"].log.resume();
                 world.machines["n1"].log.pause();
-            }
+            }),
             Action::Cut { one, other } => world.network.cut(one, other),
             Action::Heal => world.network.heal(),
             Action::KeepFrom { entry, on: name } => {

@@ -180,7 +180,7 @@ impl Cluster {
         let Some((_, consensus)) = self.process(me) else { return what == "is down" };
         let group = text_form::group(&consensus.membership());
         match what {
-            "is joint" => group.contains('|'),
+            voters if voters.starts_with("voters ") => group == voters,
             "has a learner" => group.contains("learners"),
             role => text_form::role(&consensus).starts_with(role),
         }

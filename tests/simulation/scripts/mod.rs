@@ -14,7 +14,7 @@
 //! jump NAME MS                 its clock jumps forward
 //! run MS                       let time pass
 //! until NAME leads [in TERM] | follows OTHER | has no leader | has no majority | is down
-//! until NAME is joint | has a learner                the membership as this machine has it
+//! until NAME voters NAME… | has a learner           the membership as this machine has it
 //! write NAME KEY=VALUE [limit=MS] [later=true]      later: do not wait for the response
 //!     [bytes=N] [restore=true]                      the value is repeated; the command is a restore
 //! fill NAME N                  so many writes, one after another, which are not recorded

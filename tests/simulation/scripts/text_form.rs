@@ -11,7 +11,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
     Some(match request {
         Request::PreVote { last, .. } => format!("preVote, last {}", id(*last)),
         Request::Vote { vote, last } => format!("vote in {}, last {}", vote.term, id(*last)),
-        Request::SuccessorVote { vote, last } => {
+        Request::SuccessorVote { vote, last, .. } => {
             format!("vote for the successor in {}, last {}", vote.term, id(*last))
         }
         Request::TakeOver { last, .. } => format!("take over, last {}", id(*last)),
@@ -73,7 +73,6 @@ pub(super) fn response(response: &Result<Response, PeerRefusal>) -> String {
             format!("not voted, {}, last {}", by(*vote), id(*last))
         }
         Ok(Response::Appended(Appended::All)) => "appended".to_owned(),
-        Ok(Response::Appended(Appended::UpTo(upto))) => format!("appended up to {}", id(*upto)),
         Ok(Response::Appended(Appended::Conflict)) => "conflict".to_owned(),
         Ok(Response::Appended(Appended::NewerVote(vote))) => format!("newer vote: {}", by(*vote)),
         Ok(Response::Pulse { vote }) => format!("heartbeat: {}", by(*vote)),
