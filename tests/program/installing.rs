@@ -1,4 +1,4 @@
-//! The program installed from a Git repository, as users install it, and run outside the checkout.
+//! The program installed from a Git repository or an archive, as users install it, and run outside the checkout.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::env;
@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::support::pages::blocks;
 use crate::support::{Server, build_command, program};
 
 /// Runs a command that must succeed, and returns its output.
@@ -85,4 +86,27 @@ fn program_installed_from_git_runs_outside_the_checkout() {
     let response = server.get("/v1/keys/message");
     assert!(response.body.contains(r#""value":"Hello world""#), "{}", response.body);
     assert!(server.stop("-TERM").0.success());
+}
+
+#[test]
+#[ignore = "needs the GNU tools that make an archive"]
+fn archive_of_a_release_runs_the_first_example() {
+    let (checkout, outside) = (Path::new(env!("CARGO_MANIFEST_DIR")), TempDir::new().unwrap());
+    let outside = outside.path();
+    run(Command::new(checkout.join("ops/release.sh")).arg(outside).arg(env!("CARGO_BIN_EXE_etcd")));
+    let shell = |script: &str| run(Command::new("bash").args(["-ec", script]).current_dir(outside));
+    shell("sha256sum --check SHA256SUMS; tar -xf etcd-*.tar.gz --strip-components 1");
+    for file in ["man/man1/etcd-revert.1", "bash-completion/completions/etcd", "doc/etcd/LICENSE"] {
+        assert!(outside.join("share").join(file).is_file(), "{file}");
+    }
+
+    let mut command = program(&outside.join("bin/etcd"), &["-c", "0", "-s", "0"]);
+    let server = Server::start_command(command.current_dir(outside));
+    let readme = fs::read_to_string(outside.join("share/doc/etcd/README.md")).unwrap();
+    let example = blocks(&readme).into_iter().find(|block| block.language == "console").unwrap();
+    let commands: Vec<_> =
+        example.lines.iter().filter_map(|line| line.strip_prefix("$ ")).collect();
+    let (url, commands) = (&server.url, commands.join("\n"));
+    let printed = shell(&format!("export PATH=$PWD/bin ETCD_CLI_URL={url}\n{commands}"));
+    assert_eq!(printed.lines().last(), example.lines.last().copied());
 }
