@@ -20,8 +20,8 @@ RESULT = re.compile(r"^--- (PASS|FAIL): (\w+) ", re.MULTILINE)
 def run(report: Report) -> None:
     go_tests.require_namespaces()
     sources = [(HERE / name).read_text() for name in ("go.sum", "server/embed/embed.go")]
-    directory = install.once("kubernetes-storage", build, *sources)
     for package in selected(list(PACKAGES)):
+        directory = install.once(f"kubernetes-{package}", build, PACKAGES[package], *sources)
         program, env = directory / f"{package}.test", {"PROGRAM": PROGRAM}
         succeeded, output = go_tests.run(package, [program], PACKAGE_LIMIT_S, env=env)
         results = RESULT.findall(output)
@@ -31,6 +31,6 @@ def run(report: Report) -> None:
             report.add(package, False, output)
 
 
-def build(directory: Path, *_sources: str) -> None:
-    packages = [f"k8s.io/apiserver/pkg/storage/{path}" for path in PACKAGES.values()]
-    go_tests.build(HERE, ["test", "-c", "-vet=off"], directory, *packages)
+def build(directory: Path, path: str, *_sources: str) -> None:
+    package = f"k8s.io/apiserver/pkg/storage/{path}"
+    go_tests.build(HERE, ["test", "-c", "-vet=off"], directory, package)
