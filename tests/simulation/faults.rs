@@ -407,6 +407,9 @@ impl Simulation {
         for name in self.names.clone() {
             self.restart(&name);
         }
+        if self.live_machines().any(|name| self.world.id_of(name).is_none()) {
+            self.start_announced();
+        }
         self.world.set_long(false);
         self.world.note(format_args!("all faults have ended"));
     }

@@ -120,11 +120,15 @@ impl Simulation {
         if let Some(name) = self.world.take_stopped() {
             self.sim.crash(&*name);
             self.world.probes().disturbed();
-            // No further voter may join while a learner has not started.
-            if let Some(announced) = self.announced.take() {
-                self.start_new(&announced);
-            }
+            self.start_announced();
             self.add_machine();
+        }
+    }
+
+    /// Starts the machine of an added member. No further voter may join before a learner has started.
+    pub(crate) fn start_announced(&mut self) {
+        if let Some(announced) = self.announced.take() {
+            self.start_new(&announced);
         }
     }
 
