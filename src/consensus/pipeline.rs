@@ -56,11 +56,11 @@ impl Network {
 }
 
 impl NetStreamAppend<TypeConfig> for Connection {
-    fn stream_append<'s, S>(
-        &'s mut self,
+    fn stream_append<S>(
+        &mut self,
         requests: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, AppendResponse>>>
+    ) -> BoxFuture<'_, RpcResult<BoxStream<'_, AppendResponse>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {

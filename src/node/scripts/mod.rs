@@ -197,7 +197,7 @@ impl Runner {
             Action::Sleep(millis) => world.pass(Duration::from_millis(*millis)),
             Action::Pause { on: name } => world.machines[on(name.as_ref())].log.pause(),
             Action::Resume { on: name } => {
-                world.run(async { world.machines[on(name.as_ref())].log.resume() })
+                world.run(async { world.machines[on(name.as_ref())].log.resume() });
             }
             Action::Step => world.run(async {
                 world.machines["n1"].log.resume();
