@@ -72,7 +72,9 @@ pub(crate) async fn run(world: World) -> turmoil::Result {
                 "{name} accepts a forged {request:?} of {from}: {response:?}"
             ));
         }
-        if let Err(CallError::Refused { .. }) = response {
+        if let Err(CallError::Refused { .. }) | Ok(Response::Appended(Appended::NewerVote(_))) =
+            response
+        {
             world.count_refused_forgery();
         }
     }
