@@ -69,6 +69,7 @@
 //! | `peers` | messages between machines | bounded, hashed, with a timeout |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |
+//! | `decode` | values as people read them: fields, lines, Kubernetes objects | bounded on any input |
 //! | `util` | shared helpers | |
 
 #[doc(hidden)]
@@ -79,6 +80,8 @@ pub mod backup;
 pub mod cli;
 #[doc(hidden)]
 pub mod consensus;
+#[doc(hidden)]
+pub mod decode;
 #[doc(hidden)]
 pub mod members;
 #[doc(hidden)]

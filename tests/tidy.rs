@@ -30,6 +30,7 @@ use imports::Order;
 /// The folders of `src/`, from the lowest layer to the highest.
 const FOLDERS: Order<'_> = &[
     &["util"],
+    &["decode"],
     &["metrics"],
     &["tls"],
     &["peers"],

@@ -8,6 +8,7 @@ pub mod advised;
 pub mod certs;
 pub mod cluster;
 pub mod http;
+pub mod kubernetes_values;
 pub mod last_release;
 pub mod metrics;
 pub mod pages;

@@ -1,0 +1,29 @@
+//! Values as people read them, for the commands and the web page.
+//!
+//! ```text
+//! JSON, YAML, Kubernetes protobuf ─▶ tree ─▶ Secrets masked ─▶ printed, or compared by field
+//! other text ────────────────────────────────────────────────▶ printed, or compared by line
+//! other bytes, encrypted objects ────────────────────────────▶ described
+//! ```
+//!
+//! [`Decoded::new`] alone decides what a value is. It never fails, and its work is bounded: a value that
+//! is damaged or exceeds a limit is shown in a simpler form.
+//!
+//! Not here: escaping lines for a terminal or a page.
+
+mod align;
+mod compare;
+mod decoded;
+mod json;
+mod kubernetes;
+mod lines;
+mod protobuf;
+mod secrets;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod yaml;
+
+pub use decoded::{Decoded, difference};
+pub use lines::{Line, MAX_OUTPUT_BYTES, Sign};
+pub use secrets::Secrets;
