@@ -19,6 +19,7 @@ use super::key_arg::ExactArg;
 use super::lock::LockArgs;
 use super::output::is_closed_pipe;
 use super::register::RegisterArgs;
+use super::secrets_arg::SecretsArg;
 use super::values::{parse_limit, parse_ttl};
 use super::watch::WatchArgs;
 use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report};
@@ -126,6 +127,11 @@ pub(super) struct GetArgs {
     /// Print the response of the machine, as JSON
     #[arg(long)]
     json: bool,
+    /// Indent JSON, and print Kubernetes objects as YAML
+    #[arg(long, conflicts_with_all = ["raw", "json"])]
+    decode: bool,
+    #[command(flatten)]
+    secrets: SecretsArg,
     #[command(flatten)]
     cluster: ClusterArg,
 }
@@ -238,6 +244,8 @@ pub(super) struct HistoryArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    secrets: SecretsArg,
+    #[command(flatten)]
     cluster: ClusterArg,
 }
 
@@ -259,6 +267,8 @@ pub(super) struct DiffArgs {
     /// Print lines of JSON, as the API does
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    secrets: SecretsArg,
     #[command(flatten)]
     cluster: ClusterArg,
 }
@@ -312,10 +322,11 @@ impl KeyCommand {
 
 impl GetArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, at, raw, json, cluster } = self;
+        let Self { key, exact, at, raw, json, decode, secrets, cluster } = self;
         let format = match (raw, json) {
             (true, _) => Format::Raw,
             (_, true) => Format::Json,
+            _ if decode => Format::Decoded(secrets.choice()),
             _ if io::stdout().is_terminal() => Format::Terminal,
             _ => Format::Line,
         };
@@ -410,9 +421,10 @@ impl ListArgs {
 
 impl HistoryArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, recursive: _, from, to, by, reverse, limit, json, cluster } = self;
+        let Self { key, exact, recursive: _, from, to, by, reverse, limit, json, secrets, cluster } =
+            self;
         let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
-        let (recursive, style) = (true, style());
+        let (recursive, style) = (true, secrets.apply(style()));
         run(async |out| {
             let key = keys::key_to_read(&mut client, &name, Reading::Changes(from)).await?;
             let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
@@ -423,11 +435,11 @@ impl HistoryArgs {
 
 impl DiffArgs {
     fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, from, to, json, cluster } = self;
+        let Self { key, exact, from, to, json, secrets, cluster } = self;
         let (name, mut client) = (exact.name(key.as_deref())?, cluster.machines()?);
         run(async |out| {
             let key = keys::key_to_read(&mut client, &name, Reading::Changes(Some(from))).await?;
-            let query = DiffQuery { from, to, key, json, style: style() };
+            let query = DiffQuery { from, to, key, json, style: secrets.apply(style()) };
             if !remote::diff(&mut client, &query, out).await?
                 && keys::never_existed(&mut client, &query.key).await?
             {
@@ -464,7 +476,7 @@ fn report(json: bool) -> Report {
 
 /// Returns the style of text on the standard output.
 pub(super) fn style() -> OutputStyle {
-    OutputStyle { colour: AutoStream::choice(&io::stdout()) != ColorChoice::Never }
+    OutputStyle::new(AutoStream::choice(&io::stdout()) != ColorChoice::Never)
 }
 
 /// Runs a command to completion, and writes its output as it comes.

@@ -100,7 +100,7 @@ impl LogCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         self.check()?;
         let stdout = io::stdout();
-        let style = OutputStyle { colour: AutoStream::choice(&stdout) != ColorChoice::Never };
+        let style = OutputStyle::new(AutoStream::choice(&stdout) != ColorChoice::Never);
         let mut out = io::BufWriter::new(stdout.lock());
         let done = self.write(style, &mut out);
         let flushed = out.flush();

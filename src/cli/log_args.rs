@@ -10,6 +10,7 @@ use etcd_follow::Client;
 use etcd_log::{KeyPath, NodeId, UserName};
 
 use super::key_arg::ExactArg;
+use super::secrets_arg::SecretsArg;
 use super::trust_args::TrustArgs;
 use super::values::{parse_limit, parse_name, with_client_port};
 use crate::storage::lock::is_in_use;
@@ -227,6 +228,8 @@ pub(super) struct HistoryArgs {
     /// Print lines of JSON, as the API does
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    secrets: SecretsArg,
 }
 
 impl HistoryArgs {
@@ -235,9 +238,10 @@ impl HistoryArgs {
         style: OutputStyle,
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
-        let Self { key, exact, place, recursive, span, by, reverse, limit, json } = self;
+        let Self { key, exact, place, recursive, span, by, reverse, limit, json, secrets } = self;
         let (name, SpanArgs { from, to }) = (exact.name(key.as_deref())?, span);
         let (key, recursive) = (name.key().clone(), recursive || key.is_none());
+        let style = secrets.apply(style);
         let query = HistoryQuery { key, recursive, from, to, by, reverse, limit, json, style };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, from).await?;
@@ -288,6 +292,8 @@ pub(super) struct DiffArgs {
     /// Print lines of JSON, as the API does
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    secrets: SecretsArg,
 }
 
 impl DiffArgs {
@@ -296,9 +302,9 @@ impl DiffArgs {
         style: OutputStyle,
         out: &mut dyn io::Write,
     ) -> Result<(), Box<dyn Error>> {
-        let Self { from, to, place, key, exact, json } = self;
+        let Self { from, to, place, key, exact, json, secrets } = self;
         let name = exact.name(key.as_deref())?;
-        let query = |key| DiffQuery { from, to, key, json, style };
+        let query = |key| DiffQuery { from, to, key, json, style: secrets.apply(style) };
         let ask = async |mut client: Client, out: &mut dyn io::Write| {
             let key = key_to_read(&mut client, &name, Some(from)).await?;
             remote::diff(&mut client, &query(key), out).await.map(drop)

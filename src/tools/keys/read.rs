@@ -4,12 +4,13 @@
 use std::io::{self, Write};
 
 use etcd_follow::{Client, ClientError, Lines, Method, Request, StatusCode};
-use etcd_log::{Index, KeyPath, LogTime, decode_value};
+use etcd_log::{Index, KeyPath, LogTime, Value, decode_value};
 use etcd_projections::{TreeEntry, is_reserved};
 use serde::Deserialize;
 
 use super::error::KeyError;
 use crate::api::v1::json;
+use crate::decode::{Decoded, MAX_OUTPUT_BYTES, Secrets};
 use crate::tools::client::lines;
 use crate::tools::log::{HistoryQuery, remote, write_json_lines};
 use crate::util::point_in_time::PointInTime;
@@ -27,6 +28,8 @@ pub enum Format {
     Raw,
     /// The lines of JSON that the API sends.
     Json,
+    /// The lines of the decoded value, escaped as for a terminal.
+    Decoded(Secrets),
 }
 
 /// What to list.
@@ -77,12 +80,17 @@ pub async fn get(
         return write_node(&line, &query, out);
     }
     let node: ListedKey = serde_json::from_slice(&line)?;
-    let value = decode_value(node.value.as_deref().unwrap_or_default()).into_owned();
+    let value = Value::from_encoded(node.value.unwrap_or_default());
     match format {
-        Format::Raw => out.write_all(&value)?,
-        Format::Terminal => writeln!(out, "{}", for_terminal(&value))?,
+        Format::Raw => out.write_all(value.as_bytes())?,
+        Format::Terminal => writeln!(out, "{}", for_terminal(value.as_bytes()))?,
+        Format::Decoded(secrets) => {
+            for line in Decoded::new(&value, secrets).lines(MAX_OUTPUT_BYTES) {
+                writeln!(out, "{}", for_terminal(line.text.as_bytes()))?;
+            }
+        }
         _ => {
-            out.write_all(&value)?;
+            out.write_all(value.as_bytes())?;
             writeln!(out)?;
         }
     }

@@ -4,6 +4,9 @@
 //! + /a = "1"               added
 //! - /b, was "2"            removed
 //! ~ /c = "3", was "2"      changed
+//! ~ /d = (JSON)            changed, with the fields or lines that differ
+//!     - port: 80
+//!     + port: 443
 //! ```
 
 use std::cmp::Ordering;
@@ -18,6 +21,7 @@ use super::source::{LogPath, Source};
 use super::span;
 use super::style::OutputStyle;
 use super::text::write_lines;
+use super::value_change::ValueChange;
 use super::walk::Walk;
 use crate::api::v1::json;
 use crate::util::point_in_time::{Bound, PointInTime};
@@ -104,8 +108,8 @@ impl ChangedKeys<'_> {
             let from = if order.is_le() { then.next() } else { None };
             let to = if order.is_ge() { now.next() } else { None };
             if let Some((key, _)) = from.or(to).filter(|_| from != to) {
-                let [from, to] = [from, to].map(|file| file.map(|(_, value)| value.encoded()));
-                write_change(key, (from.as_deref(), to.as_deref()), query, out)?;
+                let [from, to] = [from, to].map(|file| file.map(|(_, value)| *value));
+                write_change(key, (from, to), query, out)?;
             }
         }
     }
@@ -114,7 +118,7 @@ impl ChangedKeys<'_> {
 /// Writes the change of a key, if its value differs.
 pub(super) fn write_change(
     key: &KeyPath,
-    (from, to): (Option<&str>, Option<&str>),
+    (from, to): (Option<&Value>, Option<&Value>),
     query: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
@@ -122,22 +126,16 @@ pub(super) fn write_change(
         return Ok(());
     }
     if query.json {
-        return write_lines(out, &json::net_change(key, from, to));
+        let [from, to] = [from, to].map(|value| value.map(Value::encoded));
+        return write_lines(out, &json::net_change(key, from.as_deref(), to.as_deref()));
     }
-    let (key, style) = (Printable(key), query.style);
-    match (from, to) {
-        (None, to) => {
-            let style = style.added();
-            writeln!(out, "{style}+ {key} = {:?}{style:#}", to.unwrap_or_default())?;
-        }
-        (Some(from), None) => {
-            let style = style.removed();
-            writeln!(out, "{style}- {key}, was {from:?}{style:#}")?;
-        }
-        (Some(from), Some(to)) => {
-            let style = style.changed();
-            writeln!(out, "{style}~ {key} = {to:?}, was {from:?}{style:#}")?;
-        }
-    }
-    Ok(())
+    let (sign, style) = match (from, to) {
+        (None, _) => ('+', query.style.added()),
+        (_, None) => ('-', query.style.removed()),
+        _ => ('~', query.style.changed()),
+    };
+    let change = ValueChange::new(from, to, query.style);
+    let (new, old) = (change.new_text(), change.old_text());
+    writeln!(out, "{style}{sign} {}{new}{old}{style:#}", Printable(key))?;
+    Ok(change.write_details(4, *key == query.key, out)?)
 }

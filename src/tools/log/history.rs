@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::source::{LogPath, Source};
 use super::span::Span;
 use super::style::OutputStyle;
-use super::text::{write_event, write_lines};
+use super::text::{write_decoded_event, write_event, write_lines};
 use crate::api::v1::json;
 use crate::storage::events::{Origin, Record};
 use crate::util::point_in_time::PointInTime;
@@ -47,7 +47,20 @@ impl HistoryQuery {
         has_key && (self.by.is_none() || self.by == *by)
     }
 
-    /// Writes an event in the requested format.
+    /// Writes an event in the requested format; as text, with its values decoded.
+    pub(super) fn write_decoded(
+        &self,
+        event: &TreeEvent,
+        origin: &Origin,
+        out: &mut dyn Write,
+    ) -> Result<(), ToolError> {
+        if self.json {
+            return self.write(event, origin, out);
+        }
+        write_decoded_event(out, event, origin, self.style, self.key == event.key)
+    }
+
+    /// Writes an event in the requested format, on one line.
     pub(super) fn write(
         &self,
         event: &TreeEvent,
@@ -92,7 +105,7 @@ pub fn history(
                 newest.keep(event, origin);
             } else if left > 0 {
                 left -= 1;
-                query.write(event, &origin, out)?;
+                query.write_decoded(event, &origin, out)?;
             }
         }
         if left == 0 {
@@ -101,7 +114,7 @@ pub fn history(
     }
     walk.check_end()?;
     let mut events = newest.events.iter().rev();
-    events.try_for_each(|(event, origin)| query.write(event, origin, out))?;
+    events.try_for_each(|(event, origin)| query.write_decoded(event, origin, out))?;
     Ok(has_events)
 }
 

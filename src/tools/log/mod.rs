@@ -32,6 +32,7 @@ mod span;
 mod stats;
 mod style;
 mod text;
+mod value_change;
 mod verify;
 mod walk;
 

@@ -13,7 +13,7 @@
 use std::io::Write;
 
 use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
-use etcd_log::{ClusterId, EventNumber, KeyPath};
+use etcd_log::{ClusterId, EventNumber, KeyPath, Value};
 use etcd_projections::TreeEvent;
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
@@ -135,7 +135,7 @@ pub async fn history(
     {
         let event = read(&line)?;
         if query.matches(&event) {
-            query.write(&event, &origin(&line)?, out)?;
+            query.write_decoded(&event, &origin(&line)?, out)?;
             count += 1;
         }
     }
@@ -176,7 +176,7 @@ pub(in crate::tools) fn write_net_change(
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
     let DiffLine { key, from, to } = serde_json::from_slice(line).map_err(|_| broken(line))?;
-    write_change(&key, (from.as_deref(), to.as_deref()), query, out)
+    write_change(&key, (from.as_ref(), to.as_ref()), query, out)
 }
 
 /// Returns a query for the events that a selection may show.
@@ -221,8 +221,8 @@ struct Numbered {
 struct DiffLine {
     #[serde(deserialize_with = "KeyPath::deserialize_escaped")]
     key: KeyPath,
-    from: Option<String>,
-    to: Option<String>,
+    from: Option<Value>,
+    to: Option<Value>,
 }
 
 fn history_request(query: &HistoryQuery) -> Request {

@@ -6,14 +6,23 @@ use std::io;
 use anstyle::AnsiColor;
 use etcd_log::{Index, LogTime};
 
+use crate::decode::Secrets;
+
 /// The style of text output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputStyle {
     /// Whether to use colours.
     pub colour: bool,
+    /// Whether decoded values show Secrets.
+    pub secrets: Secrets,
 }
 
 impl OutputStyle {
+    /// Returns a style that masks Secrets.
+    pub fn new(colour: bool) -> Self {
+        Self { colour, secrets: Secrets::Masked }
+    }
+
     fn style(self, style: anstyle::Style) -> anstyle::Style {
         if self.colour { style } else { anstyle::Style::new() }
     }
@@ -97,9 +106,9 @@ mod tests {
     #[test]
     fn colour_changes_no_text() {
         let text = "delete /a, refused: key not found";
-        let plain = line(OutputStyle { colour: false }, text);
+        let plain = line(OutputStyle::new(false), text);
         assert_eq!(plain, format!("       7  1970-01-01T00:00:00.000000000Z  {text}\n"));
-        let coloured = line(OutputStyle { colour: true }, text);
+        let coloured = line(OutputStyle::new(true), text);
         assert!(coloured.contains("\u{1b}[31mdelete\u{1b}[0m "), "{coloured:?}");
         assert_eq!(anstream::adapter::strip_str(&coloured).to_string(), plain);
     }

@@ -16,6 +16,7 @@ use serde_json::ser::Formatter;
 use super::ToolError;
 use super::accounts::{RoleText, TokenText, UserText};
 use super::style::OutputStyle;
+use super::value_change::ValueChange;
 use crate::storage::events::Origin;
 use crate::util::printable::{Printable, is_printable};
 
@@ -258,20 +259,49 @@ pub(super) fn write_json(out: &mut dyn Write, line: &impl Serialize) -> Result<(
     Ok(writeln!(out)?)
 }
 
-/// Writes an event whose command is unknown. The index is omitted for an expiry, which has none of
-/// its own.
+/// Writes an event whose command is unknown.
 pub(super) fn write_event(
     out: &mut dyn Write,
     event: &TreeEvent,
     origin: &Origin,
     style: OutputStyle,
 ) -> Result<(), ToolError> {
+    write_event_line(out, event, origin, style, (&EventText(event), &PreviousText(event)))
+}
+
+/// The same with decoded values, and below it what differs. See [`ValueChange::write_details`].
+pub(super) fn write_decoded_event(
+    out: &mut dyn Write,
+    event: &TreeEvent,
+    origin: &Origin,
+    style: OutputStyle,
+    names_key: bool,
+) -> Result<(), ToolError> {
+    let (from, to) = (event.change.prev(), event.change.value());
+    let change = ValueChange::new(from, to, style);
+    let what = match to {
+        Some(_) => format!("set {}{}", Printable(&event.key), change.new_text()),
+        None => EventText(event).to_string(),
+    };
+    let previous = if from.is_some() { change.old_text() } else { PreviousText(event).to_string() };
+    write_event_line(out, event, origin, style, (&what, &previous))?;
+    // The details begin in the column of the time.
+    Ok(change.write_details(10, names_key, out)?)
+}
+
+/// The index is omitted for an expiry, which has none of its own.
+fn write_event_line(
+    out: &mut dyn Write,
+    event: &TreeEvent,
+    origin: &Origin,
+    style: OutputStyle,
+    (what, previous): (&dyn fmt::Display, &dyn fmt::Display),
+) -> Result<(), ToolError> {
     let is_expiry = matches!(event.change, TreeChange::Expire { .. });
     let index = (!is_expiry).then_some(event.index);
     let by = event.by.as_ref().map(|user| format!(", by {user}")).unwrap_or_default();
-    let (event_text, origin, previous) =
-        (EventText(event), OriginText(origin), PreviousText(event));
-    let text = format_args!("{event_text}{by}{origin}{previous}");
+    let origin = OriginText(origin);
+    let text = format_args!("{what}{by}{origin}{previous}");
     Ok(style.line(out, index, event.time, &text)?)
 }
 
