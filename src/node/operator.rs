@@ -210,7 +210,7 @@ impl Client {
 
     /// Fails if authentication is enabled and the client is not a user. Every user may list the
     /// machines, to be able to contact another one.
-    pub(super) fn require_user(&self) -> Result<(), Denied> {
+    pub(crate) fn require_user(&self) -> Result<(), Denied> {
         let access = self.node.access();
         if access.is_enabled() && self.principal.name(&access).is_none() {
             return Err(Denied { by: None, wanted: Permission::Read(KeyPath::root()) });

@@ -43,10 +43,13 @@ export function shown(text, most = 100_000) {
   return fragment;
 }
 
+/** Returns whether a value is shown only decoded: it is in protobuf or encrypted ("azhz" is "k8s" in Base64), or may be a Secret. */
+export const isKubernetes = (value) => /^(data:;base64,azhz|k8s\0|k8s:enc:)|kind["'\s]*:["'\s]*Secret(List)?\b/.test(value);
+
 /** Renders the beginning of a value: nothing if there is none, which differs from an empty one. */
 export function peek(value, most = 200) {
   if (value === undefined) return "";
-  return value === "" ? el("span", { className: "faint" }, "(empty)") : shown(value.slice(0, most));
+  return value === "" || isKubernetes(value) ? el("span", { className: "faint" }, value ? "(Kubernetes object)" : "(empty)") : shown(value.slice(0, most));
 }
 
 /** Renders a time in the local time zone, with the exact time as its title. Another day than today is named. */

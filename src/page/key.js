@@ -3,17 +3,19 @@
 import { account } from "./account.js";
 import { ask, binary, inPath, lines, streamed } from "./api.js";
 import { Directory } from "./directory.js";
-import { el, fill, shown, time } from "./dom.js";
+import { el, fill, isKubernetes, shown, time } from "./dom.js";
 import { download, Edit } from "./edit.js";
 import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
 import { history, table } from "./history.js";
 import { ALL, ancestors, below, children, isReadable, name, nextPart, parent } from "./keys.js";
-import { pretty } from "./compare.js";
+import { decoded, difference } from "./compare.js";
 import { changeTable, command, Writes } from "./writes.js";
 
 /** The number of listed differences. */
 const CHANGED = 500;
+/** The number of them that are also compared by field or line. Each takes a request; the others have their links. */
+const DETAILED = 20;
 
 export class Key {
   /** Calls `go` to change the view: `{ key, at, from }`. The cluster is shown above all keys. */
@@ -23,6 +25,8 @@ export class Key {
     this.go = go;
     /** The value that is being edited. @type {Edit | null} */
     this.edit = null;
+    /** The key whose editor is shown although it has a Secret. @type {string | null} */
+    this.unmasked = null;
     /** The number of requests in progress. */
     this.waits = 0;
     this.writes = new Writes({ go, done: () => { this.edit = null; } });
@@ -62,7 +66,7 @@ export class Key {
     const isUnreadable = problem !== null && problem.status !== 404;
     const content = isUnreadable ? [key === ALL && at === null ? this.cluster.element : null]
       : problem ? [this.missing(key, at, changes)]
-        : [found && this.file(key, at, found), ...(listed ? this.directoryOf(key, at, listed, found !== null, signal) : [])];
+        : [found && isKubernetes(found.value) ? decoded(found.value) : null, found && this.file(key, at, found), ...(listed ? this.directoryOf(key, at, listed, found !== null, signal) : [])];
     this.replace(
       el("h1", {}, this.way(key, at)),
       at === null ? null : this.past(key, at, logged, problem === null),
@@ -120,7 +124,11 @@ export class Key {
   file(key, at, found) {
     const isFixed = at !== null || isSystem(key) || !account.writes;
     if (isFixed && binary(found.value)) return download(key, at, found.value);
-    if (isFixed) return el("pre", { tabIndex: 0, id: "then" }, shown(pretty(found.value)));
+    // The editor would reveal a Secret.
+    if (isKubernetes(found.value) && !binary(found.value) && (isFixed || this.unmasked !== key)) {
+      return isFixed ? null : el("button", { type: "button", onclick: () => { this.unmasked = key; this.go({}); } }, "Edit");
+    }
+    if (isFixed) return /^\s*[[{]/.test(found.value) ? decoded(found.value) : el("pre", { tabIndex: 0, id: "then" }, shown(found.value));
     if (this.edit?.key !== key || !this.edit.isTouched) {
       this.edit = new Edit(key, found, { save: (edit) => this.writes.save(edit), remove: (edit) => this.writes.remove(edit) });
     }
@@ -166,8 +174,10 @@ export class Key {
       }
       const link = (changed) => el("button", { type: "button", className: "plain key", onclick: () => this.go({ key: changed }) }, shown(changed, 200));
       const count = changes.length === 1 ? "1 key" : changes.length > CHANGED ? `more than ${CHANGED} keys` : `${changes.length} keys`;
+      const details = changes.filter((it) => it.from && it.to && (isKubernetes(it.to) || /^[[{]|\n./.test(it.to))).slice(0, DETAILED)
+        .flatMap((it) => [el("p", {}, link(it.key)), difference(it.from, it.to)]);
       return el("div", { id: "changed" }, el("h2", {}, `Compare #${from} with ${to === null ? "now" : `#${to}`}: ${count}`),
-        changes.length === 0 ? el("p", { className: "faint" }, "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link), command("GET", path, fields));
+        changes.length === 0 ? el("p", { className: "faint" }, "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link), details, command("GET", path, fields));
     } catch (error) {
       return error.name === "AbortError" ? null : el("p", { className: "bad" }, error.message);
     }

@@ -2,7 +2,7 @@
 
 import { isLimited } from "./account.js";
 import { ask, inPath, lines } from "./api.js";
-import { throttled, el, shown } from "./dom.js";
+import { throttled, el, peek, shown } from "./dom.js";
 import { isSystem } from "./events.js";
 import { ALL, ancestors, children, isReadable, listedIn, name, nextPart } from "./keys.js";
 
@@ -205,7 +205,7 @@ export class Tree {
     },
     el("span", { className: "mark", ariaHidden: "true" }, node.dir ? (node.open ? "▾" : "▸") : "·"),
     el("span", { className: `name key${hasSlash ? " slash" : ""}` }, shown(label, 200)),
-    node.value === undefined ? null : el("span", { className: "value key" }, shown(node.value.slice(0, PEEK))));
+    node.value === undefined ? null : el("span", { className: "value key" }, node.value && peek(node.value, PEEK)));
     if (node.dir) row.setAttribute("aria-expanded", String(node.open));
     return place(row, at, node.level);
   }

@@ -10,6 +10,7 @@ mod points_in_time;
 #[path = "../support/mod.rs"]
 mod support;
 mod users;
+mod values;
 mod views;
 
 use serde_json::json;

@@ -5,6 +5,7 @@ mod admin;
 pub(super) mod api_request;
 mod commits;
 mod conditional;
+mod decode;
 mod escapes;
 mod event_line;
 mod form;
@@ -111,6 +112,10 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
             Box::pin(commits::commits(client, request)).await
         }
         ("/v1/commits", _) if rest.is_empty() => Err(Problem::method("GET")),
+        ("/v1/decode", &Method::POST) if rest.is_empty() => {
+            Box::pin(decode::decode(client, request)).await
+        }
+        ("/v1/decode", _) if rest.is_empty() => Err(Problem::method("POST")),
         ("/v1/list" | "/v1/history" | "/v1/diff", _) => key.and(Err(Problem::method("GET, HEAD"))),
         (_, &Method::POST | &Method::PUT | &Method::DELETE)
             if let Err(problem) = refuse_precondition(request) =>
