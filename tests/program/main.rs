@@ -34,4 +34,5 @@ mod status;
 #[path = "../support/mod.rs"]
 mod support;
 mod timeout;
+mod values;
 mod watch;

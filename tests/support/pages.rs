@@ -26,6 +26,7 @@ pub const PAGES: &[&str] = &[
     "docs/operations.md",
     "docs/replace-etcd.md",
     "docs/security.md",
+    "docs/values.md",
 ];
 
 /// A fenced block of code.
