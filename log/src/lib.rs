@@ -134,10 +134,11 @@ pub use types::{
     IndexedBatch, InvalidKey, InvalidName, InvalidRange, InvalidRequestId, InvalidRight, KeyPath,
     KeyRange, LaterWord, LeaseChange, LeaseId, LeaseShift, LogFormat, LogId, LogTime, Machine,
     MemberChange, MemberRole, Membership, NodeId, Payload, PutLease, RaftIndex, RequestHash,
-    RequestId, Restore, RestoreChange, Revision, Right, RoleChange, RoleName, SecretHash, SetBytes,
-    SetIf, Stage, StagedRestore, TakeOver, TakenChange, Target, Term, TestAndSet, TokenChange,
-    TokenId, TokenOf, Ttl, Txn, TxnStep, UnpackError, UserChange, UserName, Value, Vote,
-    WRITTEN_LATER, decode_value, encode_value, escape_key, is_packed, pack, unescape_key, unpack,
+    RequestId, Restore, RestoreChange, Revert, RevertGuard, Revision, Right, RoleChange, RoleName,
+    SecretHash, SetBytes, SetIf, Stage, StagedRestore, TakeOver, TakenChange, Target, Term,
+    TestAndSet, TokenChange, TokenId, TokenOf, Ttl, Txn, TxnStep, UnpackError, UserChange,
+    UserName, Value, Vote, WRITTEN_LATER, decode_value, encode_value, escape_key, is_packed, pack,
+    unescape_key, unpack,
 };
 pub use wal::Wal;
 pub use wal::backfill::{Backfill, BackfillError};

@@ -167,8 +167,14 @@ fn staged_restore_loads_only_the_values_that_it_replaces() {
         })
     };
     let sync = Command::Sync { cluster: ClusterId(1), format: LogFormat::NEWEST };
-    let restore =
-        StagedRestore { key: None, at: Index(1), base: Index(6), after: Index(6), lag: 0 };
+    let restore = StagedRestore {
+        key: None,
+        at: Index(1),
+        base: Index(6),
+        after: Index(6),
+        guard: None,
+        lag: 0,
+    };
     let (mut whole, mut partial) = (State::new(8), PartialState::new(EvictAll));
     for (entry, commands) in (0..).map(RaftIndex).zip([
         vec![sync, set("/a"), set("/b"), set("/c"), part("/a", None)],

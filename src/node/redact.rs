@@ -33,6 +33,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Restore(_)
         | Command::Stage(_)
         | Command::RestoreStaged(_)
+        | Command::Revert(_)
         | Command::Sync { .. }
         | Command::Upgrade { .. }
         | Command::Join(_)

@@ -33,7 +33,7 @@ pub(super) async fn stage(
         }
     }
     let after = last.unwrap_or_default();
-    Ok(StagedRestore { key, at: restore.at, base: restore.base, after, lag: 0 })
+    Ok(StagedRestore { key, at: restore.at, base: restore.base, after, guard: None, lag: 0 })
 }
 
 fn next_part(changes: &mut impl Iterator<Item = RestoreChange>) -> Vec<RestoreChange> {

@@ -33,6 +33,7 @@ use super::member::MemberChange;
 use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
+use super::revert::Revert;
 use super::staged::{Stage, StagedRestore};
 use super::take_over::TakeOver;
 use super::txn::Txn;
@@ -124,6 +125,8 @@ pub enum Command {
     Stage(Stage),
     /// Applies the staged changes of a directory at once (format 9).
     RestoreStaged(StagedRestore),
+    /// Applies changes of any keys at once, to undo earlier ones (format 9).
+    Revert(Revert),
     /// Activates a newer log format, which all members can read (format 2).
     Upgrade {
         /// The format.
@@ -279,9 +282,10 @@ impl Command {
             Self::SetBytes(_)
             | Self::Stage(_)
             | Self::RestoreStaged(_)
+            | Self::Revert(_)
             | Self::Role { change: RoleChange::Declare, .. } => LogFormat::BYTES,
             Self::Txn(txn) if txn.needs_bytes() => LogFormat::BYTES,
-            Self::Restore(restore) if restore.has_bytes() => LogFormat::BYTES,
+            Self::Restore(restore) if restore.needs_bytes() => LogFormat::BYTES,
             Self::Role { change, .. } if change.has_long_range() => LogFormat::BYTES,
             Self::Set { .. }
             | Self::TestAndSet(_)
@@ -380,9 +384,9 @@ impl Command {
     /// Returns the index whose state the command restores, if it is a restore.
     pub fn restored(&self) -> Option<Index> {
         match self.inner() {
-            Self::Restore(Restore { at, .. }) | Self::RestoreStaged(StagedRestore { at, .. }) => {
-                Some(*at)
-            }
+            Self::Restore(Restore { at, .. })
+            | Self::RestoreStaged(StagedRestore { at, .. })
+            | Self::Revert(Revert { at, .. }) => Some(*at),
             _ => None,
         }
     }
@@ -436,6 +440,7 @@ impl Command {
     pub(super) fn changes(&self) -> usize {
         match self.inner() {
             Self::Restore(restore) => restore.changes.len(),
+            Self::Revert(revert) => revert.changes.len(),
             Self::DeleteTree { .. } | Self::RestoreStaged(_) => Self::MAX_CHANGES,
             Self::Txn(txn) => txn.changes(),
             Self::TakeOver(taken) => taken.changes.len(),

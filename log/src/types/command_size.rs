@@ -83,7 +83,10 @@ impl Command {
                 let changes = stage.changes.iter().map(|change| change.sum(size));
                 64 + size.key(&stage.scope()) + changes.sum::<usize>()
             }
-            Self::RestoreStaged(restore) => 128 + size.key(&restore.scope()),
+            Self::RestoreStaged(restore) => 192 + size.key(&restore.scope()),
+            Self::Revert(revert) => {
+                128 + revert.changes.iter().map(|it| it.sum(size)).sum::<usize>()
+            }
             Self::Txn(txn) => txn.sum(size),
             Self::TakeOver(taken) => taken.sum(size),
             Self::As(asked) => 128 + size.text(asked.id.as_str()) + asked.command.sum(size),

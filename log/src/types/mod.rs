@@ -20,6 +20,7 @@ mod numbers;
 mod packed;
 mod request;
 mod restore;
+mod revert;
 mod staged;
 mod take_over;
 mod txn;
@@ -48,6 +49,7 @@ pub use numbers::{
 pub use packed::{UnpackError, is_packed, pack, unpack};
 pub use request::{IdempotentCommand, InvalidRequestId, RequestId};
 pub use restore::{Restore, RestoreChange};
+pub use revert::{Revert, RevertGuard};
 pub use staged::{Stage, StagedRestore};
 pub use take_over::{TakeOver, TakenChange};
 pub use txn::{Comparison, Condition, Target, Txn, TxnStep};

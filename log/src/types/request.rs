@@ -117,7 +117,10 @@ impl TryFrom<Read> for IdempotentCommand {
         let Read { id, hash, since, command } = read;
         let is_clients = matches!(
             *command,
-            Command::Restore(_) | Command::RestoreStaged(_) | Command::SetBytes(_)
+            Command::Restore(_)
+                | Command::RestoreStaged(_)
+                | Command::Revert(_)
+                | Command::SetBytes(_)
         ) || said(&command).is_some();
         if !is_clients {
             return Err("this command cannot have a request id");
@@ -164,6 +167,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         Command::Restore(_)
         | Command::Stage(_)
         | Command::RestoreStaged(_)
+        | Command::Revert(_)
         | Command::Txn(_)
         | Command::Compact { .. }
         | Command::Alarm { .. }

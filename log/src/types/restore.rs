@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Ttl;
 use super::command_size::Measure;
 use super::key_path::KeyPath;
-use super::numbers::Index;
+use super::numbers::{Index, LeaseId};
 use super::value::Value;
 
 /// Restores a key and all keys below it to an earlier state, under one index.
@@ -63,6 +63,18 @@ pub enum RestoreChange {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ttl: Option<Ttl>,
     },
+    /// Sets a key to any value, with a lease (format 9).
+    SetLeased {
+        /// The key.
+        key: KeyPath,
+        /// The value.
+        value: Value,
+        /// The lifetime in seconds; absent if the key ends only with the lease.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ttl: Option<Ttl>,
+        /// The lease.
+        lease: LeaseId,
+    },
 }
 
 impl Restore {
@@ -90,9 +102,11 @@ impl Restore {
         if is_within { self.key.clone() } else { KeyPath::top() }
     }
 
-    /// Returns whether it sets a binary value.
-    pub(super) fn has_bytes(&self) -> bool {
-        self.changes.iter().any(|change| matches!(change, RestoreChange::SetBytes { .. }))
+    /// Returns whether a binary value or a lease needs log format 9.
+    pub(super) fn needs_bytes(&self) -> bool {
+        self.changes.iter().any(|change| {
+            matches!(change, RestoreChange::SetBytes { .. } | RestoreChange::SetLeased { .. })
+        })
     }
 
     /// Sums up the sizes of its key and its changes.
@@ -116,8 +130,15 @@ impl RestoreChange {
         match self {
             Self::Delete(_) | Self::DeleteDir(_) => None,
             Self::Set { value, ttl, .. } => Some((value.into(), *ttl)),
-            Self::SetBytes { value, ttl, .. } => Some((value.clone(), *ttl)),
+            Self::SetBytes { value, ttl, .. } | Self::SetLeased { value, ttl, .. } => {
+                Some((value.clone(), *ttl))
+            }
         }
+    }
+
+    /// Returns the lease that it gives the key.
+    pub fn lease(&self) -> Option<LeaseId> {
+        if let Self::SetLeased { lease, .. } = self { Some(*lease) } else { None }
     }
 
     /// Returns the key that it changes.
@@ -126,7 +147,8 @@ impl RestoreChange {
             Self::Delete(key)
             | Self::DeleteDir(key)
             | Self::Set { key, .. }
-            | Self::SetBytes { key, .. } => key,
+            | Self::SetBytes { key, .. }
+            | Self::SetLeased { key, .. } => key,
         }
     }
 
@@ -147,6 +169,7 @@ impl RestoreChange {
             Self::Delete(_) | Self::DeleteDir(_) => 0,
             Self::Set { value, .. } => size.text(value),
             Self::SetBytes { value, .. } => size.value(value),
+            Self::SetLeased { value, .. } => 32 + size.value(value),
         };
         64 + size.key(self.key()) + value
     }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::key_path::KeyPath;
 use super::numbers::Index;
 use super::restore::RestoreChange;
+use super::revert::RevertGuard;
 
 /// A part of the changes of a [`StagedRestore`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +40,11 @@ pub struct StagedRestore {
     pub key: Option<KeyPath>,
     /// The index whose state is restored.
     pub at: Index,
-    /// The index of the command directly before this one.
+    /// The index of the command directly before this one, unless there is a guard.
     pub base: Index,
+    /// With a guard, it is valid as long as a [`Revert`](super::Revert) would be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guard: Option<RevertGuard>,
     /// The index of the last part.
     pub after: Index,
     /// The seconds that are added to each time to live, because the time of the batch is that far behind

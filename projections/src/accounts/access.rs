@@ -179,6 +179,7 @@ impl Access {
             Command::Restore(Restore { .. })
             | Command::Stage(_)
             | Command::RestoreStaged(_)
+            | Command::Revert(_)
             | Command::User { .. }
             | Command::Role { .. }
             | Command::Token { .. }

@@ -11,6 +11,7 @@
 pub(crate) mod accounts;
 mod leases;
 mod members;
+pub(crate) mod revert;
 pub(crate) mod take_over;
 pub(crate) mod txn;
 
@@ -32,6 +33,7 @@ use crate::model::unknown::unknown_variant;
 use accounts::{AccountPlan, Before};
 use leases::{decide_lease, extend_leases, shift_leases};
 use members::{change_member, join, leave};
+use revert::check_guard;
 use take_over::{TakeOverPlan, decide_take_over};
 use txn::{TxnPlan, compact, decide_txn};
 
@@ -89,10 +91,16 @@ pub(crate) fn decide<'c>(
         }
         // A restore is valid only directly after the command that its changes were computed from.
         Command::Restore(restore) if restore.base == last => Decision::Restore(&restore.changes),
-        Command::RestoreStaged(restore) if restore.base == last => Decision::RestoreStaged(restore),
+        Command::RestoreStaged(restore) if restore.base == last || restore.guard.is_some() => {
+            Decision::RestoreStaged(restore)
+        }
         Command::Restore(Restore { base, .. })
         | Command::RestoreStaged(StagedRestore { base, .. }) => {
             return Err(Refusal::Overtaken { base: *base });
+        }
+        Command::Revert(revert) => {
+            check_guard(tree, (revert.base, revert.guard), revert.changes.iter())?;
+            Decision::Restore(&revert.changes)
         }
         Command::Stage(stage) => Decision::Stage(stage),
         Command::As(asked) => decide((tree, access), &asked.command, time, last)?,
@@ -140,7 +148,12 @@ pub(crate) fn decide_step(
     let decided = match step {
         RestoreChange::Delete(key) => delete(tree, key),
         RestoreChange::DeleteDir(key) => delete_dir(tree, key),
-        RestoreChange::Set { .. } | RestoreChange::SetBytes { .. } => {
+        RestoreChange::SetLeased { lease, .. } if tree.leases().get(*lease).is_none() => {
+            return None;
+        }
+        RestoreChange::Set { .. }
+        | RestoreChange::SetBytes { .. }
+        | RestoreChange::SetLeased { .. } => {
             let (key, (value, ttl)) = (step.key(), step.sets()?);
             if tree.counts_revisions() && !is_reserved(key) && can_have_value(tree, key) {
                 // A key can be a file and a directory here.

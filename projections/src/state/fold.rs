@@ -19,6 +19,7 @@ use etcd_log::{
 use super::State;
 use super::digest::Item;
 use crate::cluster::skipped::Skipped;
+use crate::decide::revert::check_guard;
 use crate::decide::take_over::TakeOverPlan;
 use crate::decide::txn::TxnPlan;
 use crate::decide::{Decision, decide, decide_step, max_changes};
@@ -126,6 +127,9 @@ impl<'s> Fold<'s> {
             Decision::Stage(part) => state.staged.permit(part)?,
             Decision::RestoreStaged(restore) => {
                 let parts = state.staged.ending_with(&restore.scope(), restore.after)?;
+                if let Some(guard) = restore.guard {
+                    check_guard(&state.tree, (restore.base, guard), parts.changes())?;
+                }
                 state.quotas.permit_restore(&state.tree, parts.changes())?;
             }
             Decision::Txn(TxnPlan { changes, leases, .. }) => {
@@ -194,7 +198,7 @@ impl<'s> Fold<'s> {
     ) -> Result<Success, Refusal> {
         for step in steps {
             if let Some(change) = decide_step(&self.state.tree, step, time) {
-                self.change(change, None);
+                self.change(change, step.lease());
             }
         }
         if self.changes.is_empty() { Err(Refusal::NothingToDo) } else { Ok(Success::Changed) }

@@ -243,6 +243,7 @@ fn keys_of_command(
             tree.files_below(key).for_each(|(key, _)| found(key));
         }
         Command::Restore(restore) => restore.changes.iter().for_each(|step| found(step.key())),
+        Command::Revert(revert) => revert.changes.iter().for_each(|step| found(step.key())),
         Command::RestoreStaged(restore) => {
             state.staged.changes(&restore.scope()).for_each(|step| found(step.key()));
             for command in &batch.commands {

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, LogTime, RestoreChange, SetBytes, TestAndSet, Ttl};
+use etcd_log::{Command, LogTime, Restore, RestoreChange, Revert, SetBytes, TestAndSet, Ttl};
 use etcd_projections::ExpiryIndex;
 
 use super::leases::LeaseGuard;
@@ -39,10 +39,13 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
         if let Command::RestoreStaged(restore) = command {
             restore.lag = seconds;
         }
-        if let Command::Restore(restore) = command {
-            for change in &mut restore.changes {
+        if let Command::Restore(Restore { changes, .. }) | Command::Revert(Revert { changes, .. }) =
+            command
+        {
+            for change in changes {
                 if let RestoreChange::Set { ttl: Some(ttl), .. }
-                | RestoreChange::SetBytes { ttl: Some(ttl), .. } = change
+                | RestoreChange::SetBytes { ttl: Some(ttl), .. }
+                | RestoreChange::SetLeased { ttl: Some(ttl), .. } = change
                 {
                     *ttl = extended(*ttl);
                 }

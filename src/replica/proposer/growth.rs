@@ -60,6 +60,7 @@ impl Growth {
             }
             Command::Txn(txn) => return Self::of_txn(state.tree(), txn),
             Command::Restore(restore) => restore.changes.iter().for_each(|it| writes.restore(it)),
+            Command::Revert(revert) => revert.changes.iter().for_each(|it| writes.restore(it)),
             Command::RestoreStaged(restore) => {
                 return busy(true, || {
                     state.staged().changes(&restore.scope()).for_each(|it| writes.restore(it));
@@ -128,7 +129,8 @@ impl<'t> Writes<'t> {
     fn restore(&mut self, change: &RestoreChange) {
         match change.sets() {
             Some((value, ttl)) => {
-                self.set(change.key(), Some(&value), ttl.is_some(), PutLease::None);
+                let lease = change.lease().map_or(PutLease::None, PutLease::Lease);
+                self.set(change.key(), Some(&value), ttl.is_some(), lease);
             }
             None => self.deleted.push(KeyRange::of(change.key())),
         }
@@ -394,6 +396,7 @@ mod tests {
             at,
             base: after,
             after,
+            guard: None,
             lag: 0,
         }));
         (fits, state.footprint())

@@ -120,7 +120,10 @@ impl Queued {
 }
 
 fn restores(command: &Command) -> bool {
-    matches!(command.inner(), Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_))
+    matches!(
+        command.inner(),
+        Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) | Command::Revert(_)
+    )
 }
 
 /// The sending end of the queue. Clones share it.

@@ -61,6 +61,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::DeleteTree { key: changed } => concerns(changed, key),
         Command::Restore(other) => concerns(&other.scope(), key),
         Command::RestoreStaged(other) => concerns(&other.scope(), key),
+        Command::Revert(other) => other.changes.iter().any(|it| concerns(it.key(), key)),
         Command::Txn(txn) => touches_by_txn(txn, key),
         // No machine proposes it.
         Command::TakeOver(_) => true,

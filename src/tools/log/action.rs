@@ -84,7 +84,10 @@ impl Action {
             Command::DeleteTree { .. } => Self::DeleteTree,
             Command::TestAndDelete { .. } => Self::TestAndDelete,
             Command::Refresh { .. } => Self::Refresh,
-            Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) => Self::Restore,
+            Command::Restore(_)
+            | Command::Stage(_)
+            | Command::RestoreStaged(_)
+            | Command::Revert(_) => Self::Restore,
             Command::Txn(_) => Self::Txn,
             Command::TakeOver(_) => Self::TakeOver,
             Command::Compact { .. } => Self::Compact,

@@ -299,6 +299,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         Command::Stage(Stage { key, .. }) | Command::RestoreStaged(StagedRestore { key, .. }) => {
             Some(key.clone().unwrap_or_else(KeyPath::root))
         }
+        Command::Revert(revert) => revert.changes.first().map(|change| change.key().clone()),
         Command::As(asked) => key_of_command(&asked.command),
         Command::Sync { .. } | Command::Upgrade { .. } => {
             KeyPath::clean(etcd_projections::CLUSTER_KEY).ok()

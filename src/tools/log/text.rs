@@ -74,6 +74,7 @@ impl fmt::Display for CommandText<'_> {
             Command::Restore(Restore { key, at, changes, .. }) => {
                 write!(f, "restore {} to {at}, {} changes", Printable(key), changes.len())
             }
+            Command::Revert(it) => write!(f, "revert to {}, {} changes", it.at, it.changes.len()),
             Command::Stage(Stage { key, changes, .. }) => {
                 write!(f, "stage {} changes to restore {}", changes.len(), scope(key))
             }
