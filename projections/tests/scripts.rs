@@ -342,14 +342,8 @@ impl Runner {
             Action::PutBackStaged(key, after) => {
                 let (key, base) = (Some(KeyPath::clean(key)?), self.state.position().index);
                 let (at, after) = (Index(1), Index(*after));
-                vec![Command::RestoreStaged(StagedRestore {
-                    key,
-                    at,
-                    base,
-                    after,
-                    guard: None,
-                    lag: 0,
-                })]
+                let restore = StagedRestore { key, at, base, after, guard: None, lag: 0 };
+                vec![Command::RestoreStaged(restore)]
             }
             Action::Sync { cluster, format } => {
                 let format = format.map_or(LogFormat::FIRST, LogFormat);

@@ -20,6 +20,7 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 );
 
 const HTML: &str = "text/html; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 macro_rules! files {
@@ -29,9 +30,9 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 24] = files! {
+static FILES: [(&str, &str, &str); 25] = files! {
     "index.html": HTML,
-    "style.css": "text/css; charset=utf-8",
+    "style.css": STYLE,
     "icon.svg": "image/svg+xml",
     "main.js": SCRIPT,
     "api.js": SCRIPT,
@@ -48,6 +49,7 @@ static FILES: [(&str, &str, &str); 24] = files! {
     "compare.js": SCRIPT,
     "edit.js": SCRIPT,
     "writes.js": SCRIPT,
+    "revert.js": SCRIPT,
     "first.js": SCRIPT,
     "cluster.js": SCRIPT,
     "activity.js": SCRIPT,
@@ -58,18 +60,29 @@ static FILES: [(&str, &str, &str); 24] = files! {
 
 /// The contents of [`FILES`] as they are served.
 static SERVED: LazyLock<[String; FILES.len()]> = LazyLock::new(|| {
-    FILES.map(|(_, kind, text)| if kind == SCRIPT { compact(text) } else { text.to_owned() })
+    FILES.map(
+        |(_, kind, text)| {
+            if matches!(kind, SCRIPT | STYLE) { compact(text) } else { text.to_owned() }
+        },
+    )
 });
 
-/// Removes the indentation of a script, and comments that fill a line. Line numbers stay. No string may span
-/// lines.
+/// Removes the indentation of a script or a style sheet, comments that fill a line, and some spaces. Line
+/// numbers stay. No string may span lines.
 fn compact(script: &str) -> String {
     let is_comment = |line: &str| {
         line.starts_with("//")
             || (line.starts_with("/*") && line.find("*/") == Some(line.len() - 2))
     };
     let lines = script.lines().map(str::trim_start);
-    lines.flat_map(|line| [if is_comment(line) { "" } else { line }, "\n"]).collect()
+    lines.map(|line| without_spaces(if is_comment(line) { "" } else { line }) + "\n").collect()
+}
+
+/// Removes the spaces around punctuation, up to the first string or regular expression of a line.
+fn without_spaces(line: &str) -> String {
+    let (code, rest) = line.split_at(line.find(['"', '\'', '`', '/']).unwrap_or(line.len()));
+    let marks = [" { ", "; ", ": ", ", ", " = ", " => "];
+    marks.iter().fold(code.to_owned(), |code, mark| code.replace(mark, mark.trim())) + rest
 }
 
 /// Responds to requests for the files of the page; at `/`, other clients than browsers get the help

@@ -1,5 +1,4 @@
-//! The arguments of the commands for keys: `etcd get`, `set`, `delete`, `list`, `history`, `diff` and
-//! `revert`.
+//! The arguments of the commands for keys: `etcd get`, `set`, `delete`, `list`, `history` and `diff`.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -19,6 +18,7 @@ use super::key_arg::ExactArg;
 use super::lock::LockArgs;
 use super::output::is_closed_pipe;
 use super::register::RegisterArgs;
+use super::revert::RevertArgs;
 use super::values::{parse_limit, parse_ttl};
 use super::watch::WatchArgs;
 use crate::tools::keys::{self, Condition, Format, KeyError, ListQuery, Reading, Report};
@@ -89,16 +89,8 @@ Exit status: 4 if the key has no history, 6 if no machine responds.")]
 Print what has changed below /app in the last hour:
   etcd diff /app --from -1h")]
     Diff(DiffArgs),
-    /// Restore a key, and the keys below it, as they were earlier
-    #[command(after_help = "\
-See what would change, and restore /app as it was an hour ago:
-  etcd revert /app --at -1h --dry-run
-  etcd revert /app --at -1h
-
-This is a single change, which another revert can undo. To create a new cluster
-from a backup, use etcd restore.
-
-Exit status: 4 if the key never existed, 6 if no machine responds.")]
+    /// Undo changes: all since a point in time, or only some
+    #[command(after_help = super::revert::HELP)]
     Revert(RevertArgs),
     /// Run a command while holding a lock
     #[command(after_help = super::lock::HELP)]
@@ -263,36 +255,6 @@ pub(super) struct DiffArgs {
     cluster: ClusterArg,
 }
 
-#[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("keys").args(["key", "all"]).required(true))]
-pub(super) struct RevertArgs {
-    /// Key or directory to restore
-    #[arg(value_name = "KEY")]
-    key: Option<String>,
-    /// Restore all keys, also those outside /
-    #[arg(long)]
-    all: bool,
-    #[command(flatten)]
-    exact: ExactArg,
-    /// Restore the state at this point in time: an
-    /// index, yesterday, "2026-12-26 02:00", or
-    /// -1h30m
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
-    at: PointInTime,
-    /// Only print what would change
-    #[arg(long)]
-    dry_run: bool,
-    /// Restore only if no key has changed after the
-    /// command with this index
-    #[arg(long, value_name = "INDEX", verbatim_doc_comment)]
-    if_index: Option<u64>,
-    /// Print lines of JSON, as the API does
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    cluster: ClusterArg,
-}
-
 impl KeyCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         match self {
@@ -438,21 +400,8 @@ impl DiffArgs {
     }
 }
 
-impl RevertArgs {
-    fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, all: _, exact, at, dry_run, if_index, json, cluster } = self;
-        let name = exact.name_to_change(key.as_deref())?;
-        let mut client = cluster.machines()?;
-        let query = DiffQuery { from: at, to: None, key: name.key().clone(), json, style: style() };
-        run(async |out| {
-            keys::check_write(&mut client, &name, Some(at)).await?;
-            keys::revert(&mut client, &query, dry_run, if_index, (report(json), out)).await
-        })
-    }
-}
-
 /// Returns what to print after a change: for scripts, nothing.
-fn report(json: bool) -> Report {
+pub(super) fn report(json: bool) -> Report {
     if json {
         Report::Json
     } else if io::stdout().is_terminal() {

@@ -26,6 +26,7 @@ mod quota;
 mod recover;
 mod register;
 mod retain_arg;
+mod revert;
 mod serve;
 mod settings;
 mod status;

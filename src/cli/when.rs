@@ -2,10 +2,11 @@
 //!
 //! | text | means |
 //! |---|---|
-//! | `41`, `-1h30m`, `2026-12-26T01:00:00Z` | the same as in the API |
+//! | `41`, `rev:376`, `-1h30m`, `2026-12-26T01:00:00Z` | the same as in the API |
 //! | `now` | `-0s` |
 //! | `2026-12-26`, `today`, `yesterday` | the start of that day |
 //! | any of these days, then `02:00` or `02:00:30.5` | that local time |
+//! | `02:00` alone | that local time today |
 //! | the same, then `Z`, `UTC` or `+01:00` | that time at this offset |
 //!
 //! Local time is that of this computer; a machine only gets the instant. The web page accepts the same
@@ -30,7 +31,7 @@ use crate::util::point_in_time::PointInTime;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum WhenError {
     #[error(
-        "expected an index (41), a date (2026-12-26, yesterday), a date and a time (\"2026-12-26 02:00\"), or a duration (-1h30m)"
+        "expected an index (41), a revision (rev:376), a date (2026-12-26, yesterday), a time (02:00, \"2026-12-26 02:00\"), or a duration (-1h30m)"
     )]
     Unknown,
     #[error("the time is not between the years 1970 and 2262")]
@@ -93,6 +94,7 @@ fn instant(
     offset_at: impl Fn(NaiveDateTime) -> FixedOffset,
 ) -> Result<DateTime<FixedOffset>, WhenError> {
     let text = text.to_ascii_uppercase();
+    let text = if time_of_day(&text).is_some() { format!("TODAY {text}") } else { text };
     let (day, rest) = split_day(&text, today).ok_or(WhenError::Unknown)?;
     let (time, offset) = match rest.strip_prefix([' ', 'T']) {
         None if rest.is_empty() => (NaiveTime::MIN, None),
@@ -229,6 +231,7 @@ mod tests {
             ("2026-12-26 02:00:00 -0530", "2026-12-26T02:00:00-05:30"),
             ("2026-10-25 02:30+02:00", "2026-10-25T02:30:00+02:00"),
             ("today", "2026-12-27T00:00:00+01:00"),
+            ("02:00", "2026-12-27T02:00:00+01:00"),
             ("Yesterday", "2026-12-26T00:00:00+01:00"),
             ("yesterday 14:05", "2026-12-26T14:05:00+01:00"),
             ("2026-03-29 01:59", "2026-03-29T01:59:00+01:00"),
@@ -244,7 +247,7 @@ mod tests {
     fn other_texts_are_refused() {
         let times = ["", "02", "24:00", "02:60", "02:00:", "02:00 CET", "02:00+99:00", "02:00+01x"];
         let days =
-            ["", "02:00", "26-12-01", "2026-02-30", "2026-12", "26.12.2026", "todays", "éé-"];
+            ["", "24:00", "26-12-01", "2026-02-30", "2026-12", "26.12.2026", "todays", "éé-"];
         for text in
             times.map(|time| format!("2026-12-26 {time}")).iter().map(|it| &**it).chain(days)
         {

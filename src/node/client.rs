@@ -20,8 +20,8 @@ use tokio::time::Instant;
 use super::Node;
 use super::reads::Freshness;
 use crate::past::{
-    Diff, HistoryQuery, PastError, PastEvents, PointInTime, RestoreQuery, RestoreTarget, Restored,
-    Start, TimelinePart, Watch,
+    Diff, HistoryQuery, PastError, PastEvents, PointInTime, Preview, RestoreQuery, RestoreTarget,
+    Restored, Start, TimelinePart, Watch,
 };
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::permit::Permit;
@@ -243,14 +243,17 @@ impl Client {
         &self,
         query: RestoreQuery,
         timeout: Duration,
-    ) -> Result<Diff, PastError> {
-        let required = Permission::ReadBelow(query.key.clone());
-        let (moments, freshness) = ([Some(query.at)], Freshness::Linearizable);
-        let (_, now, left) = self.permit_at(required, &moments, freshness, timeout).await?;
+    ) -> Result<Preview, PastError> {
+        // A pattern needs its whole directory. Otherwise a refusal would reveal which keys match.
+        let mut required = query.keys.roots().into_iter().map(Permission::ReadBelow);
+        let first = required.next().unwrap_or(Permission::Everything);
+        let (moments, freshness) = (query.undone.points(), Freshness::Linearizable);
+        let (_, now, left) = self.permit_at(first, &moments, freshness, timeout).await?;
+        required.try_for_each(|other| self.permit(other).map(drop))?;
         self.node.inner.past.dry_restore(query, now, left).await
     }
 
-    /// Restores a key and everything below it to a point in time, as `Past::restore`.
+    /// Undoes changes of keys, as `Past::restore`.
     ///
     /// # Errors
     ///
@@ -263,7 +266,7 @@ impl Client {
     ) -> Result<Restored, PastError> {
         // The log decides on permission. This check avoids an expensive computation for a request
         // that it would refuse.
-        let (moments, freshness) = ([Some(query.at)], Freshness::Linearizable);
+        let (moments, freshness) = (query.undone.points(), Freshness::Linearizable);
         let permitted =
             self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
         let (_, now, left) = permitted;

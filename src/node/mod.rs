@@ -41,9 +41,10 @@ pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 
 pub use crate::members::{JoinError, LeaveError, MemberError, MemberStatus};
 pub use crate::past::{
-    CommitStream, CommitsError, Cursor, Diff, HistoryQuery, NetChange, PastError, PastEvents,
-    PointInTime, RangeLookup, RangeView, RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen,
-    Start, TimelinePart, TtlPolicy, Watch, WatchError,
+    CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, HistoryQuery, KeySelection,
+    NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup, RangeView, RangeWatch,
+    RestoreQuery, RestoreTarget, Restored, Seen, Start, TimelinePart, TtlPolicy, Undone, Watch,
+    WatchError,
 };
 pub use crate::peers::{Details, MemberAction, MemberRefusal};
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};

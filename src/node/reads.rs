@@ -93,7 +93,7 @@ impl Reads {
     ) -> Result<LogTime, Unavailable> {
         let newest = self.published.logged();
         let needs_clock = |point: &PointInTime| match point {
-            PointInTime::Index(_) => false,
+            PointInTime::Index(_) | PointInTime::Revision(_) => false,
             PointInTime::Time(time) => *time > newest,
             PointInTime::Ago(_) => true,
         };

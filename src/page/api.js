@@ -20,7 +20,7 @@ export function inPath(key) {
 
 function query(fields) {
   const pairs = Object.entries(fields).filter(([, value]) => value !== null && value !== undefined);
-  return new URLSearchParams(pairs).toString();
+  return new URLSearchParams(pairs.flatMap(([name, values]) => [values].flat().map((value) => [name, value]))).toString();
 }
 
 const joined = (path, search) => (search ? path + (path.includes("?") ? "&" : "?") + search : path);

@@ -8,6 +8,7 @@ import { ask as dialog, throttled, el, notify } from "./dom.js";
 import { Key } from "./key.js";
 import { ALL, below, entryOf, isReadable, scopeOf } from "./keys.js";
 import { Live } from "./live.js";
+import { revert } from "./revert.js";
 import { Time } from "./time.js";
 import { Tree } from "./tree.js";
 import { askForPoints, resolve } from "./when.js";
@@ -138,6 +139,7 @@ search.addEventListener("input", () => {
   typing = setTimeout(() => go({ match: search.value }), 200);
 });
 document.getElementById("new").addEventListener("click", () => account.writes && key.writes.createIn(shown.key));
+document.getElementById("revert").addEventListener("click", () => revert(shown.key, scopeOf(shown.key)));
 document.getElementById("help").addEventListener("click", () => help());
 window.addEventListener("popstate", () => {
   const before = shown;

@@ -6,7 +6,7 @@ import { ask as dialog, el, notify } from "./dom.js";
 const DAY = 86_400_000;
 const UNITS = { s: 1, m: 60, h: 3600, d: 86_400, w: 604_800 };
 const DATE = /^(?:(\d{4})-(\d\d?)-(\d\d?)|(today|yesterday))(?:[ t] *(\d\d?):(\d\d?)(?::(\d\d?)(\.\d+)?)? *(z|utc|([+-])(\d\d):?(\d\d)?)?)?$/;
-const EXPECTED = "Expected an index (41), a date (2026-12-26, yesterday), a date and a time (2026-12-26 02:00), or a duration (-1h30m).";
+const EXPECTED = "Expected an index (41), a revision (rev:376), a date (2026-12-26, yesterday), a time (02:00, 2026-12-26 02:00), or a duration (-1h30m).";
 
 /** Returns the local offset at an instant. Both are in milliseconds. */
 const offsetAt = (instant) => -60_000 * new Date(instant).getTimezoneOffset();
@@ -28,13 +28,14 @@ function offsetOf(local, isDay) {
 export function parse(typed) {
   const text = typed.trim().toLowerCase();
   if (/^\d+$/.test(text)) return { at: text, meaning: `After command #${text}` };
+  if (/^rev:[1-9]\d*$/.test(text)) return { at: text, meaning: `Revision ${text.slice(4)}` };
   if (text === "now") return { at: "-0s", meaning: "The newest state" };
   if (/^-(\d+[smhdw])+$/.test(text)) {
     const seconds = [...text.matchAll(/(\d+)(.)/g)].reduce((sum, [, count, unit]) => sum + Number(count) * UNITS[unit], 0);
     // The clock of the cluster decides.
     return { at: text, meaning: `About ${named(Math.max(Date.now() - 1000 * seconds, 0))}` };
   }
-  const found = DATE.exec(text);
+  const found = DATE.exec(text) ?? DATE.exec(`today ${text}`);
   if (!found) throw new Error(EXPECTED);
   const [, year, month, day, word, hour, minute, second, fraction = "", zone, sign, hours, minutes] = found;
   const near = new Date(Date.now() + offsetAt(Date.now()) - (word === "yesterday" ? DAY : 0));

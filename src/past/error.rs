@@ -1,6 +1,6 @@
 //! Why a request about the past failed.
 
-use etcd_log::{Index, LogTime};
+use etcd_log::{Index, LogTime, Revision};
 use etcd_projections::{Denied, Position, Refusal};
 
 use super::PointInTime;
@@ -20,6 +20,14 @@ pub enum PastError {
         newest: Position,
         /// The current time.
         now: LogTime,
+    },
+    /// The revision is in the future.
+    #[error("{revision} is not reached; the newest is {newest}")]
+    FutureRevision {
+        /// The requested revision.
+        revision: Revision,
+        /// The newest one.
+        newest: Revision,
     },
     /// The point in time is no longer kept.
     #[error("{moment} is no longer kept; the oldest command is {oldest}")]
@@ -88,6 +96,19 @@ pub enum PastError {
     /// The restore could not be written.
     #[error(transparent)]
     Write(#[from] WriteError),
+}
+
+impl PastError {
+    /// Returns the point in time that cannot be used, if that is the error.
+    pub(crate) fn point_in_time(&self) -> Option<PointInTime> {
+        match self {
+            Self::NotReached { moment, .. }
+            | Self::Gone { moment, .. }
+            | Self::BeforeFirst { moment } => Some(*moment),
+            Self::FutureRevision { revision, .. } => Some(PointInTime::Revision(*revision)),
+            _ => None,
+        }
+    }
 }
 
 impl From<Denied> for PastError {

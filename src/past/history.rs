@@ -137,7 +137,7 @@ impl Past {
                 None => newest,
             };
             if let (Some(from), Some(to)) = (query.from, query.to)
-                && (end < begin || from.is_index_after(to))
+                && (end < begin || from.is_number_after(to))
             {
                 return Err(PastError::Backwards { from, to });
             }

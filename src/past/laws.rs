@@ -17,8 +17,9 @@ use super::budget::Budget;
 use super::deadline::Deadline;
 use super::history::{HistoryQuery, PastEvents};
 use super::net::{NetChange, net, touched};
-use super::restore::{RestoreQuery, TtlPolicy, is_untouched};
+use super::restore::is_untouched;
 use super::restore_plan::{Plan, examined, plan};
+use super::restore_query::{RestoreQuery, TtlPolicy};
 use super::view::take_back;
 use super::{PastError, PointInTime};
 use crate::storage::events::fixtures::{self, log, prefix};
@@ -82,7 +83,7 @@ impl World {
     fn plan(&self, key: &KeyPath, at: usize, ttl: TtlPolicy) -> Result<Plan, PastError> {
         let (then, base) = (self.states[at].0, self.state.position());
         let moment = PointInTime::Index(then.index);
-        let query = RestoreQuery { key: key.clone(), at: moment, if_index: None, ttl };
+        let query = RestoreQuery { ttl, ..RestoreQuery::of(key.clone(), moment) };
         let touched = touched(&self.store, (then, base), key, in_time(), &mut Budget::default())?;
         let tree = self.view(then, &examined(self.state.tree(), key));
         plan(&query, &touched, (then, &tree), (base, self.state.tree()))

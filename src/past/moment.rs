@@ -9,14 +9,14 @@ use super::error::PastError;
 use super::gaps;
 use super::handle::Past;
 use crate::storage::events::EventStore;
-use crate::util::point_in_time::Bound;
+use crate::util::point_in_time::Fixed;
 pub use crate::util::point_in_time::PointInTime;
 
 /// The end of the log for a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reached {
     /// The newest position.
-    newest: Position,
+    pub(super) newest: Position,
     /// The current time, to which relative points in time refer: no earlier than that position.
     now: LogTime,
 }
@@ -26,15 +26,17 @@ impl Reached {
         Self { newest, now: now.max(newest.time) }
     }
 
-    /// Returns the index or the time of a point in time. Fails if it is in the future.
-    fn bound(self, moment: PointInTime) -> Result<Bound, PastError> {
+    /// Returns the index, the time or the revision of a point in time. Fails if one of the first two is
+    /// in the future.
+    fn fixed(self, moment: PointInTime) -> Result<Fixed, PastError> {
         let Self { newest, now } = self;
-        let bound = moment.bound(now);
-        let is_reached = match bound {
-            Bound::Index(index) => index <= newest.index,
-            Bound::Time(time) => time <= now,
+        let fixed = moment.fixed(now);
+        let is_future = match fixed {
+            Fixed::Index(index) => index > newest.index,
+            Fixed::Time(time) => time > now,
+            Fixed::Revision(_) => false,
         };
-        if is_reached { Ok(bound) } else { Err(PastError::NotReached { moment, newest, now }) }
+        if is_future { Err(PastError::NotReached { moment, newest, now }) } else { Ok(fixed) }
     }
 }
 
@@ -47,9 +49,10 @@ impl Past {
         moment: PointInTime,
         reached: Reached,
     ) -> Result<Position, PastError> {
-        let found = match reached.bound(moment)? {
-            Bound::Index(index) => events.position_at_index(index),
-            Bound::Time(time) => events.position_at_time(time),
+        let found = match reached.fixed(moment)? {
+            Fixed::Index(index) => events.position_at_index(index),
+            Fixed::Time(time) => events.position_at_time(time),
+            Fixed::Revision(revision) => Some(self.end_of_revision(events, revision)?),
         };
         self.known(events, moment, found.map(|found| found.min(reached.newest)), false)
     }
@@ -63,10 +66,11 @@ impl Past {
         reached: Reached,
     ) -> Result<Position, PastError> {
         let newest = reached.newest;
-        let found = match reached.bound(moment)? {
-            Bound::Index(index) if index == newest.index => Some(newest),
-            Bound::Index(index) => events.position_before_index(index.next()),
-            Bound::Time(time) => events.position_at_time(time),
+        let found = match reached.fixed(moment)? {
+            Fixed::Index(index) if index == newest.index => Some(newest),
+            Fixed::Index(index) => events.position_before_index(index.next()),
+            Fixed::Time(time) => events.position_at_time(time),
+            Fixed::Revision(revision) => Some(self.end_of_revision(events, revision)?),
         };
         self.known(events, moment, found.map(|found| found.min(newest)), false)
     }
@@ -88,10 +92,11 @@ impl Past {
         moment: PointInTime,
         reached: Reached,
     ) -> Result<Position, PastError> {
-        let found = match reached.bound(moment)? {
-            Bound::Index(Index(0)) | Bound::Time(LogTime(0)) => Some(Position::default()),
-            Bound::Index(index) => events.position_before_index(index),
-            Bound::Time(time) => events.position_at_time(LogTime(time.0 - 1)),
+        let found = match reached.fixed(moment)? {
+            Fixed::Index(Index(0)) | Fixed::Time(LogTime(0)) => Some(Position::default()),
+            Fixed::Index(index) => events.position_before_index(index),
+            Fixed::Time(time) => events.position_at_time(LogTime(time.0 - 1)),
+            Fixed::Revision(revision) => Some(self.start_of_revision(events, revision)?),
         };
         self.known(events, moment, found.map(|found| found.min(reached.newest)), true)
     }
@@ -109,7 +114,7 @@ impl Past {
         let first = if oldest == Index(1) { Index(0) } else { oldest };
         let (is_kept, at) = match moment {
             PointInTime::Index(index) => (index >= first, index),
-            PointInTime::Time(_) | PointInTime::Ago(_) => match found {
+            PointInTime::Time(_) | PointInTime::Ago(_) | PointInTime::Revision(_) => match found {
                 Some(found) if is_beginning => (found.index.next() >= oldest, found.index),
                 Some(found) => (found.index >= first, found.index),
                 // The position of a time is only known once the log of that time is stored.

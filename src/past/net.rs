@@ -19,7 +19,7 @@ use super::error::PastError;
 use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached};
 use crate::replica::ReadPermit;
-use crate::storage::events::{EventStore, Interest};
+use crate::storage::events::{EventStore, Interest, Record};
 
 /// The approximate size of the events to read at once.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -107,7 +107,8 @@ pub(super) fn net(
     deadline: Deadline,
 ) -> Result<Vec<NetChange>, PastError> {
     let (mut values, mut bytes, mut budget) = (HashMap::new(), 0, Budget::default());
-    visit(events, between, key, deadline, |event| {
+    visit(events, between, key, deadline, |record| {
+        let Some(event) = record.event() else { return Ok(()) };
         note(&mut values, &mut bytes, event);
         budget.check(bytes)
     })?;
@@ -128,7 +129,8 @@ pub(super) fn touched(
     budget: &mut Budget,
 ) -> Result<Vec<KeyPath>, PastError> {
     let (mut keys, mut bytes) = (HashSet::new(), 0);
-    visit(events, between, key, deadline, |event| {
+    visit(events, between, key, deadline, |record| {
+        let Some(event) = record.event() else { return Ok(()) };
         if event.change != TreeChange::DeleteDir && keys.insert(event.key.clone()) {
             // A restore also holds the earlier value, even if the current one is as large.
             bytes += KEY_BYTES + event.key.as_bytes().len() + length(event.change.prev());
@@ -141,20 +143,20 @@ pub(super) fn touched(
 }
 
 /// Passes the events at and below a key between two positions to a function, until that fails.
-fn visit(
+pub(super) fn visit(
     events: &EventStore,
     (from, to): (Position, Position),
     key: &KeyPath,
     deadline: Deadline,
-    mut each: impl FnMut(&TreeEvent) -> Result<(), PastError>,
+    mut each: impl FnMut(&Record) -> Result<(), PastError>,
 ) -> Result<(), PastError> {
     let mut reader = events.after(from, Interest::Below(key.clone()));
     let mut reached = from;
     while reached < to {
         deadline.check()?;
         let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
-        let since = chunk.stored.iter().take_while(|stored| stored.position <= to);
-        since.filter_map(|stored| stored.event()).try_for_each(|event| each(event))?;
+        let mut since = chunk.stored.iter().take_while(|stored| stored.position <= to);
+        since.try_for_each(&mut each)?;
         reached = chunk.reached;
     }
     Ok(())

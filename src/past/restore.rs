@@ -1,4 +1,4 @@
-//! Restores: bring a key and everything below it back to a past state, with one command.
+//! Restores: bring keys back to a past state, with one command.
 //!
 //! ```text
 //! request ─▶ changes since then ─▶ changes meanwhile? ─▶ restore, based on command N ─▶ log
@@ -13,6 +13,9 @@
 //! if an event affects the restored keys is the restore computed again. Keys without events since
 //! the point in time are not read. A refresh does not conflict with a restore: the key keeps the
 //! deadline that was renewed meanwhile.
+//!
+//! That describes the restore of one whole subtree. A *selective* one (`restore_selection`) has a guard
+//! instead: the log refuses it only if one of the keys that it changes has changed meanwhile.
 //!
 //! The changes of a large restore are written first, in several commands (`restore_stages`). The last
 //! command then takes the place of the single one.
@@ -31,10 +34,9 @@ use std::time::Duration;
 
 use etcd_log::{
     Command, IdempotentCommand, Index, KeyPath, LogId, LogTime, RequestHash, RequestId, Restore,
-    StagedRestore, UserName,
+    Revert, StagedRestore, UserName,
 };
 use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
-use serde::{Deserialize, Serialize};
 
 use super::budget::Budget;
 use super::deadline::Deadline;
@@ -42,7 +44,10 @@ use super::error::PastError;
 use super::handle::{Past, Present};
 use super::moment::{PointInTime, Reached};
 use super::net::{Diff, touched};
+use super::restore_key::Conflict;
 use super::restore_plan::{Plan, examined, plan};
+use super::restore_query::{RestoreQuery, Undone};
+use super::restore_selection::plan_selected;
 use super::restore_stages::stage;
 use crate::replica::{Unavailable, View, WriteError, authored, concerns};
 use crate::state::recent_commits::Receipt;
@@ -55,30 +60,15 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// How many times a restore is computed again because of conflicting commands.
 const TRIES: usize = 20;
 
-/// What to restore.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RestoreQuery {
-    /// The key, which is restored with everything below it; [`KeyPath::top`] for all keys.
-    pub key: KeyPath,
-    /// The point in time to restore.
-    pub at: PointInTime,
-    /// Fails if anything there has changed after this command.
-    pub if_index: Option<Index>,
-    /// The time to live of the restored keys.
-    pub ttl: TtlPolicy,
-}
-
-/// The time to live of a restored key that had a deadline.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum TtlPolicy {
-    /// The time that was left at the point in time.
-    #[default]
-    Rest,
-    /// The old deadline. The key does not come back if that has passed.
-    Keep,
-    /// None: the key does not expire.
-    Drop,
+/// What a restore would do.
+#[derive(Debug)]
+pub struct Preview {
+    /// The changes, from the current values to the restored ones.
+    pub diff: Diff,
+    /// The number of keys that had a lease, and would never expire.
+    pub permanent: usize,
+    /// The keys that it would leave alone.
+    pub conflicts: Vec<Conflict>,
 }
 
 /// The result of a restore.
@@ -92,13 +82,17 @@ pub struct Restored {
     pub index: Option<Index>,
     /// Whether this is the result of an earlier request with the same id.
     pub is_repeated: bool,
+    /// The number of keys that had a lease, and now never expire; 0 in a repeated result.
+    pub permanent: usize,
+    /// The keys that were left alone; none in a repeated result.
+    pub conflicts: Vec<Conflict>,
 }
 
 impl Restored {
     fn again(first: &RequestRecord) -> Self {
         let (at, index) = (first.request.at.unwrap_or_default(), Some(first.index));
         let changed = usize::try_from(first.changed).unwrap_or(usize::MAX);
-        Self { at, changed, index, is_repeated: true }
+        Self { at, changed, index, is_repeated: true, permanent: 0, conflicts: Vec::new() }
     }
 }
 
@@ -111,26 +105,6 @@ struct Once {
     by: Option<UserName>,
 }
 
-impl RestoreQuery {
-    /// Hashes the parameters of the request, not their result. The hash is part of the log's
-    /// format.
-    fn hash(&self) -> RequestHash {
-        let Self { key, at, if_index, ttl } = self;
-        let at = match at {
-            PointInTime::Index(index) => format!("index {}", index.0),
-            PointInTime::Time(time) => format!("time {}", time.0),
-            PointInTime::Ago(nanos) => format!("ago {nanos}"),
-        };
-        let if_index = if_index.map_or_else(String::new, |index| index.0.to_string());
-        let ttl = match ttl {
-            TtlPolicy::Rest => "rest",
-            TtlPolicy::Keep => "keep",
-            TtlPolicy::Drop => "drop",
-        };
-        RequestHash::of(["restore", key.as_str(), &at, &if_index, ttl])
-    }
-}
-
 /// Adds the request id to a restore, if it has one.
 fn command_of(restore: Command, once: Option<&Once>) -> Command {
     let Some(Once { id, hash, since, .. }) = once else { return restore };
@@ -141,8 +115,10 @@ fn command_of(restore: Command, once: Option<&Once>) -> Command {
 /// The computed changes of a restore.
 struct ComputedRestore {
     command: Command,
-    /// The number of keys that change.
-    changed: usize,
+    /// The result if the command succeeds, without its index.
+    result: Restored,
+    /// Whether it has no changes.
+    is_empty: bool,
     /// Whether no event has affected the keys since the computation began.
     is_current: bool,
 }
@@ -184,13 +160,14 @@ impl Past {
         query: RestoreQuery,
         now: LogTime,
         timeout: Duration,
-    ) -> Result<Diff, PastError> {
+    ) -> Result<Preview, PastError> {
         let Planned { plan, base, applied, view, .. } =
             self.plan(&query, now, Deadline::after(timeout)).await?;
-        Ok(Diff { changes: plan.diff, position: base, applied, place: view.into_permit() })
+        let diff = Diff { changes: plan.diff, position: base, applied, place: view.into_permit() };
+        Ok(Preview { diff, permanent: plan.permanent, conflicts: plan.conflicts })
     }
 
-    /// Restores a key and everything below it; with a request id, only once. A relative point in
+    /// Restores keys; with a request id, only once. A relative point in
     /// time refers to `now`, however many attempts it takes.
     ///
     /// # Errors
@@ -217,7 +194,7 @@ impl Past {
                     return Ok(before);
                 }
             }
-            let ComputedRestore { command, changed, is_current } =
+            let ComputedRestore { command, result, is_empty, is_current } =
                 match self.compute_restore(target, (&query, now), by.as_ref(), deadline).await {
                     Ok(computed) => computed,
                     // The restore may have succeeded meanwhile, which may have caused the error.
@@ -229,9 +206,8 @@ impl Past {
                         return self.done_before(once)?.ok_or(error);
                     }
                 };
-            let at = command.restored().unwrap_or_default();
-            if matches!(&command, Command::Restore(it) if it.changes.is_empty()) && once.is_none() {
-                return Ok(Restored { at, changed: 0, index: None, is_repeated: false });
+            if is_empty && once.is_none() {
+                return Ok(result);
             }
             if !is_current && tried < TRIES {
                 continue;
@@ -241,15 +217,15 @@ impl Past {
             let index = Some(commit.position.index);
             match &commit.result {
                 Ok(_) => {
-                    let changed = self.changed(once.as_ref()).unwrap_or(changed);
-                    return Ok(Restored { at, changed, index, is_repeated: false });
+                    let changed = self.changed(once.as_ref()).unwrap_or(result.changed);
+                    return Ok(Restored { changed, index, ..result });
                 }
                 Err(Refusal::Repeated(first)) => {
                     return Ok(Restored::again(first));
                 }
                 Err(Refusal::Overtaken { .. } | Refusal::NotStaged(_)) if tried < TRIES => {}
                 Err(Refusal::NothingToDo) => {
-                    return Ok(Restored { at, changed: 0, index, is_repeated: false });
+                    return Ok(Restored { changed: 0, index, ..result });
                 }
                 Err(refusal) => return Err(PastError::Refused(refusal.clone())),
             }
@@ -284,22 +260,27 @@ impl Past {
         by: Option<&UserName>,
         deadline: Deadline,
     ) -> Result<ComputedRestore, PastError> {
-        let Planned { plan: Plan { command, fits, diff }, base, view, budget: _kept, .. } =
+        let Planned { plan, base, view, budget: _kept, .. } =
             self.plan(query, now, deadline).await?;
-        let changed = diff.len();
+        let Plan { command, guard, fits, diff, permanent, conflicts } = plan;
+        let (at, changed, key) = (command.at, diff.len(), query.keys.scope());
+        let result =
+            Restored { at, changed, index: None, is_repeated: false, permanent, conflicts };
         busy(!fits, || drop((view, diff)));
-        if command.changes.is_empty() {
-            let command = Command::Restore(command);
-            return Ok(ComputedRestore { command, changed: 0, is_current: true });
-        }
-        let mut command = if fits {
-            Command::Restore(command)
+        let is_empty = command.changes.is_empty();
+        let mut command = if !fits {
+            let staged = stage(target, (&key, command), by, deadline).await?;
+            Command::RestoreStaged(StagedRestore { guard, ..staged })
+        } else if let Some(guard) = guard {
+            Command::Revert(Revert { at, base: base.index, guard, changes: command.changes })
         } else {
-            let staged = stage(target, (&query.key, command), by, deadline).await?;
-            Command::RestoreStaged(staged)
+            Command::Restore(command)
         };
+        if is_empty || guard.is_some() {
+            return Ok(ComputedRestore { command, result, is_empty, is_current: true });
+        }
         let events = self.events.clone().ok_or(PastError::NoStore)?;
-        let (newest, key) = (self.published.position(), query.key.clone());
+        let newest = self.published.position();
         let looking =
             deadline.within(move || is_untouched(&events, (base, newest), &key, deadline));
         let is_current = looking.await?;
@@ -309,7 +290,7 @@ impl Past {
         {
             *base = newest.index;
         }
-        Ok(ComputedRestore { command, changed, is_current })
+        Ok(ComputedRestore { command, result, is_empty, is_current })
     }
 
     /// Computes a restore for the current state, once the events since then are stored.
@@ -333,16 +314,42 @@ impl Past {
         let room = self.data_limit.saturating_sub(self.published.now().state.footprint());
         let mut budget = Budget::of_restore(&self.large_turn, room);
         let planning = deadline.within(move || {
-            let then = past.position_at(&events, query.at, Reached::new(base, now))?;
-            // A time that is too early would delete everything. Index 0 requests that explicitly.
-            if then.index == Index(0) && !matches!(query.at, PointInTime::Index(_)) {
-                return Err(PastError::BeforeFirst { moment: query.at });
-            }
-            let (plan, view) =
-                past.plan_from(&query, then, (&events, view), deadline, &mut budget)?;
+            let span = past.undone_span(&events, &query, Reached::new(base, now))?;
+            let (plan, view) = if query.whole_subtree().is_some() {
+                past.plan_from(&query, span.0, (&events, view), deadline, &mut budget)?
+            } else {
+                let now = (base, &view.tree);
+                (plan_selected(&events, (&query, span), now, deadline, &mut budget)?, view)
+            };
             Ok(Planned { plan, base, applied, view, budget })
         });
         planning.await
+    }
+
+    /// Returns the positions before the first change that may be undone, and after the last.
+    fn undone_span(
+        &self,
+        events: &EventStore,
+        query: &RestoreQuery,
+        reached: Reached,
+    ) -> Result<(Position, Position), PastError> {
+        let (from, to, by, begin) = match &query.undone {
+            Undone::After(at) => (*at, None, &None, self.position_at(events, *at, reached)?),
+            Undone::Commands { from, to, by } => {
+                (*from, *to, by, self.position_before(events, *from, reached)?)
+            }
+        };
+        // A time that is too early would delete everything. An index requests that explicitly.
+        let is_explicit = matches!(from, PointInTime::Index(_) | PointInTime::Revision(_));
+        if begin.index == Index(0) && !is_explicit && by.is_none() && !query.only_deleted {
+            return Err(PastError::BeforeFirst { moment: from });
+        }
+        let Some(to) = to else { return Ok((begin, reached.newest)) };
+        let end = self.position_after(events, to, reached)?;
+        if end < begin || from.is_number_after(to) {
+            return Err(PastError::Backwards { from, to });
+        }
+        Ok((begin, end))
     }
 
     fn plan_from(
@@ -353,12 +360,12 @@ impl Past {
         deadline: Deadline,
         budget: &mut Budget,
     ) -> Result<(Plan, View), PastError> {
-        let (now, base) = (view.tree.clone(), view.position);
+        let (now, base, key) = (view.tree.clone(), view.position, query.keys.scope());
         if let Some(index) = query.if_index {
-            self.check_unchanged(events, (index, base), &query.key, deadline)?;
+            self.check_unchanged(events, (index, base), &key, deadline)?;
         }
-        let touched = touched(events, (then, base), &query.key, deadline, budget)?;
-        let examined = examined(&now, &query.key);
+        let touched = touched(events, (then, base), &key, deadline, budget)?;
+        let examined = examined(&now, &key);
         let view = self.take_back(events, view, then, &examined, deadline, budget)?;
         let plan = plan(query, &touched, (then, &view.tree), (base, &now))?;
         Ok((plan, view))
@@ -439,33 +446,5 @@ fn check_unchanged(
         if chunk.reached.index <= index {
             return Ok(());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The hash is part of the format: all versions must compute the same one.
-    #[test]
-    fn hash_covers_the_parameters_of_the_request() {
-        let key = KeyPath::clean("/p").unwrap();
-        let query = |at, if_index: Option<u64>, ttl| {
-            RestoreQuery { key: key.clone(), at, if_index: if_index.map(Index), ttl }.hash()
-        };
-        let index = PointInTime::Index(Index(4));
-        let hashes = [
-            query(index, None, TtlPolicy::Rest),
-            query(PointInTime::Index(Index(5)), None, TtlPolicy::Rest),
-            query(PointInTime::Time(LogTime(4)), None, TtlPolicy::Rest),
-            query(PointInTime::Ago(4), None, TtlPolicy::Rest),
-            query(index, Some(4), TtlPolicy::Rest),
-            query(index, None, TtlPolicy::Keep),
-            query(index, None, TtlPolicy::Drop),
-        ];
-        for (at, hash) in hashes.iter().enumerate() {
-            assert_eq!(hashes.iter().filter(|other| *other == hash).count(), 1, "{at}");
-        }
-        assert_eq!(hashes[0].to_string(), "0488102083e34f42");
     }
 }

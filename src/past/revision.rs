@@ -11,8 +11,11 @@ use super::handle::{Past, Present};
 use super::moment::{PointInTime, last_missing};
 use super::range_view::RangeView;
 use crate::replica::View;
-use crate::storage::events::EventStore;
+use crate::storage::events::{EventStore, Interest};
 use crate::util::blocking::busy;
+
+/// The newest position, and its revision.
+type End = (Position, Revision);
 
 impl Past {
     /// Reads the keys of a range at a revision, from this machine's applied state. `read` may block. If
@@ -33,7 +36,7 @@ impl Past {
             let Present { events, view } = self.present(deadline).await?;
             let (past, range) = (self.clone(), range.clone());
             let looking = deadline.within(move || {
-                let last = past.last_event_of(&events, revision, &view, |_| false)?.event;
+                let last = past.last_event_of(&events, revision, end_of(&view), |_| false)?.event;
                 RangeView::at(&events, view, range, (revision, last), deadline)
             });
             let keys = looking.await?;
@@ -49,8 +52,59 @@ impl Past {
         revision: Revision,
         view: &View,
     ) -> Result<Position, PastError> {
+        self.before_revision(events, revision, end_of(view))
+    }
+
+    /// Returns the position before the changes of a revision, as a point in time.
+    pub(super) fn start_of_revision(
+        &self,
+        events: &EventStore,
+        revision: Revision,
+    ) -> Result<Position, PastError> {
+        let found = self.before_revision(events, revision, self.end_with(revision)?);
+        found.map_err(|error| naming(revision, error))
+    }
+
+    /// Returns the position after the changes of a revision, as a point in time.
+    pub(super) fn end_of_revision(
+        &self,
+        events: &EventStore,
+        revision: Revision,
+    ) -> Result<Position, PastError> {
+        let end = self.end_with(revision)?;
+        let last = self
+            .last_event_of(events, revision, end, |_| false)
+            .map_err(|error| naming(revision, error))?;
+        // Much later events of the system may have the same revision, such as the expiry of a lease.
+        let end_of_batch = || {
+            let before = self.before_revision(events, revision, end).ok()?;
+            let before = events.position_before_event(before.event.next())?;
+            let first = events.after(before, Interest::All).next(1).ok()??;
+            events.position_at_time(first.stored.first()?.position.time)
+        };
+        // No change has made the first revision: it covers all before log format 7.
+        let end_of_batch = if revision > Revision(1) { end_of_batch() } else { None };
+        Ok(end_of_batch.map_or(last, |end| end.min(last)))
+    }
+
+    /// Returns the end of the applied history. Fails if that is before a revision.
+    fn end_with(&self, revision: Revision) -> Result<End, PastError> {
+        let now = self.published.now();
+        let newest = now.state.tree().revision();
+        if revision > newest {
+            return Err(PastError::FutureRevision { revision, newest });
+        }
+        Ok((now.state.position(), newest))
+    }
+
+    fn before_revision(
+        &self,
+        events: &EventStore,
+        revision: Revision,
+        end: End,
+    ) -> Result<Position, PastError> {
         let before = Revision(revision.0.saturating_sub(1));
-        self.last_event_of(events, before, view, |oldest| {
+        self.last_event_of(events, before, end, |oldest| {
             // An event of the system has the revision of an earlier change, which may not be kept.
             events.first_revision_from(oldest.event.next()).is_some_and(|first| first <= revision)
         })
@@ -62,12 +116,12 @@ impl Past {
         &self,
         events: &EventStore,
         revision: Revision,
-        view: &View,
+        (end, last): End,
         is_enough: impl Fn(Position) -> bool,
     ) -> Result<Position, PastError> {
-        let newest = (view.position.event, view.tree.revision());
+        let newest = (end.event, last);
         if revision >= newest.1 {
-            return Ok(view.position);
+            return Ok(end);
         }
         // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
         let may_arrive = self.log.missing().is_some();
@@ -81,8 +135,22 @@ impl Past {
             }),
             Some(_) | None => {
                 let at = last_missing(events).unwrap_or(oldest.index.next());
-                Err(PastError::NotStored { at: Position { index: at, ..view.position } })
+                Err(PastError::NotStored { at: Position { index: at, ..end } })
             }
         }
+    }
+}
+
+fn end_of(view: &View) -> End {
+    (view.position, view.tree.revision())
+}
+
+/// Lets an error name the requested revision, and not the index at which the search ended.
+fn naming(revision: Revision, error: PastError) -> PastError {
+    match error {
+        PastError::Gone { oldest, .. } => {
+            PastError::Gone { moment: PointInTime::Revision(revision), oldest }
+        }
+        error => error,
     }
 }

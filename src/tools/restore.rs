@@ -211,7 +211,7 @@ fn best_first(
             PointInTime::Index(index) => index.min(last),
             // A duration before now counts from the end of the newest backup.
             PointInTime::Ago(_) => last,
-            PointInTime::Time(_) => Index(0),
+            PointInTime::Time(_) | PointInTime::Revision(_) => Index(0),
         };
         if all.iter().all(|found| found.last < requested) {
             return Err(RestoreError::Late(begins));

@@ -8,6 +8,7 @@ pub(crate) mod files;
 #[cfg(test)]
 pub(crate) mod fuzz;
 pub(crate) mod host_name;
+pub mod key_pattern;
 pub(crate) mod lock;
 pub(crate) mod memory;
 pub(crate) mod network;

@@ -1,4 +1,4 @@
-//! Points in time: an index, a time, or a duration before now.
+//! Points in time: an index, a revision, a time, or a duration before now.
 //!
 //! Resolving them to a position needs a log, and is left to its users. Local times need the
 //! time zone of the user, and are left to the command line and the page.
@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use etcd_log::{Index, LogTime};
+use etcd_log::{Index, LogTime, Revision};
 
 /// A point in the history of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,9 +17,22 @@ pub enum PointInTime {
     Time(LogTime),
     /// This many nanoseconds before now; in the log of a stopped machine, before its end.
     Ago(u64),
+    /// After the changes that made a revision of etcd v3.
+    Revision(Revision),
 }
 
 /// A point in time that does not depend on the current time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fixed {
+    /// After a command.
+    Index(Index),
+    /// At a logged time.
+    Time(LogTime),
+    /// After the changes of a revision.
+    Revision(Revision),
+}
+
+/// A point at which the replay of a log can stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bound {
     /// After a command.
@@ -30,16 +43,23 @@ pub(crate) enum Bound {
 
 /// The text is not a point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("neither an index, nor a time (RFC 3339), nor a duration before now like -10m")]
+#[error(
+    "neither an index, nor a revision (rev:376), nor a time (RFC 3339), nor a duration before now like -10m"
+)]
 pub struct InvalidPointInTime;
 
 impl FromStr for PointInTime {
     type Err = InvalidPointInTime;
 
-    /// Parses an index (`41`), a time (RFC 3339) or a duration before now (`-1h30m`).
+    /// Parses an index (`41`), a revision (`rev:376`), a time (RFC 3339) or a duration before now (`-1h30m`).
     fn from_str(text: &str) -> Result<Self, InvalidPointInTime> {
         if let Some(span) = text.strip_prefix('-') {
             return span_of(span).map(Self::Ago).ok_or(InvalidPointInTime);
+        }
+        if let Some(digits) = text.strip_prefix("rev:") {
+            // To clients of etcd v3, revision 0 means the newest.
+            let number = digits.parse().ok().filter(|it| *it > 0 && !digits.starts_with('+'));
+            return number.map(|it| Self::Revision(Revision(it))).ok_or(InvalidPointInTime);
         }
         if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
             return text
@@ -78,31 +98,37 @@ impl fmt::Display for PointInTime {
         match self {
             Self::Index(index) => index.0.fmt(f),
             Self::Time(time) => time.fmt(f),
+            Self::Revision(revision) => write!(f, "rev:{}", revision.0),
             Self::Ago(nanos) => write!(f, "-{}s", nanos / 1_000_000_000),
         }
     }
 }
 
 impl PointInTime {
-    /// Returns whether both are indices, and this one is later.
-    pub fn is_index_after(self, other: Self) -> bool {
-        matches!((self, other), (Self::Index(this), Self::Index(other)) if this > other)
-    }
-
-    /// Returns the index or the logged time that this refers to at the time `now`.
-    pub(crate) fn bound(self, now: LogTime) -> Bound {
-        match self {
-            Self::Index(index) => Bound::Index(index),
-            Self::Time(time) => Bound::Time(time),
-            Self::Ago(nanos) => Bound::Time(LogTime(now.0.saturating_sub(nanos))),
+    /// Returns whether both are indices or both are revisions, and this one is later.
+    pub fn is_number_after(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Index(this), Self::Index(other)) => this > other,
+            (Self::Revision(this), Self::Revision(other)) => this > other,
+            _ => false,
         }
     }
 
-    /// Returns the logged time that this refers to at the time `now`; `None` for an index.
+    /// Returns what this refers to at the time `now`.
+    pub(crate) fn fixed(self, now: LogTime) -> Fixed {
+        match self {
+            Self::Index(index) => Fixed::Index(index),
+            Self::Time(time) => Fixed::Time(time),
+            Self::Ago(nanos) => Fixed::Time(LogTime(now.0.saturating_sub(nanos))),
+            Self::Revision(revision) => Fixed::Revision(revision),
+        }
+    }
+
+    /// Returns the logged time that this refers to at the time `now`; `None` for an index or a revision.
     pub fn time(self, now: LogTime) -> Option<LogTime> {
-        match self.bound(now) {
-            Bound::Index(_) => None,
-            Bound::Time(time) => Some(time),
+        match self.fixed(now) {
+            Fixed::Index(_) | Fixed::Revision(_) => None,
+            Fixed::Time(time) => Some(time),
         }
     }
 }
@@ -120,6 +146,7 @@ mod tests {
             ("1970-01-01T00:00:07Z", PointInTime::Time(LogTime(7 * second))),
             ("1970-01-01T01:00:07+01:00", PointInTime::Time(LogTime(7 * second))),
             ("1970-01-01T01:00:07 01:00", PointInTime::Time(LogTime(7 * second))),
+            ("rev:376", PointInTime::Revision(Revision(376))),
             ("-0s", PointInTime::Ago(0)),
             ("-10m", PointInTime::Ago(600 * second)),
             ("-2h", PointInTime::Ago(7200 * second)),
@@ -135,6 +162,10 @@ mod tests {
             "",
             "-",
             "yesterday",
+            "rev:",
+            "rev:0",
+            "rev:+1",
+            "rev:-1",
             "-m",
             "-1",
             "-1y",

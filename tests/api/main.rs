@@ -17,6 +17,7 @@ mod preconditions;
 mod quotas;
 mod refreshes;
 mod requests;
+mod selective_restores;
 mod streams;
 mod subtrees;
 #[path = "../support/mod.rs"]

@@ -45,6 +45,7 @@ fn reads(key: &str) -> Vec<(&'static str, String)> {
     .map(|path| ("GET", path.replace('K', key)))
     .into();
     reads.push(("POST", format!("/v1/restore{key}?at=2&dry_run=true")));
+    reads.push(("POST", format!("/v1/restore?key={key}&match=/b/b/*&from=3&dry_run=true")));
     reads
 }
 
@@ -52,13 +53,14 @@ fn reads(key: &str) -> Vec<(&'static str, String)> {
 type Write = (&'static str, String, Vec<(&'static str, &'static str)>);
 
 /// All requests that change a key.
-fn writes(key: &str) -> [Write; 6] {
+fn writes(key: &str) -> [Write; 7] {
     let keys = format!("/v1/keys{key}");
     [
         ("POST", format!("/v1/testAndSet{key}"), vec![("prevValue", "x"), ("value", "changed")]),
         ("POST", keys.clone(), vec![("value", "changed"), ("prevExist", "false")]),
         ("DELETE", format!("{keys}?prevValue=x"), vec![]),
         ("POST", format!("/v1/restore{key}"), vec![("at", "2")]),
+        ("POST", format!("/v1/restore?match={key}"), vec![("from", "3")]),
         ("DELETE", keys.clone(), vec![]),
         ("PUT", keys, vec![("value", "changed")]),
     ]

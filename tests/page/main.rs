@@ -7,6 +7,7 @@
 mod any_keys;
 mod browser;
 mod points_in_time;
+mod reverts;
 #[path = "../support/mod.rs"]
 mod support;
 mod users;

@@ -70,6 +70,7 @@ fn page_takes_the_forms_of_the_command_line() {
     browser.set_time_zone("Europe/Berlin");
     for (text, at) in [
         (" 41 ", "41"),
+        ("rev:376", "rev:376"),
         ("now", "-0s"),
         ("-1h30m", "-1h30m"),
         ("2026-12-26", "2026-12-25T23:00:00Z"),
@@ -98,6 +99,7 @@ fn page_takes_the_forms_of_the_command_line() {
     ] {
         assert!(parse(&browser, text).contains(error), "{text}");
     }
+    assert!(parse(&browser, "02:00 UTC").ends_with("T02:00:00Z"));
     // There, the clocks change at midnight.
     browser.set_time_zone("America/Havana");
     assert_eq!(parse(&browser, "2020-03-08"), "2020-03-08T05:00:00Z");

@@ -36,13 +36,13 @@ fn send_login(browser: &Browser, user: &str, password: &str) {
     browser.click("dialog .main");
 }
 
-fn log_in(browser: &Browser, user: &str, password: &str) {
+pub(crate) fn log_in(browser: &Browser, user: &str, password: &str) {
     send_login(browser, user, password);
     browser.until(&format!("document.querySelector('#user b').textContent === '{user}'"));
 }
 
 /// The errors of the page, but for the responses that make it ask for a password.
-fn errors(browser: &Browser) -> Vec<String> {
+pub(crate) fn errors(browser: &Browser) -> Vec<String> {
     browser.errors().into_iter().filter(|error| !error.ends_with("401 (Unauthorized)")).collect()
 }
 

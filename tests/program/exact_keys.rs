@@ -16,33 +16,33 @@ use crate::support::{Server, WAIT_TIMEOUT, etcd};
 type Ran = (i32, String, String);
 
 /// Runs a command, whose words are separated by spaces, with further arguments.
-fn run_with(line: &str, more: &[&str]) -> Ran {
+pub(crate) fn run_with(line: &str, more: &[&str]) -> Ran {
     let args: Vec<_> = line.split(' ').chain(more.iter().copied()).collect();
     let output = etcd(&args).output().unwrap();
     let [out, error] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     (output.status.code().unwrap(), out, error)
 }
 
-fn run(server: &Server, line: &str) -> Ran {
+pub(crate) fn run(server: &Server, line: &str) -> Ran {
     run_with(line, &["-u", &server.url])
 }
 
 /// Returns the output of a command that succeeds without a warning.
 #[track_caller]
-fn quiet((status, out, error): Ran) -> String {
+pub(crate) fn quiet((status, out, error): Ran) -> String {
     assert_eq!((status, &*error), (0, ""), "{out}");
     out
 }
 
 /// Returns the output of a command that ends with this status and message.
 #[track_caller]
-fn noted((status, out, error): Ran, expected: i32, message: &str) -> String {
+pub(crate) fn noted((status, out, error): Ran, expected: i32, message: &str) -> String {
     assert!(status == expected && error.contains(message), "{status}: {error}");
     out
 }
 
 /// Sends a call of etcd v3.
-fn call(server: &Server, path: &str, request: &Value) {
+pub(crate) fn call(server: &Server, path: &str, request: &Value) {
     let url = format!("{}/v3/{path}", server.url);
     assert_eq!(
         server.agent(WAIT_TIMEOUT).post(url).send(request.to_string()).unwrap().status(),
@@ -50,7 +50,7 @@ fn call(server: &Server, path: &str, request: &Value) {
     );
 }
 
-fn put(server: &Server, key: &str, value: impl AsRef<[u8]>) {
+pub(crate) fn put(server: &Server, key: &str, value: impl AsRef<[u8]>) {
     call(server, "kv/put", &json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value)}));
 }
 

@@ -26,6 +26,7 @@ mod points_in_time;
 mod process;
 mod refused_tls;
 mod register;
+mod revert;
 mod service;
 mod setting_values;
 mod settings;

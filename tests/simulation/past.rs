@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd::node::{
     Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RestoreQuery, Restored,
-    TtlPolicy, WriteError,
+    WriteError,
 };
 use etcd::security::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
@@ -48,7 +48,8 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
         return;
     }
     let point = PointInTime::Index(at);
-    let query = RestoreQuery { key: top.clone(), at: point, if_index: None, ttl: TtlPolicy::Rest };
+    // With leases it is selective, which is another command.
+    let query = RestoreQuery { leases: at.0 % 2 == 0, ..RestoreQuery::of(top.clone(), point) };
     let id: Option<RequestId> = world.dice().one_in(2).then(|| world.unique().parse().unwrap());
     let restored = node.restore(query.clone(), id.clone(), TIMEOUT).await;
     if let (Ok(first), Some(id)) = (&restored, id)

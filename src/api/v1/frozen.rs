@@ -45,6 +45,7 @@ async fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Prob
     let (path, fields) = (request.uri().path(), Fields::of_query(request));
     match fields.point_in_time("at", "At")? {
         Some(PointInTime::Index(index)) if index == state.position().index => {}
+        Some(PointInTime::Revision(revision)) if revision == state.tree().revision() => {}
         Some(_) => return Err(Problem::invalid("At And A Replayed State Cannot Be Combined")),
         None => {}
     }

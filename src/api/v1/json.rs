@@ -236,21 +236,6 @@ pub fn net_change(key: &KeyPath, from: Option<&str>, to: Option<&str>) -> Vec<u8
     to_vec(&NetChange { key: &key.escaped(), from, to })
 }
 
-/// Serializes the result of a restore: the index that was restored, and that of the command that
-/// did it.
-pub fn restored(key: &KeyPath, at: Index, changed: usize, index: Index) -> Vec<u8> {
-    #[derive(Serialize)]
-    struct Restored<'a> {
-        action: &'a str,
-        key: &'a str,
-        at: u64,
-        changed: usize,
-        index: u64,
-    }
-    let (action, key) = ("RESTORE", &*key.escaped());
-    to_vec(&Restored { action, key, at: at.0, changed, index: index.0 })
-}
-
 /// Serializes the deletion of a directory with everything below it: the number of deleted keys, and
 /// the index of the command.
 pub fn deleted_tree(key: &KeyPath, changed: Option<u32>, index: Index) -> Vec<u8> {

@@ -23,6 +23,7 @@ pub mod problem;
 mod pulse;
 mod quotas;
 pub(super) mod request;
+mod restore;
 mod stream;
 mod subtree;
 mod watch;
@@ -117,7 +118,7 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         {
             Err(problem)
         }
-        ("/v1/restore", &Method::POST) => Box::pin(past::restore(client, key?, request)).await,
+        ("/v1/restore", &Method::POST) => Box::pin(restore::restore(client, key?, request)).await,
         ("/v1/restore", _) => key.and(Err(Problem::method("POST"))),
         ("/v1/quotas", _) => Box::pin(quotas::route(client, key?, request)).await,
         ("/v1/auth", _) => {

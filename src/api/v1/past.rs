@@ -1,23 +1,20 @@
-//! Requests about the past: values, events and differences, and restoring them.
+//! Requests about the past: values, events and differences.
 //!
 //! ```text
 //! GET  /v1/keys/K?at=41               the value after command 41
 //! GET  /v1/history/K                  {"action":"SET",…,"index":9,"event":8,"time":"…","by":"alice"}
 //! GET  /v1/diff/P?from=3&to=41        {"key":"/p/a","from":"1","to":"2"}
-//! POST /v1/restore/P?at=3             {"action":"RESTORE","key":"/p","at":3,"changed":2,"index":42}
 //! GET  /v1/timeline                   {"index":100,"event":97,"time":"…","changes":97}
 //! ```
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_log::{KeyPath, UserName, Value};
-use etcd_projections::{Refusal, TreeEvent, is_reserved};
+use etcd_projections::TreeEvent;
 use hyper::Request;
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
-use super::idempotency::idempotency_key;
 use super::json;
 use super::listing::{Listing, ListingKind, Selection};
 use super::problem::Problem;
@@ -26,15 +23,9 @@ use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::{Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 use crate::node::{
-    Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, RestoreQuery,
-    RestoreTarget as _, Restored, Unavailable,
+    Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, ReadPermit,
+    Unavailable,
 };
-
-/// The default timeout of a restore, which is enough for a million keys.
-const RESTORE_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The fields of a restore.
-const RESTORE: [&str; 7] = ["exact", "all", "at", "ttl", "if_index", "dry_run", "timeout"];
 
 /// The default and the maximum number of parts of a timeline.
 const PARTS: (usize, usize) = (100, 1000);
@@ -186,11 +177,12 @@ pub(super) async fn diff(
         (fields.point_in_time("to", "To")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
     let compared =
         client.diff(fields.exact_or(key)?, (from, to), fields.freshness()?, timeout).await;
-    let diff = compared.map_err(|error| {
+    let Diff { changes, position, applied, place } = compared.map_err(|error| {
         let is_too_much = matches!(error, PastError::TooMuch { .. });
         Problem::past(if is_too_much { "Diff" } else { field_of(Some(from), &error) }, error)
     })?;
-    Ok(changed(diff, Arc::clone(&request.connection)))
+    let lines = changes.into_iter().map(|change| change_line(&change));
+    Ok(send_lines(lines, place, Arc::clone(&request.connection)).read_at(position, applied))
 }
 
 /// Returns the kept history in parts, each with its end and its number of changes in a subtree.
@@ -211,80 +203,34 @@ pub(super) async fn timeline<B>(
     Ok(Response::json(lines.join(&b"\n"[..])))
 }
 
-/// Restores a subtree to a point in time.
-pub(super) async fn restore(
-    client: &Client,
-    key: KeyPath,
-    request: &mut ApiRequest,
-) -> Result<Response, Problem> {
-    let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
-    let fields = Fields::of_request(request).await?;
-    fields.allow_only(&RESTORE)?;
-    let key = fields.subtree_or_all(key, "Restore")?;
-    if is_reserved(&key) {
-        return Err(Refusal::Reserved(key).into());
-    }
-    let at = fields.point_in_time("at", "At")?.ok_or(Problem::invalid("Restore: At Required"))?;
-    let (if_index, ttl) = (fields.if_index()?, fields.ttl_policy()?);
-    let query = RestoreQuery { key: key.clone(), at, if_index, ttl };
-    let timeout = if let Some(timeout) = fields.timeout()? {
-        timeout
-    } else {
-        // Without a majority, it fails as soon as any other request.
-        client.catch_up(REQUEST_TIMEOUT).await?;
-        RESTORE_TIMEOUT
-    };
-    let problem = |error| {
-        let problem_in = match error {
-            PastError::NotReached { .. } | PastError::BeforeFirst { .. } => "At",
-            PastError::Gone { moment, .. } if moment == at => "At",
-            PastError::Gone { .. } => "if_index",
-            _ => "Restore",
-        };
-        Problem::past(problem_in, error)
-    };
-    if fields.flag("dry_run")? {
-        return Ok(changed(client.dry_restore(query, timeout).await.map_err(problem)?, connection));
-    }
-    let restored = client.restore(query, id, timeout).await.map_err(problem)?;
-    let Restored { at, changed, index, is_repeated } = restored;
-    let index = index.unwrap_or_else(|| client.position().index);
-    let response = Response::json(json::restored(&key, at, changed, index));
-    Ok(if is_repeated { response.replayed() } else { response })
+/// Returns the line of a key that differs.
+pub(super) fn change_line(NetChange { key, from, to }: &NetChange) -> Vec<u8> {
+    let [from, to] = [from, to].map(|value| value.as_ref().map(Value::encoded));
+    json::net_change(key, from.as_deref(), to.as_deref())
 }
 
-/// Streams differences, one line for each key.
-fn changed(diff: Diff, connection: Arc<ConnectionState>) -> Response {
-    let (position, applied) = (diff.position, diff.applied);
-    let pieces = slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), |output| {
-        write_changes(diff, output)
-    });
-    Response::pieces(pieces).read_at(position, applied)
-}
-
-async fn write_changes(diff: Diff, output: PieceSender) -> Result<(), TruncatedBody> {
-    let Diff { changes, place, .. } = diff;
-    let mut piece = Vec::new();
-    for NetChange { key, from, to } in changes {
-        let [from, to] = [&from, &to].map(|value| value.as_ref().map(Value::encoded));
-        piece.extend(json::net_change(&key, from.as_deref(), to.as_deref()));
-        piece.push(b'\n');
-        if piece.len() >= PIECE_BYTES {
-            output.piece(std::mem::take(&mut piece)).await?;
+/// Streams lines, and holds a permit until the last one is made.
+pub(super) fn send_lines(
+    lines: impl Iterator<Item = Vec<u8>> + Send + 'static,
+    permit: Option<ReadPermit>,
+    connection: Arc<ConnectionState>,
+) -> Response {
+    let write = |output: PieceSender| async move {
+        let mut piece = Vec::new();
+        for line in lines {
+            piece.extend(line);
+            piece.push(b'\n');
+            if piece.len() >= PIECE_BYTES {
+                output.piece(std::mem::take(&mut piece)).await?;
+            }
         }
-    }
-    drop(place);
-    output.piece(piece).await
+        drop(permit);
+        output.piece(piece).await
+    };
+    Response::pieces(slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), write))
 }
 
 /// Returns which of two points in time an error refers to.
 fn field_of(from: Option<PointInTime>, error: &PastError) -> &'static str {
-    match error {
-        PastError::NotReached { moment, .. } | PastError::Gone { moment, .. }
-            if Some(*moment) != from =>
-        {
-            "To"
-        }
-        _ => "From",
-    }
+    if error.point_in_time().is_some_and(|point| Some(point) != from) { "To" } else { "From" }
 }

@@ -129,6 +129,11 @@ impl Problem {
                 };
                 Self::new(ErrorCode::NotReached, text)
             }
+            PastError::FutureRevision { revision, newest } => {
+                let [moment, newest] = [revision, newest].map(PointInTime::Revision);
+                let text = format!("{subject}: {moment} Is Not Reached; The Newest Is {newest}");
+                Self::new(ErrorCode::NotReached, text)
+            }
             PastError::Gone { moment, oldest: Index(oldest) } => {
                 let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
                 Self::new(ErrorCode::HistoryExpired, text)
@@ -309,6 +314,7 @@ impl From<Refusal> for Problem {
             Refusal::Overtaken { base: Index(base) } => {
                 (conflict, format!("Overtaken: Another Command Was Applied After Index {base}"))
             }
+            Refusal::LeaseFull(id) => (conflict, format!("Too Many Keys Have The Lease {id}")),
             Refusal::NothingToDo => (conflict, "Nothing To Do".to_owned()),
             Refusal::Repeated(first) => {
                 let index = first.index.0;
@@ -332,7 +338,6 @@ impl From<Refusal> for Problem {
             | Refusal::FutureRevision(_)
             | Refusal::LeaseNotFound(_)
             | Refusal::LeaseExists(_)
-            | Refusal::LeaseFull(_)
             | Refusal::TooManyLeases => unreachable!("{refusal}"),
             Refusal::TreeTooLarge(key) => {
                 let (max, bytes) = (Restore::MAX_CHANGES, Restore::MAX_BYTES.div_ceil(1 << 20));

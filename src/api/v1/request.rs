@@ -2,6 +2,7 @@
 
 mod key;
 mod parse;
+mod selection;
 mod unused;
 
 use std::num::NonZeroU64;
@@ -38,7 +39,7 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 43] = [
+const NAMES: [&str; 44] = [
     "value",
     "raw",
     "prevValue",
@@ -78,6 +79,7 @@ const NAMES: [&str; 43] = [
     "prefix",
     "leases",
     "match",
+    "deleted",
     "refresh",
     "exact",
     "all",
@@ -97,6 +99,8 @@ pub(in crate::api) struct Fields {
     unknown: Vec<String>,
     /// The fields that occur twice in the body or twice in the query.
     repeated: Vec<&'static str>,
+    /// Whether the fields that select keys may be repeated.
+    selects: bool,
     /// The memory that is reserved for the body.
     _memory: Option<Reserved>,
 }
@@ -137,10 +141,16 @@ impl Fields {
     }
 
     /// Parses the body and the query of a request. Refuses a body that is not a form.
-    pub(in crate::api) async fn of_request(request: &mut ApiRequest) -> Result<Self, Problem> {
+    pub(in crate::api) fn of_request(
+        request: &mut ApiRequest,
+    ) -> impl Future<Output = Result<Self, Problem>> {
+        Self::of_form(request, false)
+    }
+
+    async fn of_form(request: &mut ApiRequest, selects: bool) -> Result<Self, Problem> {
         let (text, memory) = request.read_body(MAX_BODY_BYTES).await?;
         let is_known = |name: &[u8]| NAMES.iter().any(|known| known.as_bytes() == name);
-        let mut fields = Self { text, _memory: memory, ..Self::default() };
+        let mut fields = Self { text, selects, _memory: memory, ..Self::default() };
         let is_long = fields.text.len() > LONG_BYTES;
         let parse = || check_form(&fields.text, is_known).map(|()| fields.parse(0));
         busy_limited(is_long, parse).await?;

@@ -43,6 +43,14 @@ pub enum KeyError {
     /// The condition of a write does not hold.
     #[error("condition failed: {0}")]
     Condition(String),
+    /// A revert has left keys alone.
+    #[error("reverted {reverted} of {} keys; the others have conflicts", reverted + left)]
+    Conflicts {
+        /// The number of keys with a conflict.
+        left: usize,
+        /// The number of reverted keys.
+        reverted: usize,
+    },
     /// Another client holds the lock.
     #[error("{} is locked by {}", Printable(key), Printable(holder))]
     Locked {
@@ -125,7 +133,7 @@ impl KeyError {
             | Self::NotFoundAt { .. }
             | Self::NoHistory(_)
             | Self::NeverExisted(_) => 4,
-            Self::Condition(_) | Self::Locked { .. } => 5,
+            Self::Condition(_) | Self::Conflicts { .. } | Self::Locked { .. } => 5,
             Self::Unreachable(_) => 6,
             Self::LockLost { .. } => 7,
             // As in shells.

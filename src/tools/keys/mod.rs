@@ -1,7 +1,7 @@
 //! The commands that read, write, watch and lock keys of a running cluster.
 //!
 //! ```text
-//! Client ─▶ read: get, list    write: set, delete, revert    lock, register ─┐
+//! Client ─▶ read: get, list    write: set, delete   revert   lock, register ─┐
 //! Follower ─▶ changes ─▶ exec: watch --exec ─────────────────────────────────┴─▶ process
 //! ```
 //!
@@ -18,6 +18,7 @@ mod lookup;
 mod process;
 mod read;
 mod register;
+mod revert;
 mod write;
 
 pub use error::{CommandStatus, KeyError};
@@ -26,4 +27,5 @@ pub use lock::{Lock, lock};
 pub use lookup::{Reading, check_write, key_to_read, never_existed};
 pub use read::{Format, ListQuery, get, history, list};
 pub use register::{Registration, register};
-pub use write::{Condition, Report, delete, refresh, revert, set};
+pub use revert::{preview_revert, revert};
+pub use write::{Condition, Report, delete, refresh, set};

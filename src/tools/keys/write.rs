@@ -1,20 +1,15 @@
-//! `etcd set`, `etcd delete` and `etcd revert`: changes of keys, also on a condition.
+//! `etcd set` and `etcd delete`: changes of keys, also on a condition.
 
 use std::borrow::Cow;
 use std::io::Write;
-use std::time::Duration;
 
 use etcd_follow::{Client, Method, Request, Response};
 use etcd_log::{KeyPath, decode_value, encode_value};
 use serde::Deserialize;
 
 use super::error::KeyError;
-use super::lookup::never_existed;
-use crate::tools::log::{DiffQuery, write_json_lines, write_net_change};
+use crate::tools::log::write_json_lines;
 use crate::util::printable::Printable;
-
-/// Longer than the minute that a machine gives a restore.
-const REVERT_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The maximum size of a form. Percent-encoding makes a value up to three times as long.
 const FORM_BYTES: usize = 1 << 20;
@@ -47,9 +42,6 @@ pub enum Report {
 #[derive(Debug, Deserialize)]
 struct Changed {
     index: u64,
-    /// The number of keys that a restore has changed.
-    #[serde(default)]
-    changed: u64,
 }
 
 /// Sets a key to these bytes, without any change to them.
@@ -162,44 +154,6 @@ pub async fn delete(
     write_report(&response, key, (report, out), |it| format!("deleted, index {}", it.index))
 }
 
-/// Restores a key, and every key below it, as they were at a point in time.
-///
-/// `preview` only shows what would change. With `if_index`, nothing is restored if any of the keys
-/// has changed after that command.
-///
-/// # Errors
-///
-/// As [`set`], or if the key never existed.
-pub async fn revert(
-    client: &mut Client,
-    query: &DiffQuery,
-    preview: bool,
-    if_index: Option<u64>,
-    (report, out): (Report, &mut dyn Write),
-) -> Result<(), KeyError> {
-    let key = &query.key;
-    if never_existed(client, key).await? {
-        return Err(KeyError::NeverExisted(key.clone()));
-    }
-    let request = Request::for_key(Method::POST, "/v1/restore", key)
-        .query_some("all", key.is_top().then_some(true))
-        .query("at", query.from)
-        .query_some("dry_run", preview.then_some(true))
-        .query_some("if_index", if_index);
-    let response = client.send(request.timeout(REVERT_TIMEOUT)).await?;
-    if !preview || !response.is_ok() {
-        return write_report(&response, key, (report, out), |it| {
-            let keys = if it.changed == 1 { "key" } else { "keys" };
-            format!("restored, {} {keys} changed, index {}", it.changed, it.index)
-        });
-    }
-    let mut lines = response.into_lines();
-    while let Some(line) = lines.next().await? {
-        write_net_change(&line, query, out)?;
-    }
-    Ok(())
-}
-
 /// Reports the response to a write.
 fn write_report(
     response: &Response,
@@ -215,7 +169,6 @@ fn write_report(
         Report::Json => write_json_lines(out, &response.body)?,
         Report::Text => {
             let changed = serde_json::from_slice(&response.body)?;
-            let key = if key.is_top() { "all keys".into() } else { key.escaped() };
             writeln!(out, "{}: {}", Printable(key), text(changed))?;
         }
     }

@@ -25,6 +25,7 @@ mod proposers;
 mod recorded;
 pub mod remote;
 mod replay;
+mod revision;
 mod serve;
 mod show;
 mod source;
@@ -111,6 +112,19 @@ pub enum ToolError {
         /// The last command.
         newest: Index,
     },
+    /// A replay cannot stop at a revision.
+    #[error(
+        "cannot stop at {point}: an expiry made it, and more keys changed at the same time; use an index near {index}"
+    )]
+    InsideBatch {
+        /// The revision.
+        point: PointInTime,
+        /// The index of the next change.
+        index: Index,
+    },
+    /// Finding a revision takes a pass of its own over the log.
+    #[error("cannot find {0} in a log that can be read only once; save the log to a file")]
+    NotRereadable(PointInTime),
     /// Two logs have no command in common.
     #[error("{}: ends with command {last}, which {} no longer keeps; the oldest there is {oldest}", short.display(), trimmed.display())]
     NoOverlap {

@@ -19,9 +19,10 @@ use etcd_projections::{Position, ReplayError, State};
 
 use super::ToolError;
 use super::import::Import;
+use super::source::{LogPath, Source};
 use super::walk::check_end;
 use crate::util::clock::Clock;
-use crate::util::point_in_time::PointInTime;
+use crate::util::point_in_time::{Bound, PointInTime};
 
 /// An exported log that is being imported.
 pub(super) struct Recorded {
@@ -51,7 +52,7 @@ impl Recorded {
             path,
             lines: RecordingReader::new(lines),
             without_end: import.without_end,
-            to: import.to,
+            to: import.to.map(|to| without_revision(import, to)).transpose()?,
             newest: LogTime(0),
             waiting: VecDeque::new(),
             state: State::new(1),
@@ -93,7 +94,7 @@ impl Recorded {
         match self.to {
             Some(PointInTime::Index(to)) => self.state.position().index < to,
             Some(PointInTime::Time(to)) => self.newest <= to,
-            Some(PointInTime::Ago(_)) | None => true,
+            Some(PointInTime::Ago(_) | PointInTime::Revision(_)) | None => true,
         }
     }
 
@@ -134,7 +135,10 @@ impl Recorded {
             let compared = end.map_or(Ok(()), |end| self.state.compare_end(&end));
             return compared.map_err(|error| self.differs(error));
         };
-        let bound = Some(point.bound(self.newest));
+        let bound = match point {
+            PointInTime::Index(index) => Some(Bound::Index(index)),
+            _ => point.time(self.newest).map(Bound::Time),
+        };
         let newest = Position { index: last, time: self.newest, ..Position::default() };
         check_end((newest, false), Some(point), bound, Clock::default().now())
     }
@@ -154,6 +158,21 @@ fn name_of(command: &Command) -> Option<Arc<str>> {
         Command::Join(machine) => Some(Arc::clone(&machine.name)),
         _ => None,
     }
+}
+
+/// Replaces a revision by its index or time in the file of an import.
+fn without_revision(import: &Import, point: PointInTime) -> Result<PointInTime, ToolError> {
+    if !matches!(point, PointInTime::Revision(_)) {
+        return Ok(point);
+    }
+    if import.file.as_os_str() == "-" || !import.file.is_file() {
+        return Err(ToolError::NotRereadable(point));
+    }
+    let log = LogPath { path: import.file.clone(), without_end: import.without_end };
+    Ok(match Source::Exported(log).bound(point)? {
+        Bound::Index(index) => PointInTime::Index(index),
+        Bound::Time(time) => PointInTime::Time(time),
+    })
 }
 
 #[cfg(test)]

@@ -16,9 +16,10 @@ use etcd_projections::State;
 
 use super::ToolError;
 use super::opened::Opened;
+use super::revision::bound_of;
 use super::walk::{Read, Reads, Walk};
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile, leads_into};
-use crate::util::point_in_time::{Bound, PointInTime};
+use crate::util::point_in_time::{Bound, Fixed, PointInTime};
 
 /// The path of a log.
 #[derive(Clone, Debug)]
@@ -103,11 +104,15 @@ impl Source {
         }
     }
 
-    /// Resolves a point in time. Reads the log only for a duration before its end.
+    /// Resolves a point in time. Reads the log only for a duration before its end, or a revision.
     pub(super) fn bound(&self, point: PointInTime) -> Result<Bound, ToolError> {
         let is_relative = matches!(point, PointInTime::Ago(_));
         let end = if is_relative { self.newest_time()? } else { LogTime(0) };
-        Ok(point.bound(end))
+        match point.fixed(end) {
+            Fixed::Index(index) => Ok(Bound::Index(index)),
+            Fixed::Time(time) => Ok(Bound::Time(time)),
+            Fixed::Revision(revision) => bound_of(revision, self.walk(1)?),
+        }
     }
 
     /// Returns the latest logged time.

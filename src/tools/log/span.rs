@@ -11,7 +11,7 @@
 //! Missing parts of a span are reported as errors: the start is checked before a walk, and the end
 //! after it.
 
-use etcd_log::{Index, LogTime, Payload};
+use etcd_log::{Index, LogTime, Payload, Revision};
 use etcd_projections::{Position, State};
 
 use super::ToolError;
@@ -62,6 +62,13 @@ impl Span {
             Some(Bound::Index(index)) => position.index >= index,
             Some(Bound::Time(time)) => position.time >= time,
         }
+    }
+
+    /// Returns whether a revision is within those ends of the span that are revisions.
+    fn has_revision(&self, revision: Revision) -> bool {
+        let (point, (from, to)) = (PointInTime::Revision(revision), self.asked);
+        !from.is_some_and(|from| from.is_number_after(point))
+            && !to.is_some_and(|to| point.is_number_after(to))
     }
 
     /// Returns whether a position is after the last command of the span.
@@ -138,6 +145,9 @@ impl SpanWalk {
         let first =
             |at: Position| if is_skip { self.reached.after_command(at.time, true) } else { at };
         step.commits.retain(|commit| !self.span.is_over(first(commit.position)));
+        // Expiries beside the bounds have revisions of their own.
+        step.commits
+            .retain(|commit| commit.is_of_command() || self.span.has_revision(commit.revision));
         self.reached = step.commits.last().map_or(self.reached, |last| last.position);
         Ok(Some(step))
     }

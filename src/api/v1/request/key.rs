@@ -104,7 +104,7 @@ fn is_name(field: &[u8]) -> bool {
 }
 
 /// Parses a key that is taken as it is written, but for its escapes.
-fn exact_key(field: &[u8]) -> Result<KeyPath, Problem> {
+pub(super) fn exact_key(field: &[u8]) -> Result<KeyPath, Problem> {
     if field.is_empty() {
         return Ok(KeyPath::top());
     }
@@ -113,7 +113,7 @@ fn exact_key(field: &[u8]) -> Result<KeyPath, Problem> {
 }
 
 /// Parses a key in a field.
-fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
+pub(super) fn key_in(field: &[u8]) -> Result<KeyPath, Problem> {
     clean_key(std::str::from_utf8(field).map_err(|_| Problem::invalid("Key Must Be UTF-8"))?)
 }
 

@@ -4,9 +4,11 @@ use std::ops::Range;
 
 use hyper::Request;
 
+use super::selection::SELECTING;
 use super::unused::MAX_REPORTED;
 use super::{Fields, NAMES};
 use crate::api::v1::form::{decode, decode_in_place};
+use crate::node::KeySelection;
 
 /// How much of an unknown name is stored: more than is ever shown.
 const NOTED_BYTES: usize = 512;
@@ -47,7 +49,16 @@ impl Fields {
         let separator = text[field.clone()].iter().position(|byte| *byte == b'=');
         let name_end = separator.map_or(field.end, |at| field.start + at);
         let name = decode(&text[field.start..name_end]);
+        let value = field.end.min(name_end + 1)..field.end;
         match NAMES.iter().position(|known| known.as_bytes() == &*name) {
+            Some(at) if self.selects && SELECTING.contains(&NAMES[at]) => {
+                // So many are enough to refuse the request.
+                let has_room = self.known.len() <= KeySelection::MAX + NAMES.len();
+                if has_room && (seen[at] || self.known.iter().all(|(it, _)| *it != NAMES[at])) {
+                    seen[at] = true;
+                    self.add_known(NAMES[at], text, value);
+                }
+            }
             Some(at) if self.repeated.contains(&NAMES[at]) => {}
             // Health checks read each occurrence.
             Some(at) if seen[at] && NAMES[at] == "exclude" => {}
@@ -55,13 +66,16 @@ impl Fields {
             Some(at) => {
                 seen[at] = true;
                 if self.known.iter().all(|(found, _)| *found != NAMES[at]) {
-                    let start = field.end.min(name_end + 1);
-                    let length = decode_in_place(&mut text[start..field.end]);
-                    self.known.push((NAMES[at], start..start + length));
+                    self.add_known(NAMES[at], text, value);
                 }
             }
             None => self.add_unknown(&name),
         }
+    }
+
+    fn add_known(&mut self, name: &'static str, text: &mut [u8], value: Range<usize>) {
+        let length = decode_in_place(&mut text[value.clone()]);
+        self.known.push((name, value.start..value.start + length));
     }
 
     /// Stores one name more than are reported, which shows that there are more.

@@ -1,0 +1,165 @@
+//! Restores and their previews.
+//!
+//! ```text
+//! POST /v1/restore/P?at=3                       {"action":"RESTORE","key":"/p","at":3,"changed":2,"index":42}
+//! POST /v1/restore?key=/a&match=/b/*&at=3       the same, for several keys
+//! POST /v1/restore/P?from=4&to=5&dry_run=true   {"key":"/p/a","from":"2","to":"1"}
+//!                                               {"key":"/p/b","conflict":"changed","index":7,"by":"eve"}
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_log::{KeyPath, UserName};
+use etcd_projections::{Refusal, is_reserved};
+use hyper::header::{HeaderName, HeaderValue};
+use serde::Serialize;
+
+use super::api_request::ApiRequest;
+use super::escapes::to_vec;
+use super::idempotency::idempotency_key;
+use super::past::{change_line, send_lines};
+use super::problem::Problem;
+use super::request::{Fields, REQUEST_TIMEOUT};
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::response::Response;
+use crate::node::{
+    Client, Conflict, ConflictReason, Diff, PastError, Preview, RestoreQuery, RestoreTarget as _,
+    Restored, Undone,
+};
+
+/// The default timeout of a restore, which is enough for a million keys.
+const RESTORE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The fields of a restore.
+const FIELDS: [&str; 14] = [
+    "exact", "all", "key", "match", "at", "from", "to", "by", "deleted", "ttl", "leases",
+    "if_index", "dry_run", "timeout",
+];
+
+/// The number of conflicts that the result of a restore lists. A preview lists all.
+const MAX_CONFLICTS: usize = 1000;
+
+/// The number of keys of a preview that had a lease, and would never expire.
+const X_ETCD_PERMANENT: HeaderName = HeaderName::from_static("x-etcd-permanent");
+
+/// The result of a restore.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ResultLine<'a> {
+    action: &'a str,
+    key: String,
+    at: u64,
+    changed: usize,
+    index: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    permanent: Option<usize>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conflicts: Vec<ConflictLine<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more_conflicts: Option<usize>,
+}
+
+/// A key that is left alone.
+#[derive(Serialize)]
+struct ConflictLine<'a> {
+    key: String,
+    conflict: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<&'a UserName>,
+}
+
+impl<'a> ConflictLine<'a> {
+    fn of(Conflict { key, reason }: &'a Conflict) -> Self {
+        let (conflict, index, by) = match reason {
+            ConflictReason::Changed { index, by } => ("changed", Some(index.0), by.as_ref()),
+            ConflictReason::Expired => ("expired", None, None),
+        };
+        Self { key: key.to_string(), conflict, index, by }
+    }
+}
+
+/// Undoes changes of keys, or shows what that would do.
+pub(super) async fn restore(
+    client: &Client,
+    path: KeyPath,
+    request: &mut ApiRequest,
+) -> Result<Response, Problem> {
+    let (connection, id) = (Arc::clone(&request.connection), idempotency_key(request)?);
+    let fields = Fields::of_selection(request).await?;
+    let query = query(path, &fields)?;
+    let timeout = if let Some(timeout) = fields.timeout()? {
+        timeout
+    } else {
+        // Without a majority, it fails as soon as any other request.
+        client.catch_up(REQUEST_TIMEOUT).await?;
+        RESTORE_TIMEOUT
+    };
+    let (key, undone) = (query.keys.scope().to_string(), query.undone.clone());
+    let problem = |error| Problem::past(subject(&undone, &error), error);
+    if fields.flag("dry_run")? {
+        return Ok(preview(client.dry_restore(query, timeout).await.map_err(problem)?, connection));
+    }
+    let Restored { at, changed, index, is_repeated, permanent, conflicts } =
+        client.restore(query, id, timeout).await.map_err(problem)?;
+    let if_any = |count| (count > 0).then_some(count);
+    let response = Response::json(to_vec(&ResultLine {
+        action: "RESTORE",
+        key,
+        at: at.0,
+        changed,
+        index: index.unwrap_or_else(|| client.position().index).0,
+        permanent: if_any(permanent),
+        conflicts: conflicts.iter().take(MAX_CONFLICTS).map(ConflictLine::of).collect(),
+        more_conflicts: if_any(conflicts.len().saturating_sub(MAX_CONFLICTS)),
+    }));
+    Ok(if is_repeated { response.replayed() } else { response })
+}
+
+fn query(path: KeyPath, fields: &Fields) -> Result<RestoreQuery, Problem> {
+    fields.allow_only(&FIELDS)?;
+    let keys = fields.selection(path)?;
+    if let Some(key) = keys.roots().into_iter().find(is_reserved) {
+        return Err(Refusal::Reserved(key).into());
+    }
+    let (at, from) = (fields.point_in_time("at", "At")?, fields.point_in_time("from", "From")?);
+    let undone = match (at, from, fields.point_in_time("to", "To")?, fields.by()?) {
+        (Some(at), None, None, None) => Ok(Undone::After(at)),
+        (None, Some(from), to, by) => Ok(Undone::Commands { from, to, by }),
+        (Some(_), ..) => Err("Restore: At Cannot Be Combined With From, To Or By"),
+        (None, None, None, None) => Err("Restore: At Required"),
+        (None, None, ..) => Err("Restore: From Required"),
+    };
+    Ok(RestoreQuery {
+        keys,
+        undone: undone.map_err(Problem::invalid)?,
+        only_deleted: fields.flag("deleted")?,
+        if_index: fields.if_index()?,
+        ttl: fields.ttl_policy()?,
+        leases: fields.flag("leases")?,
+    })
+}
+
+/// Returns the field that an error refers to, or else the request.
+fn subject(undone: &Undone, error: &PastError) -> &'static str {
+    match (error.point_in_time(), undone) {
+        (None, _) => "Restore",
+        (Some(point), Undone::After(at)) if point == *at => "At",
+        (Some(_), Undone::After(_)) => "if_index",
+        (Some(point), Undone::Commands { from, .. }) if point == *from => "From",
+        (Some(_), Undone::Commands { .. }) => "To",
+    }
+}
+
+/// Streams the changes as a diff does, then the conflicts.
+fn preview(preview: Preview, connection: Arc<ConnectionState>) -> Response {
+    let Preview { diff: Diff { changes, position, applied, place }, permanent, conflicts } =
+        preview;
+    let conflicts = conflicts.into_iter().map(|conflict| to_vec(&ConflictLine::of(&conflict)));
+    let lines = changes.into_iter().map(|change| change_line(&change)).chain(conflicts);
+    let permanent = (permanent > 0).then(|| HeaderValue::from(permanent));
+    let response = send_lines(lines, place, connection).read_at(position, applied);
+    response.with(X_ETCD_PERMANENT, permanent)
+}

@@ -1,0 +1,150 @@
+//! The arguments of `etcd revert`.
+
+use std::error::Error;
+
+use clap::error::ErrorKind;
+use clap::{ArgGroup, Args};
+use etcd_log::{Index, UserName};
+
+use super::cluster_arg::ClusterArg;
+use super::key_arg::ExactArg;
+use super::keys::{report, run, style};
+use crate::node::{KeySelection, RestoreQuery, TtlPolicy, Undone};
+use crate::tools::KeyName;
+use crate::tools::keys;
+use crate::tools::log::DiffQuery;
+use crate::util::key_pattern::KeyPattern;
+use crate::util::point_in_time::PointInTime;
+
+/// Examples, and the exit statuses.
+pub(super) const HELP: &str = "\
+See what would change, and put keys back as they were an hour ago:
+  etcd revert /app --at -1h --dry-run
+  etcd revert /app /db --match '/hosts/*/app/**' --at -1h
+
+Undo only some changes. Keys that have changed again are listed and left alone:
+  etcd revert --command 81..85
+  etcd revert --by bob --from 02:00
+
+This is a single change, which another revert can undo. To create a new cluster
+from a backup, use etcd restore.
+
+Exit status: 4 if a key never existed, 5 if keys were left alone, 6 if no
+machine responds.";
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("changes").args(["at", "command", "from"]).required(true))]
+pub(super) struct RevertArgs {
+    #[command(flatten)]
+    selection: SelectionArgs,
+    /// Undo everything after this point in time: an
+    /// index, rev:376, "2026-12-26 02:00", or -1h30m
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
+    at: Option<PointInTime>,
+    /// Undo the command with this index, or those
+    /// from 81 to 85: 81..85
+    #[arg(long, value_name = "INDEX", value_parser = parse_commands, verbatim_doc_comment)]
+    command: Option<(Index, Index)>,
+    /// Undo the commands from this point in time on
+    #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
+    from: Option<PointInTime>,
+    /// End at this point in time [default: now]
+    #[arg(long, alias = "until", value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["at", "command"])]
+    to: Option<PointInTime>,
+    /// Undo only the commands of this user
+    #[arg(long, value_name = "USER", conflicts_with = "at")]
+    by: Option<UserName>,
+    /// Give keys their lease back, or if it has
+    /// ended, the time that they had left
+    #[arg(long, verbatim_doc_comment)]
+    leases: bool,
+    /// Only print what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Revert only if no key has changed after the
+    /// command with this index
+    #[arg(long, value_name = "INDEX", verbatim_doc_comment)]
+    if_index: Option<u64>,
+    /// Print lines of JSON, as the API does
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArg,
+}
+
+/// The keys to revert.
+#[derive(Debug, Args)]
+struct SelectionArgs {
+    /// Keys or directories to revert
+    /// [default with --command or --by: all keys]
+    #[arg(value_name = "KEY", verbatim_doc_comment)]
+    keys: Vec<String>,
+    /// Revert the keys that match: * is any text in
+    /// one part, ** any parts. Can be repeated
+    #[arg(long = "match", value_name = "PATTERN", verbatim_doc_comment)]
+    patterns: Vec<KeyPattern>,
+    /// Revert all keys, also those outside /
+    #[arg(long, conflicts_with_all = ["keys", "patterns"])]
+    all: bool,
+    /// Only bring back keys that are deleted
+    #[arg(long)]
+    deleted: bool,
+    #[command(flatten)]
+    exact: ExactArg,
+}
+
+impl SelectionArgs {
+    /// Returns the names of the subtrees. `implies_all` is whether none means all keys.
+    fn names(&self, implies_all: bool) -> Result<Vec<KeyName>, clap::Error> {
+        if !self.keys.is_empty() || !self.patterns.is_empty() {
+            return self.keys.iter().map(|key| self.exact.name_to_change(Some(key))).collect();
+        }
+        if self.all || implies_all {
+            return Ok(vec![KeyName::all()]);
+        }
+        let why = "no keys to revert: add <KEY|--all> or --match <PATTERN>\n";
+        Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, why))
+    }
+}
+
+impl RevertArgs {
+    pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
+        let Self { selection, at, command, by, leases, json, .. } = self;
+        let names = selection.names(command.is_some() || by.is_some())?;
+        let (first, last) = command.unzip();
+        let from = at.or(self.from).or(first.map(PointInTime::Index)).expect("clap requires one");
+        let to = self.to.or(last.map(PointInTime::Index));
+        let subtrees = names.iter().map(|name| name.key().clone()).collect();
+        let query = RestoreQuery {
+            keys: KeySelection { subtrees, patterns: selection.patterns },
+            undone: at.map_or(Undone::Commands { from, to, by }, Undone::After),
+            only_deleted: selection.deleted,
+            if_index: self.if_index.map(Index),
+            ttl: TtlPolicy::default(),
+            leases,
+        };
+        let shown = DiffQuery { from, to, key: query.keys.scope(), json, style: style() };
+        let mut client = self.cluster.machines()?;
+        run(async |out| {
+            for name in &names {
+                keys::check_write(&mut client, name, Some(from)).await?;
+            }
+            if self.dry_run {
+                keys::preview_revert(&mut client, &query, &shown, out).await
+            } else {
+                keys::revert(&mut client, &query, (report(json), out)).await
+            }
+        })
+    }
+}
+
+/// Parses an index, or the first and the last of several.
+fn parse_commands(text: &str) -> Result<(Index, Index), &'static str> {
+    let (first, last) = text.split_once("..").unwrap_or((text, text));
+    match (first.parse(), last.parse()) {
+        (Ok(first), Ok(last)) if first > last => Err("the first command is after the last"),
+        (Ok(first @ 1..), Ok(last)) => Ok((Index(first), Index(last))),
+        _ => Err("expected the index of a command (81), or of the first and the last (81..85)"),
+    }
+}

@@ -1,0 +1,94 @@
+// Finds changes by key, user and time, or deleted keys, and undoes those that stay selected in the preview.
+
+import { account } from "./account.js";
+import { ask, lines } from "./api.js";
+import { difference } from "./compare.js";
+import { ask as dialog, el, fill, notify, shown } from "./dom.js";
+import { parse, resolve } from "./when.js";
+
+/** The number of listed changes, and of listed conflicts. */
+const LISTED = 200;
+
+const restore = (fields) => ask("POST", "/v1/restore", fields);
+const count = (keys) => `${keys} key${keys === 1 ? "" : "s"}`;
+
+/** Returns the changes that a form selects. Durations become indexes, so that they mean the same after the preview. */
+async function filterOf({ by, from, to, deleted, leases }, scope) {
+  const point = async ({ value }, next) => {
+    const at = value ? parse(value).at : null;
+    return at?.startsWith("-") ? (await resolve([at], scope))[0] + next : at;
+  };
+  return { by: by.value || null, from: await point(from, 1), to: await point(to, 0), deleted: deleted.checked, leases: leases.checked };
+}
+
+/** Renders a change. Its values are compared when it is opened. */
+function row({ key, from, to }) {
+  const what = from === undefined ? "comes back" : to === undefined ? "is deleted" : "changes";
+  const details = el("details", {}, el("summary", {}, shown(key, 200), ` ${what}`));
+  details.addEventListener("toggle", () => details.append(difference(from, to)), { once: true });
+  return el("li", {}, el("input", { type: "checkbox", checked: true, value: key, ariaLabel: key }), details);
+}
+
+const conflictRow = ({ key, conflict, by, index }) =>
+  el("li", { className: "bad" }, shown(`${key} is left alone: ${conflict}${by ? ` by ${by}` : ""}${index ? ` in #${index}` : ""}`, 500));
+
+/** Renders a preview, and calls `select` with the number of selected keys and the request that reverts them. */
+async function preview(inputs, scope, select) {
+  const { value } = inputs.keys;
+  const keys = value ? { [value.includes("*") ? "match" : value[0] === "/" ? "key" : "exact"]: value } : { all: true };
+  const filter = await filterOf(inputs, scope);
+  const response = await restore({ ...keys, ...filter, dry_run: true });
+  const [found, permanent] = [await lines(response), Number(response.headers.get("x-etcd-permanent"))];
+  const [changes, conflicts] = [found.filter((line) => !line.conflict), found.filter((line) => line.conflict)];
+  const onchange = () => {
+    const match = [...list.querySelectorAll(":checked")].map((box) => box.value.replace(/[*\\]/g, "\\$&"));
+    const isPart = list.querySelector("input:not(:checked)");
+    select((isPart ? match : changes).length, { ...(isPart ? { match } : keys), ...filter, if_index: response.headers.get("x-etcd-index") });
+  };
+  const list = el("ul", { className: "wide", onchange }, changes.slice(0, LISTED).map(row), conflicts.slice(0, LISTED).map(conflictRow));
+  onchange();
+  return [el("p", { role: "status" }, `${count(changes.length)} to revert, ${conflicts.length} left alone.`,
+    found.length > list.children.length && ` ${list.children.length} are listed.`, permanent > 0 && ` ${count(permanent)} would never expire.`), list];
+}
+
+/** Sends a revert, and offers to undo it. */
+async function send(fields) {
+  try {
+    const { changed, index, conflicts = [], moreConflicts = 0 } = await (await restore(fields)).json();
+    const onclick = () => send({ all: true, from: index, to: index, leases: true });
+    notify(`Reverted ${count(changed)}, ${conflicts.length + moreConflicts} left alone.`, changed ? el("button", { id: "undo", onclick }, "Undo") : "");
+  } catch (error) {
+    notify(error.message);
+  }
+}
+
+/** Shows the dialog, at first for a key. `scope` is a directory that the user may read. */
+export async function revert(key, scope) {
+  let [request, turn] = [null, 0];
+  const isSent = await dialog("Find and revert changes", (form, button) => {
+    const result = el("div", { id: "found" });
+    const field = (label, name, more = {}) => el("label", {}, label, el("input", { name, ...more }));
+    const select = (keys, fields = null) => {
+      request = fields;
+      button.disabled = !keys || !account.root;
+      button.textContent = account.root ? `Revert ${count(keys)}` : "Only root can revert";
+    };
+    // A preview is only valid for the form as it was.
+    const clear = () => { select(0); fill(result); return ++turn; };
+    const onclick = async (event) => {
+      event.preventDefault();
+      const own = clear();
+      // A duration without any command leads to an index that is not reached.
+      const failed = ({ message }) => el("p", { role: "alert" }, /^From: \d+ Is Not R/.test(message) ? "No changes since then." : message);
+      const found = await preview(form.elements, scope, (keys, fields) => own === turn && select(keys, fields)).catch(failed);
+      if (own === turn) fill(result, found);
+    };
+    form.append(el("div", { id: "filter", oninput: clear },
+      field("Key or pattern", "keys", { value: key, placeholder: "all, or /a/*/b/**" }), field("User", "by", { placeholder: "any" }),
+      field("From", "from", { value: "-1h" }), field("To", "to", { placeholder: "now" }),
+      field("Only deleted keys", "deleted", { type: "checkbox" }), field("With leases", "leases", { type: "checkbox", checked: true })),
+    el("button", { onclick }, "Preview"), result);
+    clear();
+  });
+  if (isSent) await send(request);
+}
