@@ -34,16 +34,19 @@ machine responds.";
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("changes").args(["at", "command", "from"]).required(true))]
+#[command(override_usage = "etcd revert [OPTIONS] <--at|--command|--from> [KEY]...")]
 pub(super) struct RevertArgs {
+    /// Only print what would change
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     selection: SelectionArgs,
     /// Undo everything after this point in time: an
     /// index, rev:376, "2026-12-26 02:00", or -1h30m
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
     at: Option<PointInTime>,
-    /// Undo the command with this index, or those
-    /// from 81 to 85: 81..85
-    #[arg(long, value_name = "INDEX", value_parser = parse_commands, verbatim_doc_comment)]
+    /// Undo one command, or several: 81, 81..85
+    #[arg(long, value_name = "INDEX", value_parser = parse_commands)]
     command: Option<(Index, Index)>,
     /// Undo the commands from this point in time on
     #[arg(long, alias = "since", value_name = "WHEN", allow_hyphen_values = true)]
@@ -59,9 +62,6 @@ pub(super) struct RevertArgs {
     /// ended, the time that they had left
     #[arg(long, verbatim_doc_comment)]
     leases: bool,
-    /// Only print what would change
-    #[arg(long)]
-    dry_run: bool,
     /// Revert only if no key has changed after the
     /// command with this index
     #[arg(long, value_name = "INDEX", verbatim_doc_comment)]

@@ -45,7 +45,7 @@ fn reads(key: &str) -> Vec<(&'static str, String)> {
     .map(|path| ("GET", path.replace('K', key)))
     .into();
     reads.push(("POST", format!("/v1/restore{key}?at=2&dry_run=true")));
-    reads.push(("POST", format!("/v1/restore?key={key}&match=/b/b/*&from=3&dry_run=true")));
+    reads.push(("POST", format!("/v1/restore?key={key}/&match={key}/**&from=3&dry_run=true")));
     reads
 }
 

@@ -81,7 +81,7 @@ fn commands_are_undone_and_keys_that_changed_again_are_left_alone() {
     let (a, e) =
         (json!({"key": "/a", "from": "3", "to": "1"}), json!({"key": "/d/e", "from": "2"}));
     assert_eq!(preview, [a, e, conflict.clone()]);
-    assert_eq!(ask(&server, "from=6&to=10&if_index=9").body, "Restore: /d/e Was Changed By 10");
+    assert_eq!(ask(&server, "from=6&to=10&if_index=9").body, "Restore: /d/e Was Changed By 10\n");
     for changed in [2, 0] {
         let result = revert(&server, "from=6&to=10&if_index=10");
         assert_eq!(
@@ -94,7 +94,7 @@ fn commands_are_undone_and_keys_that_changed_again_are_left_alone() {
         server.ask("POST", &format!("/v1/restore?from=14&to={to}"), &[("idempotency-key", "k")])
     };
     assert_eq!((once(14).status, once(14).header("x-etcd-replayed")), (200, "true"));
-    assert_eq!(once(15).status, 422);
+    assert_eq!(once(15).status, 409);
     assert_eq!(values(&server, "/a /b /d/e"), "342", "a revert can be undone");
 }
 

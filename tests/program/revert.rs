@@ -89,7 +89,7 @@ fn revision_is_the_same_point_for_a_machine_and_for_its_files() {
         noted(run_with("log diff rev:2 rev:7", source), 1, "rev:7");
     };
     check(&["-u", &server.url]);
-    server.stop("TERM");
+    server.stop("-TERM");
     check(&["-d", &path("data")]);
     fs::write(path("log"), run_with("log export -d", &[&path("data")]).1).unwrap();
     for (line, from, into) in
