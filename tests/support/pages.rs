@@ -21,6 +21,7 @@ pub const PAGES: &[&str] = &[
     "docs/guides/locks.md",
     "docs/guides/patroni.md",
     "docs/guides/production.md",
+    "docs/guides/undelete.md",
     "docs/history.md",
     "docs/log-tools.md",
     "docs/operations.md",

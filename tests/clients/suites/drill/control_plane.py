@@ -10,6 +10,7 @@ from support import install, processes
 from .members import Members
 
 CONTROLLER = "kube-controller-manager"
+CONTROLLERS = "deployment,replicaset,serviceaccount"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 PODS = "/api/v1/namespaces/default/pods"
 REPLICAS = 3
@@ -66,7 +67,7 @@ class ControlPlane:
         )
 
 
-def controller_command(port: int) -> list[str | Path]:
+def controller_command(port: int, controllers: str = CONTROLLERS) -> list[str | Path]:
     cluster = {"server": f"https://127.0.0.1:{port}", "certificate-authority": "cert.pem"}
     config = {
         "clusters": [{"name": "drill", "cluster": cluster}],
@@ -78,7 +79,7 @@ def controller_command(port: int) -> list[str | Path]:
     return [
         install.once(CONTROLLER, install.conda, SERVER_PACKAGE, CONTROLLER) / CONTROLLER,
         "--kubeconfig=kubeconfig",
-        "--controllers=deployment,replicaset,serviceaccount",
+        f"--controllers={controllers}",
         "--secure-port=0",
         # An elected controller exits while the API server is down, and would lose its revisions.
         "--leader-elect=false",
