@@ -341,9 +341,8 @@ impl Runner {
             }
             Action::PutBackStaged(key, after) => {
                 let (key, base) = (Some(KeyPath::clean(key)?), self.state.position().index);
-                let (at, after) = (Index(1), Index(*after));
-                let restore = StagedRestore { key, at, base, after, guard: None, lag: 0 };
-                vec![Command::RestoreStaged(restore)]
+                let (at, after, guard, lag) = (Index(1), Index(*after), None, 0);
+                vec![Command::RestoreStaged(StagedRestore { key, at, base, guard, after, lag })]
             }
             Action::Sync { cluster, format } => {
                 let format = format.map_or(LogFormat::FIRST, LogFormat);

@@ -22,12 +22,14 @@ async function filterOf({ by, from, to, deleted, leases }, scope) {
 }
 
 /** Renders a change. Its values are compared when it is opened. */
-function row({ key, from, to }) {
+export function comparison({ key, from, to }) {
   const what = from === undefined ? "comes back" : to === undefined ? "is deleted" : "changes";
   const details = el("details", {}, el("summary", {}, shown(key, 200), ` ${what}`));
   details.addEventListener("toggle", () => details.append(difference(from, to)), { once: true });
-  return el("li", {}, el("input", { type: "checkbox", checked: true, value: key, ariaLabel: key }), details);
+  return details;
 }
+
+const row = (change) => el("li", {}, el("input", { type: "checkbox", checked: true, value: change.key, ariaLabel: change.key }), comparison(change));
 
 const conflictRow = ({ key, conflict, by, index }) =>
   el("li", { className: "bad" }, shown(`${key} is left alone: ${conflict}${by ? ` by ${by}` : ""}${index ? ` in #${index}` : ""}`, 500));

@@ -5,6 +5,7 @@ import { difference } from "./compare.js";
 import { ask as dialog, copy, el, notify, peek, shown } from "./dom.js";
 import { remaining } from "./edit.js";
 import { ALL, below, listedIn } from "./keys.js";
+import { comparison } from "./revert.js";
 
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
@@ -136,7 +137,7 @@ export class Writes {
     const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
     const isSent = await dialog(`Restore ${named} to the state after #${at}`, (form, send) => {
       send.textContent = `Change ${changes.length === 1 ? "1 key" : `${changes.length.toLocaleString()} keys`}`;
-      form.append(el("div", { className: "wide" }, changeTable(changes, 200)));
+      form.append(el("div", { className: "wide" }, changes.slice(0, 200).map(comparison), changes.length > 200 && "…"));
       if (changes.length > 1) {
         send.disabled = true;
         typed.addEventListener("input", () => { send.disabled = typed.value !== named; });
