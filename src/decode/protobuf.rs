@@ -1,9 +1,9 @@
-//! Protobuf without a schema: the fields of a message by their numbers.
+//! Protobuf without a schema: the fields of a message by their numbers. prost has no documented way
+//! to read them.
 
 use std::collections::BTreeMap;
 
 use etcd_log::encode_value;
-use prost::encoding::{WireType, decode_key, decode_varint};
 
 use super::tree::{Budget, Node};
 
@@ -36,16 +36,16 @@ impl<'a> Message<'a> {
         let mut fields = BTreeMap::<_, Vec<_>>::new();
         while !rest.is_empty() {
             budget.count()?;
-            let (number, kind) = decode_key(&mut rest).ok()?;
-            fields.entry(number).or_default().push(match kind {
-                WireType::Varint => Wire::Varint(decode_varint(&mut rest).ok()?.cast_signed()),
-                WireType::ThirtyTwoBit => fixed(rest.split_off(..4)?),
-                WireType::SixtyFourBit => fixed(rest.split_off(..8)?),
-                WireType::LengthDelimited => {
-                    let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+            let tag = u32::try_from(varint(&mut rest)?).ok().filter(|tag| tag >> 3 > 0)?;
+            fields.entry(tag >> 3).or_default().push(match tag & 7 {
+                0 => Wire::Varint(varint(&mut rest)?.cast_signed()),
+                1 => fixed(rest.split_off(..8)?),
+                2 => {
+                    let length = usize::try_from(varint(&mut rest)?).ok()?;
                     Wire::Bytes(rest.split_off(..length)?)
                 }
-                WireType::StartGroup | WireType::EndGroup => return None,
+                5 => fixed(rest.split_off(..4)?),
+                _ => return None,
             });
         }
         Some(Self(fields))
@@ -70,6 +70,13 @@ impl<'a> Message<'a> {
     pub(super) fn text(&self, number: u32) -> Option<&'a str> {
         str::from_utf8(self.bytes(number)?).ok()
     }
+}
+
+/// Takes a number with seven bits in each byte, the lowest first; `None` if it exceeds 64 bits.
+fn varint(rest: &mut &[u8]) -> Option<u64> {
+    let last = rest.iter().take(10).position(|byte| *byte < 0x80)?;
+    let mut digits = rest.split_off(..=last)?.iter().map(|byte| u64::from(byte & 0x7f));
+    digits.try_rfold(0_u64, |number, digit| Some(number.checked_mul(0x80)? + digit))
 }
 
 fn fixed(little_endian: &[u8]) -> Wire<'static> {
@@ -106,4 +113,24 @@ fn guess_message(bytes: &[u8], budget: Budget<'_>) -> Option<Node> {
 /// Returns bytes as text, or as a data URL if they are not UTF-8.
 pub(super) fn text(bytes: &[u8]) -> Node {
     Node::Text(str::from_utf8(bytes).map_or_else(|_| encode_value(bytes).into(), str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn integers_are_read_as_prost_writes_them() {
+        let read = |bytes: &[u8]| Budget::with(|budget| Message::parse(bytes, budget)?.int(1));
+        for number in [0, 1, 127, 128, 300, i64::MAX, i64::MIN, -1] {
+            assert_eq!(read(&number.encode_to_vec()), Some(number));
+        }
+        let too_large = [&[8][..], &[0xff; 9], &[2]].concat();
+        let (truncated, field_zero, group) = ([8, 0x80], [0, 1], [11, 12]);
+        for invalid in [&*too_large, &truncated, &field_zero, &group] {
+            assert_eq!(read(invalid), None, "{invalid:?}");
+        }
+    }
 }

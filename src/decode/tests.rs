@@ -8,7 +8,6 @@ use std::path::Path;
 use std::process::Command;
 
 use etcd_log::Value;
-use prost::encoding::bytes;
 
 use super::tree::{Budget, Node};
 use super::{Decoded, MAX_OUTPUT_BYTES, Secrets, Sign, difference, json, lines, yaml};
@@ -31,10 +30,11 @@ fn diff(old: impl Into<Value>, new: impl Into<Value>) -> Vec<String> {
     lines.iter().map(|line| format!("{} {}", line.sign, line.text)).collect()
 }
 
-fn field(number: u32, content: impl AsRef<[u8]>) -> Vec<u8> {
-    let mut encoded = Vec::new();
-    bytes::encode(number, &content.as_ref().to_vec(), &mut encoded);
-    encoded
+/// Encodes a field of bytes, whose number is below 16.
+fn field(number: u8, content: impl AsRef<[u8]>) -> Vec<u8> {
+    let mut encoded = vec![number << 3 | 2];
+    prost::encode_length_delimiter(content.as_ref().len(), &mut encoded).unwrap();
+    [&encoded, content.as_ref()].concat()
 }
 
 fn object(version: &str, kind: &str, fields: &[u8]) -> Value {
