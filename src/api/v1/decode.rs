@@ -5,16 +5,17 @@
 
 use etcd_log::Value;
 use serde::Serialize;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::api_request::ApiRequest;
 use super::escapes::to_vec;
 use super::form;
 use super::problem::Problem;
+use super::request::REQUEST_TIMEOUT;
 use crate::api::transport::body::BodyError;
 use crate::api::transport::response::Response;
 use crate::decode::{Decoded, Line, Secrets, difference};
-use crate::node::Client;
+use crate::node::{Client, Unavailable};
 use crate::util::blocking::busy;
 
 /// Enough for two of the largest values, with each byte escaped.
@@ -35,8 +36,14 @@ pub(super) async fn decode(client: &Client, request: &mut ApiRequest) -> Result<
         BodyError::TooLarge => too_large("Body Too Large: The Limit Is 10 MiB"),
         _ => error.into(),
     })?;
-    let _permit = PERMITS.acquire().await;
+    let _permit = permit(&PERMITS).await?;
     busy(true, || Ok(Response::json(to_vec(&DecodeForm::parse(&body)?.render()?))))
+}
+
+/// Waits for a limited time, since the body holds memory that other requests need.
+async fn permit(permits: &Semaphore) -> Result<SemaphorePermit<'_>, Problem> {
+    let permit = tokio::time::timeout(REQUEST_TIMEOUT, permits.acquire()).await;
+    permit.ok().and_then(Result::ok).ok_or_else(|| Unavailable::Busy.into())
 }
 
 fn too_large(text: &'static str) -> Problem {
@@ -103,4 +110,18 @@ fn value(field: &[u8]) -> Result<Value, Problem> {
         return Err(too_large("Value Too Large: The Limit Is 2 MiB"));
     }
     Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn request_is_refused_if_others_take_too_long() {
+        let permits = Semaphore::new(1);
+        let first = permit(&permits).await.unwrap();
+        assert_eq!(permit(&permits).await.unwrap_err().status(), 503);
+        drop(first);
+        assert!(permit(&permits).await.is_ok());
+    }
 }
