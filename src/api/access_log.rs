@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-const ROUTES: [&str; 32] = [
+const ROUTES: [&str; 33] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -36,6 +36,7 @@ const ROUTES: [&str; 32] = [
     "/v1/diff",
     "/v1/commits",
     "/v1/restore",
+    "/v1/decode",
     "/v1/auth",
     "/v1/backup",
     "/v1/quotas",
@@ -147,7 +148,13 @@ impl AccessLogEntry {
 impl AccessLog {
     pub(super) fn new(metrics: Metrics, slow: Duration) -> Self {
         let (last_line, suppressed) = (RateLimit::every(INTERVAL), AtomicU64::default());
-        Self { metrics, ok_responses: Default::default(), slow, last_line, suppressed }
+        Self {
+            metrics,
+            ok_responses: ROUTES.map(|_| Default::default()),
+            slow,
+            last_line,
+            suppressed,
+        }
     }
 
     /// Records that the response to a request begins.
@@ -263,6 +270,7 @@ mod tests {
         for (path, route) in [
             ("/v1/keys/a/b", "/v1/keys"),
             ("/v1/keysmith", "other"),
+            ("/v1/decode", "/v1/decode"),
             ("/leader", "/leader"),
             ("/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.Lease"),
             ("/v3/kv/put", "/v3"),
