@@ -81,7 +81,8 @@
 //! |---|---|
 //! | `setBytes` | `key`, `value`, `ttl`, and optionally `if`: `"absent"`, or `{"value":…}` |
 //! | `txn` | the step `putBytes` and the target `bytes`, like `put` and `value` |
-//! | `restore` | the change `setBytes`, like `set` |
+//! | `restore` | the changes `setBytes`, like `set`, and `setLeased`, with a `lease` |
+//! | `revert` | `at`, `base`, `guard`, `changes`: see [`Revert`](crate::Revert) |
 //! | `stage`, `restoreStaged` | a restore in several commands: see `log/src/types/staged.rs` |
 //! | `shiftLeases` | `from`, `to`: a time that does not count for leases; optionally `grace` in seconds, and `fast`: see [`LeaseShift`](crate::LeaseShift) |
 //! | `member` | `node`, and a `change`: see [`MemberChange`](crate::MemberChange) |
