@@ -200,6 +200,9 @@ fn invalid_selections_are_refused() {
     for (query, text) in [
         ("at=2&by=bob", "Restore: At Cannot Be Combined"),
         ("by=bob", "Restore: From Required"),
+        ("from=3&by=", "By: Not The Name Of A User"),
+        ("from=3&to=", "To: Neither An Index Nor A Time"),
+        ("from=3&match=", "Restore: match Must Not Be Empty"),
         ("from=3&to=2", "From 3 Is After To 2"),
         ("from=3&to=9", "To: 9 Is Not Reached"),
         ("from=-1w", "From: -604800s Is Before The First Command"),

@@ -63,7 +63,12 @@ fn secret_is_masked_unless_asked_for_also_in_the_log_of_a_stopped_machine() {
         let shown = output(&format!("{line} --show-secrets"), place);
         assert!(shown.contains("password: aHVudGVyMw==") && shown.contains("hunter3"), "{shown}");
     };
-    for line in ["get /app/key --decode", "history /app/key", "diff /app --from 3"] {
+    for line in [
+        "get /app/key --decode",
+        "history /app/key",
+        "diff /app --from 3",
+        "revert /app --at 3 --dry-run",
+    ] {
         check(line, ["-u", &server.url]);
     }
     server.stop("-TERM");
