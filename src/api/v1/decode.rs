@@ -118,6 +118,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_is_refused_if_others_take_too_long() {
+        crate::util::timeout::begin();
         let permits = Semaphore::new(1);
         let first = permit(&permits).await.unwrap();
         assert_eq!(permit(&permits).await.unwrap_err().status(), 503);
