@@ -367,6 +367,8 @@ fn machine_creates_its_own_certificate() {
     server.stop("-TERM");
     let mut server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
     server.trust = Some(super::support::certs::trust(&pem, None));
+    // After a restart, the election may still wait for the disk.
+    eventually("the machine leads", || server.get("/v1/keys/").status == 200);
     assert_eq!(server.get("/health").status, 200);
 }
 
