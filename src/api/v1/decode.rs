@@ -115,10 +115,11 @@ fn value(field: &[u8]) -> Result<Value, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::util::timeout;
 
     #[tokio::test(start_paused = true)]
     async fn request_is_refused_if_others_take_too_long() {
-        crate::util::timeout::begin();
+        timeout::begin();
         let permits = Semaphore::new(1);
         let first = permit(&permits).await.unwrap();
         assert_eq!(permit(&permits).await.unwrap_err().status(), 503);
