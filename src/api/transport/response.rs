@@ -48,7 +48,6 @@ const FOR_PAGES: HeaderValue = HeaderValue::from_static(
     "x-etcd-index, x-etcd-event, x-etcd-time, x-etcd-next, x-etcd-replayed, x-etcd-ignored, x-etcd-permanent, x-etcd-error, x-etcd-cluster-id, x-raft-index, x-raft-term, retry-after",
 );
 
-const X_ETCD_EVENT: HeaderName = HeaderName::from_static("x-etcd-event");
 const X_ETCD_IGNORED: HeaderName = HeaderName::from_static("x-etcd-ignored");
 const X_ETCD_NEXT: HeaderName = HeaderName::from_static("x-etcd-next");
 const X_ETCD_REPLAYED: HeaderName = HeaderName::from_static("x-etcd-replayed");
@@ -256,12 +255,11 @@ impl Response {
         let mut headers = match self.read_at.zip(cluster) {
             Some((state, cluster)) => {
                 let index = self.index.unwrap_or(state.index);
-                DescribedState { index, ..state }.headers(self.content_type, cluster)
+                DescribedState { index, ..state }.headers(self.content_type, cluster, self.event)
             }
             None => stateless(self.content_type),
         };
-        let event = self.event.map(|event| (X_ETCD_EVENT, event.0.into()));
-        for (name, value) in event.into_iter().chain(self.headers) {
+        for (name, value) in self.headers {
             headers.insert(name, value);
         }
         let mut response = hyper::Response::new(self.body);

@@ -3,10 +3,11 @@
 
 use std::cell::RefCell;
 
-use etcd_log::{Index, LogId, LogTime};
+use etcd_log::{EventNumber, Index, LogId, LogTime};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
+const X_ETCD_EVENT: HeaderName = HeaderName::from_static("x-etcd-event");
 const X_ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const X_ETCD_TIME: HeaderName = HeaderName::from_static("x-etcd-time");
 const X_ETCD_CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
@@ -38,30 +39,52 @@ pub(super) fn stateless(content_type: Option<&'static str>) -> HeaderMap {
 }
 
 impl DescribedState {
-    /// Returns all headers. Most responses have the same as the one before, and a clone costs less than
-    /// formatting and hashing them again.
-    pub(super) fn headers(self, kind: Option<&'static str>, cluster: &HeaderValue) -> HeaderMap {
-        type Key = (DescribedState, Option<&'static str>, HeaderValue);
+    /// Returns all headers. Most are those of the response before, and a clone costs less than formatting and
+    /// hashing them again. It has no room for more, so the event is added before.
+    pub(super) fn headers(
+        self,
+        kind: Option<&'static str>,
+        cluster: &HeaderValue,
+        event: Option<EventNumber>,
+    ) -> HeaderMap {
         thread_local! {
-            static LAST: RefCell<Option<(Key, HeaderMap)>> = const { RefCell::new(None) };
+            static LAST: RefCell<Option<LastHeaders>> = const { RefCell::new(None) };
         }
         LAST.with_borrow_mut(|last| {
-            last.take_if(|(key, _)| (key.0, key.1, &key.2) != (self, kind, cluster));
-            let build = || ((self, kind, cluster.clone()), self.build(kind, cluster));
-            last.get_or_insert_with(build).1.clone()
+            last.take_if(|last| last.kind != kind || last.cluster != cluster);
+            let LastHeaders { state, headers, .. } = last.get_or_insert_with(|| LastHeaders {
+                kind,
+                cluster: cluster.clone(),
+                state: None,
+                headers: stateless(kind),
+            });
+            if state.replace(self) != Some(self) {
+                self.describe(headers, cluster);
+            }
+            match event {
+                Some(event) => headers.insert(X_ETCD_EVENT, event.0.into()),
+                None => headers.remove(X_ETCD_EVENT),
+            };
+            headers.clone()
         })
     }
 
-    fn build(self, content_type: Option<&'static str>, cluster: &HeaderValue) -> HeaderMap {
+    fn describe(self, headers: &mut HeaderMap, cluster: &HeaderValue) {
         let time = HeaderValue::try_from(self.time.to_string());
-        let mut headers = stateless(content_type);
         headers.insert(X_ETCD_INDEX, self.index.0.into());
         headers.insert(X_ETCD_TIME, time.expect("a time contains only ASCII characters"));
         headers.insert(X_RAFT_INDEX, self.applied.index.0.into());
         headers.insert(X_RAFT_TERM, self.applied.term.0.into());
         headers.insert(X_ETCD_CLUSTER_ID, cluster.clone());
-        headers
     }
+}
+
+/// The headers of a thread's last response, and what they were made from.
+struct LastHeaders {
+    kind: Option<&'static str>,
+    cluster: HeaderValue,
+    state: Option<DescribedState>,
+    headers: HeaderMap,
 }
 
 #[cfg(test)]
@@ -75,7 +98,12 @@ mod tests {
                 let (time, applied) = (LogTime(index + 10), LogId::default());
                 let state = DescribedState { index: Index(index), time, applied };
                 let cluster = &HeaderValue::from_static(cluster);
-                assert_eq!(state.headers(kind, cluster), state.build(kind, cluster));
+                for event in [Some(7), Some(8), None, Some(9)] {
+                    let mut expected = stateless(kind);
+                    state.describe(&mut expected, cluster);
+                    expected.extend(event.map(|it: u64| (X_ETCD_EVENT, HeaderValue::from(it))));
+                    assert_eq!(state.headers(kind, cluster, event.map(EventNumber)), expected);
+                }
             }
         }
     }
