@@ -447,7 +447,10 @@ async fn result_of(consensus: &Consensus, batch: Batch) -> (Arc<Batch>, BatchRes
 async fn batch_timeout(consensus: &Consensus) {
     let (end, mut since) = (Instant::now() + BATCH_TIMEOUT, None);
     while Instant::now() < end {
-        tokio::time::sleep(consensus.timing.heartbeat).await;
+        // A lone machine has no other short timer, so each new one would wake the runtime's driver.
+        let is_alone = consensus.leads_alone().is_some();
+        let interval = if is_alone { LEADERSHIP_LOST_TIMEOUT } else { consensus.timing.heartbeat };
+        tokio::time::sleep(interval).await;
         if consensus.leads() {
             since = None;
         } else if since.get_or_insert_with(Instant::now).elapsed() >= LEADERSHIP_LOST_TIMEOUT {
