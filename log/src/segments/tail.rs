@@ -11,7 +11,7 @@
 //! Purging is independent of this: it says what Raft no longer needs, and removes nothing, unless
 //! the log continues after a checkpoint whose entries it never had.
 //!
-//! The cache is limited by size, but an entry stays cached until it is on disk.
+//! The cache is limited by size and count, but an entry stays cached until it is on disk.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -20,6 +20,10 @@ use std::sync::Arc;
 use crate::segments::frame::{Base, Truncation};
 use crate::storage::{LogState, Write};
 use crate::types::{Entry, Index, LogId, NodeId, RaftIndex, Term, Vote};
+
+/// The most entries and commands in the cache. Small ones take several times their size in memory.
+const MAX_CACHED_ENTRIES: usize = 512;
+const MAX_CACHED_COMMANDS: u64 = 4096;
 
 /// The position of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -390,9 +394,16 @@ impl Tail {
         }
     }
 
+    fn is_cache_overfull(&self) -> bool {
+        let Some(oldest) = self.slots.get(self.uncached) else { return false };
+        self.cached_bytes > self.max_cached_bytes
+            || self.slots.len() - self.uncached > MAX_CACHED_ENTRIES
+            || self.index().0 - oldest.index.0 > MAX_CACHED_COMMANDS
+    }
+
     /// Removes the oldest entries from the cache until it is within its limit.
     fn evict(&mut self) {
-        while self.cached_bytes > self.max_cached_bytes {
+        while self.is_cache_overfull() {
             match self.slots.get_mut(self.uncached) {
                 Some(slot) if slot.place.is_some() => {
                     self.cached_bytes -= slot.entry.take().map_or(0, |entry| entry.size());
@@ -423,6 +434,17 @@ mod tests {
         assert!(matches!(tail.get(RaftIndex(0)), Some(Found::Cached(found)) if found == kept));
         tail.set_place(&kept, place);
         assert!(matches!(tail.get(RaftIndex(0)), Some(Found::OnDisk(..))));
+    }
+
+    #[test]
+    fn few_small_entries_are_cached() {
+        let mut tail = Tail::new(usize::MAX);
+        for entry in (0..=MAX_CACHED_ENTRIES as u64).map(|index| entry(index, 1, "v")) {
+            tail.push(Arc::clone(&entry));
+            tail.set_place(&entry, Place { segment: NonZeroU64::MIN, offset: 0, length: 1 });
+        }
+        assert!(matches!(tail.get(RaftIndex(0)), Some(Found::OnDisk(..))));
+        assert!(matches!(tail.get(RaftIndex(1)), Some(Found::Cached(_))));
     }
 
     /// A leader's entries may be committed before they are on its own disk. Readers of settled

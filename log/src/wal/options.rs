@@ -28,7 +28,7 @@ pub struct WalOptions {
     /// Whether opening fails if there is no log. Set it if the machine has run before: then a
     /// missing log means lost data.
     pub must_exist: bool,
-    /// The approximate size of the cache for recent entries, in bytes.
+    /// The approximate maximum size of the cache for recent entries, in bytes.
     pub cache_bytes: usize,
     /// The number of bytes to preallocate for a segment, from 1 KiB to 256 MiB. Other values are
     /// clamped.
