@@ -133,6 +133,7 @@ fn command_ends_before_a_lock_can_expire_that_is_not_renewed() {
     let error = String::from_utf8(ended.stderr).unwrap();
     assert_eq!(ended.status.code(), Some(7), "{error}");
     assert!(error.contains("it could not be renewed in time"), "{error}");
+    assert!(error.matches("cannot renew").count() <= 1, "{error}");
     assert!(!process.exists());
 }
 

@@ -159,12 +159,12 @@ async fn run(client: &mut Client, held: &Held<'_>, signals: &mut Signals) -> Res
     Err(KeyError::LockLost { key: lock.key.clone(), why })
 }
 
-/// Renews the lock for as long as it is held. Returns why it is lost.
+/// Renews the lock for as long as it is held. Returns why it is lost. Logs the first of a series of failures.
 async fn renew(client: &mut Client, held: &Held<'_>) -> String {
     let ttl = held.claim.lock.lifetime();
     // Two machines can be asked before the command has to be ended.
     let timeout = (ttl / 6).min(Duration::from_secs(8));
-    let mut can_refresh = true;
+    let (mut can_refresh, mut is_failing) = (true, false);
     // A third of the TTL after the last renewal was sent, however long its response took.
     let mut next = held.until.get() - ttl * 2 / 3;
     loop {
@@ -172,41 +172,46 @@ async fn renew(client: &mut Client, held: &Held<'_>) -> String {
         let sent = Instant::now();
         // The lease first, so that it ends before the key.
         let has_places = keep_places(client, held.claim, timeout).await;
-        if has_places == Some(false) {
+        if has_places == Ok(false) {
             return "its lease has ended".to_owned();
         }
         let response = send_renewal(client, held.claim, can_refresh, timeout).await;
         next = Instant::now() + ttl / 20;
-        match response {
-            Ok(response) if response.is_ok() && has_places.is_none() => {}
-            Ok(response) if response.is_ok() => {
-                held.until.set(sent + ttl);
-                next = sent + ttl / 3;
-            }
+        let failure = match response {
+            Ok(response) if response.is_ok() => has_places.err(),
             Ok(response) if is_withdrawn(&response) => {
                 return "another client has changed it".to_owned();
             }
             // A machine of an earlier version, or a cluster in the middle of an upgrade.
             Ok(response) if can_refresh && is_not_understood(&response) => {
-                can_refresh = false;
-                next = Instant::now();
+                (can_refresh, next) = (false, Instant::now());
+                continue;
             }
-            Ok(response) => tracing::warn!("cannot renew the lock: {}", response.message()),
-            Err(error) => tracing::warn!("cannot renew the lock: {}", ErrorChain(&error)),
+            Ok(response) => Some(response.message()),
+            Err(error) => Some(ErrorChain(&error).to_string()),
+        };
+        match &failure {
+            None => {
+                held.until.set(sent + ttl);
+                next = sent + ttl / 3;
+            }
+            Some(why) if !is_failing => tracing::warn!("cannot renew the lock: {why}; retrying"),
+            Some(_) => {}
         }
+        is_failing = failure.is_some();
     }
 }
 
-/// Renews the places in the queues. Returns whether they are still held; `None` if that is unknown.
-async fn keep_places(client: &mut Client, claim: &Claim<'_>, timeout: Duration) -> Option<bool> {
-    let Some(lease) = claim.lease.get() else { return Some(true) };
-    let why = match queue::keep_alive(client, lease, timeout).await {
-        Ok(Ok(is_alive)) => return Some(is_alive),
-        Ok(Err(why)) => why,
-        Err(error) => ErrorChain(&error).to_string(),
-    };
-    tracing::warn!("cannot renew the lease of the lock: {why}");
-    None
+/// Renews the places in the queues. Returns whether they are still held, or why that is unknown.
+async fn keep_places(
+    client: &mut Client,
+    claim: &Claim<'_>,
+    timeout: Duration,
+) -> Result<bool, String> {
+    let Some(lease) = claim.lease.get() else { return Ok(true) };
+    queue::keep_alive(client, lease, timeout)
+        .await
+        .map_err(|error| ErrorChain(&error).to_string())?
 }
 
 /// Returns whether the key has another value, or none. Its queue may still make it a directory.
