@@ -17,11 +17,12 @@ pub(super) const HELP: &str = "\
 Announce a service for as long as it runs:
   etcd register /services/web/1 10.0.0.1:80 --ttl 10s -- ./server
 
-The key is set before the command starts, and deleted when it ends. Signals are
-passed on to the command. It keeps running if no machine responds; if the key
-has expired meanwhile, it is set again.
+The key is set before the command starts, or once it is --ready, and deleted
+when it ends. Signals are passed on to the command. It keeps running if no
+machine responds; if the key has expired meanwhile, it is set again.
 
-Exit status: that of the command; 6 if no machine responds at the start.";
+Exit status: that of the command; 6 if no machine responds at the start,
+unless the key waits for --ready.";
 
 #[derive(Debug, Args)]
 pub(super) struct RegisterArgs {
@@ -36,6 +37,10 @@ pub(super) struct RegisterArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "10s")]
     #[arg(verbatim_doc_comment)]
     ttl: u64,
+    /// Set the key only once this shell command
+    /// succeeds; it is tried every half second
+    #[arg(long, value_name = "CHECK", verbatim_doc_comment)]
+    ready: Option<OsString>,
     #[command(flatten)]
     exact: ExactArg,
     #[command(flatten)]
@@ -47,10 +52,10 @@ pub(super) struct RegisterArgs {
 
 impl RegisterArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { key, value, ttl, exact, cluster, command } = self;
+        let Self { key, value, ttl, ready, exact, cluster, command } = self;
         let (name, mut client) = (exact.name(Some(&key))?, cluster.machines()?);
         let (key, value) = (name.key().clone(), value.into_vec());
-        let registration = Registration { key, value, ttl, command };
+        let registration = Registration { key, value, ttl, ready, command };
         let mut status = 0;
         run(async |_| {
             keys::check_write(&mut client, &name, None).await?;

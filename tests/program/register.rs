@@ -1,7 +1,7 @@
 //! `etcd register`: a key exists while a command runs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Stdio};
 
 use serde_json::Value;
@@ -59,6 +59,29 @@ fn key_lasts_as_long_as_the_command_and_its_status_is_passed_on() {
     let args = ["register", "/_etcd/x", "x", "-u", &server.url, "--", "echo", "started"];
     let refused = etcd(&args).output().unwrap();
     assert!(refused.status.code() == Some(1) && refused.stdout.is_empty(), "{refused:?}");
+}
+
+#[test]
+fn key_appears_only_once_the_service_is_ready() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let check = "test -e ready || { touch failed; false; }";
+    let args = ["register", "/service", "x", "--ttl", "1h", "--ready", check, "-u", &server.url];
+    let mut command = etcd(&args);
+    command.args(["--", "sh", "-c", "read _ && touch ready; cat; exit 3"]).current_dir(dir.path());
+    let mut running = command.stdin(Stdio::piped()).spawn().unwrap();
+    eventually("a check has failed", || dir.path().join("failed").exists());
+    assert_eq!(server.get(KEY).status, 404);
+    writeln!(running.stdin.as_ref().unwrap()).unwrap();
+    eventually("the key is set", || server.get(KEY).status == 200);
+    assert_eq!(running.wait().unwrap().code(), Some(3));
+    assert_eq!(server.get(KEY).status, 404);
+
+    // A service that never gets ready leaves the key of another instance alone.
+    std::fs::remove_file(dir.path().join("ready")).unwrap();
+    server.put(KEY, &[("value", "x")]);
+    assert_eq!(command.stdin(Stdio::null()).output().unwrap().status.code(), Some(3));
+    assert_eq!(server.get(KEY).status, 200);
 }
 
 #[test]

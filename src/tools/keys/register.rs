@@ -6,18 +6,21 @@
 //!                                             └─┘ set it again
 //! ```
 //!
+//! With a check of readiness, the command starts first, and the key is set once the check succeeds.
+//!
 //! Unlike a lock, the key excludes no other client. So the command keeps running whatever happens to
 //! the key. A value that another client has written since is neither renewed, replaced nor deleted.
 
 use std::convert::Infallible;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::mem::discriminant;
 use std::pin::pin;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use etcd_follow::Client;
 use etcd_log::{KeyPath, encode_value};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after, status_of};
@@ -34,6 +37,10 @@ const RENEWAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(500), Durat
 /// The timeout for deleting the key.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The pause after a failed check of readiness, and the time after which a check is killed.
+const READY_INTERVAL: Duration = Duration::from_millis(500);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A key, and the command for whose lifetime it exists.
 #[derive(Clone, Debug)]
 pub struct Registration {
@@ -43,6 +50,8 @@ pub struct Registration {
     pub value: Vec<u8>,
     /// How long the key lasts without renewal, in seconds.
     pub ttl: u64,
+    /// A shell command that has to succeed before the key is set.
+    pub ready: Option<OsString>,
     /// The program and its arguments.
     pub command: Vec<OsString>,
 }
@@ -55,6 +64,9 @@ pub struct Registration {
 /// If the key cannot be set at first, or if the command cannot be started.
 pub async fn register(client: &mut Client, registration: &Registration) -> Result<u8, KeyError> {
     let mut signals = Signals::receive()?;
+    if let Some(check) = &registration.ready {
+        return registration.run_checked(client, check, &mut signals).await;
+    }
     let sent = Instant::now();
     let interrupted = tokio::select! {
         done = registration.set(client, &Condition::None) => done.map(|()| None),
@@ -81,13 +93,54 @@ impl Registration {
     ) -> Result<u8, KeyError> {
         // Without another machine, the key would expire with the one in use.
         client.learn_machines().await;
-        let mut running = Running::start(command(&self.command))?;
-        let mut renewing = pin!(self.keep_alive(client, sent));
+        self.run_beside(self.keep_alive(client, sent), signals).await
+    }
+
+    /// Runs the command, and keeps the key from the first success of `check` until the command ends.
+    async fn run_checked(
+        &self,
+        client: &mut Client,
+        check: &OsStr,
+        signals: &mut Signals,
+    ) -> Result<u8, KeyError> {
+        let mut is_announced = false;
+        let announcing = async {
+            client.learn_machines().await;
+            while !succeeds(check).await {
+                sleep(READY_INTERVAL).await;
+            }
+            is_announced = true;
+            let mut sent = Instant::now();
+            while let Err(error) = self.set(client, &Condition::None).await {
+                tracing::warn!(
+                    "cannot set {}: {}; retrying",
+                    Printable(&self.key),
+                    ErrorChain(&error)
+                );
+                sleep(self.interval()).await;
+                sent = Instant::now();
+            }
+            self.keep_alive(client, sent).await
+        };
+        let ended = self.run_beside(announcing, signals).await;
+        if is_announced {
+            self.delete(client).await;
+        }
+        ended
+    }
+
+    /// Runs the command to its end, beside the work for its key.
+    async fn run_beside(
+        &self,
+        work: impl Future<Output = Infallible>,
+        signals: &mut Signals,
+    ) -> Result<u8, KeyError> {
+        let (mut running, mut work) = (Running::start(command(&self.command))?, pin!(work));
         loop {
             tokio::select! {
                 status = running.wait() => return Ok(status_of(status?)),
                 signal = signals.next() => running.pass_on(signal),
-                never = &mut renewing => match never {},
+                never = &mut work => match never {},
             }
         }
     }
@@ -152,5 +205,20 @@ impl Registration {
     /// Returns the interval between renewals.
     fn interval(&self) -> Duration {
         (Duration::from_secs(self.ttl) / 3).min(MAX_INTERVAL)
+    }
+}
+
+/// Returns whether a shell command succeeds in time. Only its errors are shown.
+async fn succeeds(check: &OsStr) -> bool {
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(check).stdin(Stdio::null()).stdout(Stdio::null());
+    match Running::start(shell) {
+        Ok(mut running) => {
+            matches!(timeout(READY_TIMEOUT, running.wait()).await, Ok(Ok(status)) if status.success())
+        }
+        Err(error) => {
+            tracing::warn!("{}", ErrorChain(&error));
+            false
+        }
     }
 }
