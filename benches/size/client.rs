@@ -11,7 +11,6 @@ use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
-use prost::encoding::{bytes as bytes_field, uint64};
 
 /// The number of requests in progress during a load.
 const CONCURRENT: usize = 64;
@@ -110,10 +109,21 @@ fn check(headers: &HeaderMap) -> Result<(), String> {
 }
 
 /// Returns a message whose only field is another one.
-fn nested(tag: u32, message: &Vec<u8>) -> Vec<u8> {
-    let mut outer = Vec::new();
-    bytes_field::encode(tag, message, &mut outer);
-    outer
+fn nested(tag: u8, message: &[u8]) -> Vec<u8> {
+    let mut head = vec![tag << 3 | 2];
+    prost::encode_length_delimiter(message.len(), &mut head).unwrap();
+    [&head, message].concat()
+}
+
+/// A `WatchCreateRequest`.
+#[derive(Message)]
+struct CreateWatch {
+    #[prost(bytes, tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes, tag = "2")]
+    end: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    revision: u64,
 }
 
 fn frames(messages: Vec<Vec<u8>>) -> Frames {
@@ -165,7 +175,7 @@ impl Client {
 
     /// Writes one key with a put, or several with a transaction.
     pub(crate) async fn put(&self, pairs: Vec<Pair>) -> Result<(), String> {
-        let put = |(key, value): &Pair| [nested(1, &key.clone().into()), nested(2, value)].concat();
+        let put = |(key, value): &Pair| [nested(1, key.as_ref()), nested(2, value)].concat();
         if let [pair] = &pairs[..] {
             return self.call("KV/Put", put(pair)).await;
         }
@@ -227,10 +237,8 @@ impl Client {
         queries: impl Iterator<Item = Query>,
         mut events: usize,
     ) -> Result<Option<Responses>, String> {
-        let create = |query: Query| {
-            let mut request = [nested(1, &query.key), nested(2, &query.end)].concat();
-            uint64::encode(3, &query.revision, &mut request);
-            nested(1, &request)
+        let create = |Query { key, end, revision, .. }| {
+            nested(1, &CreateWatch { key, end, revision }.encode_to_vec())
         };
         let requests: Vec<_> = queries.map(create).collect();
         let mut watches = requests.len();
