@@ -65,6 +65,7 @@
 //! | `state` | the published state and the watches that wait | applying never waits for a reader |
 //! | `security` | authentication: passwords, tokens, failed attempts | no secret is stored in plain text |
 //! | `backup` | copies of the log in a folder or in S3 | |
+//! | `erasure` | removing erased values from a log and its checkpoints | the log is valid after each step |
 //! | `storage` | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
 //! | `peers` | messages between machines | bounded, hashed, with a timeout |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
@@ -82,6 +83,7 @@ pub mod cli;
 pub mod consensus;
 #[doc(hidden)]
 pub mod decode;
+pub mod erasure;
 #[doc(hidden)]
 pub mod members;
 #[doc(hidden)]

@@ -35,6 +35,7 @@ const FOLDERS: Order<'_> = &[
     &["tls"],
     &["peers"],
     &["storage"],
+    &["erasure"],
     &["backup"],
     &["security"],
     &["state"],
@@ -80,6 +81,7 @@ const FOLDERS_OF_PROJECTIONS: Order<'_> = &[
     &["accounts", "cluster", "requests"],
     &["decide"],
     &["state"],
+    &["redaction"],
     &["replay"],
     &["read_model"],
     &["compat"],
@@ -126,7 +128,7 @@ const FILES_OF_FOLLOW: Order<'_> = &[
 /// Permitted upward imports, as pairs of a file and what it imports: tests share their fixtures.
 const UPWARDS_IN_THE_LOG: &[(&str, &str)] = &[
     ("archive/sealed/reader.rs", "testing/fixtures.rs"),
-    ("copier.rs", "testing/fixtures.rs"),
+    ("copier/tests.rs", "testing/fixtures.rs"),
     ("segments/tail.rs", "testing/fixtures.rs"),
     ("wal/archiver.rs", "testing/fixtures.rs"),
     ("wal/backfill.rs", "testing/fixtures.rs"),

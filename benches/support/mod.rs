@@ -10,6 +10,7 @@ pub mod callgrind;
 pub mod delay;
 pub mod process;
 pub mod sockets;
+pub mod wrk;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{BufRead as _, BufReader};
@@ -126,10 +127,15 @@ impl Machine {
         })
     }
 
+    /// Sends a signal, like `-STOP`.
+    pub fn signal(&self, signal: &str) {
+        let pid = self.child.id().to_string();
+        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+    }
+
     /// Stops the process and waits until it has ended.
     pub fn stop(mut self) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        self.signal("-TERM");
         self.child.wait().unwrap();
     }
 }

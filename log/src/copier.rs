@@ -79,6 +79,10 @@ pub struct Copier {
     file: Option<SealedWriter<'static>>,
     /// The last command in the copy.
     last: Index,
+    /// Whether the copy can be continued from the names of its files.
+    is_blind: bool,
+    /// Whether the previous file has an erasure. Its hash would confirm a guess at the erased values.
+    follows_erasure: bool,
 }
 
 impl Copier {
@@ -87,7 +91,74 @@ impl Copier {
     pub fn new(log: LogReader, dir: PathBuf) -> Self {
         let (next, before) = log.state().oldest;
         let from = Predecessor { before, ..Predecessor::default() };
-        Self { log, dir, next, from, file: None, last: before }
+        Self {
+            log,
+            dir,
+            next,
+            from,
+            file: None,
+            last: before,
+            is_blind: false,
+            follows_erasure: false,
+        }
+    }
+
+    /// Makes a copy that this machine cannot read back, and continues it after the command `last`, if it has
+    /// one. Its files are unchained and end with a command, so that their names tell enough.
+    ///
+    /// # Errors
+    ///
+    /// If the log no longer has the entries after that command, or cannot be read.
+    pub fn resume_blindly(&mut self, last: Option<Index>) -> Result<(), LogError> {
+        self.is_blind = true;
+        let Some(last) = last else { return Ok(()) };
+        let (entry, before) = self.log.find(last)?;
+        if before >= last {
+            return Err(LogError::NoLongerKept {
+                wanted: RaftIndex(entry.0.saturating_sub(1)),
+                first: entry,
+            });
+        }
+        (self.next, self.last, self.from.before) = (entry.next(), last, last);
+        Ok(())
+    }
+
+    /// Writes a file again, with the entries as the log has them from `since` on. Returns `None` if the file
+    /// ends before that. The copier must not be used for anything else afterwards.
+    ///
+    /// # Errors
+    ///
+    /// If the log does not have these entries, or a file cannot be read or written.
+    pub fn copy_again(
+        &self,
+        old: &CopiedFile,
+        since: RaftIndex,
+    ) -> Result<Option<CopiedFile>, LogError> {
+        let (footer, reader) = (&old.sealed.footer, old.sealed.reader()?);
+        let (mut next, end) = (footer.first, footer.last.index.next());
+        if end <= since {
+            return Ok(None);
+        }
+        let from = Predecessor {
+            before: footer.before,
+            time: reader.time_before(),
+            ..old.sealed.as_predecessor()
+        };
+        let mut file = SealedWriter::create(&RealDisk, &self.dir, from)?.unchained()?;
+        while next < since {
+            for entry in reader.entries(next)?.iter().take_while(|entry| entry.id.index < since) {
+                file.push_entry(entry)?;
+                next = next.next();
+            }
+        }
+        for entry in self.log.iter(next..end) {
+            file.push_entry(&*entry?)?;
+            next = next.next();
+        }
+        if next < end {
+            return Err(LogError::NotRewritable("its copy is ahead of it"));
+        }
+        Ok(Some(CopiedFile { sealed: file.pause()?, path: sealed::draft(&self.dir) }))
     }
 
     /// Continues an existing copy: extends its newest file, or begins a new file after it if that
@@ -104,12 +175,26 @@ impl Copier {
     ) -> Result<(), LogError> {
         self.resume_after(newest)?;
         let footer = &newest.sealed.footer;
-        if !newest.is_long() && footer.first >= self.log.first() {
+        // A file that an erasure changes does not grow: the log may still have the values.
+        if !newest.is_long()
+            && footer.is_chained()
+            && footer.first >= self.log.first()
+            && !self.follows_erasure
+        {
             let start = Predecessor { before: footer.before, ..Predecessor::default() };
             self.next = footer.first;
             self.from = before.map_or(start, |before| before.sealed.as_predecessor());
         }
         Ok(())
+    }
+
+    fn has_erasure(&self, file: &CopiedFile) -> Result<bool, LogError> {
+        let footer = &file.sealed.footer;
+        self.log
+            .iter(footer.first.max(self.log.first())..footer.last.index.next())
+            .try_fold(false, |found, entry| {
+                Ok(found || entry?.batch().is_some_and(|batch| batch.has_erasure()))
+            })
     }
 
     /// The former name of [`Self::resume`].
@@ -148,6 +233,8 @@ impl Copier {
             return Err(LogError::NoLongerKept { wanted: next, first });
         }
         self.last = footer.index;
+        // If the entries cannot be read, they may have one.
+        self.follows_erasure = self.has_erasure(newest).unwrap_or(true);
         (self.next, self.from) = (next, newest.sealed.as_predecessor());
         Ok(())
     }
@@ -177,7 +264,7 @@ impl Copier {
         }
         let copied = file.sealed.reader()?.entries(last)?;
         let own = self.log.entries(last..last.next(), 0)?;
-        Ok(own.first() == copied.last())
+        Ok(own.first().zip(copied.last()).is_some_and(|(own, copied)| own.agrees_with(copied)))
     }
 
     /// Returns the last command in the copy.
@@ -199,14 +286,21 @@ impl Copier {
     ///
     /// If the log cannot be read or the file cannot be written.
     pub fn copy(&mut self, end: RaftIndex) -> Result<Option<CopiedFile>, LogError> {
+        if self.file.is_none() {
+            // The draft of a complete file may have values that are erased.
+            self.clear_up()?;
+        }
         if self.log.last_command() <= self.last || self.next >= end {
             return Ok(None);
         }
+        let end = if self.is_blind { self.end_of_commands(end)? } else { end };
+        let create = || SealedWriter::create(&RealDisk, &self.dir, self.from.clone());
         let mut file = match self.file.take() {
             Some(file) => file,
-            None => SealedWriter::create(&RealDisk, &self.dir, self.from.clone())?,
+            None if self.is_blind || self.follows_erasure => create()?.unchained()?,
+            None => create()?,
         };
-        self.fill(&mut file, end)?;
+        let has_erasure = self.fill(&mut file, end)?;
         // Without a new command, the file would get the name of the existing one.
         if file.index() <= self.last {
             self.file = Some(file);
@@ -215,7 +309,9 @@ impl Copier {
         let sealed = file.pause()?;
         self.last = file.index();
         let copied = CopiedFile { sealed, path: sealed::draft(&self.dir) };
-        if copied.is_long() {
+        // A longer version of the file would bring back what is erased in the copy.
+        if copied.is_long() || has_erasure {
+            self.follows_erasure = has_erasure;
             self.from = copied.sealed.as_predecessor();
         } else {
             self.file = Some(file);
@@ -223,24 +319,35 @@ impl Copier {
         Ok(Some(copied))
     }
 
-    /// Appends the next entries to a file.
-    fn fill(&mut self, file: &mut SealedWriter<'_>, end: RaftIndex) -> Result<(), LogError> {
-        let (mut bytes, mut payload) = (0, Vec::new());
+    /// Returns the entry after the last command before `end`.
+    fn end_of_commands(&self, mut end: RaftIndex) -> Result<RaftIndex, LogError> {
+        while end > self.next {
+            let last = RaftIndex(end.0 - 1);
+            if self.log.entries(last..end, 0)?.iter().any(|entry| entry.commands() > 0) {
+                break;
+            }
+            end = last;
+        }
+        Ok(end)
+    }
+
+    /// Appends the next entries to a file. Returns whether one of them has an erasure.
+    fn fill(&mut self, file: &mut SealedWriter<'_>, end: RaftIndex) -> Result<bool, LogError> {
+        let (mut bytes, mut has_erasure) = (0, false);
         for entry in self.log.iter(self.next..end) {
             let entry: Arc<Entry> = entry?;
-            payload.clear();
-            entry.encode(&mut payload);
-            file.push(&payload)?;
+            let length = file.push_entry(&entry)?;
+            has_erasure |= entry.batch().is_some_and(|batch| batch.has_erasure());
             self.next = self.next.next();
             // Rewritten entries do not count, so each call makes the same progress.
             if file.index() > self.last {
-                bytes += payload.len() as u64;
+                bytes += length as u64;
             }
-            if bytes >= MAX_BYTES {
+            if bytes >= MAX_BYTES && entry.commands() > 0 {
                 break;
             }
         }
-        Ok(())
+        Ok(has_erasure)
     }
 
     /// Removes the draft that an interrupted process left.
@@ -267,140 +374,4 @@ impl fmt::Debug for Copier {
 }
 
 #[cfg(test)]
-mod tests {
-    use tempfile::TempDir;
-
-    use super::*;
-    use crate::archive::sealed::BLOCK_BYTES;
-    use crate::history::History;
-    use crate::storage::{LogStorage as _, Write};
-    use crate::testing::fixtures::{entry, options, write};
-    use crate::types::NodeId;
-    use crate::wal::Wal;
-
-    /// Writes entries and marks them as committed.
-    fn fill(wal: &Wal, entries: std::ops::Range<u64>, value: &str) {
-        let last = entry(entries.end - 1, 1, "").id;
-        for index in entries {
-            write(wal, Write::Append(vec![entry(index, 1, value)])).unwrap();
-        }
-        wal.note_committed(last);
-    }
-
-    /// A value of 1 MiB that compresses to half of it at best.
-    fn dense() -> String {
-        (0..1 << 16).map(|_| NodeId::random().to_string()).collect()
-    }
-
-    /// Copies new entries, stores the file, and returns its first and last command.
-    fn copy(copier: &mut Copier, to: &Path) -> Option<(u64, u64)> {
-        let file = copier.copy(copier.settled()).unwrap()?;
-        std::fs::copy(file.path(), to.join(file.name())).unwrap();
-        let name = file.name();
-        let (first, last) = name.trim_end_matches(".sealed").split_once('-').unwrap();
-        Some((first.parse().unwrap(), last.parse().unwrap()))
-    }
-
-    /// The files of a copy, oldest first.
-    fn files(dir: &Path) -> Vec<CopiedFile> {
-        let mut paths: Vec<_> =
-            std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()).collect();
-        paths.sort();
-        paths.iter().map(|path| CopiedFile::open(path).unwrap()).collect()
-    }
-
-    fn commands(dir: &Path) -> Vec<u64> {
-        let batches = History::open(dir).unwrap().into_iter();
-        batches.map(|batch| batch.unwrap().index.0).collect()
-    }
-
-    #[test]
-    fn copy_is_an_archive_and_can_be_extended() {
-        let dirs = [(); 3].map(|()| TempDir::new().unwrap());
-        let [dir, drafts, to] = dirs.each_ref().map(TempDir::path);
-        let (wal, _) = Wal::open(&options(dir, 1024)).unwrap();
-        let mut copier = Copier::new(wal.reader(), drafts.to_owned());
-        assert_eq!(copy(&mut copier, to), None, "there is nothing yet");
-        fill(&wal, 0..20, "v");
-        assert_eq!(copy(&mut copier, to), Some((1, 20)));
-        assert_eq!(copy(&mut copier, to), None, "there is nothing new");
-        fill(&wal, 20..30, "v");
-        assert_eq!(copy(&mut copier, to), Some((1, 30)), "it takes the place of the other");
-        // With both files present, a reader uses the longer one.
-        let all: Vec<_> = (1..=30).collect();
-        assert_eq!(commands(to), all);
-        std::fs::remove_file(files(to)[0].path()).unwrap();
-        assert_eq!(commands(to), all);
-    }
-
-    /// A file that was extended many times is byte for byte equal to one written at once.
-    #[test]
-    fn extended_file_equals_one_written_at_once() {
-        let dirs = [(); 4].map(|()| TempDir::new().unwrap());
-        let [dir, drafts, often, once] = dirs.each_ref().map(TempDir::path);
-        let (wal, _) = Wal::open(&options(dir, 1 << 20)).unwrap();
-        let mut copier = Copier::new(wal.reader(), drafts.to_owned());
-        let value = "v".repeat(BLOCK_BYTES / 10);
-        for entry in 0..35 {
-            fill(&wal, entry..entry + 1, &value);
-            assert_eq!(copy(&mut copier, often), Some((1, entry + 1)));
-        }
-        let mut copier = Copier::new(wal.reader(), drafts.to_owned());
-        assert_eq!(copy(&mut copier, once), Some((1, 35)));
-        let read = |dir: &Path| std::fs::read(files(dir).last().unwrap().path()).unwrap();
-        assert_eq!(read(often), read(once));
-    }
-
-    #[test]
-    fn full_file_is_followed_by_another() {
-        let dirs = [(); 3].map(|()| TempDir::new().unwrap());
-        let [dir, drafts, to] = dirs.each_ref().map(TempDir::path);
-        let (wal, _) = Wal::open(&options(dir, 1 << 20)).unwrap();
-        let mut copier = Copier::new(wal.reader(), drafts.to_owned());
-        fill(&wal, 0..20, &dense());
-        assert_eq!(copy(&mut copier, to), Some((1, 20)));
-        fill(&wal, 20..22, "v");
-        assert_eq!(copy(&mut copier, to), Some((21, 22)));
-        // Another process continues the copy.
-        let mut other = Copier::new(wal.reader(), drafts.to_owned());
-        let [long, short] = &files(to)[..] else { panic!("two files") };
-        other.resume(short, Some(long)).unwrap();
-        assert_eq!(copy(&mut other, to), None);
-        fill(&wal, 22..24, "v");
-        assert_eq!(copy(&mut other, to), Some((21, 24)));
-        assert_eq!(commands(to).len(), 24);
-    }
-
-    /// Entries that compress to a hundredth of their size are copied completely, and only once.
-    #[test]
-    fn well_compressed_entries_are_copied_once() {
-        let dirs = [(); 3].map(|()| TempDir::new().unwrap());
-        let [dir, drafts, to] = dirs.each_ref().map(TempDir::path);
-        let (wal, _) = Wal::open(&options(dir, 8 << 20)).unwrap();
-        fill(&wal, 0..150, &"v".repeat(1 << 20));
-        let mut copier = Copier::new(wal.reader(), drafts.to_owned());
-        let files = std::iter::from_fn(|| copy(&mut copier, to));
-        assert_eq!(files.collect::<Vec<_>>(), [(1, 64), (65, 128), (129, 150)]);
-    }
-
-    /// A copy without its first files can be opened and written as a log, repeatedly.
-    #[test]
-    fn copy_without_its_beginning_is_a_log() {
-        let dirs = [(); 4].map(|()| TempDir::new().unwrap());
-        let [dir, drafts, to, new] = dirs.each_ref().map(TempDir::path);
-        let (wal, _) = Wal::open(&options(dir, 8 << 20)).unwrap();
-        let mut copier = Copier::new(wal.reader(), drafts.to_owned());
-        for (entries, value) in [(0..20, &*dense()), (20..22, "v")] {
-            fill(&wal, entries, value);
-            assert!(copy(&mut copier, to).is_some());
-        }
-        std::fs::remove_file(files(to)[0].path()).unwrap();
-        std::fs::rename(to, new.join("archive")).unwrap();
-        for next in 22..25 {
-            let (wal, _) = Wal::open(&options(new, 8 << 20)).unwrap();
-            assert_eq!(wal.reader().first(), RaftIndex(20));
-            fill(&wal, next..next + 1, "v");
-            wal.close().unwrap();
-        }
-    }
-}
+mod tests;

@@ -88,6 +88,12 @@ pub enum LogError {
         /// The timeout, in seconds.
         seconds: u64,
     },
+    /// An erasure has replaced a sealed file since the log was opened.
+    #[error("{} was rewritten by an erasure while it was read; try again", .0.display())]
+    Rewritten(PathBuf),
+    /// The entries cannot be rewritten, for this reason.
+    #[error("cannot rewrite the log: {0}")]
+    NotRewritable(&'static str),
     /// The writer has stopped, because of an earlier error or because the log was closed.
     #[error("the log is closed")]
     Closed,

@@ -108,7 +108,9 @@ mod copier;
 mod testing;
 
 pub use archive::retention::{InvalidRetain, Retain};
-pub use archive::sealed::FORMAT as SEALED_FILE_FORMAT;
+pub use archive::sealed::{
+    FORMAT as SEALED_FILE_FORMAT, UNCHAINED_FORMAT as UNCHAINED_FILE_FORMAT,
+};
 pub use copier::{CopiedFile, Copier};
 pub use error::{Damage, Gap, LogError};
 pub use files::{IoError, sync_dir, write_durably};
@@ -123,7 +125,7 @@ pub use recovery::scanned::{Recovered, TornTail, Visit};
 pub use segments::frame::{
     Base, FORMAT as SEGMENT_FORMAT, Installed, Record, Truncation, format_of,
 };
-pub use storage::{Done, LogState, LogStorage, WRITE_ENTRIES, Write};
+pub use storage::{Done, LogState, LogStorage, Redact, WRITE_ENTRIES, Write};
 pub use stream::EntryStream;
 #[cfg(feature = "simulated-disk")]
 #[doc(hidden)]
@@ -140,6 +142,7 @@ pub use types::{
     UserName, Value, Vote, WRITTEN_LATER, decode_value, encode_value, escape_key, is_packed, pack,
     unescape_key, unpack,
 };
+pub use types::{Anchor, Erase, EraseBound, Erased, Tested, TestedChange};
 pub use wal::Wal;
 pub use wal::backfill::{Backfill, BackfillError};
 pub use wal::options::WalOptions;

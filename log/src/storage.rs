@@ -79,6 +79,10 @@ pub enum Write {
 /// the error.
 pub type Done = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
+/// Returns what replaces an entry, given the last command before it; `None` to keep it. The replacement
+/// must have the same id and number of commands.
+pub type Redact<'r> = &'r dyn Fn(&Entry, Index) -> Option<Entry>;
+
 /// A log that a Raft engine can use.
 pub trait LogStorage: Clone + Send + Sync + 'static {
     /// Returns the state of the log besides its entries.
@@ -175,6 +179,49 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
     /// Records that entries are committed. This is stored with the next write, and may be lost
     /// before that.
     fn note_committed(&self, upto: LogId);
+
+    /// Lets later writes go to another file, so that the entries so far can be [wiped](Self::wipe). Until then,
+    /// no new file has a hash of them. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the log is closed, or fails.
+    fn end_segment(&self) -> Result<(), LogError> {
+        Ok(())
+    }
+
+    /// Replaces the last entries of a range, atomically and durably, and returns the first entry that it
+    /// has dealt with. The entries must be applied. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be read or written. They are unchanged then.
+    fn rewrite_last(
+        &self,
+        _range: Range<RaftIndex>,
+        _redact: Redact<'_>,
+    ) -> Result<RaftIndex, LogError> {
+        Err(LogError::NotRewritable("this kind of log does not support it"))
+    }
+
+    /// Deletes the history up to a sealed entry, which a checkpoint must contain. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::rewrite_last`].
+    fn trim(&self, _upto: RaftIndex) -> Result<(), LogError> {
+        Err(LogError::NotRewritable("this kind of log does not support it"))
+    }
+
+    /// Overwrites what is left of the entries before the last [`Self::end_segment`], once they are sealed.
+    /// Returns `false` if their files are still in use. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
+    fn wipe(&self) -> Result<bool, LogError> {
+        Ok(true)
+    }
 }
 
 #[cfg(test)]

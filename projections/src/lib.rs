@@ -58,6 +58,8 @@ mod decide;
 
 mod state;
 
+mod redaction;
+
 pub mod replay;
 
 mod read_model;
@@ -68,6 +70,7 @@ pub use accounts::access::{Access, Token, User};
 pub use accounts::quotas::{Quota, Quotas};
 pub use accounts::values::{NoAccount, RoleValue, TokenValue, UserValue};
 pub use cluster::alarms::alarms;
+pub use cluster::erasures::Retention;
 pub use cluster::machines::Machines;
 pub use cluster::members::MemberSettings;
 pub use cluster::skipped::Skipped;
@@ -82,6 +85,7 @@ pub use keys::watch_ring::WatchRing;
 pub use model::cluster_value::ClusterValue;
 pub use model::commit::{Commit, StepResult, Success, TxnResult};
 pub use model::denied::{Denied, Permission};
+pub use model::erasure::{Erasure, Erasures};
 pub use model::event::{TreeChange, TreeEvent};
 pub use model::key_change::{KeyChange, Refresh, Undo};
 pub use model::key_value::{Key, KeyState};
@@ -95,6 +99,7 @@ pub use model::system_keys::{
 pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;
 pub use read_model::{FLUSH_COMMITS, FeedError, ModelError, ReadModel, feed};
+pub use redaction::{Redaction, Survey};
 pub use replay::ReplayError;
 pub use requests::Requests;
 pub use state::partial::{PartialState, ValueStore};

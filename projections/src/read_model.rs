@@ -94,7 +94,7 @@ impl<M: ReadModel> Feeding<'_, M> {
             for commit in state.commit_next(&batch?)? {
                 if has_resumed {
                     self.apply(&commit)?;
-                } else if commit.bookmark() == start {
+                } else if commit.bookmark().agrees_with(start) {
                     has_resumed = true;
                 } else if commit.position >= start.position {
                     return Err(unknown);

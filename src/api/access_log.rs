@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-const ROUTES: [&str; 33] = [
+const ROUTES: [&str; 35] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",
@@ -40,6 +40,8 @@ const ROUTES: [&str; 33] = [
     "/v1/auth",
     "/v1/backup",
     "/v1/quotas",
+    "/v1/erase",
+    "/v1/retention",
     "/v1/timeline",
     "/v1/pulse",
     "/v1/machines",

@@ -172,6 +172,19 @@ impl BackupStore for Bucket {
         if is_ours { Ok(()) } else { Err(BackupError::Other(name())) }
     }
 
+    fn replace(&self, name: &str, file: &FilePath) -> Result<(), BackupError> {
+        let payload = PutPayload::from(fs::read(file).map_err(IoError::at("read", file))?);
+        self.wait(self.store.put(&self.path(name), payload)).map(drop)
+    }
+
+    fn read_text(&self, name: &str) -> Result<Option<String>, BackupError> {
+        let path = self.path(name);
+        match self.wait(async { self.store.get(&path).await?.bytes().await }) {
+            Err(error) if error.is_missing() => Ok(None),
+            bytes => Ok(Some(String::from_utf8_lossy(&bytes?).into_owned())),
+        }
+    }
+
     fn get(&self, name: &str, to: &FilePath) -> Result<(), BackupError> {
         let path = self.path(name);
         let bytes = self.wait(async { self.store.get(&path).await?.bytes().await })?;

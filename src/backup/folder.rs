@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, fchown, symlink};
 use std::path::{Path, PathBuf};
 
-use etcd_log::{IoError, sync_dir};
+use etcd_log::{IoError, sync_dir, write_durably};
 
 use super::BackupError;
 use super::store::{BackupStore, StoredFile};
+use crate::util::files::if_found;
 
 /// The buffer size for comparing files, in bytes.
 const PIECE_BYTES: usize = 64 << 10;
@@ -118,6 +119,24 @@ impl BackupStore for Folder {
                 Ok(sync_dir(folder)?)
             }
         }
+    }
+
+    fn replace(&self, name: &str, file: &Path) -> Result<(), BackupError> {
+        let path = self.path.join(name);
+        make_dirs(path.parent().unwrap_or(&self.path))?;
+        Ok(write_durably(&path, |mut out| {
+            // The file stays as private as it was.
+            if let Ok(old) = fs::metadata(&path) {
+                let _kept = out.set_permissions(old.permissions());
+                let _kept = fchown(out, Some(old.uid()), Some(old.gid()));
+            }
+            io::copy(&mut File::open(file)?, &mut out).map(drop)
+        })?)
+    }
+
+    fn read_text(&self, name: &str) -> Result<Option<String>, BackupError> {
+        let path = self.path.join(name);
+        Ok(if_found(fs::read_to_string(&path)).map_err(IoError::at("read", &path))?)
     }
 
     fn get(&self, name: &str, to: &Path) -> Result<(), BackupError> {

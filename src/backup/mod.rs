@@ -14,6 +14,10 @@
 
 #[cfg(feature = "s3")]
 mod bucket;
+mod clean;
+mod encryption;
+mod erase;
+mod fetch;
 mod folder;
 mod layout;
 mod resume;
@@ -25,9 +29,14 @@ use std::path::PathBuf;
 
 use etcd_log::{IoError, LogError};
 
+use crate::erasure::EraseError;
 use crate::storage::checkpoint::CheckpointError;
 use crate::util::error_chain::ErrorChain;
 
+pub use clean::Cleanliness;
+pub use encryption::{Identities, InvalidRecipient, Recipient};
+pub(crate) use erase::SeriesEraser;
+pub(crate) use fetch::{Purpose, fetch};
 pub use layout::{Series, commands_of, split_replaced};
 pub use store::{BackupStore, BackupUrl, InvalidUrl, StoredFile};
 pub use task::{BackupStatus, BackupTask};
@@ -73,6 +82,27 @@ pub enum BackupError {
     /// The log's older entries are still being fetched from other machines.
     #[error("this machine has not received all history yet")]
     Missing,
+    /// The log has fetched entries that are redacted, and later ones that are not yet.
+    #[error("this machine has to finish an erasure first")]
+    Erasing,
+    /// The backup is encrypted for this public key, and its private key is not given.
+    #[error("the backup is encrypted for {0}; name the file with its private key with --identity")]
+    NoIdentity(String),
+    /// The series is encrypted otherwise than its next files would be.
+    #[error("{0} is {1}; back up to another place")]
+    OtherRecipient(String, &'static str),
+    /// Erased values cannot be removed.
+    #[error(transparent)]
+    Erase(#[from] EraseError),
+    /// The machine cannot remove erased values, since it cannot read the backup.
+    #[error("it is encrypted; run etcd backup erase {0} --identity FILE")]
+    Encrypted(BackupUrl),
+    /// A series does not reach an erasure, so it does not tell which of its values are erased.
+    #[error("{0} ends before the erasure {1}; bring it up to date, or delete it")]
+    EndsBefore(String, etcd_log::Index),
+    /// The machine cannot hold a copy of the backup.
+    #[error("it is larger than the free disk space; run etcd backup erase on another computer")]
+    NoSpaceToErase,
 }
 
 impl BackupError {
@@ -88,7 +118,7 @@ impl BackupError {
 
     /// Returns whether retrying is useless.
     fn is_permanent(&self) -> bool {
-        matches!(self, Self::Other(_))
+        matches!(self, Self::Other(_) | Self::OtherRecipient(..))
     }
 }
 

@@ -74,6 +74,27 @@ pub(super) fn resume(
     Ok(resumed)
 }
 
+/// Positions a copier after the encrypted files in a directory, by their names. None of them grows.
+///
+/// # Errors
+///
+/// As [`resume`].
+pub(super) fn resume_encrypted(
+    destination: &dyn BackupStore,
+    archive: &str,
+    copier: &mut Copier,
+) -> Result<Resumed, BackupError> {
+    destination.clear_up(archive)?;
+    let (mut files, shorter) = split_replaced(destination.list(archive)?);
+    let newest = files.pop().map(|file| file.name);
+    let last = newest.as_deref().and_then(commands_of).map(|(_, last)| last);
+    if last > Some(copier.commands().1) {
+        return Err(BackupError::Ahead(format!("{archive}/{}", newest.unwrap_or_default()).into()));
+    }
+    copier.resume_blindly(last)?;
+    Ok(Resumed { newest, obsolete: shorter.into_iter().map(|file| file.name).collect() })
+}
+
 /// Fetches and opens a file of a backup; `None` if it is damaged.
 fn open(
     destination: &dyn BackupStore,

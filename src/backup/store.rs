@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::SystemTime;
 
+use etcd_log::IoError;
+
 use super::BackupError;
 use super::folder::Folder;
 
@@ -67,6 +69,32 @@ pub trait BackupStore: fmt::Debug + Send + Sync {
     ///
     /// If the file cannot be written, or another one has this name.
     fn put(&self, name: &str, file: &Path) -> Result<(), BackupError>;
+
+    /// Stores a file durably and atomically, also in the place of another one.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written.
+    fn replace(&self, name: &str, file: &Path) -> Result<(), BackupError>;
+
+    /// Returns the text of a small file; `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be read.
+    fn read_text(&self, name: &str) -> Result<Option<String>, BackupError>;
+
+    /// Stores a line as a file, through a draft in a local directory.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::replace`].
+    fn write_text(&self, name: &str, line: &str, drafts: &Path) -> Result<(), BackupError> {
+        let draft = drafts.join("line.tmp");
+        std::fs::write(&draft, format!("{line}\n")).map_err(IoError::at("write", &draft))?;
+        self.replace(name, &draft)?;
+        Ok(std::fs::remove_file(&draft).map_err(IoError::at("remove", &draft))?)
+    }
 
     /// Copies a file to a new local path.
     ///

@@ -11,10 +11,14 @@ use etcd_log::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::clean::Cleanliness;
+use super::encryption::{Recipient, encrypted};
+use super::erase::SeriesEraser;
 use super::layout::{Series, first_of};
-use super::resume::{Resumed, resume};
+use super::resume::{Resumed, resume, resume_encrypted};
 use super::store::{BackupStore, BackupUrl};
 use super::{BackupError, remove};
+use crate::erasure::Progress;
 use crate::metrics::Metrics;
 use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, leads_into};
 use crate::util::blocking::blocking;
@@ -42,6 +46,10 @@ pub struct BackupTask {
     pub always: Option<(BackupUrl, Duration)>,
     /// Allows one backup on demand at a time.
     pub turn: Arc<Mutex<()>>,
+    /// The public key for which the files are encrypted, if they are.
+    pub recipient: Option<Recipient>,
+    /// How far the continuous backup is with the erasures.
+    pub cleanliness: Arc<Mutex<Cleanliness>>,
 }
 
 /// The progress of a backup.
@@ -61,8 +69,7 @@ struct ActiveBackup {
     destination: Box<dyn BackupStore>,
     folder: String,
     copier: Copier,
-    /// The end of the entries to back up; `None` for all that are committed.
-    end: Option<RaftIndex>,
+    task: BackupTask,
     /// The files that the next one may replace.
     files: Resumed,
 }
@@ -115,6 +122,10 @@ impl BackupTask {
                 let status = now.catch_up(None);
                 // After a fault, the next attempt reads the state of the backup again.
                 let continues = status.is_ok();
+                if !continues {
+                    // The draft would keep values that are erased meanwhile.
+                    let _removed = now.copier.clear_up();
+                }
                 (status, continues.then_some(now))
             })
             .await;
@@ -157,11 +168,23 @@ impl BackupTask {
         let destination = url.open()?;
         let mut copier = Copier::new(self.log.clone(), self.drafts.clone());
         copier.clear_up()?;
-        let mut series = self.newest_series(&*destination)?;
+        let mut series = self
+            .own_series(&*destination)?
+            .pop()
+            .unwrap_or(Series { node: self.of.1, first: Index(1) });
         let mut folder = series.folder(self.of.0);
         destination.clear_up(&format!("{folder}/checkpoints"))?;
         let archive = format!("{folder}/archive");
-        let files = match resume(&*destination, &archive, &self.drafts, &mut copier) {
+        let is_new = destination.folders(&folder)?.is_empty();
+        let other = |how| Err(BackupError::OtherRecipient(url.below(&folder), how));
+        let resumed = match (Recipient::of_series(&*destination, &folder)?, &self.recipient) {
+            (None, None) => resume(&*destination, &archive, &self.drafts, &mut copier),
+            (None, Some(_)) if !is_new => other("not encrypted"),
+            (Some(_), None) => other("encrypted, and this backup is not"),
+            (Some(its), Some(own)) if its != *own => other("encrypted for another key"),
+            (_, Some(_)) => resume_encrypted(&*destination, &archive, &mut copier),
+        };
+        let files = match resumed {
             Err(
                 why @ (BackupError::Log(LogError::NoLongerKept { .. }) | BackupError::Damaged(_)),
             ) => {
@@ -177,17 +200,49 @@ impl BackupTask {
             resumed => resumed?,
         };
         if files.newest.is_none() {
-            self.put_base(&*destination, &folder)?;
+            self.begin_series(&*destination, &folder)?;
         }
-        Ok(ActiveBackup { destination, folder, copier, end: self.end, files })
+        Ok(ActiveBackup { destination, folder, copier, task: self.clone(), files })
     }
 
-    /// Returns the machine's newest backup at a destination, or the first one to create.
-    fn newest_series(&self, destination: &dyn BackupStore) -> Result<Series, BackupError> {
+    /// Returns the machine's backups at a destination, oldest first.
+    pub(super) fn own_series(
+        &self,
+        destination: &dyn BackupStore,
+    ) -> Result<Vec<Series>, BackupError> {
         let (cluster, node) = self.of;
         let all = destination.folders(&cluster.to_string())?;
         let own = all.iter().filter_map(|name| Series::parse(name)).filter(|it| it.node == node);
-        Ok(own.max().unwrap_or(Series { node, first: Index(1) }))
+        let mut own: Vec<_> = own.collect();
+        own.sort();
+        Ok(own)
+    }
+
+    /// Stores what precedes the first sealed file of a series.
+    fn begin_series(&self, destination: &dyn BackupStore, folder: &str) -> Result<(), BackupError> {
+        if let Some(recipient) = &self.recipient {
+            recipient.claim(destination, folder, &self.drafts)?;
+        }
+        let erased = Progress::read(&self.checkpoints).done;
+        if erased > Index(0) || self.recipient.is_some() {
+            // The checkpoint of an earlier attempt has other bytes.
+            for file in destination.list(&format!("{folder}/checkpoints"))? {
+                destination.remove(&format!("{folder}/checkpoints/{}", file.name))?;
+            }
+        }
+        if erased > Index(0) {
+            SeriesEraser { destination, folder, drafts: &self.drafts }.finish(erased)?;
+        }
+        self.put_base(destination, folder)
+    }
+
+    fn put(
+        &self,
+        destination: &dyn BackupStore,
+        name: &str,
+        file: &Path,
+    ) -> Result<(), BackupError> {
+        encrypted(self.recipient.as_ref(), file, &self.drafts, |file| destination.put(name, file))
     }
 
     /// Stores the checkpoint that the log continues from, if the log lacks its oldest entries.
@@ -200,7 +255,7 @@ impl BackupTask {
         let found = self.checkpoints.list()?.into_iter().filter(leads);
         let mut good = found.filter(|file| self.checkpoints.verify(&file.path).is_ok());
         let CheckpointFile { path, .. } = good.next().ok_or(BackupError::NoStart(first))?;
-        destination.put(&format!("{folder}/checkpoints/{}", name_of(&path)), &path)
+        self.put(destination, &format!("{folder}/checkpoints/{}", name_of(&path)), &path)
     }
 }
 
@@ -209,7 +264,10 @@ impl ActiveBackup {
     /// allows. Later ones are left for the next call, which lets this one end under constant
     /// writes.
     fn catch_up(&mut self, until: Option<Instant>) -> Result<BackupStatus, BackupError> {
-        let end = self.end.unwrap_or_else(|| self.copier.settled());
+        if Progress::read(&self.task.checkpoints).is_mixed {
+            return Err(BackupError::Erasing);
+        }
+        let end = self.task.end.unwrap_or_else(|| self.copier.settled());
         while let Some(file) = self.copier.copy(end)? {
             self.put(&file)?;
             if is_over(until) {
@@ -226,7 +284,7 @@ impl ActiveBackup {
             // The damaged file has the same name, and `put` never replaces a file.
             self.destination.remove(&path(&name))?;
         }
-        self.destination.put(&path(&name), file.path())?;
+        self.task.put(&*self.destination, &path(&name), file.path())?;
         let grown = self.files.newest.take().filter(|newest| first_of(newest) == first_of(&name));
         for old in self.files.obsolete.drain(..).chain(grown).filter(|old| *old != name) {
             remove(&*self.destination, &path(&old));

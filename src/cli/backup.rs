@@ -6,16 +6,18 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Args, Subcommand};
+use etcd_log::IoError;
 
 use super::etcd_settings::{Members, parse_members};
 use super::output::{is_closed_pipe, wait};
 use super::serve::DEFAULT_NAME;
 use super::values::parse_name;
-use crate::backup::BackupUrl;
+use crate::backup::{BackupUrl, Identities, Recipient};
 use crate::tools::backup::{self, BackupCommandError};
 use crate::tools::restore::{self, Restore};
 use crate::tools::take_over::SnapshotRestore;
 use crate::util::point_in_time::PointInTime;
+use crate::util::text_file;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -36,6 +38,9 @@ pub(super) enum BackupCommand {
         /// Data directory of the machine
         #[arg(short = 'd', long, value_name = "DIR", default_value = "default.etcd")]
         data_dir: PathBuf,
+        /// Encrypt the backup for this public key of age
+        #[arg(long, value_name = "KEY")]
+        recipient: Option<Recipient>,
     },
     /// List backups
     List {
@@ -48,7 +53,41 @@ pub(super) enum BackupCommand {
         /// Path or URL of the backups
         #[arg(value_name = "PATH|URL")]
         from: BackupUrl,
+        #[command(flatten)]
+        identity: IdentityArg,
     },
+    /// Remove the values that the cluster has erased from backups
+    Erase {
+        /// Path or URL of the backups
+        #[arg(value_name = "PATH|URL")]
+        from: BackupUrl,
+        #[command(flatten)]
+        identity: IdentityArg,
+    },
+    /// Create a key pair for encrypted backups, and print its public key
+    Keygen {
+        /// New file for the private key
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct IdentityArg {
+    /// File with the private key of encrypted backups
+    #[arg(short = 'i', long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+}
+
+impl IdentityArg {
+    fn read(self) -> Result<Identities, Box<dyn Error>> {
+        let Some(path) = self.identity else { return Ok(Identities::default()) };
+        let text =
+            std::fs::read(&path).and_then(text_file::text).map_err(IoError::at("read", &path))?;
+        let missing =
+            || format!("{} has no private key of age: a line with AGE-SECRET-KEY-", path.display());
+        Ok(Identities::parse(&text).ok_or_else(missing)?)
+    }
 }
 
 /// What to restore.
@@ -79,6 +118,8 @@ pub(super) struct RestoreArgs {
     #[arg(verbatim_doc_comment)]
     #[arg(short = 'n', long, value_name = "NAME", value_parser = parse_name)]
     name: Option<String>,
+    #[command(flatten)]
+    identity: IdentityArg,
     /// Members of the new cluster
     #[arg(long, value_name = "NAME=URL,...", value_parser = parse_members, requires = "name")]
     #[arg(help_heading = "Snapshot of etcd")]
@@ -92,11 +133,17 @@ impl BackupCommand {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         let mut out = io::stdout().lock();
         let done = match self {
-            Self::Make { to, data_dir } => {
-                return wait(async |out| backup::back_up(&data_dir, &to, out).await);
+            Self::Make { to, data_dir, recipient } => {
+                return wait(async |out| backup::back_up(&data_dir, &to, recipient, out).await);
             }
             Self::List { from } => backup::list(&from, &mut out),
-            Self::Verify { from } => backup::verify_all(&from, &mut out),
+            Self::Verify { from, identity } => {
+                backup::verify_all(&from, &identity.read()?, &mut out)
+            }
+            Self::Erase { from, identity } => backup::erase_all(&from, &identity.read()?, &mut out),
+            Self::Keygen { file } => {
+                writeln!(out, "{}", Identities::generate(&file)?).map_err(Into::into)
+            }
         };
         match done.and_then(|()| Ok(out.flush()?)) {
             Err(BackupCommandError::Output(error)) if is_closed_pipe(&error) => Ok(()),
@@ -107,7 +154,8 @@ impl BackupCommand {
 
 impl RestoreArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { from, at, into, name, initial_cluster, skip_hash_check: without_hash } = self;
+        let Self { from, at, into, name, identity, initial_cluster, skip_hash_check: without_hash } =
+            self;
         let is_for_snapshot = initial_cluster.is_some() || without_hash;
         match from {
             BackupUrl::Folder(file) if file.is_file() || is_for_snapshot => {
@@ -121,7 +169,7 @@ impl RestoreArgs {
                 wait(async |out| what.run(out))
             }
             from => {
-                let what = Restore { from, at, into, name };
+                let what = Restore { from, at, into, name, identities: identity.read()? };
                 wait(async |out| restore::restore(&what, out).await)
             }
         }

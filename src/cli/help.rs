@@ -22,7 +22,7 @@ const COLUMNS: usize = 80;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Keys", &["get", "set", "delete", "list", "watch", "import"]),
     ("Coordination", &["lock", "register"]),
-    ("History", &["history", "diff", "revert", "log"]),
+    ("History", &["history", "diff", "revert", "erase", "retain", "log"]),
     ("Cluster", &["status", "machine", "quota", "bench"]),
     ("Security", &["user", "role", "token", "auth", "cert", "ca", "join-token"]),
     ("Operations", &["backup", "restore", "recover", "pages"]),

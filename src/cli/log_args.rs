@@ -93,7 +93,8 @@ pub(super) struct FilterArgs {
     /// deleteDir, deleteTree, testAndDelete, refresh,
     /// restore, expire, sync, join, leave, upgrade, user,
     /// role, token, auth, quota, txn, compact, lease,
-    /// extendLeases, shiftLeases, alarm, skip, member
+    /// extendLeases, shiftLeases, alarm, skip, member,
+    /// takeOver, erase, retain, refused
     #[arg(long, value_name = "ACTION,...", value_delimiter = ',', verbatim_doc_comment)]
     pub(super) action: Vec<Action>,
     /// Show only commands of this user

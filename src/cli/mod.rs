@@ -9,6 +9,7 @@ mod cert;
 mod cluster_arg;
 mod connection;
 mod environment;
+mod erase;
 mod etcd_settings;
 mod help;
 mod home_dir;
@@ -60,6 +61,7 @@ use accounts::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
 use backup::{BackupCommand, RestoreArgs};
 use bench::BenchCommand;
 use cert::CertCommand;
+use erase::{EraseArgs, RetainArgs};
 use etcd_settings::Contradiction;
 use home_dir::PathResolver;
 use import::ImportArgs;
@@ -122,6 +124,10 @@ enum Command {
     Key(KeyCommand),
     /// Import keys from Consul, another etcd, or lines of text
     Import(ImportArgs),
+    /// Remove earlier values of keys from history, for good
+    Erase(EraseArgs),
+    /// List or limit how long earlier values of keys are kept
+    Retain(RetainArgs),
     /// Show, search, check, export, import or fork a log
     #[command(subcommand)]
     Log(LogCommand),
@@ -230,6 +236,7 @@ impl Cli {
             Some(Command::Bench(command)) => command.run(),
             Some(Command::Ca(command)) => command.run(),
             Some(Command::Cert(command)) => command.run(),
+            Some(Command::Erase(args)) => args.run(),
             Some(Command::Import(args)) => args.run(),
             Some(Command::JoinToken(args)) => args.run(),
             Some(Command::Key(command)) => command.run(),
@@ -240,6 +247,7 @@ impl Cli {
             }
             Some(Command::Quota(command)) => command.run(),
             Some(Command::Recover(args)) => args.run(),
+            Some(Command::Retain(args)) => args.run(),
             Some(Command::Restore(args)) => args.run(),
             Some(Command::Role(command)) => command.run(),
             Some(Command::Status(args)) => args.run(),

@@ -21,7 +21,7 @@ use super::values::{
     parse_interval, parse_name, parse_segment_size, parse_size, parse_wait,
 };
 use crate::api::{ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
-use crate::backup::BackupUrl;
+use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
 use crate::server::{EtcdFeatures, ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
@@ -193,6 +193,12 @@ pub(super) struct ServeArgs {
     #[arg(help_heading = "Storage")]
     backup_interval: Duration,
 
+    /// Encrypt backups for this public key
+    /// of age (etcd backup keygen)
+    #[arg(long, value_name = "KEY", verbatim_doc_comment)]
+    #[arg(help_heading = "Storage")]
+    backup_recipient: Option<Recipient>,
+
     /// Size of a log segment, 1KiB to
     /// 256MiB
     #[arg(verbatim_doc_comment)]
@@ -349,6 +355,7 @@ impl ServeArgs {
             segment_bytes: self.segment_bytes,
             retain: self.retain.policy,
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
+            backup_recipient: self.backup_recipient,
             timing,
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
             data_limit: self.data_limit,

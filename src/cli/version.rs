@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
-use etcd_log::{LogFormat, SEALED_FILE_FORMAT, SEGMENT_FORMAT};
+use etcd_log::{LogFormat, SEALED_FILE_FORMAT, SEGMENT_FORMAT, UNCHAINED_FILE_FORMAT};
 
 use crate::peers::PROTOCOL_VERSION;
 use crate::storage::{checkpoint, events, identity};
@@ -46,7 +46,11 @@ const FORMATS: [SupportedFormat; 7] = [
         writes: LogFormat::NEWEST.0,
     },
     SupportedFormat::only("segments", SEGMENT_FORMAT),
-    SupportedFormat::only("sealed files", SEALED_FILE_FORMAT),
+    SupportedFormat {
+        what: "sealed files",
+        reads: (SEALED_FILE_FORMAT, UNCHAINED_FILE_FORMAT),
+        writes: UNCHAINED_FILE_FORMAT,
+    },
     SupportedFormat {
         what: "checkpoints",
         reads: (checkpoint::FIRST_FORMAT, checkpoint::FORMAT),

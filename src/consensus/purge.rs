@@ -72,19 +72,40 @@ impl Consensus {
 
     /// Purges the entries that this machine cannot read for others. Ends with the engine.
     pub(super) async fn purge_unreadable(self, unreadable: Unreadable) {
-        let (mut noted, mut newest) =
-            (unreadable.upto.subscribe(), self.raft.watch_snapshot_progress());
+        let mut noted = unreadable.upto.subscribe();
         drop(unreadable);
         while noted.changed().await.is_ok() {
             let upto = *noted.borrow();
-            if newest.get().index() < Some(upto.0) {
-                // Sealed entries are applied, so the next checkpoint covers them.
-                let _triggered = self.raft.trigger().snapshot().await;
-                let covered = newest.wait_until(|last| last.index() >= Some(upto.0));
-                let _in_time = tokio::time::timeout(COVER_TIMEOUT, covered).await;
-            }
+            self.cover_and_purge(upto).await;
+        }
+    }
+
+    /// Tries to purge the entries up to an applied one, after a checkpoint of them if there is none.
+    pub(crate) async fn cover_and_purge(&self, upto: RaftIndex) {
+        let mut newest = self.raft.watch_snapshot_progress();
+        let before = newest.get().index();
+        if before < Some(upto.0) {
+            let _triggered = self.raft.trigger().snapshot().await;
+            let _in_time =
+                tokio::time::timeout(COVER_TIMEOUT, newest.wait_until(|it| it.index() > before))
+                    .await;
+        }
+        if newest.get().index() >= Some(upto.0) {
             self.purge(upto).await;
         }
+    }
+
+    /// Returns whether a follower that this leader reaches lacks an entry.
+    pub(crate) fn has_follower_before(&self, entry: RaftIndex) -> bool {
+        let known = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
+        known.into_iter().any(|(node, last)| {
+            last.index() < Some(entry.0) && self.liveness.has_reached(NodeId(node), PIECE_TIMEOUT)
+        })
+    }
+
+    /// Returns whether no follower gets the entries up to this one any more.
+    pub(crate) fn has_purged(&self, upto: RaftIndex) -> bool {
+        self.raft.metrics().borrow_watched().purged.index() >= Some(upto.0)
     }
 
     async fn purge(&self, upto: RaftIndex) {

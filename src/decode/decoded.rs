@@ -119,6 +119,9 @@ impl fmt::Display for Decoded<'_> {
 
 impl<'a> Content<'a> {
     fn of(value: &'a Value) -> Self {
+        if let Some(erased) = value.erased() {
+            return Self::Opaque(erased.to_string());
+        }
         let bytes = value.as_bytes();
         let opaque = |what: &str| Self::Opaque(format!("{what}, {} bytes", bytes.len()));
         if let Some((provider, key)) = kubernetes::encryption(bytes) {

@@ -86,6 +86,9 @@ pub async fn start<L: LogStorage>(
     let peers = Peers::with_metrics(identity.machine.node, identity.cluster, network, metrics);
     let (publisher, reader) = published::channel(checkpoint.state, checkpoint.applied);
     let recording = parts.events.as_ref().and_then(|events| record(events, &stored.disk));
+    if let Some(events) = &parts.events {
+        events.note_erasures(&reader.erasures());
+    }
     let stores_events = recording.is_some();
     let publisher = publisher.storing(recording.clone());
     let stored_clock = parts.clock_file.as_ref().and_then(ClockFile::read);

@@ -304,7 +304,7 @@ impl Client {
 
     /// As [`Self::permit_by`], for a request about points in time. Also returns the current time,
     /// to which relative ones refer.
-    async fn permit_at(
+    pub(super) async fn permit_at(
         &self,
         required: Permission,
         moments: &[Option<PointInTime>],

@@ -6,7 +6,8 @@ use bytesize::ByteSize;
 use etcd_log::NodeId;
 
 use super::Node;
-use crate::peers::{BackupAge, Details, Request, Response};
+use crate::backup::BackupTask;
+use crate::peers::{BackupAge, Details, ErasureStatus, Request, Response};
 use crate::replica::data_limit::Usage;
 
 /// How long another machine may take to respond.
@@ -40,6 +41,8 @@ impl Node {
         ];
         let faults = faults.into_iter().filter(|(is_so, _)| *is_so).map(|(_, it)| it.to_owned());
         let damaged = inner.log.damaged_file().map(|file| format!("sealed file damaged: {file}"));
+        let unerased =
+            inner.past.erasure_failure().map(|why| format!("cannot remove erased values: {why}"));
         let bytes = self.current().state.quotas().total();
         Details {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -47,8 +50,20 @@ impl Node {
             authentication: self.access().is_enabled(),
             backup,
             certificates: certificates.map(|(port, until)| (port, until.into())).collect(),
-            faults: faults.chain(damaged).chain(self.data_limit_fault()).collect(),
+            faults: faults.chain(damaged).chain(self.data_limit_fault()).chain(unerased).collect(),
+            erasure: self.erasure_status(),
         }
+    }
+
+    fn erasure_status(&self) -> Option<ErasureStatus> {
+        let erasures = Some(self.inner.published.erasures()).filter(|all| !all.is_empty())?;
+        let backup = self.inner.backup_task.as_ref().and_then(BackupTask::cleanliness);
+        Some(ErasureStatus {
+            newest: erasures.last(),
+            done: self.erased(),
+            backup: backup.as_ref().map(|backup| backup.done),
+            backup_obstacle: backup.and_then(|backup| backup.obstacle),
+        })
     }
 
     /// Describes how full this machine is, if an operator has to act.

@@ -10,6 +10,7 @@ mod certificate_authority;
 mod client;
 mod cluster_events;
 mod details;
+mod erase;
 mod founding;
 mod handle;
 mod leader_clock;
@@ -20,6 +21,7 @@ mod operator;
 mod readings;
 mod reads;
 mod redact;
+mod retention;
 mod rpc;
 #[cfg(test)]
 mod scripts;
@@ -41,10 +43,10 @@ pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 
 pub use crate::members::{JoinError, LeaveError, MemberError, MemberStatus};
 pub use crate::past::{
-    CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, HistoryQuery, KeySelection,
-    NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup, RangeView, RangeWatch,
-    RestoreQuery, RestoreTarget, Restored, Seen, Start, TimelinePart, TtlPolicy, Undone, Watch,
-    WatchError,
+    CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, Erasable, HistoryQuery,
+    KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup, RangeView,
+    RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen, Start, TimelinePart, TtlPolicy,
+    Undone, Watch, WatchError,
 };
 pub use crate::peers::{Details, MemberAction, MemberRefusal};
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};

@@ -9,7 +9,7 @@ use etcd_projections::{Denied, Permission, alarms};
 use super::certificate_authority::RotateError;
 use super::client::Client;
 use super::reads::Freshness;
-use crate::backup::{BackupError, BackupStatus, BackupUrl};
+use crate::backup::{BackupError, BackupStatus, BackupUrl, Recipient};
 use crate::members::MemberStatus;
 use crate::peers::Details;
 use crate::replica::error::{ReadError, Unavailable};
@@ -45,7 +45,7 @@ impl Client {
         self.node.rotate_authority().await
     }
 
-    /// Backs up the machine's log, as far as possible within about `timeout`.
+    /// Backs up the machine's log, as far as possible within about `timeout`. A recipient replaces its own.
     ///
     /// # Errors
     ///
@@ -54,12 +54,14 @@ impl Client {
     pub async fn back_up(
         &self,
         to: BackupUrl,
+        recipient: Option<Recipient>,
         timeout: Duration,
     ) -> Result<BackupStatus, BackUpError> {
         if self.principal != Principal::Owner {
             return Err(BackUpError::NotOwner);
         }
-        let backup_task = self.node.inner.backup_task.clone().ok_or(BackUpError::NotOnDisk)?;
+        let mut backup_task = self.node.inner.backup_task.clone().ok_or(BackUpError::NotOnDisk)?;
+        backup_task.recipient = recipient.or(backup_task.recipient);
         Ok(blocking(move || backup_task.run_once(&to, timeout)).await?)
     }
 

@@ -24,6 +24,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Txn(_)
         | Command::Compact { .. }
         | Command::Alarm { .. }
+| Command::Erase(_) | Command::Retain { .. }
         | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }

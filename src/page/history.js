@@ -55,7 +55,7 @@ export function table(changes, { at, from }, go) {
   const row = (change) => el("tr", at !== null && change === current ? marked : {},
     el("td", {}, changes.length > 1 ? [radio("from", change), radio("to", change)] : null),
     el("td", {}, link(change.index)),
-    el("td", { className: "value key" }, what(change), " ", peek(change.value)),
+    el("td", { className: "value key" }, what(change), " ", change.erased ? `(erased in #${change.erased.index})` : peek(change.value)),
     el("td", {}, when(change)));
   draw();
   const gap = () => el("tr", {}, el("td", { colSpan: 4, className: "faint" }, "…"));

@@ -133,11 +133,13 @@ export class Writes {
     } catch (error) {
       return notify(error.message);
     }
-    if (changes.length === 0) return notify("Nothing to restore: the state is the same.");
+    const erased = changes.some((line) => line.conflict) && "Erased values stay lost.";
+    changes = changes.filter((line) => !line.conflict);
+    if (changes.length === 0) return notify(erased || "Nothing to restore: the state is the same.");
     const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
     const isSent = await dialog(`Restore ${named} to the state after #${at}`, (form, send) => {
       send.textContent = `Change ${changes.length === 1 ? "1 key" : `${changes.length.toLocaleString()} keys`}`;
-      form.append(el("div", { className: "wide" }, changes.slice(0, 200).map(comparison), changes.length > 200 && "…"));
+      form.append(el("div", { className: "wide" }, changes.slice(0, 200).map(comparison), changes.length > 200 && "…", erased));
       if (changes.length > 1) {
         send.disabled = true;
         typed.addEventListener("input", () => { send.disabled = typed.value !== named; });

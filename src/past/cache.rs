@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use etcd_log::KeyPath;
+use etcd_log::{Index, KeyPath};
 use etcd_projections::{KeyTree, Position};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -28,6 +28,8 @@ pub(super) struct ViewCache {
 #[derive(Debug)]
 struct Kept {
     position: Position,
+    /// The last erasure that the view reflects.
+    erasure: Index,
     /// The key at and below which the view is valid.
     key: KeyPath,
     tree: KeyTree,
@@ -42,8 +44,10 @@ impl ViewCache {
         then: Position,
         now: Position,
         key: &KeyPath,
+        erasure: Index,
     ) -> Option<(Position, KeyTree)> {
         let mut kept = self.lock();
+        kept.retain(|kept| kept.erasure >= erasure);
         let fits =
             |kept: &&mut Kept| then <= kept.position && kept.position < now && kept.key.covers(key);
         let nearest = kept.iter_mut().filter(fits).min_by_key(|kept| kept.position)?;
@@ -52,7 +56,7 @@ impl ViewCache {
     }
 
     /// Adds a view.
-    pub(super) fn keep(&self, position: Position, key: &KeyPath, tree: &KeyTree) {
+    pub(super) fn keep(&self, position: Position, key: &KeyPath, tree: &KeyTree, erasure: Index) {
         let mut kept = self.lock();
         let is_first = kept.is_empty();
         kept.retain(|kept| !(kept.position == position && key.covers(&kept.key)));
@@ -68,7 +72,7 @@ impl ViewCache {
             task::spawn(self.clone().evict_periodically());
         }
         let used = Instant::now();
-        kept.push(Kept { position, key: key.clone(), tree: tree.clone(), used });
+        kept.push(Kept { position, erasure, key: key.clone(), tree: tree.clone(), used });
     }
 
     /// Evicts unused views until none is left.
@@ -94,8 +98,6 @@ impl ViewCache {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::Index;
-
     use super::*;
     use crate::util::timeout;
 
@@ -112,9 +114,10 @@ mod tests {
         timeout::begin();
         let views = ViewCache::default();
         for (index, path) in [(10, "/"), (20, "/a"), (30, "/b")] {
-            views.keep(at(index), &key(path), &KeyTree::default());
+            views.keep(at(index), &key(path), &KeyTree::default(), Index(0));
         }
-        let found = |then, now, path| views.find(at(then), at(now), &key(path)).map(|it| it.0);
+        let found =
+            |then, now, path| views.find(at(then), at(now), &key(path), Index(0)).map(|it| it.0);
         assert_eq!(found(5, 40, "/a/x"), Some(at(10)));
         assert_eq!(found(15, 40, "/a/x"), Some(at(20)));
         assert_eq!(found(20, 40, "/a"), Some(at(20)));
@@ -128,19 +131,19 @@ mod tests {
         timeout::begin();
         let views = ViewCache::default();
         for index in 1..=2 * MAX_VIEWS as u64 {
-            views.keep(at(index), &KeyPath::root(), &KeyTree::default());
+            views.keep(at(index), &KeyPath::root(), &KeyTree::default(), Index(0));
             tokio::time::advance(Duration::from_millis(1)).await;
         }
         assert_eq!(views.lock().len(), MAX_VIEWS);
         tokio::time::advance(LIFE / 2).await;
-        assert!(views.find(at(16), at(99), &KeyPath::root()).is_some());
+        assert!(views.find(at(16), at(99), &KeyPath::root(), Index(0)).is_some());
         tokio::time::advance(LIFE / 2).await;
         views.evict();
         assert_eq!(views.lock().iter().map(|kept| kept.position).collect::<Vec<_>>(), [at(16)]);
         // A view of a larger subtree replaces those that it covers.
-        views.keep(at(50), &key("/a"), &KeyTree::default());
-        views.keep(at(50), &KeyPath::root(), &KeyTree::default());
-        views.keep(at(50), &key("/b"), &KeyTree::default());
+        views.keep(at(50), &key("/a"), &KeyTree::default(), Index(0));
+        views.keep(at(50), &KeyPath::root(), &KeyTree::default(), Index(0));
+        views.keep(at(50), &key("/b"), &KeyTree::default(), Index(0));
         assert_eq!(views.lock().len(), 2);
     }
 
@@ -152,7 +155,7 @@ mod tests {
         let tasks = || Handle::current().metrics().num_alive_tasks();
         let before = tasks();
         for _ in 0..10 {
-            views.keep(at(1), &KeyPath::root(), &KeyTree::default());
+            views.keep(at(1), &KeyPath::root(), &KeyTree::default(), Index(0));
         }
         assert_eq!(tasks(), before + 1);
     }

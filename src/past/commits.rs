@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::RaftIndex;
+use etcd_log::{Index, RaftIndex};
 use etcd_projections::{Bookmark, Commit, Denied};
 use tokio::sync::mpsc;
 
@@ -43,6 +43,9 @@ pub enum CommitsError {
     /// The machine has joined recently.
     #[error("this machine is still fetching the earlier log")]
     Fetching,
+    /// The log still has erased values.
+    #[error("this machine is still erasing values from the log")]
+    Erasing,
     /// The log cannot be replayed.
     #[error("cannot read the log")]
     Log(#[from] ReplayError),
@@ -61,6 +64,8 @@ pub struct CommitStream {
     /// The last commit that was returned.
     after: Bookmark,
     ticket: Ticket,
+    /// The last erasure before the stream began.
+    erasure: Index,
     /// The replay, while the next commits are not in memory. Dropping this ends it.
     replay: Option<mpsc::Receiver<Commits>>,
 }
@@ -77,7 +82,8 @@ impl Past {
         if after.position >= now.position && after != now {
             return Err(CommitsError::UnknownBookmark(after));
         }
-        Ok(CommitStream { past: self.clone(), permit, after, ticket, replay: None })
+        let erasure = self.published.erasures().last();
+        Ok(CommitStream { past: self.clone(), permit, after, ticket, erasure, replay: None })
     }
 
     /// Sends the commits after a bookmark, up to the last applied entry.
@@ -87,16 +93,19 @@ impl Past {
         sender: &mpsc::Sender<Commits>,
     ) -> Result<(), CommitsError> {
         let _permit = self.limits.replays.acquire().await;
-        let end = next_entry(self.published.applied());
+        let (end, erased) = (next_entry(self.published.applied()), self.erased());
         let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
-        let mut has_resumed = state.state().bookmark() == after;
+        let mut has_resumed = state.state().bookmark().agrees_with(after);
         let mut replay = Replay::new(state, self.log.read(next_entry(applied)..end));
         while let Some(entry) = replay.next().await? {
+            if self.published.erasures().last() > erased.max(after.position.index) {
+                return Err(CommitsError::Erasing);
+            }
             let mut commits = Vec::new();
             for commit in entry.commits {
                 if has_resumed {
                     commits.push(Arc::new(commit));
-                } else if commit.bookmark() == after {
+                } else if commit.bookmark().agrees_with(after) {
                     has_resumed = true;
                 } else if commit.position >= after.position {
                     return Err(CommitsError::UnknownBookmark(after));
@@ -145,7 +154,10 @@ impl CommitStream {
         let after = self.after;
         let published = self.past.published.wait_for(|now| now.state.position() > after.position);
         published.await.map(drop).ok_or(CommitsError::Shutdown)?;
-        if let Some(commits) = self.ticket.take_after(after) {
+        // The commits in memory keep their values. A stream that is current passes a new erasure with them.
+        if after.position.index >= self.erasure.max(self.past.erased())
+            && let Some(commits) = self.ticket.take_after(after)
+        {
             self.replay = None;
             return Ok(commits);
         }

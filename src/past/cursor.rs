@@ -38,6 +38,9 @@ pub enum WatchError {
     /// The event is not stored, because the event store cannot be opened or written.
     #[error("this machine stores no events")]
     NoStore,
+    /// The next change has a value that is erased.
+    #[error("a value of the next change is erased")]
+    Erased,
     /// The client has lost its permission to read the events.
     #[error(transparent)]
     Denied(#[from] Denied),

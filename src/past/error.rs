@@ -1,6 +1,6 @@
 //! Why a request about the past failed.
 
-use etcd_log::{Index, LogTime, Revision};
+use etcd_log::{Erased, Index, LogTime, Revision};
 use etcd_projections::{Denied, Position, Refusal};
 
 use super::PointInTime;
@@ -49,6 +49,9 @@ pub enum PastError {
         /// The position where the gap begins, or ends if read backwards.
         at: Position,
     },
+    /// The request needs a value that is erased.
+    #[error("the value was {0}")]
+    Erased(Erased),
     /// This machine stores no events.
     #[error("this machine stores no events")]
     NoStore,

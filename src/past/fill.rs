@@ -170,6 +170,7 @@ impl Past {
         if !EventFiller::has_space(&self.disk) {
             return Ok(Filled::AsFarAsPossible);
         }
+        let _writing = self.erasure.event_files.lock().await;
         let (this, wanted) = (self.clone(), part.clone());
         let start = blocking(move || this.start_of(&wanted)).await?;
         let Some(start) = start else { return Ok(Filled::AsFarAsPossible) };

@@ -12,6 +12,7 @@ use super::cache::ViewCache;
 use super::confirm::WrongCheckpoints;
 use super::cursor::Cursor;
 use super::deadline::Deadline;
+use super::eraser::{Eraser, ErasureState};
 use super::error::PastError;
 use super::gaps::{self, Gaps};
 use super::old_events::ReadLimits;
@@ -68,6 +69,7 @@ pub struct Past {
 pub struct PastParts {
     pub(super) events: Option<EventStore>,
     pub(super) gaps: Gaps,
+    pub(super) erasure: ErasureState,
     pub(super) limits: ReadLimits,
     pub(super) log: LogSource,
     pub(super) checkpoints: CheckpointStore,
@@ -93,10 +95,11 @@ impl Past {
     /// Starts to fill what is missing in the log and in the event store.
     pub fn start<L: LogStorage>(options: PastOptions<L>) -> Self {
         let PastOptions { events, published, consensus, peers, shutdown, .. } = options;
-        let MachineStorage { log, checkpoints, disk } = options.stored;
+        let MachineStorage { log, checkpoints, disk } = options.stored.clone();
         let parts = PastParts {
             events,
             gaps: Gaps::default(),
+            erasure: ErasureState::default(),
             limits: ReadLimits::default(),
             log: LogSource::new(log),
             checkpoints,
@@ -118,6 +121,7 @@ impl Past {
             events.remove_before(past.expired_before());
         }
         task::spawn(past.clone().backfill(options.backfill));
+        task::spawn(Eraser::new(past.clone(), options.stored).run());
         task::spawn(past.clone().fill_gaps());
         task::spawn(past.clone().maintain_store());
         past

@@ -29,6 +29,8 @@ mod commits;
 mod confirm;
 mod cursor;
 mod deadline;
+mod erasable;
+mod eraser;
 mod error;
 mod fill;
 mod gaps;
@@ -57,6 +59,7 @@ mod watch;
 
 pub use commits::{CommitStream, CommitsError};
 pub use cursor::{Cursor, WatchError};
+pub use erasable::Erasable;
 pub use error::PastError;
 pub use handle::{Past, PastOptions};
 pub use history::{HistoryQuery, PastEvents};

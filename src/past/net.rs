@@ -112,7 +112,9 @@ pub(super) fn net(
         note(&mut values, &mut bytes, event);
         budget.check(bytes)
     })?;
-    let changes = values.into_iter().filter(|(_, (from, to))| from != to);
+    let changes = values
+        .into_iter()
+        .filter(|(_, (from, to))| from != to || to.as_ref().is_some_and(Value::is_erased));
     let mut changes: Vec<_> =
         changes.map(|(key, (from, to))| NetChange { key, from, to }).collect();
     changes.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));

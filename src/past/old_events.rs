@@ -231,7 +231,11 @@ impl EventSource {
             if let Some(oldest) = self.past.oldest_if_gone(cursor) {
                 return Err(WatchError::Gone { cursor, oldest });
             }
-            if self.has_refreshes || self.range.is_some() {
+            // Another machine may not know of an erasure yet.
+            if self.has_refreshes
+                || self.range.is_some()
+                || self.past.has_erased(&self.prefix, cursor)
+            {
                 self.until_stored_here(cursor).await?;
                 continue;
             }

@@ -121,7 +121,9 @@ impl RangeView {
         let now = self.view.tree.keys_in(&self.range).map(|found| KeyState::from(&found));
         match &self.since {
             Since::Nothing => Box::new(now.take(limit).map(Ok)),
-            Since::Key(key) => Box::new(key.iter().take(limit).cloned().map(Ok)),
+            Since::Key(key) => Box::new(
+                key.iter().take(limit).map(move |key| unless_erased(key.clone(), needs_values)),
+            ),
             Since::Keys(events, changed) => match self.merged(events, changed) {
                 Ok(found) => Box::new(ReadAhead {
                     events,
@@ -201,7 +203,7 @@ impl<I: Iterator<Item = Result<Found, PastError>>> ReadAhead<'_, I> {
 
     fn read(&self, event: EventNumber) -> Result<KeyState, PastError> {
         self.deadline.map_or(Ok(()), Deadline::check)?;
-        replaced_by(self.events, event, self.needs_values)
+        unless_erased(replaced_by(self.events, event, self.needs_values)?, self.needs_values)
     }
 }
 
@@ -227,6 +229,13 @@ fn replaced_by(
     needs_value: bool,
 ) -> Result<KeyState, PastError> {
     events.replaced_by(event, needs_value).ok_or_else(|| failed(events, LookupError::NotStored))
+}
+
+fn unless_erased(key: KeyState, needs_value: bool) -> Result<KeyState, PastError> {
+    match key.value.erased() {
+        Some(erased) if needs_value => Err(PastError::Erased(erased.clone())),
+        _ => Ok(key),
+    }
 }
 
 fn failed(events: &EventStore, error: LookupError) -> PastError {

@@ -27,6 +27,8 @@ pub enum ConflictReason {
     },
     /// It has expired since, by itself or with its lease.
     Expired,
+    /// Its earlier value is erased.
+    Erased,
 }
 
 /// A key before the changes that are undone.
@@ -74,6 +76,9 @@ impl KeyTarget {
         let seconds = deadline.and_then(|it| seconds_left(it, query.ttl, (earlier.time, time)));
         if seconds == Some(0) {
             return Ok(deletion());
+        }
+        if then.value.is_erased() {
+            return Err(ConflictReason::Erased);
         }
         let ttl = seconds.and_then(Ttl::new);
         let lease = then.lease.filter(|id| query.leases && tree.leases().get(*id).is_some());

@@ -159,7 +159,8 @@ impl Search<'_> {
         let Some(Selected { earlier, last, .. }) = self.selected.get_mut(&event.key) else {
             return Ok(());
         };
-        let is_back = earlier.state.as_ref().map(|state| &state.value) == event.change.value();
+        let is_back = earlier.state.as_ref().map(|state| &state.value) == event.change.value()
+            && !event.change.value().is_some_and(etcd_log::Value::is_erased);
         (earlier.conflict, *last) = ((!is_back).then_some(reason), event.index);
         // After a restore, the key may still lack its lease.
         if is_back && !(self.query.leases && record.origin.restored.is_some()) {

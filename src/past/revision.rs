@@ -112,7 +112,7 @@ impl Past {
 
     /// Returns the position after the last event up to a revision. If that is before all kept commands,
     /// `is_enough` decides whether the position before those will do.
-    fn last_event_of(
+    pub(super) fn last_event_of(
         &self,
         events: &EventStore,
         revision: Revision,

@@ -95,6 +95,9 @@ impl Past {
         if source.missing().is_some() {
             return Err(PeerRefusal::NoHistory);
         }
+        if self.is_rewriting() {
+            return Err(PeerRefusal::NotReady);
+        }
         // A machine that needs older history asks another one, or does without.
         let (entry, before) = source.intact_since();
         let oldest = serde_json::to_vec(&Oldest { entry, before }).expect("it is plain data");

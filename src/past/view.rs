@@ -74,11 +74,12 @@ impl Past {
         if then == view.position {
             return Ok(view);
         }
-        let kept = self.cached_views.find(then, view.position, key);
+        let erasure = self.published.erasures().last();
+        let kept = self.cached_views.find(then, view.position, key, erasure);
         let (from, tree) = kept.unwrap_or_else(|| (view.position, view.tree.clone()));
         let (tree, grown) = take_back(events, tree, (from, then), key, deadline, budget)?;
         if grown <= KEPT_BYTES {
-            self.cached_views.keep(then, key, &tree);
+            self.cached_views.keep(then, key, &tree, erasure);
         }
         Ok(view.taken_back(tree, then))
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
+use etcd_log::Index;
 use serde::{Deserialize, Serialize};
 
 /// The details of a machine. The API shows them in the same form.
@@ -24,6 +25,23 @@ pub struct Details {
     pub certificates: BTreeMap<String, DateTime<Utc>>,
     /// The faults of its storage, for people.
     pub faults: Vec<String>,
+    /// How far it is with the erasures; absent if it knows of none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<ErasureStatus>,
+}
+
+/// How far a machine is with the erasures, each of which is named by its command.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ErasureStatus {
+    /// The newest one that it knows of.
+    pub newest: Index,
+    /// The newest one whose values are in none of its files.
+    pub done: Index,
+    /// The same for its continuous backup, if it has one.
+    pub backup: Option<Index>,
+    /// Why that backup is not clean, if an operator has to act.
+    pub backup_obstacle: Option<String>,
 }
 
 /// The age of a continuous backup.

@@ -43,7 +43,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
 
 use crate::api::{self, ClientListener, Stage, Startup};
-use crate::backup::{BackupTask, BackupUrl};
+use crate::backup::{BackupTask, BackupUrl, Recipient};
 use crate::consensus::{Consensus, Environment, NodeIdentity};
 use crate::metrics::Metrics;
 use crate::node::Node;
@@ -312,7 +312,13 @@ impl Server {
         let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
         let checkpoints = checkpoints.with_disk(disk.clone());
-        let backup = backup_task(data_dir, &identity, (&wal, &checkpoints), options.backup_to);
+        let backup = backup_task(
+            data_dir,
+            &identity,
+            (&wal, &checkpoints),
+            options.backup_to,
+            options.backup_recipient,
+        );
         task::spawn(backup.clone().run(metrics.clone()));
         let stored = MachineStorage { log: wal.clone(), checkpoints, disk };
         let (node, consensus) = assemble::start(NodeParts {
@@ -434,7 +440,10 @@ fn backup_task(
     identity: &Identity,
     (wal, checkpoints): (&Wal, &CheckpointStore),
     always: Option<(BackupUrl, Duration)>,
+    recipient: Option<Recipient>,
 ) -> BackupTask {
+    // No erasure would find the values in what the last process has left.
+    let _removed = std::fs::remove_dir_all(data_dir.drafts());
     BackupTask {
         log: wal.reader(),
         checkpoints: checkpoints.clone(),
@@ -443,6 +452,8 @@ fn backup_task(
         end: None,
         always,
         turn: Arc::default(),
+        recipient,
+        cleanliness: Arc::default(),
     }
 }
 

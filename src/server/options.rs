@@ -9,7 +9,7 @@ use etcd_log::{LogFormat, MemberRole, Retain};
 
 use super::error::ServeError;
 use crate::api::{Limits, Origin, PortRole, RequestIdUse};
-use crate::backup::BackupUrl;
+use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
 use crate::node::{AutoCompaction, Node};
 use crate::security::{JoinToken, JwtKeys};
@@ -160,6 +160,8 @@ pub struct Options {
     pub retain: Retain,
     /// The URL of the backup, and its interval.
     pub backup_to: Option<(BackupUrl, Duration)>,
+    /// The public key for which all backups are encrypted.
+    pub backup_recipient: Option<Recipient>,
     /// The heartbeat interval and the election timeout.
     pub timing: Timing,
     /// The disk space that is reserved.

@@ -22,7 +22,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use etcd_log::{Batch, Check, EventNumber, Index, LogFormat, LogId, LogTime};
-use etcd_projections::{Access, CheckpointItem, Diverged, Machines, Position, State};
+use etcd_projections::{Access, CheckpointItem, Diverged, Erasures, Machines, Position, State};
 use tokio::sync::watch;
 
 use super::filter::Filter;
@@ -73,6 +73,7 @@ impl Deref for StateGuard {
 #[derive(Debug)]
 pub struct Publisher {
     current: watch::Sender<Arc<Published>>,
+    erasures: watch::Sender<Arc<Erasures>>,
     commits: RecentCommits,
     hub: WatchHub,
     events: Option<Arc<EventWriter>>,
@@ -82,6 +83,7 @@ pub struct Publisher {
 #[derive(Clone, Debug)]
 pub struct StateReader {
     current: watch::Receiver<Arc<Published>>,
+    erasures: watch::Receiver<Arc<Erasures>>,
     commits: RecentCommits,
     hub: WatchHub,
 }
@@ -89,9 +91,15 @@ pub struct StateReader {
 /// Makes both ends, with the state from which a machine starts.
 pub fn channel(state: State, applied: Option<LogId>) -> (Publisher, StateReader) {
     let (hub, commits) = (WatchHub::new(state.position().event), RecentCommits::default());
+    let erasures = watch::Sender::new(Arc::new(state.tree().erasures()));
     let (current, receiver) = watch::channel(Arc::new(Published { state, applied }));
-    let reader = StateReader { current: receiver, commits: commits.clone(), hub: hub.clone() };
-    (Publisher { current, commits, hub, events: None }, reader)
+    let reader = StateReader {
+        current: receiver,
+        erasures: erasures.subscribe(),
+        commits: commits.clone(),
+        hub: hub.clone(),
+    };
+    (Publisher { current, erasures, commits, hub, events: None }, reader)
 }
 
 impl Publisher {
@@ -129,6 +137,9 @@ impl Publisher {
                 is_stored = events
                     .push(before.position, Record::of_batch(commits, batch, entry.node, state));
             }
+            if batch.is_some_and(Batch::has_erasure) {
+                self.note_erasures(state);
+            }
         };
         if takes_long {
             let mut next = Published::clone(&self.now());
@@ -150,8 +161,18 @@ impl Publisher {
         if let Some(events) = &self.events {
             events.jump(position, self.checked());
         }
+        self.note_erasures(&state);
         self.current.send_replace(Arc::new(Published { state, applied }));
         self.hub.wake_all(position.event);
+    }
+
+    /// Announces the erasures of a state, before a reader can see that.
+    fn note_erasures(&self, state: &State) {
+        let erasures = state.tree().erasures();
+        if let Some(events) = self.events.as_ref().filter(|_| !erasures.is_empty()) {
+            events.note_erasures(&erasures);
+        }
+        self.erasures.send_replace(Arc::new(erasures));
     }
 
     /// Notes that the state differs from the log. Events stored since the last successful check are
@@ -172,6 +193,19 @@ impl StateReader {
     /// Returns the current state.
     pub fn now(&self) -> StateGuard {
         StateGuard::new(&self.current.borrow())
+    }
+
+    /// Returns the erasures, possibly those of a state that is about to be published.
+    pub fn erasures(&self) -> Arc<Erasures> {
+        Arc::clone(&self.erasures.borrow())
+    }
+
+    /// Waits until there is an erasure after a command. Returns `false` if no more states follow.
+    pub async fn until_erasure_after(&self, index: Index) -> bool {
+        let last =
+            self.erasures.clone().wait_for(|all| all.last() > index).await.map(|all| all.last());
+        let Ok(last) = last else { return false };
+        self.wait_for(|now| now.state.position().index >= last).await.is_some()
     }
 
     /// Returns the logged time.

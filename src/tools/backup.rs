@@ -1,7 +1,8 @@
-//! `etcd backup`: creates, lists and verifies backups.
+//! `etcd backup`: creates, lists and verifies backups, and removes erased values from them.
 
 use std::fs;
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use bytesize::ByteSize;
 use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_follow::{Method, Request};
-use etcd_log::{Index, IoError, NodeId};
+use etcd_log::{Index, IoError};
 
 use super::accounts::{AccountError, ask_for};
 use super::client::admin_client;
@@ -17,9 +18,10 @@ use super::log::{LogPath, Opened, ToolError, verify};
 use super::starting::{self, NotRunning};
 use super::table;
 use crate::backup::{
-    BackupError, BackupStatus, BackupStore, BackupTask, BackupUrl, Series, StoredFile, commands_of,
-    split_replaced,
+    BackupError, BackupStatus, BackupStore, BackupTask, BackupUrl, Identities, Purpose, Recipient,
+    Series, SeriesEraser, commands_of, fetch,
 };
+use crate::erasure::Pace;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, identity_of};
 use crate::util::error_chain::ErrorChain;
@@ -49,6 +51,9 @@ pub enum BackupCommandError {
     /// Some of the backups are damaged or cannot be read: their number, and the total.
     #[error("{0} of {1} backups are damaged")]
     Invalid(usize, usize),
+    /// Some of the backups may still have erased values: their number, and the total.
+    #[error("{0} of {1} backups are not clean")]
+    NotClean(usize, usize),
     /// There is no backup at this URL.
     #[error("no backup in {0}")]
     Nothing(BackupUrl),
@@ -79,6 +84,7 @@ pub(super) struct BackupSeries {
 pub async fn back_up(
     dir: &Path,
     to: &BackupUrl,
+    recipient: Option<Recipient>,
     out: &mut impl Write,
 ) -> Result<(), BackupCommandError> {
     let begun = std::time::Instant::now();
@@ -99,6 +105,8 @@ pub async fn back_up(
                 end: Some(opened.settled.end),
                 always: None,
                 turn: Arc::default(),
+                recipient,
+                cleanliness: Arc::default(),
             };
             let status = task.run_once(&to, Duration::MAX);
             // This command may run as root: left here, the directory would be unusable for the
@@ -106,7 +114,7 @@ pub async fn back_up(
             let _removed = fs::remove_dir(&task.drafts);
             status?
         }
-        Err(ToolError::InUse(_)) => ask_for_backup(dir, &to).await?,
+        Err(ToolError::InUse(_)) => ask_for_backup(dir, &to, recipient).await?,
         Err(error) => return Err(error.into()),
     };
     Ok(writeln!(
@@ -118,9 +126,14 @@ pub async fn back_up(
 }
 
 /// Asks a running machine to back up, until everything is copied. Each request is limited in time.
-async fn ask_for_backup(dir: &Path, to: &BackupUrl) -> Result<BackupStatus, BackupCommandError> {
+async fn ask_for_backup(
+    dir: &Path,
+    to: &BackupUrl,
+    recipient: Option<Recipient>,
+) -> Result<BackupStatus, BackupCommandError> {
     let mut client = admin_client(dir);
-    let request = Request::new(Method::POST, "/v1/backup").form("to", to);
+    let request =
+        Request::new(Method::POST, "/v1/backup").form("to", to).form_some("recipient", recipient);
     loop {
         let body = ask_for(&mut client, request.clone()).await?;
         let status: BackupStatus = serde_json::from_slice(&body)?;
@@ -150,23 +163,30 @@ pub fn list(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCommandEr
 /// # Errors
 ///
 /// If a backup is damaged. The others are verified too.
-pub fn verify_all(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCommandError> {
+pub fn verify_all(
+    from: &BackupUrl,
+    identities: &Identities,
+    out: &mut dyn Write,
+) -> Result<(), BackupCommandError> {
     let destination = from.open()?;
     let all = found(&*destination, from)?;
     let mut bad = 0;
     for found in &all {
         let location = from.below(&found.folder);
         writeln!(out, "{location}:")?;
-        let near = std::env::temp_dir().join(format!("etcd-{}", NodeId::random()));
-        let verified = fetch(&*destination, &found.folder, &near, Purpose::Read)
+        let private = private_dir()?;
+        let near = private.path().to_owned();
+        let verified = fetch(&*destination, &found.folder, &near, Purpose::Read, identities)
             .map_err(BackupCommandError::from);
         let verified = verified.and_then(|()| {
             let path = near.clone();
             Ok(verify(&LogPath { path, without_end: false }, (false, false), out)?)
         });
-        let _removed = fs::remove_dir_all(&near);
         match verified {
-            Err(BackupCommandError::Output(error)) => return Err(error.into()),
+            Err(
+                error @ (BackupCommandError::Output(_)
+                | BackupCommandError::Backup(BackupError::NoIdentity(_))),
+            ) => return Err(error),
             Err(error) => {
                 let why =
                     ErrorChain(&error).to_string().replace(&*near.to_string_lossy(), &location);
@@ -179,56 +199,61 @@ pub fn verify_all(from: &BackupUrl, out: &mut dyn Write) -> Result<(), BackupCom
     if bad > 0 { Err(BackupCommandError::Invalid(bad, all.len())) } else { Ok(()) }
 }
 
-/// The purpose of fetching a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// The files become those of a new machine, and must be copies.
-    Keep,
-    /// The files are only read, and may be links to the backup.
-    Read,
-}
-
-impl Purpose {
-    fn get(self, destination: &dyn BackupStore, name: &str, to: &Path) -> Result<(), BackupError> {
-        match self {
-            Self::Keep => destination.get(name, to),
-            Self::Read => destination.link_or_copy(name, to),
-        }
-    }
-}
-
-/// Makes the files of a backup available in a new directory.
-pub(super) fn fetch(
-    destination: &dyn BackupStore,
-    folder: &str,
-    into: &Path,
-    purpose: Purpose,
-) -> Result<(), BackupError> {
-    // Fetch the checkpoints first: the archive, which is fetched later, then reaches at least as
-    // far as they do. Its newest file is copied because it may be replaced meanwhile.
-    for (kind, newest_is_for) in [("checkpoints", purpose), ("archive", Purpose::Keep)] {
-        let (from, into) = (format!("{folder}/{kind}"), into.join(kind));
-        fs::create_dir_all(&into).map_err(IoError::at("create", &into))?;
-        let mut missed = None;
-        let others = loop {
-            let mut files = destination.list(&from)?;
-            if kind == "archive" {
-                (files, _) = split_replaced(files);
-            }
-            let Some(StoredFile { name, .. }) = files.pop() else { break files };
-            match newest_is_for.get(destination, &format!("{from}/{name}"), &into.join(&name)) {
-                // The running machine may have replaced the file by a longer one.
-                Err(error) if error.is_missing() && missed != Some(name.clone()) => {
-                    missed = Some(name);
+/// Removes the values that their clusters have erased from all backups at a URL.
+///
+/// # Errors
+///
+/// If a backup cannot be read or written, or ends before an erasure. The others are cleaned too.
+pub fn erase_all(
+    from: &BackupUrl,
+    identities: &Identities,
+    out: &mut dyn Write,
+) -> Result<(), BackupCommandError> {
+    let destination = from.open()?;
+    let mut all = found(&*destination, from)?;
+    // The longest series of a cluster knows of all erasures.
+    all.sort_by_key(|series| (series.cluster.clone(), std::cmp::Reverse(series.last)));
+    let mut bad = 0;
+    for cluster in all.chunk_by(|one, next| one.cluster == next.cluster) {
+        let mut newest = Index(0);
+        for BackupSeries { folder, .. } in cluster {
+            let (location, drafts) = (from.below(folder), private_dir()?);
+            let series = SeriesEraser { destination: &*destination, folder, drafts: drafts.path() };
+            let done = series.redact(identities, &mut Pace::unlimited()).and_then(|done| {
+                if done < newest {
+                    Err(BackupError::EndsBefore("it".to_owned(), newest))
+                } else {
+                    Ok(done)
                 }
-                fetched => break fetched.map(|()| files)?,
+            });
+            match done {
+                Ok(Index(0)) => {
+                    writeln!(out, "{location}: contains no erasure, and keeps all its values")?;
+                }
+                Ok(done) => {
+                    newest = done;
+                    writeln!(out, "{location}: clean up to erasure {done}")?;
+                }
+                Err(error) => {
+                    bad += 1;
+                    let why = ErrorChain(&error)
+                        .to_string()
+                        .replace(&*drafts.path().to_string_lossy(), &location);
+                    writeln!(out, "{location}: not clean: {why}")?;
+                }
             }
-        };
-        for StoredFile { name, .. } in others {
-            purpose.get(destination, &format!("{from}/{name}"), &into.join(&name))?;
         }
     }
-    Ok(())
+    if bad > 0 { Err(BackupCommandError::NotClean(bad, all.len())) } else { Ok(()) }
+}
+
+/// Returns a temporary directory that other users cannot read.
+fn private_dir() -> Result<tempfile::TempDir, BackupError> {
+    let dir = tempfile::Builder::new()
+        .prefix("etcd-")
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir();
+    Ok(dir.map_err(IoError::at("create a directory in", &std::env::temp_dir()))?)
 }
 
 /// Returns the backups at a URL: all of a destination, those of a cluster (`URL/CLUSTER`), or one

@@ -5,6 +5,7 @@ pub mod backup;
 pub mod bench;
 pub mod certificates;
 mod client;
+pub mod erase;
 pub mod force_new_cluster;
 pub mod import;
 pub mod joining;

@@ -10,10 +10,17 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, ClusterId, Command, Index, LogFormat, MemberChange, MemberRole};
+use etcd_log::{
+    AuthenticatedCommand, Batch, ClusterId, Command, Digest, Index, KeyRange, LogFormat,
+    MemberChange, MemberRole, Txn, TxnStep, UserName,
+};
 use etcd_projections::{Skipped, State};
 
 use crate::storage::data_dir::Identity;
+use crate::util::printable::Printable;
+
+/// The number of keys that one transaction deletes. With their directories, they are within its limit.
+const KEYS_AT_ONCE: usize = 500;
 
 /// How a new cluster relates to the one whose history it has.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +38,8 @@ impl Founding {
     /// Returns the log format of the new cluster.
     pub(super) fn format(self, state: &State) -> LogFormat {
         match self {
+            // Redacted commands need that format.
+            _ if state.digest() == Digest::ERASED => LogFormat::BYTES,
             Self::Copy => state.format(),
             Self::Replacement { .. } => state.format().max(Command::Skip {}.format()),
         }
@@ -68,7 +77,28 @@ impl Founding {
         let lacks_vote = machines.role(founder.node) != MemberRole::Voter;
         let changes = cancelled.chain(lacks_vote.then_some((founder.node, MemberChange::Promote)));
         let changes = changes.map(|(node, change)| Command::Member { node, change });
-        let commands = [sync].into_iter().chain(leaves).chain(changes).collect();
+        let commands =
+            delete_erased(state).into_iter().chain([sync]).chain(leaves).chain(changes).collect();
         Arc::new(Batch::new(state.position().time, commands))
     }
+}
+
+/// Returns the commands that delete the keys whose values a later command has erased.
+fn delete_erased(state: &State) -> Vec<Command> {
+    let keys = state.tree().keys_in(&KeyRange::all()).filter(|found| found.value.is_erased());
+    let keys: Vec<_> = keys.map(|found| found.key).collect();
+    if let Some(first) = keys.first() {
+        let (count, first) = (keys.len(), Printable(first));
+        tracing::warn!(
+            "leaving out the keys whose values at that time are erased: {count}, the first is {first}"
+        );
+    }
+    let commands = keys.chunks(KEYS_AT_ONCE).map(|keys| {
+        let steps = keys.iter().map(|key| TxnStep::Delete(KeyRange::of(key))).collect();
+        Command::By(AuthenticatedCommand {
+            user: UserName::root(),
+            command: Box::new(Command::Txn(Txn::of(steps))),
+        })
+    });
+    commands.collect()
 }

@@ -19,12 +19,12 @@ use std::sync::Arc;
 use etcd_log::{Index, IoError, LogError, Wal, WalOptions};
 use etcd_projections::Position;
 
-use super::backup::{BackupCommandError, BackupSeries, Purpose, fetch, found};
+use super::backup::{BackupCommandError, BackupSeries, found};
 use super::force_new_cluster::{RecoverError, SurvivingLog, append, replay};
 use super::log::{Fork, LogPath, ToolError, fork_into};
 use super::new_cluster::Founding;
 use super::previous_tls::PreviousTls;
-use crate::backup::{BackupError, BackupStore, BackupUrl, Series};
+use crate::backup::{BackupError, BackupStore, BackupUrl, Identities, Purpose, Series, fetch};
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
@@ -49,6 +49,8 @@ pub struct Restore {
     pub into: PathBuf,
     /// The name of the new machine. The default is the name of the original one.
     pub name: Option<String>,
+    /// The private keys of encrypted backups.
+    pub identities: Identities,
 }
 
 /// The reason why a restore fails.
@@ -163,7 +165,7 @@ async fn restore_from(
 ) -> Result<Restored, RestoreError> {
     let (fetched, founding) = (data_dir.drafts(), Founding::Replacement { reached: newest });
     let restored = async {
-        fetch(destination, &found.folder, &fetched, Purpose::Keep)?;
+        fetch(destination, &found.folder, &fetched, Purpose::Keep, &restore.identities)?;
         match restore.at {
             Some(at) => {
                 restore_to((at, found.last < newest), data_dir, &fetched, restore, founding)

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use bytesize::ByteSize;
 use chrono::{DateTime, Utc};
 use etcd_follow::{Client, Method, Request, Response};
+use etcd_log::Index;
 use serde::Serialize;
 
 use super::client::{LONG_TIMEOUT, ask};
@@ -173,11 +174,40 @@ impl ClusterStatus {
         let titles = ["NAME", "ROLE", "CLIENTS", "VERSION", "LAG", "SIZE", "BACKUP", "CERT"];
         let now = Utc::now();
         table::write(out, titles, self.machines.iter().map(|machine| cells(machine, now)))?;
+        write_erasure(&self.machines, out)?;
         if !self.problems.is_empty() {
             writeln!(out)?;
         }
         self.problems.iter().try_for_each(|it| writeln!(out, "problem: {}", Printable(it)))
     }
+}
+
+/// Writes which machines and backups still have the values of the newest erasure, if there is one.
+fn write_erasure(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()> {
+    let of = |machine: &MachineRow| machine.status.as_ref()?.erasure.clone();
+    let Some(newest) = machines.iter().filter_map(|it| Some(of(it)?.newest)).max() else {
+        return Ok(());
+    };
+    writeln!(out, "\nerasure {newest}")?;
+    for machine in machines.iter().filter(|machine| machine.role != "unstarted") {
+        let status = of(machine).unwrap_or_default();
+        let so_far = |done: Index| {
+            if done > Index(0) { format!(" ({done} is done)") } else { String::new() }
+        };
+        let files = match &machine.status {
+            None => "unknown".to_owned(),
+            Some(_) if status.done < newest => format!("in progress{}", so_far(status.done)),
+            Some(_) => "done".to_owned(),
+        };
+        let backup = match (status.backup, status.backup_obstacle) {
+            (None, _) => String::new(),
+            (Some(done), _) if done >= newest => ", backup clean".to_owned(),
+            (Some(done), None) => format!(", backup not clean yet{}", so_far(done)),
+            (Some(done), Some(why)) => format!(", backup not clean{}: {why}", so_far(done)),
+        };
+        writeln!(out, "  {}: {files}{}", Printable(&machine.name), Printable(backup))?;
+    }
+    Ok(())
 }
 
 /// Lists the machines with their details.

@@ -9,6 +9,7 @@ mod cluster_faults;
 mod commits;
 mod containers;
 mod damage;
+mod erasing;
 mod expiry;
 mod following;
 mod forged_messages;

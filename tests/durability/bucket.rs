@@ -1,10 +1,11 @@
-//! Backups in S3, with moto as the server. The test needs the feature `s3`:
+//! Backups in S3, with moto as the server. The tests need the feature `s3`:
 //!
 //! ```text
 //! pip install 'moto[server]' && cargo test --features s3 --test durability bucket
 //! ```
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
@@ -43,6 +44,17 @@ impl Bucket {
             .env("AWS_REGION", "us-east-1")
     }
 
+    /// Runs a command, and returns all its output.
+    fn run(&self, args: &[&str]) -> String {
+        let output = self.admit(&mut etcd(args)).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    fn start_machine(&self, data: &Path, target: &str) -> Server {
+        let mut command = etcd(&["-c", "0", "-s", "0", "--backup-to", target, "-d"]);
+        Server::start_command(self.admit(command.arg(data).args(["--backup-interval", "100ms"])))
+    }
+
     fn signal(&self, signal: &str) {
         let pid = self.server.id().to_string();
         assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
@@ -69,18 +81,13 @@ fn backup_catches_up_after_the_bucket_was_unreachable() {
     let (data, found) = (dir.path().join("data"), dir.path().join("found"));
     let bucket = Bucket::start();
     let target = "s3://backups/etcd";
-    let mut command = etcd(&["-c", "0", "-s", "0", "--backup-to", target, "-d"]);
-    bucket.admit(command.arg(&data).args(["--backup-interval", "100ms"]));
-    let server = Server::start_command(&mut command);
+    let server = bucket.start_machine(&data, target);
     let set = |key: &str| {
         let reply = server.put(&format!("/v1/keys/{key}"), &[("value", "x")]);
         assert_eq!(reply.status, 200);
         reply.number("x-etcd-index")
     };
-    let run = |args: &[&str]| {
-        let output = bucket.admit(&mut etcd(args)).output().unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
+    let run = |args: &[&str]| bucket.run(args);
     let has = |last: u64| run(&["backup", "list", target]).contains(&format!(" to {last} "));
     let last = set("a");
     eventually("the command is in the backup", || has(last));
@@ -102,4 +109,26 @@ fn backup_catches_up_after_the_bucket_was_unreachable() {
     assert!(printed.contains(&format!("restored up to index #{last}, at ")), "{printed}");
     let server = Server::start(&found);
     assert_eq!(server.get("/v1/keys/while-away").status, 200);
+}
+
+#[test]
+fn erased_value_leaves_the_bucket() {
+    let (dir, bucket, target) = (TempDir::new().unwrap(), Bucket::start(), "s3://backups/etcd");
+    let server = bucket.start_machine(&dir.path().join("data"), target);
+    for value in ["hunter2", "rotated"] {
+        server.put("/v1/keys/password", &[("value", value)]);
+    }
+    let values_in_backup = |name: &str| {
+        let restored = dir.path().join(name);
+        bucket.run(&["restore", target, "-d", restored.to_str().unwrap()]);
+        let log = bucket.run(&["log", "export", "-d", restored.to_str().unwrap()]);
+        ["hunter2", "rotated"].map(|value| log.contains(value))
+    };
+    eventually("it is backed up", || bucket.run(&["backup", "list", target]).contains(" to 4 "));
+    assert_eq!(values_in_backup("before"), [true, true]);
+    assert_eq!(server.post("/v1/erase/password", &[]).status, 200);
+    eventually("it is clean", || {
+        bucket.run(&["status", "-u", &server.url]).contains("backup clean")
+    });
+    assert_eq!(values_in_backup("after"), [false, true]);
 }

@@ -179,6 +179,11 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
             if let Err(Refusal::Denied(_)) = commit.result {
                 return None;
             }
+            if matches!(&commit.result, Err(Refusal::Repeated(first)) if first.request.hash == etcd_log::RequestHash::ERASED)
+            {
+                // An erasure has removed the stored response.
+                return Some((Response::Unknown, None));
+            }
             let (response, index) = to_response(&commit);
             Some((response, Some(index)))
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd::storage::backfill::FillHistory;
 use etcd_log::{
     BackfillError, Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, NodeId,
-    RaftIndex, Wal, Write,
+    RaftIndex, Redact, Wal, Write,
 };
 use tokio::sync::Notify;
 
@@ -26,6 +26,8 @@ pub(crate) struct Disk {
     synced: usize,
     /// History from before an installed checkpoint, fetched from another machine.
     archive: BTreeMap<RaftIndex, Arc<Entry>>,
+    /// What erasures have left of written entries.
+    redacted: BTreeMap<RaftIndex, Arc<Entry>>,
     /// The longest sync.
     pub(crate) slowest: Duration,
     /// Whether syncs hang.
@@ -40,7 +42,16 @@ impl Default for Disk {
     fn default() -> Self {
         let (written, archive) = (Vec::new(), BTreeMap::new());
         let (hangs, holds_backfill) = (false, false);
-        Self { written, synced: 0, archive, slowest: FAST, hangs, holds_backfill, real: None }
+        Self {
+            written,
+            synced: 0,
+            archive,
+            redacted: BTreeMap::new(),
+            slowest: FAST,
+            hangs,
+            holds_backfill,
+            real: None,
+        }
     }
 }
 
@@ -146,11 +157,24 @@ impl Disk {
         Store::Memory(memory)
     }
 
+    fn after_erasures(&self, entries: Vec<Arc<Entry>>) -> Vec<Arc<Entry>> {
+        entries
+            .into_iter()
+            .map(|entry| self.redacted.get(&entry.id.index).cloned().unwrap_or(entry))
+            .collect()
+    }
+
     /// Copies the contents; `None` for the real log.
     pub(crate) fn copy(&self) -> Option<Self> {
         let (written, archive) = (self.written.clone(), self.archive.clone());
         let synced = written.len();
-        self.real.is_none().then(|| Self { written, synced, archive, ..Self::default() })
+        self.real.is_none().then(|| Self {
+            written,
+            synced,
+            archive,
+            redacted: self.redacted.clone(),
+            ..Self::default()
+        })
     }
 
     /// Returns the entries from the first one on; `None` while history from before a checkpoint is
@@ -165,7 +189,7 @@ impl Disk {
         }
         let first = LogStorage::first(&memory);
         let rest = memory.entries(first..RaftIndex(u64::MAX), usize::MAX).ok()?;
-        let entries = self.archive.values().cloned().chain(rest);
+        let entries = self.archive.values().cloned().chain(self.after_erasures(rest));
         memory.state().missing.is_none().then(|| entries.collect())
     }
 }
@@ -191,7 +215,7 @@ impl LogStorage for SimLog {
         };
         let first = LogStorage::first(memory);
         if range.start >= first || memory.state().missing.is_some() {
-            return memory.entries(range, max_bytes);
+            return Ok(self.disk.lock().unwrap().after_erasures(memory.entries(range, max_bytes)?));
         }
         let archive = &self.disk.lock().unwrap().archive;
         Ok(archive.range(range).map(|(_, entry)| Arc::clone(entry)).take(64).collect())
@@ -232,6 +256,31 @@ impl LogStorage for SimLog {
             Store::Memory(_) => {}
             Store::Real(wal) => wal.note_checkpoints(newest, all),
         }
+    }
+
+    fn rewrite_last(
+        &self,
+        range: Range<RaftIndex>,
+        redact: Redact<'_>,
+    ) -> Result<RaftIndex, LogError> {
+        if let Store::Real(wal) = &self.store {
+            return wal.rewrite_last(range, redact);
+        }
+        let (disk, mut before) = (&mut *self.disk.lock().unwrap(), Index(0));
+        for entry in disk.history().ok_or(LogError::NotRewritable("a part of it is missing"))? {
+            let index = entry.id.index;
+            if let Some(redacted) = range.contains(&index).then(|| redact(&entry, before)).flatten()
+            {
+                let place = if disk.archive.contains_key(&index) {
+                    &mut disk.archive
+                } else {
+                    &mut disk.redacted
+                };
+                place.insert(index, Arc::new(redacted));
+            }
+            before.0 += entry.commands();
+        }
+        Ok(range.start)
     }
 
     fn note_committed(&self, upto: LogId) {

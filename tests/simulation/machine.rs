@@ -395,6 +395,9 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
         tokio::spawn(client::run(world.clone(), Arc::clone(name), clients.clone()));
     }
     tokio::spawn(operator::run(world.clone(), Arc::clone(name), clients.clone()));
+    if crate::erasures::is_enabled() {
+        tokio::spawn(crate::erasures::run(world.clone(), node.clone()));
+    }
     tokio::spawn(past::compare(world.clone(), name.to_string(), node.clone()));
     tokio::spawn(probe::small(world.clone(), Arc::clone(name), clients.clone()));
     tokio::spawn(probe::large(world.clone(), Arc::clone(name), clients.clone()));

@@ -44,6 +44,7 @@ mod client;
 mod copies;
 mod dice;
 mod directed;
+mod erasures;
 mod faults;
 mod forger;
 mod health;
@@ -218,6 +219,10 @@ impl Simulation {
         self.world.check_history()?;
         self.world.v3(|seen| seen.check_leases())?;
         self.world.check_logs()?;
+        assert!(
+            !erasures::is_enabled() || erasures::check_logs(&self.world) > 0,
+            "nothing is erased"
+        );
         self.world.check_no_state_is_retained()?;
         Ok(self.world.clone())
     }
@@ -236,6 +241,7 @@ impl Simulation {
             (self.world.has_converged(), "the states differ"),
             (self.world.watches_are_done(), "a watch has not seen all events"),
             (self.world.past_is_compared(), "the past has not been compared"),
+            (erasures::are_done(&self.world), "an erasure is not done"),
         ];
         conditions.into_iter().filter_map(|(holds, not)| (!holds).then_some(not)).collect()
     }

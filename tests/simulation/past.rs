@@ -106,7 +106,8 @@ pub(crate) async fn compare(world: World, name: String, node: Node) {
     let some = (0..POINTS).map(|_| Index(world.dice().number() % (newest.index.0 + 1)));
     for (index, tree) in replayed(&log, &some.collect()) {
         let Some(was) = read_tree(&world, &name, &node, index).await else { return };
-        if !was.entries().eq(tree.entries()) {
+        let stays = |(key, _): &(KeyPath, &TreeEntry)| !crate::erasures::is_erasable(key);
+        if !was.entries().filter(stays).eq(tree.entries().filter(stays)) {
             return world.violation(format_args!("{name} returns a wrong state after {index}"));
         }
     }

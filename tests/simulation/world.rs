@@ -176,7 +176,7 @@ impl World {
         let mut inner = self.lock();
         let known = inner.events.entry(event.number).or_insert_with(|| event.clone()).clone();
         drop(inner);
-        if known != *event {
+        if !crate::erasures::agree(&known, event) {
             let what = format_args!("{name} returns {event:?}, another machine {known:?}");
             self.violation(what);
         }

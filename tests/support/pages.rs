@@ -11,6 +11,7 @@ pub const PAGES: &[&str] = &[
     "docs/cli.md",
     "docs/cluster.md",
     "docs/embedding.md",
+    "docs/erasing.md",
     "docs/etcd.md",
     "docs/formats.md",
     "docs/guides/configuration.md",

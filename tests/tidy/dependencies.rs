@@ -22,7 +22,7 @@ const LICENCES: [&str; 11] = [
 ];
 
 /// Dependencies in several versions, and which crates need the earlier ones.
-const SEVERAL: [(&str, &str); 12] = [
+const SEVERAL: [(&str, &str); 16] = [
     ("base64", "jsonwebtoken"),
     ("block-buffer", "openraft by sha2"),
     ("console", "goldenscript, in tests"),
@@ -34,7 +34,11 @@ const SEVERAL: [(&str, &str); 12] = [
     ("pem", "jsonwebtoken"),
     ("rand", "turmoil, in tests"),
     ("rand_core", "imbl, and turmoil in tests"),
+    ("sha2", "openraft"),
     ("syn", "macros of derive_more, and others, when they are built"),
+    ("thiserror", "age by i18n-embed"),
+    ("thiserror-impl", "age by i18n-embed"),
+    ("toml", "a macro of age, when it is built"),
 ];
 
 #[derive(Deserialize)]

@@ -19,7 +19,8 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use self::sealed::{Predecessor, Sealed, SealedReader};
 use crate::disk::Disk;
@@ -44,6 +45,9 @@ struct Contents {
     open: Mutex<VecDeque<Arc<SealedReader>>>,
     /// Held while the next file is written.
     sealing: Mutex<()>,
+    /// Keeps a file from being replaced between its lookup and its read.
+    replacing: RwLock<()>,
+    is_erasing: AtomicBool,
 }
 
 impl Archive {
@@ -111,7 +115,16 @@ impl Archive {
             }
         }
         let (files, open, sealing) = (Mutex::new(files), Mutex::default(), Mutex::default());
-        Ok(Self { shared: Arc::new(Contents { dir: dir.to_owned(), files, open, sealing }) })
+        Ok(Self {
+            shared: Arc::new(Contents {
+                dir: dir.to_owned(),
+                files,
+                open,
+                sealing,
+                replacing: RwLock::default(),
+                is_erasing: AtomicBool::new(false),
+            }),
+        })
     }
 
     /// Returns the directory.
@@ -190,10 +203,36 @@ impl Archive {
         let mut files = self.files();
         let last = files.back().map(|last| (last.hash, last.footer.last.index.next()));
         let follows = last.is_none_or(|(hash, next)| {
-            sealed.footer.previous == Some(hash) && sealed.footer.first == next
+            (sealed.footer.previous == Some(hash) || !sealed.footer.is_chained())
+                && sealed.footer.first == next
         });
         assert!(follows, "{} does not follow the last file", sealed.path.display());
         files.push_back(Arc::new(sealed));
+    }
+
+    /// Sets whether files may have values that are about to be erased.
+    pub(crate) fn set_erasing(&self, is_erasing: bool) {
+        self.shared.is_erasing.store(is_erasing, Ordering::SeqCst);
+    }
+
+    /// Returns that. A new file must then be unchained: the hash of such a file would confirm a guess.
+    pub(crate) fn is_erasing(&self) -> bool {
+        self.shared.is_erasing.load(Ordering::SeqCst)
+    }
+
+    /// Puts the synced draft in the place of the file at `sealed.path`. The caller must hold
+    /// [`Self::sealing`].
+    pub(crate) fn replace(&self, disk: &dyn Disk, sealed: Sealed) -> Result<(), LogError> {
+        let draft = sealed::draft(self.dir());
+        {
+            let _replacing = self.shared.replacing.write().unwrap_or_else(PoisonError::into_inner);
+            disk.rename(&draft, &sealed.path).map_err(IoError::at("rename", &draft))?;
+            lock(&self.shared.open).clear();
+            let mut files = self.files();
+            let file = files.iter_mut().find(|file| file.path == sealed.path);
+            *file.expect("only the holder of the lock removes files") = Arc::new(sealed);
+        }
+        Ok(disk.sync_dir(self.dir()).map_err(IoError::at("sync", self.dir()))?)
     }
 
     /// Removes the files up to an entry from the list, and returns them.
@@ -219,6 +258,7 @@ impl Archive {
     ///
     /// If the block is damaged or cannot be read.
     pub(crate) fn entries(&self, index: RaftIndex) -> Result<Vec<Arc<Entry>>, LogError> {
+        let _reading = self.shared.replacing.read().unwrap_or_else(PoisonError::into_inner);
         match self.file_of(index) {
             Some(file) => self.reader(&file)?.entries(index),
             None => Ok(Vec::new()),
@@ -232,6 +272,7 @@ impl Archive {
     ///
     /// As [`Self::entries`].
     pub(crate) fn find(&self, index: Index) -> Result<Option<(RaftIndex, Index)>, LogError> {
+        let _reading = self.shared.replacing.read().unwrap_or_else(PoisonError::into_inner);
         let Some(file) = self.file_with(|file| file.footer.index < index) else { return Ok(None) };
         if index <= file.footer.before {
             return Ok(Some((file.footer.first, file.footer.before)));
@@ -300,7 +341,8 @@ fn check_name(
     next: (RaftIndex, Index),
 ) -> Result<(), LogError> {
     let (from, to) = (file.footer.before.next(), file.footer.index);
-    if (from, to) == (first, last) {
+    // An erasure may have trimmed the file.
+    if to == last && (from == first || (from > first && !file.footer.is_chained())) {
         return Ok(());
     }
     let what = format!("file holds commands {from} to {to}");
@@ -314,7 +356,8 @@ fn check_order(file: &Sealed, before: &Sealed, next: (RaftIndex, Index)) -> Resu
         let shown = |(entry, command)| format!("entry {entry} and command {command}");
         return Err(Gap::before(&file.path, shown(begins), shown(next), next));
     }
-    if file.footer.previous != Some(before.hash) {
+    let is_chained = file.footer.is_chained() && before.footer.is_chained();
+    if is_chained && file.footer.previous != Some(before.hash) {
         let what = format!("file does not follow {}", before.path.display());
         return Err(Damage::at(&file.path, 0, next, what));
     }

@@ -86,6 +86,9 @@
 //! | `stage`, `restoreStaged` | a restore in several commands: see `log/src/types/staged.rs` |
 //! | `shiftLeases` | `from`, `to`: a time that does not count for leases; optionally `grace` in seconds, and `fast`: see [`LeaseShift`](crate::LeaseShift) |
 //! | `member` | `node`, and a `change`: see [`MemberChange`](crate::MemberChange) |
+//! | `revert` | see [`Revert`](crate::Revert) |
+//! | `erase`, `retain` | see [`Erase`](crate::Erase); `range`, and optionally `seconds` |
+//! | `tested`, `refused` | what an erasure leaves of earlier commands: see `log/src/types/redacted.rs` |
 //!
 //! Keys are clean paths: one slash before each part, and none at the end. Since format 7 they can be
 //! any text of up to 4096 bytes and 128 slashes. Since format 9, any other key is an object with its

@@ -263,6 +263,12 @@ impl Encoder<'_> {
         self.write_frame(ENTRY, left, |out| entry.encode(out))
     }
 
+    /// Appends a frame that only fills space: the current vote again, and white space.
+    pub(crate) fn write_padding(&mut self, vote: Vote, bytes: usize, left: u16) -> usize {
+        let json = serde_json::to_vec(&vote).expect("a vote is plain data");
+        self.write_frame(VOTE, left, |out| out.extend([json, vec![b' '; bytes]].concat()))
+    }
+
     fn write_json(&mut self, kind: u8, left: u16, json: &impl Serialize) -> usize {
         self.write_frame(kind, left, |out| {
             serde_json::to_writer(out, json)
@@ -453,47 +459,4 @@ fn u64_at(bytes: &[u8; HEADER], at: usize) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn encoded(record: &Record) -> Vec<u8> {
-        let mut out = Vec::new();
-        let mut chain = Chain { sequence: 6, crc: 0xfeed };
-        let mut encoder = Encoder { out: &mut out, chain: &mut chain, salt: 99, commit: 3 };
-        assert_eq!(encoder.write(record, 1), 0);
-        out
-    }
-
-    #[test]
-    fn frame_is_read_back_as_written() {
-        let record = Record::Purge { upto: LogId::default() };
-        let bytes = encoded(&record);
-        let header = check(&bytes).unwrap();
-        assert_eq!((header.salt, header.sequence, header.commit), (99, 7, 3));
-        assert_eq!((header.previous, header.left), (0xfeed, 1));
-        assert_eq!(decode(&header, &bytes[HEADER..]).unwrap(), record);
-    }
-
-    #[test]
-    fn every_flipped_bit_is_noticed() {
-        let bytes = encoded(&Record::Vote(Vote::default()));
-        for bit in 0..bytes.len() * 8 {
-            let mut flipped = bytes.clone();
-            flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(check(&flipped).is_err(), "bit {bit}");
-        }
-    }
-
-    proptest! {
-        /// For arbitrary bytes, the reader neither panics nor accepts a length beyond their end.
-        #[test]
-        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            if let Ok(header) = check(&bytes) {
-                prop_assert!(HEADER + header.length <= bytes.len());
-                let _record = decode(&header, &bytes[HEADER..HEADER + header.length]);
-            }
-        }
-    }
-}
+mod tests;

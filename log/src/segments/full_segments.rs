@@ -104,7 +104,6 @@ impl FullSegments {
     }
 
     /// Returns the last commit in a released segment.
-    #[cfg(test)]
     pub(crate) fn released(&self) -> u64 {
         self.lock().released
     }

@@ -136,6 +136,29 @@ impl Workload {
         self.settle();
     }
 
+    /// Redacts all entries, file by file, and wipes the segments. Returns the number of files.
+    fn erase(&mut self) -> usize {
+        let redact = |entry: &Entry| fixtures::entry(entry.id.index.0, entry.id.term.0, "erased");
+        let mut model = self.models.last().unwrap().clone();
+        let last = model.entries.last().unwrap().id;
+        self.wal.note_committed(last);
+        self.wal.end_segment().unwrap();
+        let (mut rest, mut files) = (self.wal.first()..last.index.next(), 0);
+        while !rest.is_empty() {
+            let replace = |entry: &Entry, _| Some(Entry::clone(&redact(entry)));
+            rest.end = self.wal.rewrite_last(rest.clone(), &replace).unwrap();
+            for entry in model.entries.iter_mut().filter(|entry| entry.id.index >= rest.end) {
+                *entry = redact(entry);
+            }
+            self.models.push(model.clone());
+            self.disk.acknowledge(self.models.len() - 1);
+            files += 1;
+        }
+        self.wal.allow_sealing(last.index);
+        fixtures::eventually("the segments are wiped", || self.wal.wipe().unwrap());
+        files
+    }
+
     /// Waits until there is nothing left to seal, delete or release.
     fn settle(&self) {
         let dir = self.dir.path().join("wal");
@@ -277,6 +300,28 @@ fn crash_at_any_step_loses_no_acknowledged_write() {
     assert!(count(|step| matches!(step, DiskOp::Acknowledged(_))) > 60);
     let found = crash_everywhere(Image::default(), &steps, work.dir.path(), &work.models);
     assert!(found > 500, "{found} disks");
+}
+
+/// Each file has all its original entries or none, and no original follows a redacted one.
+#[test]
+fn crash_during_an_erasure_loses_nothing_else() {
+    let mut work = Workload::new();
+    work.vote();
+    work.append(12);
+    work.checkpoint();
+    work.append(5);
+    work.conflict(2);
+    assert!(work.erase() > 1, "no sealed file was replaced");
+    let mut image = Image::default();
+    work.disk.steps().iter().for_each(|step| image.apply(step));
+    for (path, content) in image.after(Crash::LosesAll) {
+        assert!(!content.windows(8).any(|it| it == b"vvvvvvvv"), "{}", path.display());
+    }
+    work.wal.trim(RaftIndex(3)).unwrap();
+    assert_eq!(work.wal.first(), RaftIndex(4));
+    // The wiped segments are used again.
+    work.append(14);
+    crash_everywhere(Image::default(), &work.disk.steps(), work.dir.path(), &work.models);
 }
 
 /// Opening a log repairs it, and may be interrupted by a crash itself.

@@ -91,6 +91,14 @@ impl RecordingDisk {
         Ok(result)
     }
 
+    /// Keeps the known content of a segment current when the log itself writes to it.
+    fn note_overwritten(&self, path: &Path, bytes: &[u8], offset: u64) {
+        let mut known = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        if let (Some((_, content)), Ok(offset)) = (known.get_mut(path), usize::try_from(offset)) {
+            content.iter_mut().skip(offset).zip(bytes).for_each(|(old, new)| *old = *new);
+        }
+    }
+
     /// Derives okaywal's operations from the directory. When a commit is complete, its segment is
     /// synced; its changes come first.
     fn note_segments(&self, dir: &Path, committed: Option<&Committed>, steps: &mut Vec<DiskOp>) {
@@ -125,7 +133,6 @@ impl RecordingDisk {
 /// Records the segments that okaywal's own thread has released, oldest first, with a sync of the
 /// directory after each. They may already be reused.
 fn note_released(known: &mut Files, now: &Listing, dir: &Path, steps: &mut Vec<DiskOp>) {
-    let is_spare = |path: &Path| path.to_string_lossy().ends_with("-cp");
     let mut gone: Vec<PathBuf> =
         known.keys().filter(|path| !is_spare(path) && !now.contains_key(*path)).cloned().collect();
     gone.sort_by_key(|path| number_of(path));
@@ -145,6 +152,11 @@ impl Disk for RecordingDisk {
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         let file = RealDisk.open(path)?;
+        let is_open = !self.segments.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        if let Some(dir) = path.parent().filter(|_| is_open && is_spare(path)) {
+            // okaywal may have given it this name after the last commit.
+            self.observe(dir);
+        }
         Ok(Box::new(RecordingFile { disk: self.clone(), path: path.to_owned(), file }))
     }
 
@@ -184,7 +196,10 @@ struct RecordingFile {
 impl DiskFile for RecordingFile {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let step = DiskOp::Write(self.path.clone(), offset, bytes.to_vec());
-        self.disk.record(step, || self.file.write_at(bytes, offset))
+        self.disk.record(step, || {
+            self.disk.note_overwritten(&self.path, bytes, offset);
+            self.file.write_at(bytes, offset)
+        })
     }
 
     fn set_len(&mut self, length: u64) -> io::Result<()> {
@@ -218,6 +233,10 @@ impl Segments for RecordingSegments {
     fn close(self: Box<Self>) {
         self.segments.close();
     }
+}
+
+fn is_spare(path: &Path) -> bool {
+    path.to_string_lossy().ends_with("-cp")
 }
 
 /// Returns the number in a segment's name.

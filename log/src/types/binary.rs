@@ -18,7 +18,7 @@ use super::command::{Command, TestAndSet, Ttl};
 use super::key_path::KeyPath;
 use super::restore::RestoreChange;
 use super::txn::{Target, Txn, TxnStep};
-use super::value::{Value, binary_value};
+use super::value::{Value, may_be_url};
 
 /// The fields of [`Command::SetBytes`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +61,17 @@ impl SetBytes {
 
     /// Returns the counterpart of a command that sets a key, if it has a binary value.
     fn of(command: &Command) -> Option<Self> {
+        if matches!(command, Command::Set { value, .. } if !may_be_url(value)) {
+            return None;
+        }
+        Self::from_text(command).filter(|set| {
+            !set.value.is_text()
+                || matches!(&set.condition, Some(SetIf::Value(prev)) if !prev.is_text())
+        })
+    }
+
+    /// Returns the counterpart of a command that sets a key to a text.
+    pub(super) fn from_text(command: &Command) -> Option<Self> {
         let (key, text, ttl, condition) = match command {
             Command::Set { key, value, ttl } => (key, value, ttl, None),
             Command::Create { key, value, ttl } => (key, value, ttl, Some(SetIf::Absent)),
@@ -69,9 +80,7 @@ impl SetBytes {
             }
             _ => return None,
         };
-        let expects_bytes = matches!(&condition, Some(SetIf::Value(prev)) if !prev.is_text());
-        let value = binary_value(text).or_else(|| expects_bytes.then(|| text.into()))?;
-        Some(Self { key: key.clone(), value, ttl: *ttl, condition })
+        Some(Self { key: key.clone(), value: text.into(), ttl: *ttl, condition })
     }
 }
 

@@ -26,11 +26,14 @@ use super::access::{
 use super::addressed::AddressedCommand;
 use super::alarm::Alarm;
 use super::binary::SetBytes;
+use super::erase::Erase;
 use super::format::LogFormat;
 use super::key_path::KeyPath;
+use super::key_range::KeyRange;
 use super::lease::{LeaseChange, LeaseShift};
 use super::member::MemberChange;
 use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
+use super::redacted::Tested;
 use super::request::IdempotentCommand;
 use super::restore::{Restore, RestoreChange};
 use super::revert::Revert;
@@ -224,6 +227,20 @@ pub enum Command {
     },
     /// Repeats changes of another store at their revision, before any machine has joined (format 9).
     TakeOver(TakeOver),
+    /// Removes earlier values from history (format 9).
+    Erase(Box<Erase>),
+    /// Limits how long replaced values are kept, or removes the limit (format 9). The leader erases them.
+    Retain {
+        /// The keys.
+        range: KeyRange,
+        /// The limit; absent to remove it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        seconds: Option<u64>,
+    },
+    /// What an erasure leaves of a command that has compared one key (format 9).
+    Tested(Tested),
+    /// What an erasure leaves of a command whose refusal may depend on the values (format 9).
+    Refused {},
 }
 
 /// The fields of [`Command::TestAndSet`].
@@ -312,7 +329,13 @@ impl Command {
             | Self::Lease { .. }
             | Self::ExtendLeases { .. } => LogFormat(7),
             Self::Skip {} | Self::Alarm { .. } => LogFormat(8),
-            Self::ShiftLeases(_) | Self::Member { .. } | Self::TakeOver(_) => LogFormat(9),
+            Self::ShiftLeases(_)
+            | Self::Member { .. }
+            | Self::TakeOver(_)
+            | Self::Erase(_)
+            | Self::Retain { .. }
+            | Self::Tested(_)
+            | Self::Refused {} => LogFormat(9),
         }
     }
 

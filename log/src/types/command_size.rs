@@ -4,6 +4,7 @@ use super::binary::{SetBytes, SetIf};
 use super::command::{Command, TestAndSet};
 use super::json_text::written;
 use super::key_path::KeyPath;
+use super::redacted::{Tested, TestedChange};
 use super::value::Value;
 
 /// Which size is wanted.
@@ -32,7 +33,13 @@ impl Measure {
     }
 
     pub(super) fn value(self, value: &Value) -> usize {
-        if value.is_text() { self.text(&value.encoded()) } else { value.len() }
+        if value.is_text() {
+            self.text(&value.encoded())
+        } else if value.is_erased() {
+            128
+        } else {
+            value.len()
+        }
     }
 }
 
@@ -75,6 +82,7 @@ impl Command {
             | Self::Compact { .. }
             | Self::Lease { .. }
             | Self::Skip {}
+            | Self::Refused {}
             | Self::Alarm { .. }
             | Self::ShiftLeases(_)
             | Self::ExtendLeases { .. } => 0,
@@ -87,6 +95,12 @@ impl Command {
             Self::Revert(revert) => {
                 128 + revert.changes.iter().map(|it| it.sum(size)).sum::<usize>()
             }
+            Self::Erase(erase) => 128 + erase.range.encoded_size(),
+            Self::Retain { range, .. } => range.encoded_size(),
+            Self::Tested(Tested { key, then: TestedChange::Set(value, _), .. }) => {
+                128 + size.key(key) + size.value(value)
+            }
+            Self::Tested(Tested { key, .. }) => 128 + size.key(key),
             Self::Txn(txn) => txn.sum(size),
             Self::TakeOver(taken) => taken.sum(size),
             Self::As(asked) => 128 + size.text(asked.id.as_str()) + asked.command.sum(size),

@@ -106,6 +106,13 @@ impl Entry {
         }
     }
 
+    /// Returns whether two entries are equal, or may differ only by an erasure.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        let Some((one, another)) = self.batch().zip(other.batch()) else { return self == other };
+        (self.id, one.time, one.indexes()) == (other.id, another.time, another.indexes())
+            && (one == another || one.is_redacted() || another.is_redacted())
+    }
+
     /// Returns the approximate encoded size of the entry, in bytes.
     pub fn written_size(&self) -> usize {
         self.batch().map_or(256, |batch| batch.written_size())

@@ -10,6 +10,7 @@
 //! format 7   txn, compact, lease, extendLeases; keys that are not clean paths
 //! format 8   skip, alarm
 //! format 9   setBytes, putBytes: binary values; keys of any bytes; stage, restoreStaged; shiftLeases; member
+//!            erase, retain; tested, refused and placeholders, which erasures leave in earlier commands
 //! ```
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format

@@ -73,6 +73,35 @@ impl KeyRange {
         if key.is_root() { vec![Self::below(key)] } else { vec![Self::of(key), Self::below(key)] }
     }
 
+    /// Returns the range of all keys that begin with these bytes.
+    pub fn with_prefix(prefix: &KeyPath) -> Self {
+        let start = prefix.as_bytes();
+        let last = start.iter().rposition(|byte| *byte < u8::MAX);
+        let end = last.map(|last| [&start[..last], &[start[last] + 1]].concat().into());
+        Self { start: Arc::from(start), end }
+    }
+
+    /// Returns the lowest directory that contains a range. Reading old events there is cheaper than
+    /// everywhere.
+    pub fn directory(&self) -> KeyPath {
+        if self.is_one_key() {
+            return KeyPath::from_bytes(self.start()).unwrap_or_else(KeyPath::top);
+        }
+        let start = self.start();
+        // All keys of the range begin with the text that both bounds share, if the end continues it by
+        // one character only, as that of a prefix does.
+        let Some(end) = self.end() else { return KeyPath::top() };
+        let shared = start.iter().zip(end).take_while(|(start, end)| start == end).count();
+        let slash = start[..shared].iter().rposition(|byte| *byte == b'/');
+        // `/a0` is the end of the keys that begin with `/a/`.
+        let is_below = start.get(shared) == Some(&b'/') && end.get(shared..) == Some(b"0");
+        let directory = if is_below { Some(shared) } else { slash };
+        // Only a path is a directory, so this asks for that of a key there.
+        let child =
+            directory.and_then(|slash| KeyPath::from_bytes(&[&start[..=slash], b"x"].concat()));
+        child.and_then(|child| child.parent()).unwrap_or_else(KeyPath::top)
+    }
+
     /// Returns whether the range contains `key`.
     pub fn holds(&self, key: &KeyPath) -> bool {
         self.holds_bytes(key.as_bytes())

@@ -159,6 +159,16 @@ macro_rules! hash {
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct $name(pub $number);
 
+        impl $name {
+            /// Replaces a hash that has covered an erased value, since it would confirm a guess.
+            pub const ERASED: Self = Self(<$number>::MAX);
+
+            /// Returns whether two hashes are equal, or one of them is erased.
+            pub fn agrees_with(self, other: Self) -> bool {
+                self == other || self == Self::ERASED || other == Self::ERASED
+            }
+        }
+
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, $format, self.0)
@@ -187,6 +197,15 @@ hash! {
     /// A hash over a client's request, which tells a retry from another request with the same id.
     /// Its text form has 16 hexadecimal digits.
     RequestHash, u64, "{:016x}"
+}
+
+impl Digest {
+    /// Returns random bits.
+    pub(crate) fn random() -> Self {
+        let mut bytes = [0; 16];
+        getrandom::fill(&mut bytes).expect("the operating system gives random numbers");
+        Self(u128::from_le_bytes(bytes))
+    }
 }
 
 /// Logged time, in nanoseconds since the Unix epoch: the leader's clock when it proposed the batch.

@@ -121,6 +121,8 @@ impl TryFrom<Read> for IdempotentCommand {
                 | Command::RestoreStaged(_)
                 | Command::Revert(_)
                 | Command::SetBytes(_)
+                | Command::Tested(_)
+                | Command::Refused {}
         ) || said(&command).is_some();
         if !is_clients {
             return Err("this command cannot have a request id");
@@ -171,6 +173,10 @@ fn said(command: &Command) -> Option<RequestHash> {
         | Command::Txn(_)
         | Command::Compact { .. }
         | Command::Alarm { .. }
+        | Command::Erase(_)
+        | Command::Retain { .. }
+        | Command::Tested(_)
+        | Command::Refused {}
         | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }

@@ -70,6 +70,11 @@ pub enum Target {
     Value(Arc<str>),
     /// The value of the key, compared with a binary one (format 9).
     Bytes(Value),
+    /// The value of the key, compared with one that is erased (format 9).
+    Erased {
+        /// Whether all conditions of the transaction have held.
+        held: bool,
+    },
 }
 
 impl Target {
@@ -159,7 +164,9 @@ impl Txn {
 
     /// Returns whether a key, a range or a value needs log format 9.
     pub(super) fn needs_bytes(&self) -> bool {
-        let compares = |it: &Condition| it.range.is_long() || matches!(it.target, Target::Bytes(_));
+        let compares = |it: &Condition| {
+            it.range.is_long() || matches!(it.target, Target::Bytes(_) | Target::Erased { .. })
+        };
         self.conditions.iter().any(compares)
             || self.steps().any(|step| match step {
                 TxnStep::Put { key, .. } => !key.is_path(),

@@ -22,11 +22,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use super::access::UserName;
+use super::numbers::Index;
+
 /// The beginning of an encoded value.
 const PREFIX: &str = "data:;base64,";
 
 /// The value of a key. Clones share its bytes. It displays as its [text](Self::encoded), and values are
-/// equal if their texts are.
+/// equal if their texts are. An earlier value may be [erased](Self::erased): then it has no bytes.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Value(Content);
 
@@ -35,7 +38,52 @@ enum Content {
     /// Text that is no valid data URL.
     Text(Arc<str>),
     /// With a thin pointer, a value takes two words, as text alone does.
-    Binary(Arc<Box<[u8]>>),
+    Other(Arc<Other>),
+}
+
+#[derive(PartialEq, Eq, Hash)]
+enum Other {
+    Binary(Box<[u8]>),
+    Erased(Box<Placeholder>),
+}
+
+/// What history keeps of an erased value. Quotas have counted its size, so a replay needs that.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Placeholder {
+    erased: Erased,
+    bytes: u32,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    binary: bool,
+}
+
+impl Placeholder {
+    fn into_value(self) -> Value {
+        Value(Content::Other(Arc::new(Other::Erased(Box::new(self)))))
+    }
+}
+
+/// Which command has erased a value.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Erased {
+    /// Its index.
+    pub index: Index,
+    /// Its user; absent if it has none, or enforces retention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<UserName>,
+    /// Whether it enforces retention.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retention: bool,
+}
+
+impl fmt::Display for Erased {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.by {
+            Some(user) => write!(f, "erased by {user} in {}", self.index),
+            None if self.retention => write!(f, "erased by retention in {}", self.index),
+            None => write!(f, "erased in {}", self.index),
+        }
+    }
 }
 
 // Each key holds a value.
@@ -50,7 +98,42 @@ impl Value {
 
     /// Returns the value with these bytes whose text is a data URL, even if they are UTF-8.
     pub fn binary(bytes: impl Into<Box<[u8]>>) -> Self {
-        Self(Content::Binary(Arc::new(bytes.into())))
+        Self(Content::Other(Arc::new(Other::Binary(bytes.into()))))
+    }
+
+    /// Returns the placeholder that replaces this value when it is erased.
+    pub fn erase(&self, erased: &Erased) -> Self {
+        if self.is_erased() {
+            return self.clone();
+        }
+        let bytes = u32::try_from(self.len()).unwrap_or(u32::MAX);
+        Placeholder { erased: erased.clone(), bytes, binary: !self.is_text() }.into_value()
+    }
+
+    /// Returns which command has erased the value, if it is a placeholder.
+    pub fn erased(&self) -> Option<&Erased> {
+        self.placeholder().map(|placeholder| &placeholder.erased)
+    }
+
+    /// Returns whether this is the placeholder of an erased value.
+    pub fn is_erased(&self) -> bool {
+        self.placeholder().is_some()
+    }
+
+    /// Returns [`Self::len`] and [`Self::encoded_len`] as they were before any erasure.
+    pub fn original_lengths(&self) -> (usize, usize) {
+        match self.placeholder() {
+            Some(&Placeholder { bytes, binary: true, .. }) => {
+                (bytes as usize, url_len(bytes as usize))
+            }
+            Some(&Placeholder { bytes, .. }) => (bytes as usize, bytes as usize),
+            None => (self.len(), self.encoded_len()),
+        }
+    }
+
+    fn placeholder(&self) -> Option<&Placeholder> {
+        let Content::Other(other) = &self.0 else { return None };
+        if let Other::Erased(placeholder) = &**other { Some(placeholder) } else { None }
     }
 
     /// Returns the value that a text of the log or of the v1 API stands for.
@@ -62,7 +145,10 @@ impl Value {
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             Content::Text(text) => text.as_bytes(),
-            Content::Binary(bytes) => bytes,
+            Content::Other(other) => match &**other {
+                Other::Binary(bytes) => bytes,
+                Other::Erased(_) => &[],
+            },
         }
     }
 
@@ -70,7 +156,7 @@ impl Value {
     pub fn as_str(&self) -> Option<&str> {
         match &self.0 {
             Content::Text(text) => Some(text),
-            Content::Binary(bytes) => str::from_utf8(bytes).ok(),
+            Content::Other(_) => str::from_utf8(self.as_bytes()).ok(),
         }
     }
 
@@ -93,13 +179,14 @@ impl Value {
     pub fn encoded(&self) -> Cow<'_, str> {
         match &self.0 {
             Content::Text(text) => Cow::Borrowed(text),
-            Content::Binary(bytes) => Cow::Owned(encode_url(bytes)),
+            Content::Other(_) if self.is_erased() => Cow::Borrowed(""),
+            Content::Other(_) => Cow::Owned(encode_url(self.as_bytes())),
         }
     }
 
     /// Returns the length of [`Self::encoded`], without making it.
     pub fn encoded_len(&self) -> usize {
-        if self.is_text() { self.len() } else { url_len(self.len()) }
+        if self.is_text() || self.is_erased() { self.len() } else { url_len(self.len()) }
     }
 }
 
@@ -129,7 +216,7 @@ impl From<&Value> for Arc<str> {
     fn from(value: &Value) -> Self {
         match &value.0 {
             Content::Text(text) => Arc::clone(text),
-            Content::Binary(bytes) => encode_url(bytes).into(),
+            Content::Other(_) => value.encoded().into(),
         }
     }
 }
@@ -142,20 +229,29 @@ impl AsRef<[u8]> for Value {
 
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.encoded())
+        match self.erased() {
+            Some(erased) => write!(f, "({erased})"),
+            None => f.pad(&self.encoded()),
+        }
     }
 }
 
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.encoded(), f)
+        if self.is_erased() {
+            fmt::Display::fmt(self, f)
+        } else {
+            fmt::Debug::fmt(&self.encoded(), f)
+        }
     }
 }
 
-/// Formats for people get the text; the others get binary values as bytes.
+/// Formats for people get the text; the others get binary values as bytes. A placeholder is an object.
 impl Serialize for Value {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.is_text() || serializer.is_human_readable() {
+        if let Some(placeholder) = self.placeholder() {
+            placeholder.serialize(serializer)
+        } else if self.is_text() || serializer.is_human_readable() {
             serializer.serialize_str(&self.encoded())
         } else {
             serializer.serialize_bytes(self.as_bytes())
@@ -171,7 +267,7 @@ impl<'de> Deserialize<'de> for Value {
 
 struct ValueVisitor;
 
-impl de::Visitor<'_> for ValueVisitor {
+impl<'de> de::Visitor<'de> for ValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -185,6 +281,11 @@ impl de::Visitor<'_> for ValueVisitor {
     fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Value, E> {
         Ok(Value::binary(bytes))
     }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Value, A::Error> {
+        Placeholder::deserialize(de::value::MapAccessDeserializer::new(map))
+            .map(Placeholder::into_value)
+    }
 }
 
 /// Returns the text that stands for the bytes of a value.
@@ -197,9 +298,9 @@ pub fn decode_value(text: &str) -> Cow<'_, [u8]> {
     decode_url(text).map_or(Cow::Borrowed(text.as_bytes()), Cow::Owned)
 }
 
-/// Returns the value that a text stands for, if the text is a data URL.
-pub(super) fn binary_value(text: &str) -> Option<Value> {
-    decode_url(text).map(Value::binary)
+/// Returns whether a text begins as a data URL does.
+pub(super) fn may_be_url(text: &str) -> bool {
+    text.starts_with(PREFIX)
 }
 
 /// Returns bytes as text, if they can stand for themselves.

@@ -99,6 +99,12 @@ impl Archiver {
     /// Verifies a file, and reports it if it is damaged.
     fn verify(&self, file: &Sealed) {
         let verified = file.verify(|| self.full_segments.is_stopped());
+        if self.reader.archive().file_of(file.footer.last.index).is_none()
+            || matches!(verified, Err(LogError::Rewritten(_)))
+        {
+            // An erasure has replaced or removed it.
+            return;
+        }
         self.reader.damaged().note(file, verified.is_err());
         if let Err(error) = verified {
             (self.on_notice)(Notice::Damaged(error));
@@ -182,6 +188,9 @@ impl Archiver {
 
     fn write_sealed(&self, settled: &Settled, from: Predecessor) -> Result<Sealed, LogError> {
         let mut file = SealedWriter::create(&*self.disk, self.reader.archive().dir(), from)?;
+        if self.reader.archive().is_erasing() {
+            file = file.unchained()?;
+        }
         for index in settled.first.0..=settled.last.index.0 {
             if self.full_segments.is_stopped() {
                 return Err(LogError::Closed);
@@ -242,6 +251,20 @@ mod tests {
     fn sealed(wal: &Wal) -> Option<RaftIndex> {
         wait_for_archiver(wal);
         wal.reader().last_archived().map(|id| id.index)
+    }
+
+    #[test]
+    fn file_that_is_sealed_during_an_erasure_has_no_hash_of_another() {
+        let (_dir, wal) = filled(20);
+        wal.note_checkpoints(Some(RaftIndex(19)), None);
+        let is_chained = |committed| {
+            wal.note_committed(entry(committed, 1, "").id);
+            wait_for_archiver(&wal);
+            wal.reader().archive().newest().unwrap().footer.is_chained()
+        };
+        assert!(is_chained(11));
+        wal.end_segment().unwrap();
+        assert!(!is_chained(19));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::segments::frame::{Installed, Record, Truncation};
 use crate::segments::tail::Tail;
 use crate::storage::{Done, LogState, WRITE_ENTRIES, Write};
-use crate::types::{Entry, Index};
+use crate::types::{Entry, Index, Vote};
 
 /// The size of entries from which on a commit accepts no more writes, in bytes.
 const COMMIT_BYTES: usize = 8 << 20;
@@ -38,6 +38,8 @@ pub(super) struct Group {
 pub(super) enum Item {
     Record(Record),
     Entry(Arc<Entry>),
+    /// Fills a part of the segment.
+    Padding(Vote),
 }
 
 /// The state of the log at some point, as a base frame stores it.

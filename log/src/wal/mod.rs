@@ -14,14 +14,16 @@ pub(crate) mod backfill;
 mod group;
 pub(crate) mod options;
 mod pruner;
+mod rewriter;
 mod watchdog;
+mod wiper;
 mod writer;
 
 use std::fmt;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -40,8 +42,10 @@ use crate::recovery::repair::repair;
 use crate::recovery::scan;
 use crate::recovery::scanned::{Recovered, Scanned};
 use crate::segments::full_segments::{Covered, FullSegments};
-use crate::storage::{Done, LogState, LogStorage, Write};
+use crate::storage::{Done, LogState, LogStorage, Redact, Write};
 use crate::types::{Entry, Index, LogId, RaftIndex};
+use crate::wal::rewriter::Rewriter;
+use crate::wal::wiper::{SegmentEnds, Wiper};
 
 /// A durable Raft log: okaywal segments and an archive of sealed files.
 ///
@@ -54,6 +58,9 @@ pub struct Wal {
     pruner: Pruner,
     threads: Arc<Threads>,
     is_hanging: Arc<AtomicBool>,
+    ends: SegmentEnds,
+    /// The last segment that was ended on request.
+    ended: Arc<AtomicU64>,
 }
 
 /// The threads of a log.
@@ -127,7 +134,7 @@ impl Wal {
         };
         let mut writer = Writer::new(options, disk, scanned, &reader, &full_segments, receiver)?;
         writer.begin().inspect_err(|_| full_segments.close())?;
-        let is_hanging = writer.is_hanging();
+        let (is_hanging, ends, ended) = (writer.is_hanging(), writer.ends.clone(), Arc::default());
         let threads = Threads {
             full_segments: full_segments.clone(),
             submitter: submitter.clone(),
@@ -135,7 +142,7 @@ impl Wal {
             archiver: spawn("log-archiver", options, &full_segments, move || archiver.run())?,
         };
         let threads = Arc::new(threads);
-        Ok(Self { reader, full_segments, submitter, pruner, threads, is_hanging })
+        Ok(Self { reader, full_segments, submitter, pruner, threads, is_hanging, ends, ended })
     }
 
     /// Returns a reader of this log.
@@ -276,6 +283,38 @@ impl LogStorage for Wal {
 
     fn note_committed(&self, upto: LogId) {
         self.reader.tail().set_committed(upto);
+    }
+
+    /// okaywal can end a segment early, but loses writes that way. So this fills it.
+    fn end_segment(&self) -> Result<(), LogError> {
+        self.reader.archive().set_erasing(true);
+        let current = self.ends.newest();
+        while self.ends.newest() == current {
+            let (sender, written) = mpsc::channel();
+            self.submitter.send(Request::Pad(Box::new(move |result| drop(sender.send(result)))))?;
+            written.recv().unwrap_or(Err(LogError::Closed))?;
+        }
+        self.ended.store(current, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn rewrite_last(
+        &self,
+        range: Range<RaftIndex>,
+        redact: Redact<'_>,
+    ) -> Result<RaftIndex, LogError> {
+        Rewriter(&self.pruner).rewrite_last(range, redact)
+    }
+
+    fn trim(&self, upto: RaftIndex) -> Result<(), LogError> {
+        Rewriter(&self.pruner).trim(upto)
+    }
+
+    fn wipe(&self) -> Result<bool, LogError> {
+        self.reader.archive().set_erasing(false);
+        let Self { ends, full_segments, .. } = self;
+        let wiper = Wiper { disk: &*self.pruner.disk, dir: self.reader.dir(), ends, full_segments };
+        wiper.run(self.ended.load(Ordering::Relaxed))
     }
 }
 

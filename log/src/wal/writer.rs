@@ -36,9 +36,13 @@ use crate::types::NodeId;
 use crate::wal::group::{Group, Item, Written};
 use crate::wal::options::WalOptions;
 use crate::wal::watchdog::Watchdog;
+use crate::wal::wiper::SegmentEnds;
 
 /// The maximum time that the commit index waits for another write to be stored with.
 const IDLE: Duration = Duration::from_secs(1);
+
+/// The number of commits with which an empty segment is filled. Each delays other writes only briefly.
+const PADDINGS: usize = 32;
 
 /// A request to the writer's thread.
 pub(crate) enum Request {
@@ -48,6 +52,8 @@ pub(crate) enum Request {
         after: Box<Written>,
         done: Done,
     },
+    /// Fills a part of the current segment.
+    Pad(Done),
     Close(Done),
 }
 
@@ -63,6 +69,7 @@ pub(crate) struct Writer {
     disk: Arc<dyn Disk>,
     segments: Box<dyn Segments>,
     size: SegmentSize,
+    pub(super) ends: SegmentEnds,
     high_water: HighWaterFile,
     full_segments: FullSegments,
     requests: Receiver<Request>,
@@ -101,9 +108,9 @@ impl Submitter {
         let mut tail = self.reader.tail();
         tail.apply(&write);
         let after = Box::new(Written::of(&tail));
-        // Sent while the tail is locked, so that the disk gets the writes in the order of the tail.
-        let sent = requests.send(Request::Write { write, after, done });
+        // The writer needs the tail as soon as it wakes. The other lock keeps the writes in order.
         drop(tail);
+        let sent = requests.send(Request::Write { write, after, done });
         if let Err(mpsc::SendError(Request::Write { done, .. })) = sent {
             done(Err(LogError::Closed));
         }
@@ -143,11 +150,13 @@ impl Writer {
     ) -> Result<Self, LogError> {
         let (dir, size) = (&options.dir, options.segment_size());
         let segments = disk.segments(dir, size, full_segments.clone());
-        let active = scanned.active();
+        let (active, ends) = (scanned.active(), SegmentEnds::default());
+        ends.lock().extend(scanned.whole.iter().map(|it| (it.file.first_commit, it.length as u64)));
         let (on_fatal, on_notice) = (&options.on_fatal, &options.on_notice);
         Ok(Self {
             segments: segments.map_err(IoError::at("open the segments of", dir))?,
             size,
+            ends,
             high_water: HighWaterFile::open(&**disk, dir)?,
             disk: Arc::clone(disk),
             full_segments: full_segments.clone(),
@@ -220,6 +229,10 @@ impl Writer {
         while let Some(request) = next {
             match request {
                 Request::Write { write, after, done } => group.push(write, *after, done),
+                Request::Pad(done) => {
+                    group.items.push(Item::Padding(group.after.state.vote.unwrap_or_default()));
+                    group.callbacks.push(done);
+                }
                 Request::Close(done) => {
                     group.close = Some(done);
                     break;
@@ -257,7 +270,7 @@ impl Writer {
         }
         self.commit += 1;
         let places = self.encode(&group.items);
-        let begun = Instant::now();
+        let (mut ends, begun) = (self.ends.lock(), Instant::now());
         let committed = self.segments.commit(self.commit, &self.buffer);
         let (segment, offset) = committed.map_err(|error| {
             let first = self.segment.map_or(self.commit, |(first, _)| first);
@@ -266,11 +279,14 @@ impl Writer {
         (self.on_commit)(begun.elapsed());
         self.check_position(segment, offset);
         if opens_segment {
+            *ends = ends.split_off(&self.full_segments.released());
             // okaywal syncs the directory after creating a file, but not after renaming one.
             self.disk.sync_dir(&self.dir).map_err(IoError::at("sync", &self.dir))?;
         }
         self.high_water.write(self.commit, self.chain)?;
         let end = offset + (BEFORE_FRAMES + self.buffer.len() + AFTER_FRAMES) as u64;
+        ends.insert(segment, end);
+        drop(ends);
         self.segment = Some((segment, end));
         self.note_places(&group.items, &places, segment, offset);
         self.written = group.after;
@@ -299,6 +315,9 @@ impl Writer {
             let start = match item {
                 Item::Record(record) => encoder.write(record, left),
                 Item::Entry(entry) => encoder.write_entry(entry, left),
+                Item::Padding(vote) => {
+                    encoder.write_padding(*vote, self.size.allocated as usize / PADDINGS, left)
+                }
             };
             places.push((start, encoder.out.len() - start));
         }

@@ -156,6 +156,7 @@ impl Access {
             | Command::TestAndDelete { key, .. }
             | Command::Refresh { key, .. }
             | Command::DeleteDir { key } => write(key),
+            Command::Tested(tested) => write(&tested.key),
             Command::DeleteTree { key } => Some(Permission::WriteBelow(key.clone())),
             Command::As(asked) => return self.permit_command(by, &asked.command),
             Command::By(authored) => {
@@ -172,6 +173,7 @@ impl Access {
             | Command::Join(_)
             | Command::Sync { .. }
             | Command::Skip {}
+            | Command::Refused {}
             | Command::Upgrade { .. } => None,
             Command::Leave { .. } | Command::Member { .. } => by.map(|_| Permission::Everything),
             Command::User { name, change: UserChange::Password(_) } if by == Some(name) => None,
@@ -186,6 +188,8 @@ impl Access {
             | Command::Auth { .. }
             | Command::Compact { .. }
             | Command::Alarm { .. }
+            | Command::Erase(_)
+            | Command::Retain { .. }
             | Command::Quota { .. } => Some(Permission::Everything),
             _ => unknown_variant(command),
         };

@@ -62,7 +62,8 @@ pub(crate) struct ValueSize {
 
 impl ValueSize {
     pub(crate) fn of(value: &Value) -> Self {
-        Self { raw: value.len(), encoded: value.encoded_len() }
+        let (raw, encoded) = value.original_lengths();
+        Self { raw, encoded }
     }
 
     /// Returns the length that counts in a log format.

@@ -50,6 +50,9 @@ pub enum Rejection {
     /// As [`Refusal::NotStaged`].
     #[serde(skip)]
     NotStaged(Index),
+    /// As [`Refusal::Erased`].
+    #[serde(skip)]
+    Erased,
     /// The command is a retry. The client gets the first outcome as its response.
     #[serde(skip)]
     Repeated(Arc<FirstAnswer>),
@@ -167,7 +170,7 @@ conversions! {
     RequestForgotten, Denied(denied), AccountNotFound(key), RootNeeded,
     TooManyTokens(user), Compacted(first), FutureRevision(revision), LeaseNotFound(id),
     LeaseExists(id), LeaseFull(id), TooManyLeases, TreeTooLarge(key),
-    Reserved(key), InvalidMachine(name),
+    Reserved(key), InvalidMachine(name), Erased,
 }
 
 impl Rejection {

@@ -18,12 +18,13 @@ pub(crate) mod txn;
 use std::num::NonZeroU64;
 
 use etcd_log::{
-    Command, Index, KeyPath, LogFormat, LogTime, Restore, RestoreChange, SetBytes, SetIf, Stage,
-    StagedRestore, TestAndSet, Ttl, Value,
+    Command, Erase, Index, KeyPath, LogFormat, LogTime, Restore, RestoreChange, SetBytes, SetIf,
+    Stage, StagedRestore, TestAndSet, Tested, TestedChange, Ttl, Value,
 };
 
 use crate::accounts::access::Access;
 use crate::cluster::alarms::decide_alarm;
+use crate::cluster::erasures::decide_retain;
 use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, deadline};
@@ -60,6 +61,8 @@ pub(crate) enum Decision<'c> {
     Txn(TxnPlan),
     /// It repeats changes of another store.
     TakeOver(Box<TakeOverPlan>),
+    /// It erases values, unless that is done already.
+    Erase(&'c Erase),
 }
 
 /// Decides what a command does at a logged time. `last` is the index of the command before it. The
@@ -131,6 +134,10 @@ pub(crate) fn decide<'c>(
         Command::Alarm { alarm, raised } => Change(decide_alarm(tree, *alarm, *raised)?),
         // It only has an effect as a batch of its own.
         Command::Skip {} => return Err(Refusal::NothingToDo),
+        Command::Erase(erase) => Decision::Erase(erase),
+        Command::Retain { range, seconds } => Change(decide_retain(tree, range, *seconds)?),
+        Command::Tested(tested) => decide_tested(tree, tested, time)?,
+        Command::Refused {} => return Err(Refusal::Erased),
         Command::Join(machine) => join(tree, machine)?,
         Command::Leave { name } => leave(tree, name)?,
         Command::Member { node, change } => Change(change_member(tree, *node, change)?),
@@ -218,6 +225,26 @@ fn test_and_set(
 ) -> Result<(KeyPath, TreeChange), Refusal> {
     let (found, _) = compare(tree, key, Some(expected))?;
     Ok((key.clone(), TreeChange::Set { value, prev: Some(found), deadline: deadline(ttl, time) }))
+}
+
+fn decide_tested<'c>(
+    tree: &KeyTree,
+    tested: &Tested,
+    time: LogTime,
+) -> Result<Decision<'c>, Refusal> {
+    let (key, (found, _)) = (&tested.key, compare(tree, &tested.key, None)?);
+    if let Some(expected) = tested.missed.clone() {
+        return Err(Refusal::TestFailed { found, expected });
+    }
+    Ok(match &tested.then {
+        TestedChange::Set(value, ttl) => {
+            Decision::Change(set(tree, key, value.clone(), *ttl, time)?)
+        }
+        TestedChange::Delete => Decision::Change(delete(tree, key)?),
+        TestedChange::Refresh(ttl) => {
+            Decision::Refresh { key: key.clone(), time, deadline: time.plus_seconds(ttl.get()) }
+        }
+    })
 }
 
 fn set_bytes(

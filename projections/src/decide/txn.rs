@@ -103,6 +103,9 @@ fn holds_within(tree: &KeyTree, txn: &Txn, visited: &mut usize) -> Result<bool, 
 /// Returns whether all keys of a condition's range match it. Counts them, and stops after as many as a
 /// transaction may compare.
 fn holds_one(tree: &KeyTree, condition: &Condition, visited: &mut usize) -> bool {
+    if let Target::Erased { held } = condition.target {
+        return held;
+    }
     let expected = if let Target::Value(text) = &condition.target {
         decode_value(text)
     } else if let Target::Bytes(value) = &condition.target {
@@ -304,6 +307,7 @@ fn matches(found: Option<&KeyRef<'_>>, condition: &Condition, value: &[u8]) -> b
             Some(found) => found.value.as_bytes().cmp(value),
             None => return false,
         },
+        Target::Erased { held } => return *held,
         target => unknown_variant(target),
     };
     match condition.result {

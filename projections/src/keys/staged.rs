@@ -6,6 +6,7 @@ use etcd_log::{Command, Index, KeyPath, LogTime, RestoreChange, Stage};
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
+use crate::model::erasure::Erasure;
 use crate::model::refusal::Refusal;
 
 /// A command that has staged changes, as checkpoints store it.
@@ -88,6 +89,16 @@ impl Staged {
         let kept =
             self.0.clone().into_iter().filter(|(_, parts)| parts.last().is_some_and(is_recent));
         self.0 = kept.collect();
+    }
+
+    /// Forgets the restores that may bring back what is erased.
+    pub(crate) fn erase(&mut self, erasure: &Erasure) {
+        let is_covered = |part: &Arc<StagedPart>| {
+            part.index <= erasure.upto.index
+                && part.stage.changes.iter().any(|it| erasure.range.holds(it.key()))
+        };
+        self.0 =
+            self.0.clone().into_iter().filter(|(_, parts)| !parts.iter().any(is_covered)).collect();
     }
 
     pub(crate) fn parts(&self) -> impl Iterator<Item = &Arc<StagedPart>> {

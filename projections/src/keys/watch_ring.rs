@@ -14,12 +14,14 @@
 //!
 //! Not here: the waiting clients and the keys that they watch.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, Index, Revision};
 use imbl::Vector;
 
 use crate::compat::LentEvents;
+use crate::model::erasure::Erasure;
 use crate::model::event::TreeEvent;
 use crate::model::key_change::{KeyChange, Undo};
 use crate::model::position::Position;
@@ -201,6 +203,23 @@ impl WatchRing {
     pub(crate) fn apply_event(&mut self, event: Arc<TreeEvent>) {
         self.incomplete = event.number;
         self.apply(KeyChange::new(event, Undo::default(), EventRevisions::default()));
+    }
+
+    /// Erases values in the events.
+    pub(crate) fn erase(&mut self, erasure: &Erasure) {
+        let mut replaced = BTreeSet::new();
+        self.lent.clear();
+        for at in (0..self.changes.len()).rev() {
+            let (change, event) = (&self.changes[at], self.changes[at].event());
+            if event.number <= erasure.upto.event
+                && erasure.range.holds(&event.key)
+                && !change.is_internal()
+            {
+                let erased = change.erase(&erasure.command, !replaced.insert(event.key.clone()));
+                self.bytes -= event.size() - erased.event().size();
+                self.changes[at] = erased;
+            }
+        }
     }
 
     fn push_event(&mut self, event: Arc<TreeEvent>) {

@@ -3,6 +3,7 @@
 pub(crate) mod cluster_value;
 pub(crate) mod commit;
 pub(crate) mod denied;
+pub(crate) mod erasure;
 pub(crate) mod event;
 pub(crate) mod key_change;
 pub(crate) mod key_value;

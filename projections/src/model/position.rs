@@ -56,6 +56,13 @@ pub struct Bookmark {
     pub digest: Digest,
 }
 
+impl Bookmark {
+    /// Returns whether two bookmarks are equal, as far as their digests are not erased.
+    pub fn agrees_with(self, other: Self) -> bool {
+        self.position == other.position && self.digest.agrees_with(other.digest)
+    }
+}
+
 /// The error of a text that is not a [`Bookmark`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid bookmark: expected INDEX-EVENT-TIME-DIGEST")]

@@ -83,6 +83,8 @@ pub enum Refusal {
     Reserved(KeyPath),
     /// The machine's name or URLs cannot be encoded as a key and its value.
     InvalidMachine(Arc<str>),
+    /// The command was refused, and an erasure has removed it with the reason.
+    Erased,
 }
 
 impl Refusal {
@@ -113,6 +115,7 @@ impl Refusal {
             | Self::Overtaken { .. }
             | Self::Denied(_)
             | Self::NotStaged(_)
+            | Self::Erased
             | Self::TreeTooLarge(_)
             | Self::OverQuota { .. }
             // These commands cannot have a request id.
@@ -141,6 +144,7 @@ impl Refusal {
             | Self::Overtaken { .. }
             | Self::NothingToDo
             | Self::NotStaged(_)
+            | Self::Erased
             | Self::Repeated(_)
             | Self::RequestIdUsed
             | Self::RequestForgotten
@@ -171,6 +175,7 @@ impl fmt::Display for Refusal {
             Self::NotEmpty(key) => write!(f, "not empty: {key}"),
             Self::KeyExists(key) => write!(f, "key already exists: {key}"),
             Self::Overtaken { base } => write!(f, "another command was applied after {base}"),
+            Self::Erased => f.write_str("the reason is erased"),
             Self::NothingToDo => f.write_str("nothing to do"),
             Self::NotStaged(index) => write!(f, "the changes of {index} are no longer staged"),
             Self::Repeated(first) => write!(f, "duplicate of command {}", first.index),

@@ -52,6 +52,14 @@ pub enum RecordedResult {
     Evicted,
 }
 
+impl RequestRecord {
+    /// Removes all that may tell of a value: the result, and the hash of the request.
+    pub(crate) fn erase(&mut self) {
+        Arc::make_mut(&mut self.request).hash = RequestHash::ERASED;
+        self.result = RecordedResult::Evicted;
+    }
+}
+
 impl RecordedResult {
     /// Returns the total length of its texts, in bytes.
     pub(crate) fn size(&self) -> usize {

@@ -10,6 +10,7 @@
 //! │  └─ users/alice      the user `alice`
 //! ├─ cluster             the identity of the cluster and the log format
 //! ├─ compacted           the first revision that clients of etcd v3 can read
+//! ├─ erasures/c0         the last erasure of a range, named after a hash of that
 //! ├─ leases/e1           the lease `e1`, with its lifetime in seconds
 //! │  └─ %2Fapp%2Fa       the key `/app/a` has this lease
 //! ├─ machines
@@ -17,6 +18,7 @@
 //! │  └─ node2
 //! ├─ members/a4          what an operator has set for the member `a4`
 //! ├─ quotas/%2Fapp       the quota of the subtree `/app`
+//! ├─ retention/c0        how long the replaced values of a range are kept
 //! ├─ shifted             the time up to which the leases are shifted
 //! └─ skipped             where numbers were last skipped, after a restore
 //! ```
@@ -182,6 +184,16 @@ pub(crate) fn skipped_key() -> KeyPath {
 /// Returns the directory with the alarms.
 pub(crate) fn alarms_key() -> KeyPath {
     KeyPath::clean(ALARMS_KEY).expect("the system's keys are short")
+}
+
+/// Returns the directory with the erasures.
+pub(crate) fn erasures_key() -> KeyPath {
+    system_key().child("erasures")
+}
+
+/// Returns the directory with the retention settings.
+pub(crate) fn retention_key() -> KeyPath {
+    system_key().child("retention")
 }
 
 /// Returns the directory with the leases.

@@ -112,7 +112,7 @@ impl Requests {
         time: LogTime,
     ) -> Result<(), Refusal> {
         match self.get(by, &asked.id, time) {
-            Some(first) if first.request.hash == asked.hash => {
+            Some(first) if first.request.hash.agrees_with(asked.hash) => {
                 Err(Refusal::Repeated(Arc::new(first.clone())))
             }
             Some(_) => Err(Refusal::RequestIdUsed),
@@ -229,6 +229,16 @@ impl Requests {
             }
             self.evicted += 1;
         }
+    }
+
+    /// Erases the records up to a command. All are affected, since a refusal does not name its key.
+    pub(crate) fn erase(&mut self, upto: Index) {
+        let count = self.records().take_while(|record| record.index <= upto).count();
+        for at in 0..count {
+            self.bytes -= self.entries[at].record.result.size();
+            self.record_mut(at).erase();
+        }
+        self.evicted = self.evicted.max(count);
     }
 
     fn push(&mut self, record: RequestRecord) {

@@ -113,6 +113,7 @@ fn recorded_refusals_are_the_same_in_all_versions() {
         Refusal::LeaseFull(_) = Refusal::LeaseFull(LeaseId(1)) => false,
         Refusal::TooManyLeases = Refusal::TooManyLeases => false,
         Refusal::NotStaged(_) = Refusal::NotStaged(Index(1)) => false,
+        Refusal::Erased = Refusal::Erased => false,
         Refusal::Reserved(_) = Refusal::Reserved(key()) => true,
         Refusal::InvalidMachine(_) = Refusal::InvalidMachine(text()) => true,
     }

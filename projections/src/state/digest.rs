@@ -10,8 +10,13 @@
 //! Machines with the same digest at the same position have processed the same history, and have the
 //! same state. The hash detects bugs and damage. It is not cryptographic, and does not detect
 //! manipulation.
+//!
+//! In the replay of a redacted log, the digest is erased from the first item that has lost a part, up to the
+//! next anchor.
 
-use etcd_log::{Digest, KeyPath, LogFormat, Revision, SecretHash, UserName, Value};
+use etcd_log::{
+    Anchor, Digest, KeyPath, LogFormat, RequestHash, Revision, SecretHash, UserName, Value,
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::model::denied::Denied;
@@ -72,8 +77,27 @@ impl Digester {
     ) {
         self.buffer.clear();
         self.buffer.extend_from_slice(&self.digest.0.to_le_bytes());
-        Layout { buffer: &mut self.buffer, format }.item(position, item, request);
-        self.digest = Digest(xxh3_128(&self.buffer));
+        let mut layout =
+            Layout { buffer: &mut self.buffer, format, is_erased: self.digest == Digest::ERASED };
+        layout.item(position, item, request);
+        self.digest =
+            if layout.is_erased { Digest::ERASED } else { Digest(xxh3_128(&self.buffer)) };
+    }
+
+    /// Continues after an erasure.
+    pub(super) fn anchor(&mut self, anchor: Anchor) {
+        match anchor {
+            Anchor::Salt(_) if self.digest == Digest::ERASED => {}
+            Anchor::Salt(salt) => self.digest.0 ^= salt.0,
+            Anchor::Digest(digest) => self.digest = digest,
+        }
+    }
+
+    /// Gives a digest to a new cluster whose history ends before the next anchor.
+    pub(super) fn restart_if_erased(&mut self) {
+        if self.digest == Digest::ERASED {
+            self.digest = Digest::default();
+        }
     }
 }
 
@@ -81,6 +105,8 @@ impl Digester {
 struct Layout<'a> {
     buffer: &'a mut Vec<u8>,
     format: LogFormat,
+    /// Whether a part is missing because of an erasure.
+    is_erased: bool,
 }
 
 impl Layout<'_> {
@@ -136,6 +162,7 @@ impl Layout<'_> {
         self.buffer.push(4);
         self.text(id.as_str());
         self.number(hash.0);
+        self.is_erased |= *hash == RequestHash::ERASED;
         self.option(*at, |layout, at| layout.number(at.0));
         self.user(by.as_ref());
     }
@@ -164,6 +191,7 @@ impl Layout<'_> {
     /// Encodes the text of a value; from format 9 on, the bytes of a binary one, after a length that no
     /// text has.
     fn value(&mut self, value: &Value) {
+        self.is_erased |= value.is_erased();
         if value.is_text() || self.format < LogFormat::BYTES {
             return self.text(&value.encoded());
         }
@@ -253,6 +281,7 @@ impl Layout<'_> {
             Refusal::LeaseFull(id) => self.tagged_number(26, id.0),
             Refusal::TooManyLeases => self.buffer.push(27),
             Refusal::NotStaged(index) => self.tagged_number(28, index.0),
+            Refusal::Erased => self.is_erased = true,
         }
     }
 

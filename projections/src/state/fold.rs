@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use etcd_log::{
-    Command, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime, RestoreChange,
-    SecretHash, Stage, Txn, UserName, Value,
+    Command, Erase, IdempotentCommand, KeyPath, LeaseChange, LeaseId, LogFormat, LogTime,
+    RestoreChange, SecretHash, Stage, Txn, UserName, Value,
 };
 
 use super::State;
 use super::digest::Item;
+use crate::cluster::erasures::decide_erase;
 use crate::cluster::skipped::Skipped;
 use crate::decide::revert::check_guard;
 use crate::decide::take_over::TakeOverPlan;
@@ -61,6 +62,9 @@ impl<'s> Fold<'s> {
         let asked = if let Command::As(asked) = command { Some(asked) } else { None };
         (self.takes_index, self.by) = (true, by.cloned());
         self.request = asked.map(|asked| request(by, asked));
+        if let Command::Sync { .. } = command {
+            self.state.digester.restart_if_erased();
+        }
         let decision = self.decide(asked, command);
         let reads = matches!(&decision, Ok(Decision::Txn(plan)) if plan.has_reads);
         let keys_before = reads.then(|| self.state.tree.clone());
@@ -142,7 +146,10 @@ impl<'s> Fold<'s> {
             }
             Decision::TakeOver(plan) => state.quotas.permit(&plan.txn.changes)?,
             // These add nothing to the keys of clients.
-            Decision::Accounts(_) | Decision::EndLease(_) | Decision::Refresh { .. } => {}
+            Decision::Accounts(_)
+            | Decision::EndLease(_)
+            | Decision::Refresh { .. }
+            | Decision::Erase(_) => {}
         }
         Ok(decision)
     }
@@ -168,6 +175,7 @@ impl<'s> Fold<'s> {
             }
             Decision::Txn(plan) => return Ok(self.txn(plan)),
             Decision::TakeOver(plan) => self.take_over(*plan),
+            Decision::Erase(erase) => self.erase(erase)?,
         }
         Ok(Success::Changed)
     }
@@ -210,6 +218,18 @@ impl<'s> Fold<'s> {
         self.advance(Item::Txn { succeeded: result.succeeded, revision });
         self.change_and_prune(changes, &leases);
         Success::Txn(result)
+    }
+
+    /// Records an erasure, and removes from the state all that tells of its values.
+    fn erase(&mut self, erase: &Erase) -> Result<(), Refusal> {
+        let (erasure, change) = decide_erase(&self.state.tree, erase, self.by.as_ref())?;
+        self.change(change, None);
+        self.state.ring.erase(&erasure);
+        self.state.requests.erase(erasure.upto.index);
+        self.state.staged.erase(&erasure);
+        self.state.trail.erase();
+        self.state.digester.anchor(erase.anchor);
+        Ok(())
     }
 
     fn take_over(&mut self, TakeOverPlan { revision, txn, inherited }: TakeOverPlan) {

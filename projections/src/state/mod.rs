@@ -276,7 +276,7 @@ impl State {
     }
 
     /// Compares the state after an entry with the one that a proposer had after the same entry.
-    /// Both the position and the digest must be equal.
+    /// Both the position and the digest must be equal, unless a digest is erased.
     ///
     /// Succeeds without a comparison if the state after the entry is no longer recorded. If the
     /// check names no entry, compares only if this state is at the position of the check.
@@ -288,7 +288,7 @@ impl State {
     pub fn compare(&self, check: &Check) -> Result<(), Diverged> {
         let Some(found) = self.recorded(check) else { return Ok(()) };
         let expected = StateDigest { position: position_of(check), digest: check.digest };
-        if found == expected {
+        if found.position == expected.position && found.digest.agrees_with(expected.digest) {
             return Ok(());
         }
         let at = check.entry.map_or(CheckedAt::Command(check.index), CheckedAt::Entry);

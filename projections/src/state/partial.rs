@@ -237,6 +237,7 @@ fn keys_of_command(
         | Command::TestAndDelete { key, .. }
         | Command::Refresh { key, .. } => found(key),
         Command::TestAndSet(command) => found(&command.key),
+        Command::Tested(command) => found(&command.key),
         Command::SetBytes(command) => found(&command.key),
         Command::DeleteTree { key } => {
             found(key);
@@ -274,6 +275,9 @@ fn keys_of_command(
         | Command::Compact { .. }
         | Command::Skip {}
         | Command::Alarm { .. }
+        | Command::Erase(_)
+        | Command::Retain { .. }
+        | Command::Refused {}
         | Command::Join(_)
         | Command::Member { .. }
         | Command::Leave { .. } => {}

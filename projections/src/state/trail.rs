@@ -54,6 +54,11 @@ impl Trail {
         self.entries.push_back(TrailEntry { entry, position, digest });
     }
 
+    /// Forgets all entries, whose digests cover erased values.
+    pub(crate) fn erase(&mut self) {
+        self.entries.clear();
+    }
+
     /// Returns the position and digest after an entry, if they are recorded.
     pub(crate) fn find(&self, entry: RaftIndex) -> Option<(Position, Digest)> {
         let found = self.entries.iter().rev().find(|found| found.entry <= entry)?;

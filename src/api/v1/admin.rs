@@ -66,9 +66,12 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 /// directory. Returns how far the copy reaches.
 async fn back_up(client: &Client, request: &mut ApiRequest) -> Result<Response, Problem> {
     let fields = Fields::of_request(request).await?;
-    fields.allow_only(&["to", "timeout"])?;
+    fields.allow_only(&["to", "recipient", "timeout"])?;
     let to = fields.backup_url()?.ok_or(Problem::invalid("Backup: To Required"))?;
-    match client.back_up(to, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT)).await {
+    let recipient = fields.text("recipient")?.map(|text| text.parse()).transpose();
+    let recipient =
+        recipient.map_err(|_| Problem::invalid("Recipient: Expected A Public Key Of age"))?;
+    match client.back_up(to, recipient, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT)).await {
         Ok(status) => Ok(Response::json(to_vec(&status))),
         Err(BackUpError::NotOwner) => Err(Problem::owner_only()),
         Err(error) => {

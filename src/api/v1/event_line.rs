@@ -56,6 +56,8 @@ impl<'a> EventLine<'a> {
         line.text(b"client", self.client.map(|client| client.to_string()).as_deref());
         line.number(b"restored", self.restored);
         line.text(b"machine", self.machine);
+        line.object(b"prevErased", self.prev_value.and_then(Value::erased));
+        line.object(b"erased", self.value.and_then(Value::erased));
         line.end()
     }
 }

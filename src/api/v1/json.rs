@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use chrono::{Local, SecondsFormat};
-use etcd_log::{Index, KeyPath, LogTime, MemberRole, UserName, Value};
+use etcd_log::{Erased, Index, KeyPath, LogTime, MemberRole, UserName, Value};
 use etcd_projections::{Position, Quota, TreeChange, TreeEntry, TreeEvent, unknown_variant};
 use serde::Serialize;
 
@@ -175,12 +175,19 @@ pub fn child(name: &str, node: &TreeEntry) -> Vec<u8> {
         key: &'a str,
         value: &'a str,
         r#type: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        erased: Option<&'a Erased>,
     }
     let (value, r#type) = match node {
         TreeEntry::File { value, .. } => (value.encoded(), "f"),
         TreeEntry::Directory => (".".into(), "d"),
     };
-    to_vec(&Child { key: name, value: &value, r#type })
+    to_vec(&Child {
+        key: name,
+        value: &value,
+        r#type,
+        erased: node.value().and_then(Value::erased),
+    })
 }
 
 /// A position in a stream, from which a client can continue.
@@ -224,16 +231,23 @@ pub fn state(key: &KeyPath, position: Position) -> Vec<u8> {
 }
 
 /// Serializes the difference of a key between two points in time.
-pub fn net_change(key: &KeyPath, from: Option<&str>, to: Option<&str>) -> Vec<u8> {
+pub fn net_change(key: &KeyPath, from: Option<&Value>, to: Option<&Value>) -> Vec<u8> {
     #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
     struct NetChange<'a> {
         key: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
-        from: Option<&'a str>,
+        from: Option<Cow<'a, str>>,
         #[serde(skip_serializing_if = "Option::is_none")]
-        to: Option<&'a str>,
+        to: Option<Cow<'a, str>>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        from_erased: Option<&'a Erased>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        to_erased: Option<&'a Erased>,
     }
-    to_vec(&NetChange { key: &key.escaped(), from, to })
+    let [from_erased, to_erased] = [from, to].map(|value| value.and_then(Value::erased));
+    let [from, to] = [from, to].map(|value| value.map(Value::encoded));
+    to_vec(&NetChange { key: &key.escaped(), from, to, from_erased, to_erased })
 }
 
 /// Serializes the deletion of a directory with everything below it: the number of deleted keys, and

@@ -48,6 +48,19 @@ impl JsonObject {
         }
     }
 
+    /// Adds an object, unless it is `None`.
+    #[inline]
+    pub(in crate::api) fn object<const N: usize>(
+        &mut self,
+        name: &[u8; N],
+        object: Option<&impl serde::Serialize>,
+    ) {
+        if let Some(object) = object {
+            self.name(name);
+            self.text.extend(super::escapes::to_vec(object));
+        }
+    }
+
     /// Adds a flag if it is set.
     pub(in crate::api) fn flag<const N: usize>(&mut self, name: &[u8; N], flag: bool) {
         if flag {

@@ -28,7 +28,7 @@ use super::stream::StreamFormat;
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::{Pieces, Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
-use crate::node::{Client, View};
+use crate::node::{Client, PastError, View};
 use crate::util::path_encoding::ENCODED;
 
 /// The maximum size of a listing that is written directly.
@@ -86,6 +86,11 @@ impl ListingKind {
     ) -> Option<Response> {
         match (tree.entry(key), self) {
             (None, _) => Some(Problem::not_found().into_response()),
+            (Some(TreeEntry::File { value, .. }), Self::Children { .. })
+                if let Some(erased) = value.erased() =>
+            {
+                Some(Problem::past("At", PastError::Erased(erased.clone())).into_response())
+            }
             (Some(TreeEntry::File { value, .. }), Self::Children { raw: true }) => {
                 Some(Response::value(value))
             }

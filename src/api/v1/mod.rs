@@ -6,6 +6,7 @@ pub(super) mod api_request;
 mod commits;
 mod conditional;
 mod decode;
+mod erase;
 mod escapes;
 mod event_line;
 mod form;
@@ -124,8 +125,12 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
             Err(problem)
         }
         ("/v1/restore", &Method::POST) => Box::pin(restore::restore(client, key?, request)).await,
-        ("/v1/restore", _) => key.and(Err(Problem::method("POST"))),
         ("/v1/quotas", _) => Box::pin(quotas::route(client, key?, request)).await,
+        ("/v1/erase", &Method::POST) => Box::pin(erase::erase(client, key?, request)).await,
+        ("/v1/restore" | "/v1/erase", _) => key.and(Err(Problem::method("POST"))),
+        ("/v1/retention", _) if rest.len() <= 1 => {
+            Box::pin(erase::retention(client, request)).await
+        }
         ("/v1/auth", _) => {
             let path = rest.to_owned();
             Box::pin(accounts::route(client, &path, request)).await

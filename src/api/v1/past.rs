@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, UserName, Value};
+use etcd_log::{KeyPath, UserName};
 use etcd_projections::TreeEvent;
 use hyper::Request;
 use tokio::time::Instant;
@@ -205,8 +205,7 @@ pub(super) async fn timeline<B>(
 
 /// Returns the line of a key that differs.
 pub(super) fn change_line(NetChange { key, from, to }: &NetChange) -> Vec<u8> {
-    let [from, to] = [from, to].map(|value| value.as_ref().map(Value::encoded));
-    json::net_change(key, from.as_deref(), to.as_deref())
+    json::net_change(key, from.as_ref(), to.as_ref())
 }
 
 /// Streams lines, and holds a permit until the last one is made.

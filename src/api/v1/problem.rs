@@ -138,6 +138,10 @@ impl Problem {
                 let text = format!("{subject}: {moment} Is No Longer Kept; The Oldest Is {oldest}");
                 Self::new(ErrorCode::HistoryExpired, text)
             }
+            PastError::Erased(erased) => Self::new(
+                ErrorCode::HistoryExpired,
+                format!("{subject}: The Value Was Erased By Command {}", erased.index.0),
+            ),
             PastError::BeforeFirst { moment } => {
                 let text = format!("{subject}: {moment} Is Before The First Command");
                 Self::invalid(format!("{text}; To Restore The Empty State, Use at=0"))

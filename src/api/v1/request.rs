@@ -39,7 +39,7 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_TTL: u64 = 1000 * 365 * 24 * 3600;
 
 /// The names of all fields.
-const NAMES: [&str; 44] = [
+const NAMES: [&str; 47] = [
     "value",
     "raw",
     "prevValue",
@@ -75,6 +75,9 @@ const NAMES: [&str; 44] = [
     "exclude",
     "serializable",
     "verbose",
+    "before",
+    "seconds",
+    "recipient",
     "bytes",
     "prefix",
     "leases",
@@ -376,7 +379,11 @@ impl Fields {
         Ok(index.map_or(Freshness::Linearizable, |index| Freshness::AtLeast(Index(index))))
     }
 
-    fn number(&self, name: &str, bad: &'static str) -> Result<Option<u64>, Problem> {
+    pub(in crate::api) fn number(
+        &self,
+        name: &str,
+        bad: &'static str,
+    ) -> Result<Option<u64>, Problem> {
         let Some(bytes) = self.get(name) else { return Ok(None) };
         number(bytes).map(Some).ok_or(Problem::invalid(bad))
     }

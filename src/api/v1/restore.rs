@@ -76,6 +76,7 @@ impl<'a> ConflictLine<'a> {
         let (conflict, index, by) = match reason {
             ConflictReason::Changed { index, by } => ("changed", Some(index.0), by.as_ref()),
             ConflictReason::Expired => ("expired", None, None),
+            ConflictReason::Erased => ("erased", None, None),
         };
         Self { key: key.to_string(), conflict, index, by }
     }

@@ -157,7 +157,9 @@ async fn observe_one(
             if !matches!(change.event().change, TreeChange::Set { .. }) {
                 return Ok(true);
             }
-            if !send(change.revision(), event(&change, false).kv).await {
+            // A later change has replaced an erased value.
+            let is_erased = change.event().change.value().is_some_and(etcd_log::Value::is_erased);
+            if !is_erased && !send(change.revision(), event(&change, false).kv).await {
                 return Ok(false);
             }
         }

@@ -116,7 +116,7 @@ impl From<WatchError> for Failure {
         match error {
             WatchError::Shutdown => STOPPED,
             WatchError::Denied(denied) => denied.into(),
-            WatchError::Gone { .. } | WatchError::Restored { .. } => COMPACTED,
+            WatchError::Erased | WatchError::Gone { .. } | WatchError::Restored { .. } => COMPACTED,
             WatchError::Log(_) | WatchError::NoStore => NOT_STORED,
         }
     }
@@ -174,7 +174,7 @@ impl From<Refusal> for Failure {
 impl From<PastError> for Failure {
     fn from(error: PastError) -> Self {
         match error {
-            PastError::Gone { .. } => COMPACTED,
+            PastError::Gone { .. } | PastError::Erased(_) => COMPACTED,
             PastError::NotReached { .. } => FUTURE_REVISION,
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(unavailable) => unavailable.into(),

@@ -1,6 +1,6 @@
 //! The events in the responses to a watch: its filters, and the fragments of a large response.
 
-use etcd_log::{EventNumber, Revision};
+use etcd_log::{EventNumber, Revision, Value};
 use etcd_projections::{KeyChange, TreeChange};
 use prost::Message as _;
 
@@ -51,6 +51,13 @@ impl Options {
             }
         }
         parts
+    }
+
+    /// Returns whether the event of a change would have an erased value.
+    pub(super) fn needs_erased(self, change: &KeyChange) -> bool {
+        let values = &change.event().change;
+        let previous = values.prev().filter(|_| self.shows_previous(change));
+        self.wants(change) && values.value().into_iter().chain(previous).any(Value::is_erased)
     }
 
     fn shows_previous(self, change: &KeyChange) -> bool {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::form::{Encoding as _, Json, check, line};
-use super::range::{directory_of, range_of};
+use super::range::range_of;
 use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
 use super::{Metadata, auth, election, gateway_method, roles, txn, users};
 use crate::api::transport::connection_state::ConnectionState;
@@ -45,7 +45,8 @@ fn transactions() {
         if let Ok(command) = txn::convert(request) {
             assert_eq!(serde_json::from_slice(&line(&command)).ok(), Some(command));
         }
-        let _directories: Vec<_> = txn::reads(request).iter().map(directory_of).collect();
+        let _directories: Vec<_> =
+            txn::reads(request).iter().map(etcd_log::KeyRange::directory).collect();
     });
 }
 
@@ -57,7 +58,7 @@ fn watches() {
             && let Some(range) = range_of(&create.key, &create.range_end)
             && let Ok(first) = super::kv::key_of(&create.key)
         {
-            assert!(directory_of(&range).covers(&first), "{range}");
+            assert!(range.directory().covers(&first), "{range}");
         }
     });
 }

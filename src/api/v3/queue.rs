@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::kv::key_of;
 use super::lease::{self, lease_id};
-use super::range::{ResponseLimits, directory_of, range_of, signed};
+use super::range::{ResponseLimits, range_of, signed};
 use super::watch::count_watch;
 use super::wire::LeaseGrantRequest;
 use super::{DEFAULT_TIMEOUT, error};
@@ -166,7 +166,7 @@ impl<'c> WaitQueue<'c> {
         keys: KeyRange,
         after: Revision,
     ) -> Result<RangeWatch, Failure> {
-        let directory = directory_of(&keys);
+        let directory = keys.directory();
         Ok(self.client.watch_range(keys, directory, Some(after.next()), self.timeout).await?.0)
     }
 }

@@ -37,26 +37,6 @@ pub(super) fn guarded_range(key: &[u8], range_end: &[u8]) -> KeyRange {
     range_of(key, range_end).or_else(only_key).expect("the range of one key is not empty")
 }
 
-/// Returns the lowest directory that contains a range. Reading old events there is cheaper than
-/// everywhere.
-pub(super) fn directory_of(range: &KeyRange) -> KeyPath {
-    if range.is_one_key() {
-        return KeyPath::from_bytes(range.start()).unwrap_or_else(KeyPath::top);
-    }
-    let start = range.start();
-    // All keys of the range begin with the text that both bounds share, if the end continues it by
-    // one character only, as that of a prefix does.
-    let Some(end) = range.end() else { return KeyPath::top() };
-    let shared = start.iter().zip(end).take_while(|(start, end)| start == end).count();
-    let slash = start[..shared].iter().rposition(|byte| *byte == b'/');
-    // `/a0` is the end of the keys that begin with `/a/`.
-    let is_below = start.get(shared) == Some(&b'/') && end.get(shared..) == Some(b"0");
-    let directory = if is_below { Some(shared) } else { slash };
-    // Only a path is a directory, so this asks for that of a key there.
-    let child = directory.and_then(|slash| KeyPath::from_bytes(&[&start[..=slash], b"x"].concat()));
-    child.and_then(|child| child.parent()).unwrap_or_else(KeyPath::top)
-}
-
 /// The limits of a response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ResponseLimits {
@@ -346,7 +326,7 @@ mod tests {
             ("/a/b/x", "/a/c/", "/a"),
         ] {
             let range = range_of(key.as_bytes(), end.as_bytes()).unwrap();
-            assert_eq!(directory_of(&range).as_str(), directory, "{key} to {end:?}");
+            assert_eq!(range.directory().as_str(), directory, "{key} to {end:?}");
         }
     }
 }

@@ -24,7 +24,7 @@ use super::due_watches::{DueWatches, WatchWaker};
 use super::error;
 use super::events::Options;
 use super::kv::header;
-use super::range::{directory_of, range_of, signed};
+use super::range::{range_of, signed};
 use super::watch_responses::WatchResponses;
 use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResponse};
 use crate::api::transport::grpc::Failure;
@@ -254,7 +254,7 @@ impl WatchStream<'_> {
         range: KeyRange,
         first: Option<Revision>,
     ) -> Result<(RangeWatch, Revision), Failure> {
-        let directory = directory_of(&range);
+        let directory = range.directory();
         // A start may take long, and a client would not repeat a watch that was refused meanwhile.
         Ok(self.client.watch_range(range, directory, first, Duration::MAX).await?)
     }
@@ -396,6 +396,7 @@ fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchRespons
         // end.
         WatchError::Gone { .. }
         | WatchError::Restored { .. }
+        | WatchError::Erased
         | WatchError::Log(_)
         | WatchError::NoStore => Ok(is_compacted(id, client.revision())),
     }

@@ -43,6 +43,9 @@ impl<'s> WatchResponses<'s> {
     ) -> Result<bool, WatchError> {
         let mut is_unfinished = false;
         loop {
+            if changes.iter().any(|change| options.needs_erased(change)) {
+                return Err(WatchError::Erased);
+            }
             *sent = changes.last().map_or(*sent, KeyChange::revision);
             let (header, continues) = (header(self.client, *sent), watch.continues_revision());
             let mut parts = options.split(&changes);

@@ -90,7 +90,10 @@ impl Checks {
             self.agreed = request.now_or_never().and_then(Result::ok).flatten();
             self.request = None;
         }
-        if let Some(check) = self.agreed.take() {
+        // A digest from before an erasure must not follow it into the log.
+        if let Some(check) =
+            self.agreed.take().filter(|it| it.index >= context.published.erasures().last())
+        {
             return Some(check);
         }
         let here = now.state.check_after(now.applied?.index)?;

@@ -63,8 +63,8 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         Command::RestoreStaged(other) => concerns(&other.scope(), key),
         Command::Revert(other) => other.changes.iter().any(|it| concerns(it.key(), key)),
         Command::Txn(txn) => touches_by_txn(txn, key),
-        // No machine proposes it.
-        Command::TakeOver(_) => true,
+        // No machine proposes these.
+        Command::TakeOver(_) | Command::Tested(_) | Command::Refused {} => true,
         // The keys of a lease that ends are not known here.
         Command::Lease { change, .. } => *change == LeaseChange::Revoke,
         Command::As(asked) => touches(&asked.command, key),
@@ -83,6 +83,8 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::Quota { .. }
         | Command::Compact { .. }
         | Command::Alarm { .. }
+        | Command::Erase(_)
+        | Command::Retain { .. }
         | Command::Skip {}
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)

@@ -25,7 +25,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use etcd_log::{Digest, IoError, LogFormat, LogId, Membership, RaftIndex, format_of};
-use etcd_projections::{CheckpointItem, RestoreError, SnapshotHeader, State};
+use etcd_projections::{CheckpointItem, Redaction, RestoreError, SnapshotHeader, State};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -138,6 +138,9 @@ pub enum CheckpointError {
         /// The hash at its end.
         expected: Digest,
     },
+    /// The state is from before an erasure.
+    #[error("its state has values that are erased")]
+    Outdated,
     /// The file is truncated.
     #[error("{}: checkpoint is truncated", .0.display())]
     CutShort(PathBuf),
@@ -161,21 +164,48 @@ pub enum CheckpointError {
 
 /// Writes a checkpoint, and frees its keys on the way.
 pub(super) fn write(file: &File, checkpoint: Checkpoint, disk: &DiskSpace) -> io::Result<()> {
+    let (membership_at, membership) = checkpoint.membership;
+    let summary = checkpoint.state.snapshot_header();
+    let applied = checkpoint.applied;
+    let format = if checkpoint.state.format() >= LogFormat::BYTES { FORMAT } else { FIRST_FORMAT };
+    let meta = Meta { format, applied, membership, membership_at, summary };
+    write_items(file, &meta, disk, |sink| checkpoint.state.drain_checkpoint_items(sink))
+}
+
+/// Writes what an erasure leaves of a checkpoint, item by item.
+pub(super) fn write_redacted(
+    file: &File,
+    (old, path): (File, &Path),
+    redaction: &Redaction,
+    disk: &DiskSpace,
+) -> io::Result<()> {
+    let (mut meta, text) = open(old, path).map_err(io::Error::other)?;
+    meta.summary = redaction.header(&meta.summary);
+    write_items(file, &meta, disk, |sink| {
+        let copied = items::read(text, encoding_of(meta.format), |items| {
+            items.filter_map(|item| redaction.item(item)).try_for_each(sink)
+        });
+        copied.map_err(|error| io::Error::other(item_error(path, error)))?
+    })
+}
+
+fn write_items(
+    file: &File,
+    meta: &Meta,
+    disk: &DiskSpace,
+    items: impl FnOnce(&mut dyn FnMut(CheckpointItem) -> io::Result<()>) -> io::Result<()>,
+) -> io::Result<()> {
     let out = Syncing { file, disk, unsynced: 0 };
     out.check_reserve()?;
     let hashing = Hashing { out, hash: Xxh3::new() };
     let compressed = zstd::Encoder::new(BufWriter::with_capacity(BUFFER_BYTES, hashing), LEVEL)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, compressed);
-    let (membership_at, membership) = checkpoint.membership;
-    let summary = checkpoint.state.snapshot_header();
-    let applied = checkpoint.applied;
-    let format = if checkpoint.state.format() >= LogFormat::BYTES { FORMAT } else { FIRST_FORMAT };
-    serde_json::to_writer(&mut out, &Meta { format, applied, membership, membership_at, summary })?;
+    serde_json::to_writer(&mut out, meta)?;
     out.write_all(b"\n")?;
     let mut bytes = Vec::new();
-    checkpoint.state.drain_checkpoint_items(|item| {
+    items(&mut |item| {
         bytes.clear();
-        encoding_of(format).write(&mut bytes, &item)?;
+        encoding_of(meta.format).write(&mut bytes, &item)?;
         out.write_all(&bytes)
     })?;
     let compressed = out.into_inner().map_err(io::IntoInnerError::into_error)?;
@@ -194,10 +224,27 @@ fn encoding_of(format: u32) -> Encoding {
 /// A first pass over the file verifies its hash, so that nothing of a damaged checkpoint is used,
 /// not even its format.
 pub(super) fn read<S>(
-    mut file: File,
+    file: File,
     path: &Path,
     build: impl FnOnce(Contents<'_>) -> Result<S, RestoreError>,
 ) -> Result<Checkpoint<S>, CheckpointError> {
+    let (meta, text) = open(file, path)?;
+    let (entry, header) = (meta.applied.map(|id| id.index), &meta.summary);
+    let state = items::read(text, encoding_of(meta.format), |items| {
+        build(Contents { entry, header, items })
+    });
+    let state = state.map_err(|error| item_error(path, error))?;
+    let state =
+        state.map_err(|source| CheckpointError::Incomplete { path: path.to_owned(), source })?;
+    let membership = (meta.membership_at, meta.membership);
+    Ok(Checkpoint { applied: meta.applied, membership, state })
+}
+
+/// Verifies a checkpoint. Returns its first line, and the text of its items.
+fn open(
+    mut file: File,
+    path: &Path,
+) -> Result<(Meta, impl io::BufRead + Send + use<>), CheckpointError> {
     file.rewind().map_err(IoError::at("read", path))?;
     let length = check(&mut file, path)?;
     file.rewind().map_err(IoError::at("read", path))?;
@@ -209,22 +256,20 @@ pub(super) fn read<S>(
     if let Some(found) = format_of(&first).filter(|format| *format > FORMAT) {
         return Err(CheckpointError::NewerFormat { path: path.to_owned(), found });
     }
-    let unreadable =
-        |line, source| CheckpointError::Unreadable { path: path.to_owned(), line, source };
-    let meta: Meta =
-        serde_json::from_slice(&first).map_err(|source| unreadable(1, source.into()))?;
-    let (entry, header) = (meta.applied.map(|id| id.index), &meta.summary);
-    let state = items::read(text, encoding_of(meta.format), |items| {
-        build(Contents { entry, header, items })
-    });
-    let state = state.map_err(|error| match error {
-        ItemError::Io(source) => failed(source),
-        ItemError::Line { line, source } => unreadable(1 + line, source),
-    })?;
-    let state =
-        state.map_err(|source| CheckpointError::Incomplete { path: path.to_owned(), source })?;
-    let membership = (meta.membership_at, meta.membership);
-    Ok(Checkpoint { applied: meta.applied, membership, state })
+    let meta = serde_json::from_slice(&first);
+    Ok((
+        meta.map_err(|error| item_error(path, ItemError::Line { line: 0, source: error.into() }))?,
+        text,
+    ))
+}
+
+fn item_error(path: &Path, error: ItemError) -> CheckpointError {
+    match error {
+        ItemError::Io(source) => compression_error(path, source),
+        ItemError::Line { line, source } => {
+            CheckpointError::Unreadable { path: path.to_owned(), line: 1 + line, source }
+        }
+    }
 }
 
 /// Verifies the file's hash. Returns the length of the compressed lines.

@@ -11,6 +11,7 @@ mod writer;
 
 pub use file::{Checkpoint, CheckpointError, Contents, FIRST_FORMAT, FORMAT};
 pub use name::CheckpointFile;
+pub(crate) use name::parse_name;
 pub use schedule::CheckpointDistance;
 pub use store::CheckpointStore;
 pub use thinning::{NEWEST, leads_into};

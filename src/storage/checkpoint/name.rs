@@ -31,7 +31,8 @@ impl CheckpointFile {
     }
 }
 
-pub(super) fn parse_name(path: &Path) -> Option<CheckpointFile> {
+/// Returns the checkpoint that a path names, if it names one.
+pub(crate) fn parse_name(path: &Path) -> Option<CheckpointFile> {
     let name = path.file_name()?.to_str()?.strip_suffix(".checkpoint")?;
     let mut numbers = name.split('-').map(str::parse);
     let mut next = || numbers.next()?.ok();

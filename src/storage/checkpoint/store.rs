@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use etcd_log::{EventNumber, Index, IoError, RaftIndex, Value, sync_dir, write_durably};
-use etcd_projections::{CheckpointItem, Position, RestoreError, State, is_reserved};
+use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, State, is_reserved};
 
 use super::file::{self, Checkpoint, CheckpointError, Contents};
 use super::name::{CheckpointFile, parse_name};
@@ -20,6 +20,7 @@ use crate::storage::identity::RequiredFormat;
 use crate::storage::value_file::ValueFile;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::{if_found, paths_in};
+use crate::util::lock::lock;
 
 /// The extension of a checkpoint that was received from another machine and is not in use yet.
 const RECEIVED: &str = "received";
@@ -36,6 +37,9 @@ pub struct CheckpointStore {
     required_format: RequiredFormat,
     /// The open files that are listed and read instead of the directory.
     pinned: Option<Arc<BTreeMap<PathBuf, File>>>,
+    /// The command before which no state is written any more. The lock is held during a write.
+    erased: Arc<Mutex<Index>>,
+    keeps_all: Arc<AtomicBool>,
 }
 
 impl CheckpointStore {
@@ -48,6 +52,8 @@ impl CheckpointStore {
             disk: DiskSpace::default(),
             required_format: RequiredFormat::default(),
             pinned: None,
+            erased: Arc::default(),
+            keeps_all: Arc::default(),
         }
     }
 
@@ -253,7 +259,8 @@ impl CheckpointStore {
         })
     }
 
-    fn read_as<S>(
+    /// Reads a checkpoint, whose state `build` makes.
+    pub(crate) fn read_as<S>(
         &self,
         path: &Path,
         build: impl FnOnce(Contents<'_>) -> Result<S, RestoreError>,
@@ -281,8 +288,70 @@ impl CheckpointStore {
         let raft_index = checkpoint.applied.map(|id| id.index).unwrap_or_default();
         let Position { index, event, .. } = checkpoint.state.position();
         let file = CheckpointFile::at(&self.dir, raft_index, index, event);
+        let erased = lock(&self.erased);
+        if index < *erased {
+            return Err(CheckpointError::Outdated);
+        }
         write_durably(&file.path, |out| file::write(out, checkpoint, &self.disk))?;
         Ok(file)
+    }
+
+    /// Ensures that no further checkpoint from before an erasure appears: waits for the one that is being
+    /// written, and removes those that were received in vain.
+    pub(crate) fn refuse_before(&self, erasure: Index) -> Result<(), CheckpointError> {
+        *lock(&self.erased) = erasure;
+        for path in
+            paths_in(&self.dir)?.iter().filter(|it| it.extension().is_some_and(|it| it == RECEIVED))
+        {
+            if parse_name(&path.with_extension("").with_extension(""))
+                .is_some_and(|it| it.index < erasure)
+            {
+                if_found(fs::remove_file(path)).map_err(IoError::at("remove", path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces a checkpoint by what an erasure leaves of it, unless it is deleted.
+    pub(crate) fn redact(
+        &self,
+        file: &CheckpointFile,
+        redaction: &Redaction,
+    ) -> Result<(), CheckpointError> {
+        let path = &file.path;
+        let Some(old) = if_found(File::open(path)).map_err(IoError::at("open", path))? else {
+            return Ok(());
+        };
+        Ok(write_durably(path, |out| {
+            file::write_redacted(out, (old, path), redaction, &self.disk)
+        })?)
+    }
+
+    /// Deletes some checkpoints, durably.
+    pub(crate) fn remove(
+        &self,
+        is_unwanted: impl Fn(&CheckpointFile) -> bool,
+    ) -> Result<(), CheckpointError> {
+        for CheckpointFile { path, .. } in self.list()?.into_iter().filter(is_unwanted) {
+            if_found(fs::remove_file(&path)).map_err(IoError::at("remove", &path))?;
+            sync_dir(&self.dir)?;
+        }
+        Ok(())
+    }
+
+    /// Suspends the thinning of usable checkpoints, or resumes it.
+    pub(crate) fn keep_all(&self, keeps_all: bool) {
+        self.keeps_all.store(keeps_all, Ordering::Relaxed);
+    }
+
+    /// Returns the directory.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Returns the free space of its disk.
+    pub(crate) fn disk(&self) -> &DiskSpace {
+        &self.disk
     }
 
     /// Returns the final path of a checkpoint.
@@ -311,7 +380,11 @@ impl CheckpointStore {
     /// If a file cannot be deleted.
     pub fn thin(&self, first: RaftIndex) -> Result<Vec<CheckpointFile>, CheckpointError> {
         let mut files = self.list()?;
-        let removed: Vec<_> = removable(&files, first).into_iter().cloned().collect();
+        let may_go = |file: &&CheckpointFile| {
+            !self.keeps_all.load(Ordering::Relaxed) || !super::thinning::leads_into(file, first)
+        };
+        let removed: Vec<_> =
+            removable(&files, first).into_iter().filter(may_go).cloned().collect();
         for file in &removed {
             fs::remove_file(&file.path).map_err(IoError::at("remove", &file.path))?;
         }

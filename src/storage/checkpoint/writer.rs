@@ -81,7 +81,7 @@ impl CheckpointWriter {
                 let (stored, described) =
                     (stored.clone(), checkpoint.with(checkpoint.state.position()));
                 match blocking(move || write(&stored, checkpoint)).await {
-                    Ok(None) => {}
+                    Ok(None) | Err(CheckpointError::Outdated) => {}
                     Ok(Some((file, length))) => {
                         written(&described, &file);
                         bytes.store(length, Ordering::Relaxed);

@@ -110,7 +110,12 @@ impl EventStore {
     }
 
     /// Returns whether a block may have events at or below a key; `None` if it is damaged.
-    fn may_hold(&self, file: &EventFile, place: &BlockPlace, key: &KeyPath) -> Option<bool> {
+    pub(super) fn may_hold(
+        &self,
+        file: &EventFile,
+        place: &BlockPlace,
+        key: &KeyPath,
+    ) -> Option<bool> {
         if self.cache.contains((file.id(), place.offset)) {
             return Some(true);
         }

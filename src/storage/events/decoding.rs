@@ -3,15 +3,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use etcd_log::{Index, KeyPath, LogTime, Revision, Value};
+use etcd_log::{Index, KeyPath, LogTime, Revision, Value, unpack};
 use etcd_projections::{
     EventRevisions, KeyChange, Position, Refresh, TreeChange, TreeEvent, Undo, is_reserved,
 };
 
 use super::encoding::{
-    BY, CLIENT, COMMAND, DELETE, EXPIRE, HAD_DEADLINE, HAD_VALUE, HAS_DEADLINE, IS_LATER, KIND,
-    MACHINE, ORIGIN, PREVIOUS, RAW_PREV, RAW_VALUE, REFRESH, RESTORED, SET, SKIP, TAKES_INDEX,
-    TICK,
+    BY, CLIENT, COMMAND, DELETE, ERASED_PREV, ERASED_VALUE, EXPIRE, HAD_DEADLINE, HAD_VALUE,
+    HAS_DEADLINE, IS_LATER, KIND, MACHINE, ORIGIN, PREVIOUS, RAW_PREV, RAW_VALUE, REFRESH,
+    RESTORED, SET, SKIP, TAKES_INDEX, TICK,
 };
 use super::index::Effect;
 use super::origin::Origin;
@@ -59,14 +59,16 @@ impl<'a> Records<'a> {
     pub(super) fn next(&mut self) -> Result<Entry<'a>, Malformed> {
         let (mut tag, mut origin) = (self.byte()?, Origin::default());
         let (mut revisions, mut leases, mut is_skip) = (None, [None; 2], false);
-        let (mut previous, mut is_raw) = (None, [false; 2]);
+        let (mut previous, mut forms) = (None, [Form::Text; 2]);
         while tag == ORIGIN {
             match self.byte()? {
                 REVISIONS => revisions = Some(StoredRevisions::decode(|| self.number())?),
                 LEASES => leases = decode_leases(|| self.number())?,
                 SKIP => is_skip = true,
-                RAW_VALUE => is_raw[0] = true,
-                RAW_PREV => is_raw[1] = true,
+                RAW_VALUE => forms[0] = Form::Raw,
+                RAW_PREV => forms[1] = Form::Raw,
+                ERASED_VALUE => forms[0] = Form::Erased(self.bytes()?),
+                ERASED_PREV => forms[1] = Form::Erased(self.bytes()?),
                 PREVIOUS => previous = Some(self.bytes()?.try_into().map_err(|_| Malformed)?),
                 part => self.origin(part, &mut origin)?,
             }
@@ -96,7 +98,7 @@ impl<'a> Records<'a> {
             COMMAND | TICK if !is_plain => return Err(Malformed),
             COMMAND => Content::Command,
             TICK => Content::Tick,
-            _ => Content::Event(Parts { by, ..self.parts(tag, time, is_raw)? }),
+            _ => Content::Event(Parts { by, ..self.parts(tag, time, forms)? }),
         };
         let previous = previous.map(u64::from_le_bytes);
         Ok(Entry { position, origin, revisions, previous, content })
@@ -128,15 +130,15 @@ impl<'a> Records<'a> {
         &mut self,
         tag: u8,
         time: LogTime,
-        [is_raw, was_raw]: [bool; 2],
+        [form, prev_form]: [Form<'a>; 2],
     ) -> Result<Parts<'a>, Malformed> {
         let key = KeyPath::from_bytes(self.bytes()?).ok_or(Malformed)?;
         let kind = tag & KIND;
         let is_set = kind == SET;
-        let value = StoredValue { bytes: if is_set { self.bytes()? } else { &[] }, is_raw };
+        let value = StoredValue { bytes: if is_set { self.bytes()? } else { &[] }, form };
         let has_prev = matches!(kind, DELETE | EXPIRE) || (is_set && tag & HAD_VALUE != 0);
         let prev = if has_prev { Some(self.bytes()?) } else { None };
-        let prev = prev.map(|bytes| StoredValue { bytes, is_raw: was_raw });
+        let prev = prev.map(|bytes| StoredValue { bytes, form: prev_form });
         let deadline = self.deadline(tag & HAS_DEADLINE != 0, time)?;
         let undone = self.deadline(tag & HAD_DEADLINE != 0, time)?;
         let made = if is_set && prev.is_none() { self.number()? } else { 0 };
@@ -268,15 +270,24 @@ impl<'a> Entry<'a> {
 #[derive(Clone, Copy)]
 struct StoredValue<'a> {
     bytes: &'a [u8],
-    is_raw: bool,
+    form: Form<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Form<'a> {
+    Text,
+    Raw,
+    /// There is only this placeholder.
+    Erased(&'a [u8]),
 }
 
 impl StoredValue<'_> {
     fn decode(self) -> Result<Value, Malformed> {
-        if self.is_raw {
-            return Ok(Value::binary(self.bytes));
+        match self.form {
+            Form::Text => str::from_utf8(self.bytes).map(Value::from).map_err(|_| Malformed),
+            Form::Raw => Ok(Value::binary(self.bytes)),
+            Form::Erased(placeholder) => unpack(placeholder).map_err(|_| Malformed),
         }
-        str::from_utf8(self.bytes).map(Value::from).map_err(|_| Malformed)
     }
 }
 

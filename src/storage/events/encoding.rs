@@ -23,9 +23,10 @@
 //!
 //! The event of a skip (log format 8) has a byte of 7 and the kind 6.
 //!
-//! Format 1 of the files adds three parts, each after a byte of 7. The kinds 13 and 14 tell that the value
+//! Format 1 of the files adds five parts, each after a byte of 7. The kinds 13 and 14 tell that the value
 //! and the previous value are raw bytes; otherwise they are the text of the v1 API. The kind 15 has the
-//! hash of a previous value that is left out (`value_ref.rs`).
+//! hash of a previous value that is left out (`value_ref.rs`). The kinds 16 and 17 have the packed
+//! placeholder of an erased value and previous value.
 //!
 //! Numbers are varints: seven bits per byte, lowest first. Positions are not stored: each follows
 //! from the previous one, and gives the event's number, index and time. Deadlines are relative to
@@ -33,7 +34,7 @@
 
 use std::net::IpAddr;
 
-use etcd_log::{LogTime, Value};
+use etcd_log::{LogTime, Value, pack};
 use etcd_projections::{EventRevisions, Position, TreeChange, Undo, unknown_variant};
 
 use super::origin::Origin;
@@ -66,6 +67,10 @@ pub(super) const RAW_PREV: u8 = 14;
 
 /// Marks the hash of a previous value that is left out.
 pub(super) const PREVIOUS: u8 = 15;
+
+/// Mark the placeholders of a value and a previous value.
+pub(super) const ERASED_VALUE: u8 = 16;
+pub(super) const ERASED_PREV: u8 = 17;
 
 pub(super) const TAKES_INDEX: u8 = 8;
 pub(super) const IS_LATER: u8 = 16;
@@ -106,13 +111,11 @@ pub(super) fn encode(
     encode_origin(out, &record.origin);
     if let Some(previous) = previous {
         bytes(out, PREVIOUS, &previous.hash.to_le_bytes());
-    } else if record.previous().is_some_and(|value| !value.is_text()) {
-        out.extend([ORIGIN, RAW_PREV]);
+    } else if let Some(previous) = record.previous() {
+        encode_form(out, previous, [RAW_PREV, ERASED_PREV]);
     }
-    if let Some(TreeChange::Set { value, .. }) = record.event().map(|event| &event.change)
-        && !value.is_text()
-    {
-        out.extend([ORIGIN, RAW_VALUE]);
+    if let Some(value) = record.event().and_then(|event| event.change.value()) {
+        encode_form(out, value, [RAW_VALUE, ERASED_VALUE]);
     }
     if let Some(change) = record.change().filter(|it| it.revisions() != EventRevisions::default()) {
         encode_revisions(out, change);
@@ -134,6 +137,17 @@ pub(super) fn encode(
     }
     if matches!(event.change, TreeChange::Set { prev: None, .. }) {
         number(out, u64::from(undo.made));
+    }
+}
+
+/// Appends the part that tells that a value is no text, if so.
+fn encode_form(out: &mut Vec<u8>, value: &Value, [raw, erased]: [u8; 2]) {
+    if value.is_erased() {
+        let mut placeholder = Vec::new();
+        pack(&mut placeholder, value);
+        bytes(out, erased, &placeholder);
+    } else if !value.is_text() {
+        out.extend([ORIGIN, raw]);
     }
 }
 

@@ -30,6 +30,7 @@ use super::recorder::MARGIN;
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
 use crate::storage::disk_space::DiskSpace;
+use crate::util::lock::lock;
 
 /// The extension of a base file, and of one that is being written.
 const BASE: &str = "values";
@@ -91,12 +92,24 @@ impl EventStore {
         disk: &DiskSpace,
         must_stop: &dyn Fn() -> bool,
     ) -> Result<bool, IoError> {
+        let is_due = {
+            let files = self.files();
+            files.expired.is_due(files.kept_bytes())
+        };
+        Ok(is_due && self.replace_expired(disk, must_stop)?)
+    }
+
+    /// As [`Self::compact_expired`], whether it is due or not.
+    pub(super) fn replace_expired(
+        &self,
+        disk: &DiskSpace,
+        must_stop: &dyn Fn() -> bool,
+    ) -> Result<bool, IoError> {
+        let _compacting = lock(&self.compacting);
         let (replaced, newest, referring) = {
             let files = self.files();
             let expired = &files.expired;
-            if !expired.is_due(files.kept_bytes())
-                || !disk.has_space_besides_reserve(MARGIN + expired.bytes())
-            {
+            if !disk.has_space_besides_reserve(MARGIN + expired.bytes()) {
                 return Ok(false);
             }
             let all = || expired.base.iter().chain(&expired.files);

@@ -32,6 +32,8 @@ pub(super) struct Files {
     /// The newest revision of which a value was lost. New records do not refer to it or an older one, so
     /// that a restored block is readable.
     lost: Revision,
+    /// The id of the file that is being rewritten, and takes no further blocks.
+    frozen: Option<u64>,
 }
 
 /// An event file that is not empty, and its blocks.
@@ -43,7 +45,7 @@ pub(super) struct Run {
 
 impl Run {
     /// Returns the position of the last record.
-    fn after(&self) -> Position {
+    pub(super) fn after(&self) -> Position {
         self.blocks.last().expect("empty files are not added").after
     }
 
@@ -101,7 +103,7 @@ impl Files {
         file: &EventFile,
         block: BlockPlace,
     ) -> bool {
-        if source.epoch() != self.epoch {
+        if source.epoch() != self.epoch || self.frozen == Some(file.id()) {
             return false;
         }
         let is_taken = self
@@ -121,6 +123,21 @@ impl Files {
             }
             Some(_) | None => false,
         }
+    }
+
+    /// Returns the last file that begins before an event, and adds no more blocks to it.
+    pub(super) fn freeze_before(&mut self, event: EventNumber) -> Option<Run> {
+        let run = self.runs.values().rfind(|run| run.blocks[0].before.event < event)?;
+        self.frozen = Some(run.file.id());
+        Some(Run { file: run.file.clone(), blocks: run.blocks.clone() })
+    }
+
+    /// Replaces a file by one with the same events. Returns `false` if it has changed meanwhile.
+    pub(super) fn replace(&mut self, old: &Run, new: Run) -> bool {
+        let run = self.runs.get_mut(&old.blocks[0].before);
+        run.filter(|run| run.file.is(&old.file) && run.blocks == old.blocks)
+            .map(|run| *run = new)
+            .is_some()
     }
 
     /// Returns the blocks of the file that begins at a position.

@@ -94,11 +94,17 @@ impl EventStore {
     /// Returns the key that an event has changed, as it was before; `None` if the event is not in the
     /// store, or has created the key. Unless `needs_value`, the value may be left empty.
     pub fn replaced_by(&self, number: EventNumber, needs_value: bool) -> Option<KeyState> {
+        let mask = self.mask();
         let part = self.part_with(number, Caching::Use)?;
         let at = part.find(number);
-        match &part {
-            StoredPart::Memory(batch) => batch.records()[at].change()?.before(),
-            StoredPart::File(block, _) => self.record(block, at, needs_value)?.change()?.before(),
+        let record = match &part {
+            StoredPart::Memory(batch) => batch.records()[at].clone(),
+            StoredPart::File(block, _) => self.record(block, at, needs_value)?,
+        };
+        let change = record.change()?;
+        match mask.of_event(change.event()) {
+            Some(erasure) => change.erase(&erasure.command, false).before(),
+            None => change.before(),
         }
     }
 

@@ -128,7 +128,12 @@ impl EventReader {
 
     /// Loads the next block, or as much of a batch: one may have millions of records. Returns `false` at the end.
     fn load(&mut self) -> Result<bool, Gap> {
-        if self.is_forward { self.load_forward() } else { self.load_backward() }
+        let mask = self.store.mask();
+        let is_loaded = if self.is_forward { self.load_forward() } else { self.load_backward() }?;
+        for (_, record) in &mut self.rest {
+            self.store.hide(&mask, record);
+        }
+        Ok(is_loaded)
     }
 
     fn load_forward(&mut self) -> Result<bool, Gap> {

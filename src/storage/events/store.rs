@@ -21,6 +21,7 @@ use super::expired::Expired;
 use super::file::{EventFile, FileFault};
 use super::files::{Files, Repair, Run};
 use super::index::Runs;
+use super::mask::Masks;
 use super::open_files::OpenFiles;
 use super::pending::{Batch, NextBlock, Pending};
 use super::reader::EventReader;
@@ -39,6 +40,9 @@ pub struct EventStore {
     pub(super) cache: Arc<BlockCache>,
     /// Wakes the background work.
     pub(super) upkeep: Arc<Notify>,
+    pub(super) masks: Arc<Mutex<Masks>>,
+    /// Held while the expired files are compacted.
+    pub(super) compacting: Arc<Mutex<()>>,
     files: Arc<Mutex<Files>>,
     pending: Arc<Mutex<Pending>>,
     verified: Arc<VerifiedIndex>,
@@ -107,13 +111,15 @@ impl EventStore {
         files.expired = Expired::open(&paths, &open_files, cluster);
         let (files, pending) = (Arc::new(Mutex::new(files)), Pending::new(newest));
         let (dir, pending) = (Arc::from(dir), Arc::new(Mutex::new(pending)));
-        let (cache, upkeep, is_failing) = Default::default();
+        let (cache, upkeep, masks, compacting, is_failing) = Default::default();
         Ok(Self {
             dir,
             cluster,
             open_files,
             cache,
             upkeep,
+            masks,
+            compacting,
             files,
             pending,
             verified,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use etcd_log::{Index, IoError};
-use etcd_projections::Position;
+use etcd_projections::{Erasures, Position};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -97,6 +97,14 @@ impl EventWriter {
                 return self.store.pending().note_stalled();
             }
         }
+    }
+
+    /// Hides the values of these erasures, and requests that all records are written to files, where the
+    /// values are removed.
+    pub fn note_erasures(&self, erasures: &Erasures) {
+        self.store.note_erasures(erasures);
+        self.store.pending().repeat_flush_request(Some(Index(0)));
+        self.wake();
     }
 
     /// Logs that records were dropped.

@@ -95,7 +95,7 @@ pub async fn revert(
     let Reverted { index, changed, permanent, mut conflicts, more_conflicts } =
         serde_json::from_slice(&response.body)?;
     let is_replayed = !response.header("x-etcd-replayed").is_empty();
-    if more_conflicts > 0 || (is_replayed && query.whole_subtree().is_none()) {
+    if more_conflicts > 0 || is_replayed {
         conflicts = remaining_conflicts(client, query).await?;
     }
     if report == Report::Json {

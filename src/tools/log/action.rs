@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use etcd_log::Command;
+use etcd_log::{Command, TestedChange};
 use etcd_projections::{TreeChange, TreeEvent, unknown_variant};
 
 /// The action of a command or an event.
@@ -38,9 +38,12 @@ pub enum Action {
     Alarm,
     Skip,
     TakeOver,
+    Erase,
+    Retain,
+    Refused,
 }
 
-const NAMES: [(Action, &str); 28] = [
+const NAMES: [(Action, &str); 31] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -69,6 +72,9 @@ const NAMES: [(Action, &str); 28] = [
     (Action::Alarm, "alarm"),
     (Action::Skip, "skip"),
     (Action::TakeOver, "takeOver"),
+    (Action::Erase, "erase"),
+    (Action::Retain, "retain"),
+    (Action::Refused, "refused"),
 ];
 
 impl Action {
@@ -105,6 +111,14 @@ impl Action {
             Command::Auth { .. } => Self::Auth,
             Command::Quota { .. } => Self::Quota,
             Command::Alarm { .. } => Self::Alarm,
+            Command::Erase(_) => Self::Erase,
+            Command::Retain { .. } => Self::Retain,
+            Command::Refused {} => Self::Refused,
+            Command::Tested(tested) => match tested.then {
+                TestedChange::Set(..) => Self::TestAndSet,
+                TestedChange::Delete => Self::TestAndDelete,
+                TestedChange::Refresh(_) => Self::Refresh,
+            },
             Command::Skip {} => Self::Skip,
             Command::As(asked) => Self::of_command(&asked.command),
             Command::By(authored) => Self::of_command(&authored.command),

@@ -122,12 +122,11 @@ pub(super) fn write_change(
     query: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    if from == to {
+    if from == to && !to.is_some_and(Value::is_erased) {
         return Ok(());
     }
     if query.json {
-        let [from, to] = [from, to].map(|value| value.map(Value::encoded));
-        return write_lines(out, &json::net_change(key, from.as_deref(), to.as_deref()));
+        return write_lines(out, &json::net_change(key, from, to));
     }
     let (sign, style) = match (from, to) {
         (None, _) => ('+', query.style.added()),

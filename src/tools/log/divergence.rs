@@ -140,7 +140,9 @@ impl<'a> DivergenceSearch<'a> {
         while !indices.is_empty() {
             let middle = indices.len() / 2;
             let digests = self.digests_at(indices[middle])?;
-            if digests[0] == digests[1] {
+            if digests.contains(&Digest::ERASED) {
+                indices.remove(middle);
+            } else if digests[0] == digests[1] {
                 self.same = indices[middle];
                 indices.drain(..=middle);
             } else {
@@ -165,7 +167,7 @@ impl<'a> DivergenceSearch<'a> {
         }
         let first = start.next();
         let digests = self.digests_at(first)?;
-        if digests[0] != digests[1] {
+        if !digests[0].agrees_with(digests[1]) {
             return Ok(Some(Divergence {
                 or_before: true,
                 ..self.first_difference(Some(first), Some(digests))
@@ -192,7 +194,7 @@ impl<'a> DivergenceSearch<'a> {
             right.go(bound)?;
             let digests = [&left, &right].map(|walk| walk.state().digest());
             self.replayed += 2;
-            if digests[0] != digests[1] {
+            if !digests[0].agrees_with(digests[1]) {
                 return Ok(self.first_difference(Some(index), Some(digests)));
             }
             // A skip takes more than one index.

@@ -84,6 +84,6 @@ fn import_into(data_dir: &DataDir, import: &Import) -> Result<(Identity, State),
     let name = import.name.as_deref().map(Arc::from).or_else(|| recorded.first_name());
     let identity = Identity { name: name.unwrap_or_else(|| Arc::clone(&founder.name)), ..founder };
     // Write the identity last: it marks the directory as complete.
-    data_dir.claim(&identity, recorded.state().format())?;
+    data_dir.claim(&identity, Founding::Copy.format(recorded.state()))?;
     Ok((identity, recorded.state().clone()))
 }

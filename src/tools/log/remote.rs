@@ -13,8 +13,8 @@
 use std::io::Write;
 
 use etcd_follow::{Client, ClientError, FollowError, Lines, Method, Request, Start, read_event};
-use etcd_log::{ClusterId, EventNumber, KeyPath, Value};
-use etcd_projections::TreeEvent;
+use etcd_log::{ClusterId, Erased, EventNumber, KeyPath, Value};
+use etcd_projections::{TreeChange, TreeEvent};
 use serde::Deserialize;
 use tokio_stream::StreamExt as _;
 
@@ -175,7 +175,9 @@ pub(in crate::tools) fn write_net_change(
     query: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    let DiffLine { key, from, to } = serde_json::from_slice(line).map_err(|_| broken(line))?;
+    let DiffLine { key, mut from, mut to } =
+        serde_json::from_slice(line).map_err(|_| broken(line))?;
+    mark_erased(line, from.as_mut(), to.as_mut())?;
     write_change(&key, (from.as_ref(), to.as_ref()), query, out)
 }
 
@@ -239,7 +241,35 @@ fn history_request(query: &HistoryQuery) -> Request {
 }
 
 fn read(line: &[u8]) -> Result<TreeEvent, ToolError> {
-    read_event(line).map(|event| (&event).into()).map_err(|_| broken(line))
+    let mut event = TreeEvent::from(&read_event(line).map_err(|_| broken(line))?);
+    match &mut event.change {
+        TreeChange::Set { value, prev, .. } => mark_erased(line, prev.as_mut(), Some(value))?,
+        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => {
+            mark_erased(line, Some(prev), None)?;
+        }
+        _ => {}
+    }
+    Ok(event)
+}
+
+/// Replaces the old and the new value of a line by placeholders, where it says that they are erased.
+fn mark_erased(
+    line: &[u8],
+    old: Option<&mut Value>,
+    new: Option<&mut Value>,
+) -> Result<(), ToolError> {
+    #[derive(Deserialize)]
+    struct Marks {
+        #[serde(rename = "prevErased", alias = "fromErased")]
+        old: Option<Erased>,
+        #[serde(rename = "erased", alias = "toErased")]
+        new: Option<Erased>,
+    }
+    let marks: Marks = serde_json::from_slice(line).map_err(|_| broken(line))?;
+    for (value, erased) in old.zip(marks.old).into_iter().chain(new.zip(marks.new)) {
+        *value = value.erase(&erased);
+    }
+    Ok(())
 }
 
 /// Reads what made an event from its line.

@@ -318,7 +318,11 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::ShiftLeases(_)
         | Command::TakeOver(_)
         | Command::Alarm { .. }
+        | Command::Retain { .. }
+        | Command::Refused {}
         | Command::Skip {} => None,
+        Command::Tested(tested) => Some(tested.key.clone()),
+        Command::Erase(erase) => KeyPath::from_bytes(erase.range.start()),
         Command::Lease { id, .. } => Some(lease_key(*id)),
         Command::Member { node, .. } => Some(member_key(*node)),
         Command::Join(Machine { name, .. }) | Command::Leave { name } => machine_key(name),

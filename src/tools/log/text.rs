@@ -5,8 +5,9 @@ use std::io::Write;
 use std::net::IpAddr;
 
 use etcd_log::{
-    AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, LeaseChange, LeaseId,
-    LeaseShift, Machine, MemberChange, NodeId, Restore, Stage, StagedRestore, TestAndSet, Ttl,
+    AddressedCommand, AuthenticatedCommand, Command, IdempotentCommand, KeyRange, LeaseChange,
+    LeaseId, LeaseShift, Machine, MemberChange, NodeId, Restore, Stage, StagedRestore, TestAndSet,
+    Tested, TestedChange, Ttl, escape_key,
 };
 use etcd_projections::{Refusal, Success, TreeChange, TreeEvent, unknown_variant};
 use serde::Serialize;
@@ -85,6 +86,34 @@ impl fmt::Display for CommandText<'_> {
             Command::As(IdempotentCommand { id, command, .. }) => {
                 write!(f, "{}, request {id}", CommandText(command))
             }
+            Command::SetBytes(set) if set.value.is_erased() => {
+                write!(f, "set {} = {}", Printable(&set.key), set.value)?;
+                ttl(f, &set.ttl)
+            }
+            Command::Tested(Tested { key, then, .. }) => {
+                match then {
+                    TestedChange::Set(value, _) => {
+                        write!(f, "testAndSet {} = {value:?}", Printable(key))
+                    }
+                    TestedChange::Delete => write!(f, "delete {}", Printable(key)),
+                    TestedChange::Refresh(ttl) => {
+                        write!(f, "refresh {} for {ttl} s", Printable(key))
+                    }
+                }?;
+                f.write_str(" if it is (erased)")
+            }
+            Command::Refused {} => f.write_str("(erased)"),
+            Command::Erase(erase) => {
+                write!(f, "erase {}", keys_text(&erase.range))?;
+                erase.upto.map_or(Ok(()), |upto| write!(f, " up to {}", upto.index))?;
+                f.write_str(if erase.retention { ", for its retention" } else { "" })
+            }
+            Command::Retain { range, seconds: Some(seconds) } => {
+                write!(f, "retain {} for {seconds} s", keys_text(range))
+            }
+            Command::Retain { range, seconds: None } => {
+                write!(f, "retain {} forever", keys_text(range))
+            }
             Command::SetBytes(set) => CommandText(&set.to_text()).fmt(f),
             Command::Txn(_) => f.write_str("transaction"),
             Command::TakeOver(taken) => write!(f, "take over {}", taken.revision),
@@ -140,6 +169,11 @@ impl fmt::Display for CommandText<'_> {
             command => unknown_variant(command),
         }
     }
+}
+
+/// Returns the text of the range of one key, or of a prefix.
+fn keys_text(range: &KeyRange) -> String {
+    format!("{}{}", Printable(escape_key(range.start())), if range.is_one_key() { "" } else { "*" })
 }
 
 /// The text of a change of a lease.

@@ -8,8 +8,8 @@
 
 use std::io::Write;
 
-use etcd_log::{Index, LogTime};
-use etcd_projections::{Position, RequestRecord, Skipped, State, WatchRing};
+use etcd_log::{Digest, Index, LogTime};
+use etcd_projections::{Position, RequestRecord, Skipped, State, TreeEntry, WatchRing};
 use serde::Serialize;
 
 use super::ToolError;
@@ -191,15 +191,17 @@ fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Resul
         let (found, expected) = (shown(summary.position), shown(truth.position));
         return Err(differs(file, "position", found, expected));
     }
-    if summary.digest != truth.digest {
+    if !summary.digest.agrees_with(truth.digest) {
         let (found, expected) = (summary.digest.to_string(), truth.digest.to_string());
         return Err(differs(file, "digest", found, expected));
     }
+    // An erasure leaves less of the requests in a checkpoint than in the log.
+    let is_redacted = [summary.digest, truth.digest].contains(&Digest::ERASED);
     let (mut requests, mut truth) =
         (found.state.requests().records(), expected.requests().records());
     loop {
         let (found, expected) = (requests.next(), truth.next());
-        if found != expected {
+        if found != expected && !(is_redacted && described(found) == described(expected)) {
             return Err(differs(file, "request", described(found), described(expected)));
         }
         if expected.is_none() {
@@ -210,7 +212,7 @@ fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Resul
     let mut truth = expected.tree().entries();
     for (key, node) in found.state.tree().entries() {
         let expected = truth.next();
-        if expected.as_ref() != Some(&(key.clone(), node)) {
+        if !expected.as_ref().is_some_and(|it| it.0 == key && agree(node, it.1)) {
             let expected =
                 expected.map_or("nothing".to_owned(), |(key, _)| format!("another key, {key}"));
             return Err(differs(file, "node", format!("at {key}"), expected));
@@ -219,6 +221,17 @@ fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Resul
     match truth.next() {
         None => Ok(()),
         Some((key, _)) => Err(differs(file, "node", "missing".to_owned(), format!("{key}"))),
+    }
+}
+
+/// Returns whether two entries are equal, but for an erased value: a checkpoint loses it before the log does.
+fn agree(found: &TreeEntry, expected: &TreeEntry) -> bool {
+    match found.value().zip(expected.value()) {
+        Some((value, other)) if value.is_erased() => {
+            (value.original_lengths(), found.deadline())
+                == (other.original_lengths(), expected.deadline())
+        }
+        _ => found == expected,
     }
 }
 

@@ -144,7 +144,7 @@ impl World {
             let mut state = State::new(now.state.ring().len().max(1));
             for entry in history.iter().filter(|entry| Some(entry.id.index) <= applied) {
                 let other = known.entry(entry.id.index).or_insert_with(|| Arc::clone(entry));
-                if other != entry {
+                if !other.agrees_with(entry) {
                     return Err(format!("{name} has {entry:?}, another machine {other:?}"));
                 }
                 if let Some(batch) = entry.batch() {

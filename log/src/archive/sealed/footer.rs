@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{END, FORMAT, HEADER, MAGIC, MAX_BLOCK_BYTES, TRAILER};
+use super::{END, HEADER, MAGIC, MAX_BLOCK_BYTES, TRAILER, UNCHAINED_FORMAT};
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
 use crate::segments::frame;
@@ -36,12 +36,20 @@ pub(crate) struct Footer {
     pub(crate) membership: Option<Membership>,
     /// The hash of the previous file's footer; `None` in the first file.
     pub(crate) previous: Option<Digest>,
+    /// Random bits, in a file that is not part of the chain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) nonce: Option<Digest>,
     /// The hash over all blocks.
     pub(super) content: Digest,
     pub(super) blocks: Vec<Block>,
 }
 
 impl Footer {
+    /// Returns whether the file is part of the hash chain.
+    pub(crate) fn is_chained(&self) -> bool {
+        self.nonce.is_none()
+    }
+
     /// Returns the uncompressed size of the entries, in bytes.
     pub(super) fn entry_bytes(&self) -> u64 {
         self.blocks.iter().map(|block| u64::from(block.size)).sum()
@@ -87,7 +95,7 @@ pub(super) fn read(
         Fault::Io(error) => IoError::at("read", path)(error).into(),
         Fault::Wrong(offset, what) => wrong(offset, what),
         Fault::NewerFormat(found) => {
-            LogError::NewerFormat { path: path.to_owned(), found, known: FORMAT }
+            LogError::NewerFormat { path: path.to_owned(), found, known: UNCHAINED_FORMAT }
         }
     })?;
     let footer: Footer = serde_json::from_slice(&text)
@@ -115,6 +123,11 @@ fn read_footer(file: &File, bytes: u64) -> Result<(Vec<u8>, u64), Fault> {
     let trailer_at = bytes - TRAILER as u64;
     let mut trailer = [0; TRAILER];
     file.read_exact_at(&mut trailer, trailer_at).map_err(Fault::Io)?;
+    if header.starts_with(b"age-encryption") {
+        return Err(Fault::Io(io::Error::other(
+            "it is encrypted; use etcd restore with --identity",
+        )));
+    }
     if &header[..8] != MAGIC {
         return Err(Fault::Wrong(0, format!("file begins with {:02x?}", &header[..8])));
     }
@@ -145,7 +158,7 @@ fn read_footer(file: &File, bytes: u64) -> Result<(Vec<u8>, u64), Fault> {
             return Err(Fault::Wrong(8, what));
         }
     }
-    if format > FORMAT {
+    if format > UNCHAINED_FORMAT {
         return Err(Fault::NewerFormat(format));
     }
     Ok((text, start))
@@ -168,7 +181,9 @@ fn check_layout(footer: &Footer, end: u64) -> Result<(), String> {
     }
     let last = before.map(|block| (block.first, block.before));
     let ends = last.is_some_and(|(first, before)| {
-        first <= footer.last.index && before <= footer.index && footer.before < footer.index
+        first <= footer.last.index
+            && before <= footer.index
+            && (footer.before < footer.index || !footer.is_chained())
     });
     if offset != end || !ends {
         return Err(format!("the blocks end at byte {offset}, the footer begins at {end}"));

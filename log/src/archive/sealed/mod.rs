@@ -1,4 +1,4 @@
-//! Sealed files: settled entries, compressed and immutable.
+//! Sealed files: settled entries, compressed. Only an erasure replaces one.
 //!
 //! ```text
 //! etcdseal │ format, 0 │ block │ block │ … │ footer, JSON │ its length │ its hash │ sealends
@@ -10,6 +10,8 @@
 //! * The bytes of an entry are copied unchanged from its frame in the segment.
 //! * The footer lists the position and hash of each block, the first check in it, and the hash of
 //!   the previous file's footer. So the footers form a hash chain over the whole archive.
+//! * A file that an erasure has rewritten is *unchained*: those hashes would confirm a guess at what was
+//!   erased. It names no previous file, and a nonce makes its own hash useless for that.
 //! * A block is decompressed only after its hash has been verified.
 //!
 //! Not here: which entries are settled (`archiver`), and the order of the files (`archive`).
@@ -35,6 +37,9 @@ pub(crate) use writer::SealedWriter;
 
 /// The format version of sealed files.
 pub const FORMAT: u32 = 1;
+
+/// The format version of sealed files that are not part of the hash chain.
+pub const UNCHAINED_FORMAT: u32 = 2;
 
 const MAGIC: &[u8; 8] = b"etcdseal";
 const END: &[u8; 8] = b"sealends";
@@ -138,6 +143,9 @@ impl Sealed {
         };
         let next = (self.footer.first, self.footer.before.next());
         let (footer, hash) = footer::read(&file, &self.path, bytes, next)?;
+        if hash != self.hash && !footer.is_chained() {
+            return Err(LogError::Rewritten(self.path.clone()));
+        }
         if hash != self.hash {
             let what = format!("the footer has hash {hash}, expected {}", self.hash);
             return Err(Damage::at(&self.path, 0, next, what));

@@ -11,7 +11,7 @@ use super::footer::{Block, Footer};
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
 use crate::segments::frame::{self, EntryHeader};
-use crate::types::{Digest, Entry, Index, RaftIndex};
+use crate::types::{Digest, Entry, Index, LogTime, RaftIndex};
 
 /// A sealed file opened for reading.
 #[derive(Debug)]
@@ -26,6 +26,11 @@ pub(crate) struct SealedReader {
 impl SealedReader {
     pub(super) fn new(path: PathBuf, file: File, footer: Footer) -> Self {
         Self { path, file, blocks: footer.blocks, last: footer.last.index }
+    }
+
+    /// Returns the logged time before the first entry.
+    pub(crate) fn time_before(&self) -> LogTime {
+        self.blocks[0].time
     }
 
     /// Reads all compressed blocks and verifies the hash of each.

@@ -7,12 +7,14 @@ use serde::de::IgnoredAny;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::footer::{Block, Footer};
-use super::{BLOCK_BYTES, END, FORMAT, HEADER, MAGIC, Predecessor, Sealed, draft, path};
+use super::{
+    BLOCK_BYTES, END, FORMAT, HEADER, MAGIC, Predecessor, Sealed, UNCHAINED_FORMAT, draft, path,
+};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
 use crate::segments::frame::{self, EntryHeader};
-use crate::types::{Check, Digest, Index, LogId, LogTime, Membership, RaftIndex};
+use crate::types::{Check, Digest, Entry, Index, LogId, LogTime, Membership, RaftIndex};
 
 /// The zstd compression level. Higher levels cost much more time and save little space.
 const LEVEL: i32 = 1;
@@ -60,8 +62,7 @@ impl<'d> SealedWriter<'d> {
     ) -> Result<Self, IoError> {
         let draft = draft(dir);
         let mut file = disk.create(&draft).map_err(IoError::at("create", &draft))?;
-        let header = [MAGIC.as_slice(), &FORMAT.to_le_bytes(), &[0; 4]].concat();
-        file.write_at(&header, 0).map_err(IoError::at("write", &draft))?;
+        file.write_at(&header(FORMAT), 0).map_err(IoError::at("write", &draft))?;
         let compressor = zstd::bulk::Compressor::new(LEVEL);
         let footer = Footer {
             format: FORMAT,
@@ -72,6 +73,7 @@ impl<'d> SealedWriter<'d> {
             time: from.time,
             membership: from.membership,
             previous: from.previous,
+            nonce: None,
             content: Digest::default(),
             blocks: Vec::new(),
         };
@@ -87,6 +89,25 @@ impl<'d> SealedWriter<'d> {
             raw: Vec::new(),
             block: None,
         })
+    }
+
+    /// Leaves the file out of the hash chain.
+    pub(crate) fn unchained(mut self) -> Result<Self, IoError> {
+        let footer = &mut self.footer;
+        (footer.format, footer.previous, footer.nonce) =
+            (UNCHAINED_FORMAT, None, Some(Digest::random()));
+        self.file
+            .write_at(&header(UNCHAINED_FORMAT), 0)
+            .map_err(IoError::at("write", &self.draft))?;
+        Ok(self)
+    }
+
+    /// Appends the next entry, and returns its encoded length.
+    pub(crate) fn push_entry(&mut self, entry: &Entry) -> Result<usize, LogError> {
+        let mut payload = Vec::with_capacity(entry.size());
+        entry.encode(&mut payload);
+        self.push(&payload)?;
+        Ok(payload.len())
     }
 
     /// Appends the next entry, given as the payload of its frame.
@@ -180,10 +201,16 @@ impl<'d> SealedWriter<'d> {
     ///
     /// If the file contains no command: its name would not be unique.
     pub(crate) fn finish(mut self) -> Result<Sealed, LogError> {
-        let sealed = self.end()?;
-        self.file.sync().map_err(IoError::at("sync", &self.draft))?;
+        let sealed = self.finish_draft()?;
         self.disk.rename(&self.draft, &sealed.path).map_err(IoError::at("rename", &self.draft))?;
         self.disk.sync_dir(&self.dir).map_err(IoError::at("sync", &self.dir))?;
+        Ok(sealed)
+    }
+
+    /// Completes the file and syncs it, under its temporary name.
+    pub(crate) fn finish_draft(&mut self) -> Result<Sealed, LogError> {
+        let sealed = self.end()?;
+        self.file.sync().map_err(IoError::at("sync", &self.draft))?;
         Ok(sealed)
     }
 
@@ -213,7 +240,9 @@ impl<'d> SealedWriter<'d> {
     fn end(&mut self) -> Result<Sealed, LogError> {
         self.end_block()?;
         self.footer.content = Digest(self.content.digest128());
-        assert!(self.footer.index > self.footer.before, "a sealed file without a command");
+        // A file that is trimmed keeps its name.
+        let has_name = self.footer.index > self.footer.before || !self.footer.is_chained();
+        assert!(has_name, "a sealed file without a command");
         let path = path(&self.dir, self.footer.before.next(), self.footer.index);
         let text = serde_json::to_vec(&self.footer).expect("a footer is plain data");
         let hash = xxh3_128(&text);
@@ -225,4 +254,8 @@ impl<'d> SealedWriter<'d> {
         self.file.set_len(bytes).map_err(IoError::at("write", &self.draft))?;
         Ok(Sealed::new(path, bytes, Digest(hash), self.footer.clone()))
     }
+}
+
+fn header(format: u32) -> Vec<u8> {
+    [MAGIC.as_slice(), &format.to_le_bytes(), &[0; 4]].concat()
 }

@@ -49,6 +49,14 @@ impl Fields {
         }
     }
 
+    /// Returns the bytes in `prefix` as they are. An empty one may be an unset variable.
+    pub(in crate::api) fn exact_prefix(&self) -> Result<Option<KeyPath>, Problem> {
+        match self.get("prefix") {
+            Some([]) => Err(Problem::invalid("Prefix Must Not Be Empty")),
+            prefix => prefix.map(exact_key).transpose(),
+        }
+    }
+
     /// Returns the directory in `prefix` or `exact`; by default the root.
     pub(in crate::api) fn prefix(&self) -> Result<KeyPath, Problem> {
         match self.key("prefix")? {

@@ -1,0 +1,194 @@
+//! Encrypted backups: each file is in the age format, and keeps its name.
+//!
+//! A machine has only the *recipient*, which is the public key. A series names it in the file `recipient`.
+//! Reading needs the *identity*, which is the private key.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::{fmt, iter};
+
+use age::secrecy::ExposeSecret as _;
+use age::{Decryptor, Encryptor, pq, x25519};
+use etcd_log::{IoError, write_durably};
+
+use super::BackupError;
+use super::store::BackupStore;
+use crate::util::files::paths_in;
+
+/// The file of a series that names its recipient.
+const RECIPIENT: &str = "recipient";
+
+/// A public key.
+#[derive(Clone)]
+pub struct Recipient {
+    text: String,
+    key: Arc<dyn age::Recipient + Send + Sync>,
+}
+
+/// Why a text is not a public key. It does not repeat the text, which may be a private one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected a public key of age, which begins with age1; etcd backup keygen makes one")]
+pub struct InvalidRecipient;
+
+impl Recipient {
+    fn new(key: impl age::Recipient + fmt::Display + Send + Sync + 'static) -> Self {
+        Self { text: key.to_string(), key: Arc::new(key) }
+    }
+
+    /// Returns the recipient of a series; `None` if that is not encrypted.
+    pub(super) fn of_series(
+        destination: &dyn BackupStore,
+        folder: &str,
+    ) -> Result<Option<Self>, BackupError> {
+        let name = format!("{folder}/{RECIPIENT}");
+        let invalid = |error| IoError::at("read", Path::new(&name))(io::Error::other(error));
+        Ok(destination
+            .read_text(&name)?
+            .map(|text| text.parse::<Self>())
+            .transpose()
+            .map_err(invalid)?)
+    }
+
+    /// Marks a series as encrypted for this recipient.
+    pub(super) fn claim(
+        &self,
+        destination: &dyn BackupStore,
+        folder: &str,
+        drafts: &Path,
+    ) -> Result<(), BackupError> {
+        destination.write_text(&format!("{folder}/{RECIPIENT}"), &self.text, drafts)
+    }
+
+    fn encrypt(&self, plain: &Path, encrypted: &Path) -> io::Result<()> {
+        let encryptor =
+            Encryptor::with_recipients(iter::once(&*self.key as _)).map_err(io::Error::other)?;
+        let mut out = encryptor.wrap_output(File::create(encrypted)?)?;
+        io::copy(&mut File::open(plain)?, &mut out)?;
+        out.finish().map(drop)
+    }
+}
+
+/// Passes a file to `store`; if there is a recipient, an encrypted copy in `drafts`.
+pub(super) fn encrypted(
+    recipient: Option<&Recipient>,
+    file: &Path,
+    drafts: &Path,
+    store: impl FnOnce(&Path) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
+    let Some(recipient) = recipient else { return store(file) };
+    let draft = drafts.join("encrypted.tmp");
+    let stored = recipient
+        .encrypt(file, &draft)
+        .map_err(IoError::at("encrypt", file))
+        .map(|()| store(&draft));
+    let _removed = fs::remove_file(&draft);
+    stored?
+}
+
+impl FromStr for Recipient {
+    type Err = InvalidRecipient;
+
+    fn from_str(text: &str) -> Result<Self, InvalidRecipient> {
+        #[expect(deprecated, reason = "most keys that operators have are not post-quantum")]
+        let classic = text.trim().parse::<x25519::Recipient>().map(Self::new).ok();
+        classic
+            .or_else(|| text.trim().parse::<pq::Recipient>().map(Self::new).ok())
+            .ok_or(InvalidRecipient)
+    }
+}
+
+impl PartialEq for Recipient {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl fmt::Display for Recipient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl fmt::Debug for Recipient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// A private key.
+#[derive(Clone)]
+pub(super) struct Identity {
+    recipient: Recipient,
+    key: Arc<dyn age::Identity + Send + Sync>,
+}
+
+impl Identity {
+    fn parse(line: &str) -> Option<Self> {
+        if let Ok(key) = line.parse::<x25519::Identity>() {
+            return Some(Self { recipient: Recipient::new(key.to_public()), key: Arc::new(key) });
+        }
+        let key = line.parse::<pq::Identity>().ok()?;
+        Some(Self { recipient: Recipient::new(key.to_public()), key: Arc::new(key) })
+    }
+
+    /// Replaces each file of a directory by its plain contents.
+    pub(super) fn decrypt_all(&self, dir: &Path) -> Result<(), IoError> {
+        for path in paths_in(dir)? {
+            let decrypted = write_durably(&path, |mut out| {
+                let decryptor = Decryptor::new_buffered(BufReader::new(File::open(&path)?));
+                let plain = decryptor.and_then(|it| it.decrypt(iter::once(&*self.key as _)));
+                io::copy(&mut plain.map_err(io::Error::other)?, &mut out).map(drop)
+            });
+            decrypted.map_err(|error| IoError::at("decrypt", &path)(error.source))?;
+        }
+        Ok(())
+    }
+}
+
+/// The private keys that a command was given.
+#[derive(Clone, Default)]
+pub struct Identities(Vec<Identity>);
+
+impl Identities {
+    /// Reads the text of a file with one key on each line, and comments. Returns `None` if it has no key.
+    pub fn parse(text: &str) -> Option<Self> {
+        let keys: Vec<_> = text.lines().map(str::trim).filter_map(Identity::parse).collect();
+        (!keys.is_empty()).then_some(Self(keys))
+    }
+
+    /// Writes a new private key to a new file, and returns its public key.
+    ///
+    /// # Errors
+    ///
+    /// If the file exists, or cannot be written.
+    pub fn generate(path: &Path) -> Result<Recipient, IoError> {
+        let key = pq::Identity::generate();
+        let recipient = Recipient::new(key.to_public());
+        let written = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path)
+            .and_then(|mut file| {
+                writeln!(file, "# public key: {recipient}\n{}", key.to_string().expose_secret())?;
+                file.sync_all()
+            });
+        written.map(|()| recipient).map_err(IoError::at("create", path))
+    }
+
+    /// Returns the private key of a recipient.
+    pub(super) fn of(&self, recipient: &Recipient) -> Result<&Identity, BackupError> {
+        let found = self.0.iter().find(|identity| identity.recipient == *recipient);
+        found.ok_or_else(|| BackupError::NoIdentity(recipient.text.chars().take(62).collect()))
+    }
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|identity| &identity.recipient)).finish()
+    }
+}

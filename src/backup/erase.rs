@@ -1,0 +1,152 @@
+//! Removing erased values from one series of a backup.
+//!
+//! ```text
+//! the machine has all that has changed    its redacted entries are copied again
+//! otherwise                               the series is fetched, redacted as a log, and stored again
+//! ```
+//!
+//! Files are replaced from the newest to the oldest, so the series can be restored after each step. The
+//! machine may add files meanwhile: the one with an erasure does not grow. At the end, the file `erased`
+//! names the newest erasure that is done.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use etcd_log::{
+    CopiedFile, Copier, Index, IoError, LogReader, NodeId, RaftIndex, Retain, Wal, WalOptions,
+};
+
+use super::BackupError;
+use super::encryption::{Identities, Recipient, encrypted};
+use super::fetch::{Purpose, fetch};
+use super::layout::{commands_of, split_replaced};
+use super::store::{BackupStore, StoredFile};
+use crate::erasure::{EraseError, Pace, Pass};
+use crate::storage::checkpoint::CheckpointStore;
+use crate::util::files::paths_in;
+
+/// The inode, the length and the time of the last change of a file.
+type Stamp = (u64, u64, i64, i64);
+
+/// A series, and an empty local directory to work in. Its methods block.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SeriesEraser<'s> {
+    pub(crate) destination: &'s dyn BackupStore,
+    pub(crate) folder: &'s str,
+    pub(crate) drafts: &'s Path,
+}
+
+impl SeriesEraser<'_> {
+    /// Returns the newest erasure whose values have left the series.
+    pub(super) fn done(self) -> Result<Index, BackupError> {
+        let text = self.destination.read_text(&format!("{}/erased", self.folder))?;
+        Ok(Index(text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)))
+    }
+
+    /// Records that an erasure is done, after deleting what interrupted writes have left.
+    pub(super) fn finish(self, erasure: Index) -> Result<(), BackupError> {
+        let archive = format!("{}/archive", self.folder);
+        for StoredFile { name, .. } in split_replaced(self.destination.list(&archive)?).1 {
+            self.destination.remove(&format!("{archive}/{name}"))?;
+        }
+        self.destination.clear_up(&archive)?;
+        self.destination.clear_up(&format!("{}/checkpoints", self.folder))?;
+        self.destination.write_text(
+            &format!("{}/erased", self.folder),
+            &erasure.0.to_string(),
+            self.drafts,
+        )
+    }
+
+    /// Returns the sealed files, oldest first.
+    pub(super) fn files(self) -> Result<Vec<StoredFile>, BackupError> {
+        Ok(split_replaced(self.destination.list(&format!("{}/archive", self.folder))?).0)
+    }
+
+    /// Copies the entries from `since` up to an erasure again. `before_store` is called for each file.
+    pub(super) fn copy_again(
+        self,
+        log: &LogReader,
+        (since, erasure): (RaftIndex, Index),
+        mut before_store: impl FnMut() -> Result<(), EraseError>,
+    ) -> Result<(), BackupError> {
+        let (copier, old) =
+            (Copier::new(log.clone(), self.drafts.to_owned()), self.drafts.join("old"));
+        let is_before =
+            |file: &&StoredFile| commands_of(&file.name).is_some_and(|(first, _)| first <= erasure);
+        for file in self.files()?.iter().rev().filter(is_before) {
+            let name = format!("{}/archive/{}", self.folder, file.name);
+            self.destination.link_or_copy(&name, &old)?;
+            let Some(new) = copier.copy_again(&CopiedFile::open(&old)?, since)? else { break };
+            before_store()?;
+            self.destination.replace(&name, new.path())?;
+            fs::remove_file(&old).map_err(IoError::at("remove", &old))?;
+        }
+        self.finish(erasure)
+    }
+
+    /// Carries out the erasures that the series contains. Returns the newest one; 0 if there is none.
+    pub(crate) fn redact(
+        self,
+        identities: &Identities,
+        pace: &mut Pace,
+    ) -> Result<Index, BackupError> {
+        let (done, recipient) =
+            (self.done()?, Recipient::of_series(self.destination, self.folder)?);
+        // Files are encrypted again only for a key that the operator has.
+        recipient.as_ref().map(|recipient| identities.of(recipient)).transpose()?;
+        fetch(self.destination, self.folder, self.drafts, Purpose::Read, identities)?;
+        let before = [self.stamps("archive")?, self.stamps("checkpoints")?];
+        let newest = redact_directory(self.drafts, done, pace)?;
+        let after = [self.stamps("archive")?, self.stamps("checkpoints")?];
+        for (before, after) in before.iter().zip(&after) {
+            // First, and from the oldest: the file after them may be trimmed.
+            for name in before.keys().filter(|name| !after.contains_key(*name)) {
+                self.destination.remove(&format!("{}/{name}", self.folder))?;
+            }
+            for (name, _) in
+                after.iter().rev().filter(|(name, stamp)| before.get(*name) != Some(stamp))
+            {
+                let store = |file: &Path| {
+                    self.destination.replace(&format!("{}/{name}", self.folder), file)
+                };
+                encrypted(recipient.as_ref(), &self.drafts.join(name), self.drafts, store)?;
+                pace.pause()?;
+            }
+        }
+        if newest > done {
+            self.finish(newest)?;
+        }
+        Ok(newest)
+    }
+
+    /// Returns the fetched files of a kind, each with numbers that change when it is replaced.
+    fn stamps(self, kind: &str) -> Result<BTreeMap<String, Stamp>, IoError> {
+        let stamps = paths_in(&self.drafts.join(kind))?.into_iter().map(|path| {
+            let found = fs::symlink_metadata(&path).map_err(IoError::at("read", &path))?;
+            let name = format!("{kind}/{}", path.file_name().unwrap_or_default().display());
+            Ok((name, (found.ino(), found.len(), found.ctime(), found.ctime_nsec())))
+        });
+        stamps.collect()
+    }
+}
+
+/// Carries out the erasures after `done` in a fetched series. Returns the newest one.
+fn redact_directory(dir: &Path, done: Index, pace: &mut Pace) -> Result<Index, EraseError> {
+    // The call that a failure of the log concerns returns an error.
+    let options =
+        WalOptions::new(dir.join("wal"), dir.join("archive"), NodeId::random(), Arc::new(drop));
+    let (log, _) = Wal::open(&WalOptions { retain: Retain::Forever, segment_bytes: 0, ..options })?;
+    let (reader, checkpoints) = (log.reader(), CheckpointStore::new(dir.join("checkpoints"), 1));
+    let mut pass = Pass { log: &log, checkpoints: &checkpoints, pace };
+    let pending = pass.erasures(reader.end(reader.last_archived()))?.after(done);
+    if pending.last() > reader.state().oldest.1 {
+        let (floor, (entry, _)) = (pass.floor(&pending, &[])?, reader.find(pending.last())?);
+        pass.redact(&pending, floor, (entry.next(), None))?;
+    }
+    log.close()?;
+    Ok(pending.last().max(done))
+}

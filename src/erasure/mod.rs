@@ -1,0 +1,43 @@
+//! Removing erased values from a log and its checkpoints: those of a machine, or of a backup.
+//!
+//! Not here: which values go (`etcd_projections::Redaction`), how a sealed file is replaced (`etcd-log`), and
+//! the steps around that on a running machine (`past::eraser`).
+
+mod pace;
+mod pass;
+mod progress;
+
+use etcd_log::{IoError, LogError, RaftIndex};
+
+use crate::storage::checkpoint::CheckpointError;
+
+pub use pace::Pace;
+pub use pass::Pass;
+pub use progress::Progress;
+
+/// Why erased values are still in some files.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum EraseError {
+    /// The log cannot be read or written.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// A checkpoint cannot be read or written.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    /// Another file operation failed.
+    #[error(transparent)]
+    Io(#[from] IoError),
+    /// The replay contradicts the log or the machine, so it cannot tell what has to stay.
+    #[error("replaying the log gives another state at entry {0}")]
+    Diverged(RaftIndex),
+    /// The log lacks its oldest entries, and no checkpoint replaces them.
+    #[error("no checkpoint covers the history before entry {0}")]
+    NoStart(RaftIndex),
+    /// This has to happen first.
+    #[error("still waiting for {0}")]
+    Waiting(&'static str),
+    /// The machine is shutting down.
+    #[error("the machine is shutting down")]
+    Stopped,
+}

@@ -1,0 +1,68 @@
+//! The pace of an erasure: full speed on an idle machine, and a small share of a core beside writes.
+
+use std::time::{Duration, Instant};
+use std::{fmt, thread};
+
+use etcd_log::LogId;
+
+use super::EraseError;
+
+/// The minimum work between two pauses.
+const TIME_SLICE: Duration = Duration::from_millis(10);
+
+/// How many times as long as the work a pause is.
+const PAUSE_FACTOR: u32 = 11;
+
+/// The longest pause, and the interval at which it checks for a shutdown.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+const STEP: Duration = Duration::from_millis(50);
+
+/// Pauses a thread between pieces of its work.
+pub struct Pace {
+    last_entry: Box<dyn Fn() -> Option<LogId> + Send>,
+    must_stop: Box<dyn Fn() -> bool + Send>,
+    /// When the current piece of work has begun, and the last entry then.
+    begun: (Instant, Option<LogId>),
+}
+
+impl Pace {
+    /// Returns the pace beside the writes to a log.
+    pub fn new(
+        last_entry: impl Fn() -> Option<LogId> + Send + 'static,
+        must_stop: impl Fn() -> bool + Send + 'static,
+    ) -> Self {
+        let begun = (Instant::now(), last_entry());
+        Self { last_entry: Box::new(last_entry), must_stop: Box::new(must_stop), begun }
+    }
+
+    /// Returns a pace without pauses.
+    pub fn unlimited() -> Self {
+        Self::new(|| None, || false)
+    }
+
+    /// Pauses if the log was written during the last piece of work.
+    ///
+    /// # Errors
+    ///
+    /// If the machine is shutting down.
+    pub fn pause(&mut self) -> Result<(), EraseError> {
+        let worked = self.begun.0.elapsed();
+        if worked < TIME_SLICE {
+            return Ok(());
+        }
+        if (self.last_entry)() != self.begun.1 {
+            let until = Instant::now() + (worked * PAUSE_FACTOR).min(MAX_PAUSE);
+            while Instant::now() < until && !(self.must_stop)() {
+                thread::sleep(until.saturating_duration_since(Instant::now()).min(STEP));
+            }
+        }
+        self.begun = (Instant::now(), (self.last_entry)());
+        if (self.must_stop)() { Err(EraseError::Stopped) } else { Ok(()) }
+    }
+}
+
+impl fmt::Debug for Pace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pace").finish_non_exhaustive()
+    }
+}

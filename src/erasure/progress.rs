@@ -1,0 +1,83 @@
+//! The file `checkpoints/erased.json`: which erasures this machine has carried out. Without it, all are
+//! carried out again.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use etcd_log::{Index, IoError, RaftIndex, write_durably};
+use etcd_projections::{Erasure, Erasures};
+use serde::{Deserialize, Serialize};
+
+use crate::storage::checkpoint::CheckpointStore;
+
+/// The number of passes that are remembered.
+const MAX_PASSES: usize = 256;
+
+/// How far a machine is with its erasures.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Progress {
+    /// The command of the newest erasure whose values are in no file. So are those of all earlier ones.
+    pub done: Index,
+    /// The last entry that may be redacted.
+    pub last: RaftIndex,
+    /// For each recent pass, oldest first: what was done before it, and the first entry that it may have redacted.
+    pub passes: Vec<(Index, RaftIndex)>,
+    /// Whether another pass has begun.
+    pub is_rewriting: bool,
+    /// Whether fetched entries may be redacted while later ones are not. Until the next pass, a replay across
+    /// them may go wrong, so the log must not be copied.
+    pub is_mixed: bool,
+    /// The erasures that are done.
+    pub erasures: Vec<Erasure>,
+}
+
+impl Progress {
+    /// Reads the file. A missing or damaged one tells that nothing is done.
+    pub fn read(checkpoints: &CheckpointStore) -> Self {
+        let text = fs::read(path(checkpoints)).unwrap_or_default();
+        serde_json::from_slice(&text).unwrap_or_default()
+    }
+
+    /// Returns the progress after a pass over these entries, which has carried out all erasures.
+    pub fn after_pass(mut self, all: &Erasures, (first, last): (RaftIndex, RaftIndex)) -> Self {
+        self.passes.push((self.done, first));
+        let passes = self.passes.split_off(self.passes.len().saturating_sub(MAX_PASSES));
+        let erasures = all.iter().cloned().collect();
+        Self { done: all.last(), last, passes, erasures, ..Self::default() }
+    }
+
+    /// Returns the first entry that the erasures after this one may have redacted, if that is remembered.
+    pub fn first_redacted_after(&self, erasure: Index) -> Option<RaftIndex> {
+        let oldest = self.passes.iter().rposition(|(before, _)| *before <= erasure)?;
+        self.passes[oldest..].iter().map(|(_, first)| *first).min()
+    }
+
+    /// Writes the file durably.
+    ///
+    /// # Errors
+    ///
+    /// If the operating system reports an error.
+    pub fn write(&self, checkpoints: &CheckpointStore) -> Result<(), IoError> {
+        write_durably(&path(checkpoints), |mut file| file.write_all(&serde_json::to_vec(self)?))
+    }
+}
+
+fn path(checkpoints: &CheckpointStore) -> PathBuf {
+    checkpoints.dir().join("erased.json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_that_has_missed_passes_needs_the_entries_of_all() {
+        let passes =
+            [(10, 5), (20, 2), (30, 8)].map(|(done, first)| (Index(done), RaftIndex(first)));
+        let progress = Progress { done: Index(40), passes: passes.into(), ..Progress::default() };
+        let first = |done| progress.first_redacted_after(Index(done)).map(|entry| entry.0);
+        assert_eq!([0, 10, 25, 30].map(first), [None, Some(2), Some(2), Some(8)]);
+    }
+}

@@ -1,0 +1,160 @@
+//! What an erasure would cover: its bound, and the values before that.
+
+use std::collections::BTreeSet;
+use std::ops::{ControlFlow, Range};
+use std::time::Duration;
+
+use etcd_log::{EraseBound, KeyPath, KeyRange, LogTime};
+use etcd_projections::{KeyChange, Position, Retention, compacted};
+
+use super::deadline::Deadline;
+use super::error::PastError;
+use super::handle::{Past, Present};
+use super::moment::{PointInTime, Reached};
+use crate::storage::events::{EventStore, Interest, Record};
+
+/// The approximate size of the events to read at once.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// The number of keys that are named.
+const MAX_KEYS: usize = 100;
+
+/// What an erasure would remove from the history that is kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Erasable {
+    /// The number of values that keys had.
+    pub values: u64,
+    /// The first of those keys.
+    pub keys: BTreeSet<KeyPath>,
+    /// Whether there are further ones.
+    pub has_more_keys: bool,
+    /// The number of current values, which stay.
+    pub current: usize,
+}
+
+impl Past {
+    /// Returns the bound of an erasure up to a point in time. A relative one refers to `now`.
+    pub(crate) async fn erase_bound(
+        &self,
+        before: PointInTime,
+        now: LogTime,
+        timeout: Duration,
+    ) -> Result<EraseBound, PastError> {
+        let find = move |past: &Self, Present { events, view }, _| {
+            past.position_at(&events, before, Reached::new(view.position, now))
+        };
+        let Position { index, event, .. } = self.look(timeout, find).await?;
+        Ok(EraseBound { index, event })
+    }
+
+    /// Counts what an erasure up to a point in time, or up to now, would remove.
+    pub(crate) async fn erasable(
+        &self,
+        range: KeyRange,
+        before: Option<PointInTime>,
+        now: LogTime,
+        timeout: Duration,
+    ) -> Result<Erasable, PastError> {
+        self.look(timeout, move |past, Present { events, view }, deadline| {
+            let reached = Reached::new(view.position, now);
+            let end =
+                before.map_or(Ok(view.position), |it| past.position_at(&events, it, reached))?;
+            let mut found = Erasable { current: view.tree.count(&range), ..Erasable::default() };
+            drop(view);
+            visit_replaced(
+                &events,
+                &range,
+                past.position_before_all(&events)?..end,
+                deadline,
+                |key| {
+                    found.values += 1;
+                    if found.keys.insert(key.clone()) && found.keys.len() > MAX_KEYS {
+                        found.has_more_keys = found.keys.pop_last().is_some();
+                    }
+                    ControlFlow::Continue(())
+                },
+            )?;
+            Ok(found)
+        })
+        .await
+    }
+
+    /// Returns the position up to which changes are compacted and older than a retention, and whether they may
+    /// have replaced a value after `since`. Returns `None` if nothing is compacted.
+    pub(crate) async fn outlived(
+        &self,
+        retention: Retention,
+        since: Position,
+        now: LogTime,
+        timeout: Duration,
+    ) -> Result<Option<(Position, bool)>, PastError> {
+        let then = LogTime(now.0.saturating_sub(retention.seconds.saturating_mul(1_000_000_000)));
+        self.look(timeout, move |past, Present { events, view }, _| {
+            let Some(revision) = compacted(&view.tree) else { return Ok(None) };
+            let old = past.position_at(
+                &events,
+                PointInTime::Time(then),
+                Reached::new(view.position, now),
+            )?;
+            let end = past
+                .last_event_of(&events, revision, (view.position, view.tree.revision()), |_| false)?
+                .min(old);
+            drop(view);
+            let between = past.position_before_all(&events)?.max(since)..end;
+            let search = Deadline::after(timeout / 2);
+            let found = visit_replaced(&events, &retention.range, between, search, |_| {
+                ControlFlow::Break(())
+            });
+            Ok(Some((end, found != Ok(false))))
+        })
+        .await
+    }
+
+    /// Reads the event store on a thread that may block, once it has the events.
+    async fn look<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        read: impl Fn(&Self, Present, Deadline) -> Result<T, PastError> + Clone + Send + Sync + 'static,
+    ) -> Result<T, PastError> {
+        let (deadline, read) = (Deadline::after(timeout), &read);
+        let attempt = || async move {
+            let (past, present, read) = (self.clone(), self.present(deadline).await?, read.clone());
+            deadline.within(move || read(&past, present, deadline)).await
+        };
+        self.once_stored(deadline, attempt).await
+    }
+}
+
+/// Visits the key of each change that replaces a value which is not erased. Returns whether `visit` has ended that.
+fn visit_replaced(
+    events: &EventStore,
+    range: &KeyRange,
+    between: Range<Position>,
+    deadline: Deadline,
+    mut visit: impl FnMut(&KeyPath) -> ControlFlow<()>,
+) -> Result<bool, PastError> {
+    let interest = Interest::Range {
+        range: range.clone(),
+        directory: range.directory(),
+        needs_previous: false,
+    };
+    let (mut reader, mut reached) = (events.after(between.start, interest), between.start);
+    while reached < between.end {
+        deadline.check()?;
+        let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
+        let changes = chunk
+            .stored
+            .iter()
+            .take_while(|it| it.position <= between.end)
+            .filter_map(Record::change);
+        for event in changes.filter(|change| !change.is_internal()).map(KeyChange::event) {
+            if event.change.prev().is_some_and(|prev| !prev.is_erased())
+                && visit(&event.key).is_break()
+            {
+                return Ok(true);
+            }
+        }
+        reached = chunk.reached;
+    }
+    Ok(false)
+}
