@@ -7,7 +7,7 @@ use etcd::cli::Cli;
 fn main() -> ExitCode {
     if etcd::cli::runs_machine(std::env::args_os()) {
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
-        etcd::server::use_one_arena();
+        etcd::server::configure_allocator();
         // Handle SIGHUP early: a service manager may request a reload right after the start.
         if let Err(error) = etcd::server::survive_hangup() {
             etcd::cli::print_error(&error);

@@ -1,8 +1,13 @@
-//! The setting of glibc's allocator.
+//! The settings of glibc's allocator.
 //!
 //! By default, threads allocate from separate arenas, and freed memory is reused only in its own. The values
 //! of a checkpoint are allocated by other threads than those that replace them later, so overwriting all
-//! keys after a start would double the memory. Without unsafe code, only the environment can change that.
+//! keys after a start would double the memory.
+//!
+//! A thread keeps seven small blocks of each size for itself. A batch frees hundreds at once, which would all
+//! pass through the lock of the arena.
+//!
+//! Without unsafe code, only the environment can change either.
 
 use std::env;
 use std::ffi::OsStr;
@@ -18,18 +23,26 @@ use super::signals::survive;
 
 const ARENAS: &str = "MALLOC_ARENA_MAX";
 
+const TUNABLES: &str = "GLIBC_TUNABLES";
+
+/// With that, a thread keeps at most 4.2 MiB.
+const THREAD_CACHE: &str = "glibc.malloc.tcache_count=128";
+
 /// Set along with [`ARENAS`], which the loader removes for a program with capabilities.
 const EXECUTED_AGAIN: &str = "_ETCD_EXECUTED_AGAIN";
 
-/// Executes this program again with one arena, unless the environment sets their number. Returns if that
-/// is not needed or not possible. No other thread may run yet.
-pub fn use_one_arena() {
+/// Executes this program again with these settings, unless the environment sets the number of arenas.
+/// Returns if that is not needed or not possible. No other thread may run yet.
+pub fn configure_allocator() {
     if [ARENAS, EXECUTED_AGAIN].iter().any(|name| env::var_os(name).is_some()) {
         return;
     }
     let mut arguments = env::args_os();
     let (Some(program), Some(name)) = (invoked_path(), arguments.next()) else { return };
     let mut again = Command::new(program);
+    if env::var_os(TUNABLES).is_none() {
+        again.env(TUNABLES, THREAD_CACHE);
+    }
     let _failed =
         again.arg0(name).args(arguments).envs([(ARENAS, "1"), (EXECUTED_AGAIN, "1")]).exec();
     // `exec` has made SIGPIPE end the process.

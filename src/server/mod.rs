@@ -77,7 +77,7 @@ use signals::{log_reloads, stop_signal};
 use stop::OpenPorts;
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-pub use allocator::use_one_arena;
+pub use allocator::configure_allocator;
 pub use error::ServeError;
 pub(crate) use error::end_process;
 pub use options::{EtcdFeatures, ListenAddresses, Options, TlsOptions};
