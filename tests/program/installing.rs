@@ -70,6 +70,10 @@ fn program_installed_from_git_runs_outside_the_checkout() {
     let mut cargo = build_command(env!("CARGO"));
     cargo.args(["install", "--message-format=json", "--debug", "--locked", "--git", &url]);
     cargo.arg("--root").arg(outside.path()).current_dir(outside.path());
+    // These have other features than in the tests, and are built again.
+    for package in ["etcd-log", "etcd-projections", "openraft", "serde_json", "tokio"] {
+        cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
+    }
     // The program in the target directory belongs to the other tests.
     cargo.env("CARGO_BUILD_BUILD_DIR", root.ancestors().nth(2).unwrap());
     cargo.env("CARGO_TARGET_DIR", root.join("target"));
