@@ -34,9 +34,15 @@ fn many_keys_are_deleted_and_come_back_with_one_revision_each() {
     };
     let (full, _) = now();
 
-    // On a busy computer, the response may time out.
-    caller.call("kv/deleterange", &below("/deep"));
-    eventually("the deletion", || caller.call("kv/range", &below("/deep")).0 == 200);
+    // On a busy computer, the response may time out. Only then may a read precede the deletion.
+    let (status, response) = caller.call("kv/deleterange", &below("/deep"));
+    if status != 200 {
+        assert_eq!(response["error"], "etcdserver: request timed out");
+        eventually("the deletion", || {
+            let (status, response) = caller.call("kv/range", &below("/deep"));
+            status == 200 && revision(&response) > full
+        });
+    }
     assert_eq!(now(), (full + 1, 0));
     let restored = server.post("/v1/restore/deep", &[("at", &index)]);
     assert!(restored.body.contains(&format!(r#""changed":{KEYS}"#)), "{}", restored.body);
