@@ -71,9 +71,15 @@ fn no_key_expires_when_a_leader_starts_a_year_ahead() {
         let becomes_leader = format!("{ahead} becomes leader");
         let times = |this: &Simulation| trace_text(&this.world).matches(&becomes_leader).count();
         let before = times(&simulation);
+        let others: Vec<_> = simulation.names.iter().filter(|it| **it != ahead).cloned().collect();
         for _ in 0..10 {
+            // It gets the longest log, and the others cannot elect each other.
+            simulation.for_some_time(Fault::SendsNothing(ahead.clone()), LONG / 100);
             simulation.for_some_time(Fault::Crash(simulation.names.clone()), Duration::ZERO);
+            simulation.begin(Fault::Cut(others[0].clone(), others[1].clone()), forever);
             simulation.run_until("a machine leads", |this| this.world.leader().is_some());
+            let (_, cut) = simulation.faults.pop().unwrap();
+            simulation.end(&cut);
             simulation.run_for(LONG / 10);
             if times(&simulation) > before {
                 break;
