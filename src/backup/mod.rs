@@ -86,7 +86,7 @@ pub enum BackupError {
     #[error("this machine has to finish an erasure first")]
     Erasing,
     /// The backup is encrypted for this public key, and its private key is not given.
-    #[error("the backup is encrypted for {0}; name the file with its private key with --identity")]
+    #[error("the backup is encrypted for {0}, and --identity names no file with its private key")]
     NoIdentity(String),
     /// The series is encrypted otherwise than its next files would be.
     #[error("{0} is {1}; back up to another place")]

@@ -11,7 +11,7 @@ use etcd_log::IoError;
 use super::etcd_settings::{Members, parse_members};
 use super::output::{is_closed_pipe, wait};
 use super::serve::DEFAULT_NAME;
-use super::values::parse_name;
+use super::values::{parse_name, secret};
 use crate::backup::{BackupUrl, Identities, Recipient};
 use crate::tools::backup::{self, BackupCommandError};
 use crate::tools::restore::{self, Restore};
@@ -39,7 +39,7 @@ pub(super) enum BackupCommand {
         #[arg(short = 'd', long, value_name = "DIR", default_value = "default.etcd")]
         data_dir: PathBuf,
         /// Encrypt the backup for this public key of age
-        #[arg(long, value_name = "KEY")]
+        #[arg(long, value_name = "KEY", value_parser = secret::<Recipient>())]
         recipient: Option<Recipient>,
     },
     /// List backups

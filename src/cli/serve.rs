@@ -18,7 +18,7 @@ use super::retain_arg::RetainArg;
 use super::tls_args::TlsArgs;
 use super::values::{
     parse_address, parse_data_limit, parse_election, parse_host, parse_host_and_port,
-    parse_interval, parse_name, parse_segment_size, parse_size, parse_wait,
+    parse_interval, parse_name, parse_segment_size, parse_size, parse_wait, secret,
 };
 use crate::api::{ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
@@ -195,7 +195,7 @@ pub(super) struct ServeArgs {
 
     /// Encrypt backups for this public key
     /// of age (etcd backup keygen)
-    #[arg(long, value_name = "KEY", verbatim_doc_comment)]
+    #[arg(long, value_name = "KEY", value_parser = secret::<Recipient>(), verbatim_doc_comment)]
     #[arg(help_heading = "Storage")]
     backup_recipient: Option<Recipient>,
 

@@ -1,16 +1,12 @@
 //! The TLS flags. Those of 2013 are also accepted in their original form, such as `-serverCert`.
 
-use std::ffi::{OsStr, OsString};
-use std::fmt::Display;
-use std::marker::PhantomData;
+use std::ffi::OsString;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
-use clap::builder::TypedValueParser;
-use clap::error::ErrorKind;
-use clap::{Arg, ArgGroup, Args, Command, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 
+use super::values::secret;
 use crate::security::JoinToken;
 use crate::server::TlsOptions;
 use crate::tls::{ClientProtocols, ClusterSecret, PeerCheck, TlsFiles, TlsVersion};
@@ -116,13 +112,13 @@ pub(super) struct TlsArgs {
     /// Take the CAs of --peer-auto-tls and
     /// --auto-tls from this output of etcd ca
     /// create, which is the same on all machines
-    #[arg(long, value_name = "SECRET", verbatim_doc_comment, value_parser = SecretParser::<ClusterSecret>(PhantomData),
+    #[arg(long, value_name = "SECRET", verbatim_doc_comment, value_parser = secret::<ClusterSecret>(),
           conflicts_with_all = ["server_cert", "join_token"])]
     cluster_secret: Option<ClusterSecret>,
 
     /// Join the cluster with this token, from
     /// etcd join-token
-    #[arg(verbatim_doc_comment, value_parser = SecretParser::<JoinToken>(PhantomData))]
+    #[arg(verbatim_doc_comment, value_parser = secret::<JoinToken>())]
     #[arg(long, value_name = "TOKEN", requires = "join", conflicts_with = "server_cert")]
     join_token: Option<JoinToken>,
 
@@ -151,26 +147,6 @@ enum MinimumTls {
 enum PeerIdentity {
     Any,
     Strict,
-}
-
-/// Parses a secret. Unlike the parsers of clap, it does not print an invalid value, which may
-/// contain most of the keys.
-#[derive(Clone)]
-struct SecretParser<T>(PhantomData<T>);
-
-impl<T> TypedValueParser for SecretParser<T>
-where
-    T: FromStr<Err: Display> + Clone + Send + Sync + 'static,
-{
-    type Value = T;
-
-    fn parse_ref(&self, _: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<T, clap::Error> {
-        value.to_string_lossy().parse().map_err(|error| {
-            let flag = flag.and_then(Arg::get_long).unwrap_or_default();
-            let text = format!("invalid value for '--{flag}': {error}\n");
-            clap::Error::raw(ErrorKind::ValueValidation, text)
-        })
-    }
 }
 
 impl TlsArgs {

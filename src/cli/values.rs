@@ -1,15 +1,46 @@
-//! Parsers for the values of flags: sizes, times, addresses, names and keys.
+//! Parsers for the values of flags: sizes, times, addresses, names, keys and secrets.
 
+use std::ffi::OsStr;
+use std::fmt::Display;
+use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv6Addr};
+use std::str::FromStr;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use clap::{Arg, Command};
 use etcd_log::KeyPath;
 
 use crate::util::point_in_time::span_of;
 
 /// The maximum length of a host name (RFC 1035, section 2.3.4).
 const HOST_BYTES: usize = 253;
+
+/// Parses a secret. Unlike the parsers of clap, it does not print an invalid value, which may
+/// contain most of the keys.
+#[derive(Clone)]
+pub(super) struct SecretParser<T>(PhantomData<T>);
+
+pub(super) fn secret<T>() -> SecretParser<T> {
+    SecretParser(PhantomData)
+}
+
+impl<T> TypedValueParser for SecretParser<T>
+where
+    T: FromStr<Err: Display> + Clone + Send + Sync + 'static,
+{
+    type Value = T;
+
+    fn parse_ref(&self, _: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<T, clap::Error> {
+        value.to_string_lossy().parse().map_err(|error| {
+            let flag = flag.and_then(Arg::get_long).unwrap_or_default();
+            let text = format!("invalid value for '--{flag}': {error}\n");
+            clap::Error::raw(ErrorKind::ValueValidation, text)
+        })
+    }
+}
 
 pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     let size = text.parse::<ByteSize>();

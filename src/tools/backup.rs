@@ -54,6 +54,9 @@ pub enum BackupCommandError {
     /// Some of the backups may still have erased values: their number, and the total.
     #[error("{0} of {1} backups are not clean")]
     NotClean(usize, usize),
+    /// The path of a backup is the data directory of a machine.
+    #[error("{0} is a data directory, not a backup; its machine erases there by itself")]
+    NotBackup(String),
     /// There is no backup at this URL.
     #[error("no backup in {0}")]
     Nothing(BackupUrl),
@@ -211,6 +214,11 @@ pub fn erase_all(
 ) -> Result<(), BackupCommandError> {
     let destination = from.open()?;
     let mut all = found(&*destination, from)?;
+    for BackupSeries { folder, .. } in &all {
+        if destination.folders(folder)?.iter().any(|name| name == "wal") {
+            return Err(BackupCommandError::NotBackup(from.below(folder)));
+        }
+    }
     // The longest series of a cluster knows of all erasures.
     all.sort_by_key(|series| (series.cluster.clone(), std::cmp::Reverse(series.last)));
     let mut bad = 0;
