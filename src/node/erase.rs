@@ -66,8 +66,8 @@ impl Client {
             .await?;
         let erasures = now.state.tree().erasures();
         let settings = now.state.tree().retention().into_iter().map(|setting| {
-            let last = erasures.iter().find(|it| it.command.retention && it.range == setting.range);
-            (setting, last.map(|last| last.upto.index))
+            let erased = setting.erased_upto(&erasures);
+            (setting, erased)
         });
         Ok(settings.collect())
     }

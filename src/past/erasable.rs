@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
-use etcd_log::{EraseBound, KeyPath, KeyRange, LogTime};
+use etcd_log::{EraseBound, Index, KeyPath, KeyRange, LogTime};
 use etcd_projections::{KeyChange, Position, Retention, compacted};
 
 use super::deadline::Deadline;
@@ -30,6 +30,9 @@ pub struct Erasable {
     pub has_more_keys: bool,
     /// The number of current values, which stay.
     pub current: usize,
+    /// The first command that is searched, if the history before it is deleted. Checkpoints and backups may
+    /// have values from there, which an erasure removes too.
+    pub since: Option<Index>,
 }
 
 impl Past {
@@ -59,7 +62,9 @@ impl Past {
             let reached = Reached::new(view.position, now);
             let end =
                 before.map_or(Ok(view.position), |it| past.position_at(&events, it, reached))?;
-            let mut found = Erasable { current: view.tree.count(&range), ..Erasable::default() };
+            let since = Some(past.oldest()).filter(|oldest| *oldest > Index(1));
+            let mut found =
+                Erasable { current: view.tree.count(&range), since, ..Erasable::default() };
             drop(view);
             visit_replaced(
                 &events,
@@ -99,8 +104,14 @@ impl Past {
             let end = past
                 .last_event_of(&events, revision, (view.position, view.tree.revision()), |_| false)?
                 .min(old);
+            let erased = retention.erased_upto(&view.tree.erasures()).unwrap_or_default();
             drop(view);
-            let between = past.position_before_all(&events)?.max(since)..end;
+            let oldest = past.position_before_all(&events)?;
+            // Checkpoints and backups outlast the history that could be searched.
+            if since.index.max(erased) < oldest.index {
+                return Ok(Some((end, true)));
+            }
+            let between = oldest.max(since)..end;
             let search = Deadline::after(timeout / 2);
             let found = visit_replaced(&events, &retention.range, between, search, |_| {
                 ControlFlow::Break(())

@@ -34,6 +34,7 @@ struct ErasableLine {
     keys: Vec<String>,
     more: bool,
     current: u64,
+    since: Option<Index>,
 }
 
 #[derive(Deserialize)]
@@ -103,6 +104,7 @@ impl Erasing {
     fn warn_if_nothing(&self, found: &ErasableLine) {
         let key = Printable(&self.key);
         match (found.values, found.current, self.is_prefix) {
+            _ if found.since.is_some() => {}
             (0, 0, true) => {
                 tracing::warn!("no key that begins with {key} has a value in the history");
             }
@@ -127,8 +129,10 @@ impl ErasableLine {
             1 => "; the current value stays".to_owned(),
             count => format!("; {count} current values stay"),
         };
+        let older = self.since.map(|since| format!(" since {since}, and any older ones"));
+        let older = older.unwrap_or_default();
         format!(
-            "{values} earlier value{} of {more}{keys} key{}{current}",
+            "{values} earlier value{} of {more}{keys} key{}{older}{current}",
             plural(values),
             plural(keys)
         )

@@ -183,6 +183,7 @@ fn erasure_continues_after_a_kill_and_damage_is_still_found() {
     assert_hidden(&server, first);
     assert!(run(&["history", "/db/password", "-u", &server.url]).contains("(erased by root in #"));
     server.stop("-TERM");
+    assert!(try_run(&["backup", "erase", text(dir.path())]).1.contains("is a data directory"));
     run(&["log", "verify", "-d", text(dir.path())]);
     let newest = fs::read_dir(dir.path().join("archive"))
         .unwrap()
@@ -195,17 +196,41 @@ fn erasure_continues_after_a_kill_and_damage_is_still_found() {
     assert!(try_run(&["log", "verify", "-d", text(dir.path())]).1.contains("is damaged"));
 }
 
-#[test]
-fn backup_with_more_history_than_the_machine_is_cleaned_too() {
-    let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+/// Starts a machine that has deleted the history of [`leak`], which its backup has.
+fn with_longer_backup(dir: &TempDir, place: &TempDir) -> Server {
     let server = start(dir.path(), &SMALL);
     leak(&server);
+    let later: Vec<_> = (0..100).map(|_| set(&server, "/other", &"x".repeat(2000))).collect();
     server.stop("-TERM");
     run(&["backup", "make", text(place.path()), "-d", text(dir.path())]);
     let args = ["--retain", "0B", "--backup-to", text(place.path()), "--backup-interval", "200ms"];
     let server = start(dir.path(), &args);
-    eventually("the oldest history is deleted", || server.get("/v1/keys/other?at=5").status == 410);
-    run(&["erase", "/db/password", "-u", &server.url]);
+    eventually("that history is deleted", || {
+        server.get(&format!("/v1/keys/other?at={}", later[0])).status == 410
+    });
+    assert!(!files_with_marker(place.path()).is_empty());
+    server
+}
+
+#[test]
+fn retention_reaches_values_whose_history_is_deleted() {
+    let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let server = with_longer_backup(&dir, &place);
+    run(&["retain", "/db/", "0", "-u", &server.url]);
+    let read: String = v3(&server, "kv/put", r#"{"key":"YQ=="}"#).collect();
+    let revision = &serde_json::from_str::<serde_json::Value>(&read).unwrap()["header"]["revision"];
+    v3(&server, "kv/compaction", &format!(r#"{{"revision":{revision}}}"#)).for_each(drop);
+    until_status(&server, "done, backup clean", 1);
+    assert_clean(dir.path());
+    assert_clean(place.path());
+}
+
+#[test]
+fn backup_with_more_history_than_the_machine_is_cleaned_too() {
+    let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let server = with_longer_backup(&dir, &place);
+    let erased = run(&["erase", "/db/password", "-u", &server.url]);
+    assert!(erased.contains("and any older ones"), "{erased}");
     until_status(&server, "done, backup clean", 1);
     server.stop("-TERM");
     assert_clean(dir.path());
@@ -236,6 +261,9 @@ fn encrypted_backup_is_cleaned_with_the_private_key() {
     assert!(
         try_run(&["backup", "make", text(&place), "-d", text(&dir)]).1.contains("is encrypted")
     );
+    let private = fs::read_to_string(&key).unwrap();
+    let (_, refused) = try_run(&["backup", "make", text(&place), "--recipient", &private]);
+    assert!(refused.contains("a public key") && !refused.contains("SECRET"), "{refused}");
     assert_clean(&place);
     let server = start(&dir, &args);
     run(&["erase", "/db/password", "-u", &server.url]);

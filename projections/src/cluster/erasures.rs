@@ -25,6 +25,14 @@ pub struct Retention {
     pub seconds: u64,
 }
 
+impl Retention {
+    /// Returns the command up to which this setting has erased.
+    pub fn erased_upto(&self, erasures: &Erasures) -> Option<Index> {
+        let last = erasures.iter().find(|it| it.command.retention && it.range == self.range);
+        last.map(|last| last.upto.index)
+    }
+}
+
 impl KeyTree {
     /// Returns the last erasure of each range.
     pub fn erasures(&self) -> Erasures {

@@ -36,6 +36,8 @@ struct ErasableLine<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     more: bool,
     current: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<Index>,
 }
 
 #[derive(Serialize)]
@@ -73,10 +75,10 @@ pub(super) async fn erase(
     let (timeout, problem) =
         (fields.timeout()?.unwrap_or(REQUEST_TIMEOUT), |it| Problem::past("Before", it));
     if fields.flag("dry_run")? {
-        let Erasable { values, keys, has_more_keys: more, current } =
+        let Erasable { values, keys, has_more_keys: more, current, since } =
             client.dry_erase(range, before, timeout).await.map_err(problem)?;
         let keys = keys.iter().map(KeyPath::escaped).collect();
-        return Ok(Response::json(to_vec(&ErasableLine { values, keys, more, current })));
+        return Ok(Response::json(to_vec(&ErasableLine { values, keys, more, current, since })));
     }
     let index = client.erase(range, before, timeout).await.map_err(problem)?;
     Ok(Response::json(to_vec(&ErasedLine { action: "ERASE", index })))
