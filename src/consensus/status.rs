@@ -77,12 +77,14 @@ impl Consensus {
 
     /// Returns whether this machine is a voter in a configuration that is settled and applied here.
     pub fn has_settled_vote(&self) -> bool {
+        // Not from the metrics, which follow only after reads have seen the state.
+        let applied = self.published.applied().map(|id| id.index);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = &metrics.membership_config;
         let config = membership.membership().get_joint_config();
         let votes = matches!(&config[..], [voters] if voters.contains(&self.me.0));
-        votes && metrics.last_applied >= *membership.log_id()
+        votes && applied >= membership.log_id().map(|id| RaftIndex(id.index))
     }
 
     /// Returns whether a majority has answered this leader recently. With `without`, the other

@@ -369,7 +369,8 @@ fn machine_creates_its_own_certificate() {
     server.trust = Some(super::support::certs::trust(&pem, None));
     // After a restart, the election may still wait for the disk.
     eventually("the machine leads", || server.get("/v1/keys/").status == 200);
-    assert_eq!(server.get("/health").status, 200);
+    let health = server.get("/health");
+    assert_eq!(health.status, 200, "{}", health.body);
 }
 
 /// The three `cert` commands of the help text create files that a machine and a client can use.
