@@ -363,12 +363,13 @@ fn client_that_closes_its_sending_side_gets_its_response() {
     assert!(rest(half_closed(&get.repeat(2))).matches("\"value\":\"1\"").count() == 2);
     let watch = half_closed("GET /v1/watch/b HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let stream = half_closed("GET /v1/watch/b?stream=true HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK", "the stream has begun");
     eventually("the watches have returned an event", || {
         server.post("/v1/keys/b", &[("value", "x")]);
         has_response(&watch)
     });
     assert!(rest(watch).contains(r#""key":"/b""#));
-    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     assert!(lines.any(|line| line.contains(r#""key":"/b""#)));
     // The server does not wait for the rest of an incomplete body.
     let short = half_closed(
