@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use ureq::tls::TlsConfig;
 
 use super::support::certs::{Ca, CertSpec, Signed};
+use super::support::port::kept_port;
 use super::support::{Server, StopOnDrop, WAIT_TIMEOUT, etcd, eventually};
 use super::transcript::assert_transcript;
 
@@ -350,7 +351,10 @@ fn invalid_tls_file_is_named_and_prevents_the_start() {
 #[test]
 fn machine_creates_its_own_certificate() {
     let dir = TempDir::new().unwrap();
-    let mut server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
+    // With another peer port, the machine would move, and not be healthy until that is applied.
+    let port = kept_port().to_string();
+    let args = ["-c", "0", "-s", &port, "--auto-tls"];
+    let mut server = Server::start_with(dir.path(), &args);
     let authority = dir.path().join("tls/ca.crt");
     let hint = format!("try: curl --cacert {} {}/version", authority.display(), server.url);
     assert!(
@@ -365,7 +369,7 @@ fn machine_creates_its_own_certificate() {
     assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
     // Clients that trust the CA need no new file after a restart.
     server.stop("-TERM");
-    let mut server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
+    let mut server = Server::start_with(dir.path(), &args);
     server.trust = Some(super::support::certs::trust(&pem, None));
     // After a restart, the election may still wait for the disk.
     eventually("the machine leads", || server.get("/v1/keys/").status == 200);
