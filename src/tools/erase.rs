@@ -104,7 +104,6 @@ impl Erasing {
     fn warn_if_nothing(&self, found: &ErasableLine) {
         let key = Printable(&self.key);
         match (found.values, found.current, self.is_prefix) {
-            _ if found.since.is_some() => {}
             (0, 0, true) => {
                 tracing::warn!("no key that begins with {key} has a value in the history");
             }

@@ -229,6 +229,11 @@ fn retention_reaches_values_whose_history_is_deleted() {
 fn backup_with_more_history_than_the_machine_is_cleaned_too() {
     let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = with_longer_backup(&dir, &place);
+    let mistyped = run(&["erase", "/db/pasword", "--dry-run", "-u", &server.url]);
+    assert!(mistyped.contains("has no value in the history"), "{mistyped}");
+    // The kept history has the marker, too.
+    set(&server, "/db/password", MARKER);
+    set(&server, "/db/password", "rotated");
     let erased = run(&["erase", "/db/password", "-u", &server.url]);
     assert!(erased.contains("and any older ones"), "{erased}");
     until_status(&server, "done, backup clean", 1);
