@@ -1,7 +1,7 @@
 # Three machines in Kubernetes. All of them have the same command line: the first one founds the
 # cluster once all are there, and the others join it.
 #
-#   podman build -t registry.example/etcd:0.5.4 -f ops/Containerfile . # set the image below, too
+#   podman build -t registry.example/etcd:0.7.0 -f ops/Containerfile . # set the image below, too
 #   kubectl apply -f ops/statefulset.yml
 #
 # Clients in the same namespace use http://etcd-client:4001. Without TLS and users, everyone who can
@@ -69,7 +69,7 @@ spec:
         fsGroup: 65534
       containers:
         - name: etcd
-          image: registry.example/etcd:0.5.4
+          image: registry.example/etcd:0.7.0
           env:
             - name: POD_NAME
               valueFrom:

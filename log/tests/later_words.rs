@@ -13,7 +13,7 @@ use support::{entry, open_to_read, options, write};
 use tempfile::TempDir;
 
 const EXPECTED: &str =
-    "unknown word `put`, written by a later version; this program reads log formats up to 9";
+    "unknown word `put`, written by a later version; this program reads log formats up to 10";
 
 /// A log of three entries, the first of which has an unknown command.
 fn written() -> TempDir {

@@ -16,7 +16,7 @@ use crate::support::{Server, error_line_in, etcd, eventually, permanent_refusal,
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A log format that no release knows. Builds for tests can put it in force.
-const FUTURE: [&str; 2] = ["--plays-format", "10"];
+const FUTURE: [&str; 2] = ["--plays-format", "11"];
 
 /// The last log format that `node.json` does not record.
 const UNMARKED: [&str; 2] = ["--plays-format", "5"];
@@ -52,7 +52,7 @@ fn version_lists_the_formats() {
         let printed = String::from_utf8(output.stdout).unwrap();
         let lines: Vec<_> = printed.lines().collect();
         assert!(output.status.success() && lines[0] == format!("etcd {VERSION}"), "{printed}");
-        assert!(lines.contains(&"log commands    1-9    9"), "{printed}");
+        assert!(lines.contains(&"log commands    1-10   10"), "{printed}");
         assert_eq!(lines.len(), 10, "{printed}");
     }
 }
@@ -86,9 +86,9 @@ fn unreadable_log_format_is_refused() {
 /// into force that they cannot read, by an upgrade or in a received checkpoint.
 #[test]
 fn later_log_format_raises_the_format_of_the_node_file() {
-    let dirs = upgraded(&[], 9);
+    let dirs = upgraded(&[], 10);
     for dir in dirs.iter().map(TempDir::path) {
-        assert_eq!(error_line_in(&refused(dir, &UNMARKED)), unreadable(dir, 9, 5, "0.6.0"));
+        assert_eq!(error_line_in(&refused(dir, &UNMARKED)), unreadable(dir, 10, 5, "0.7.0"));
     }
 }
 
@@ -96,9 +96,9 @@ fn later_log_format_raises_the_format_of_the_node_file() {
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "release builds cannot enable a future log format")]
 fn future_log_format_is_refused() {
-    let dirs = upgraded(&FUTURE, 10);
+    let dirs = upgraded(&FUTURE, 11);
     for dir in dirs.iter().map(TempDir::path) {
-        let expected = unreadable(dir, 10, 9, VERSION);
+        let expected = unreadable(dir, 11, 10, VERSION);
         assert_eq!(error_line_in(&refused(dir, &[])), expected);
         assert_eq!(error_line_in(&refusal(&["log", "show", "-d", text(dir)])), expected);
     }
@@ -143,7 +143,7 @@ fn unknown_command_is_not_reported_as_damage() {
     server.stop("-TERM");
     segments::replace_word(&dir.path().join("wal"), "set", "put");
     let expected =
-        "unknown word `put`, written by a later version; this program reads log formats up to 9";
+        "unknown word `put`, written by a later version; this program reads log formats up to 10";
     for printed in [refused(dir.path(), &[]), refusal(&["log", "show", "-d", text(dir.path())])] {
         assert!(
             error_line_in(&printed).ends_with(expected) && !printed.contains("damage"),

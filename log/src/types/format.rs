@@ -11,6 +11,7 @@
 //! format 8   skip, alarm
 //! format 9   setBytes, putBytes: binary values; keys of any bytes; stage, restoreStaged; shiftLeases; member
 //!            erase, retain; tested, refused and placeholders, which erasures leave in earlier commands
+//! format 10  restrictJoins; a second hash of a password
 //! ```
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format
@@ -37,7 +38,7 @@ impl LogFormat {
     pub const FIRST: Self = Self(1);
 
     /// The newest format that this version of the program reads.
-    pub const NEWEST: Self = Self(9);
+    pub const NEWEST: Self = Self(10);
 
     /// The first format in which keys and values are any bytes.
     pub const BYTES: Self = Self(9);
@@ -46,8 +47,10 @@ impl LogFormat {
     /// than this one.
     pub fn read_since(self) -> Option<&'static str> {
         // Several builds are called 0.1.0. The earliest ones read format 1 only.
-        const SINCE: [&str; LogFormat::NEWEST.0 as usize] =
-            ["0.1.0", "0.2.0", "0.2.0", "0.2.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
+        const SINCE: [&str; LogFormat::NEWEST.0 as usize] = [
+            "0.1.0", "0.2.0", "0.2.0", "0.2.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0",
+            "0.7.0",
+        ];
         let at = usize::try_from(self.0).ok()?.checked_sub(1)?;
         SINCE.get(at).copied()
     }
