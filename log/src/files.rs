@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// An error of the operating system, with the file and the action that failed.
@@ -34,33 +35,113 @@ pub fn sync_dir(dir: &Path) -> Result<(), IoError> {
     file.sync_all().map_err(IoError::at("sync", dir))
 }
 
-/// Writes a file atomically and durably: to a temporary name, which is synced and renamed to
-/// `path`. Then the directory is synced.
+/// Creates a directory and its missing parents, so that they survive a crash.
+///
+/// # Errors
+///
+/// If the operating system reports an error.
+pub fn create_dir_durably(dir: &Path) -> Result<(), IoError> {
+    if dir.as_os_str().is_empty() || dir.is_dir() {
+        return Ok(());
+    }
+    dir.parent().map_or(Ok(()), create_dir_durably)?;
+    match fs::create_dir(dir) {
+        Err(error) if !dir.is_dir() => Err(IoError::at("create", dir)(error)),
+        // Another process may have created it, and not synced it yet.
+        _ => sync_dir(directory_of(dir)),
+    }
+}
+
+/// Writes or replaces a file with the defaults of [`DurableFile`].
 ///
 /// # Errors
 ///
 /// If the operating system reports an error. The temporary file is removed.
-///
-/// # Panics
-///
-/// If `path` has no parent directory.
 pub fn write_durably(
     path: &Path,
     write: impl FnOnce(&File) -> io::Result<()>,
 ) -> Result<(), IoError> {
-    let draft = path.with_extension("tmp");
-    if let Err(error) = write_draft(&draft, write) {
-        // The draft would use space that the log may need. A failure to remove it matters less than
-        // the original error.
-        let _removed = fs::remove_file(&draft);
-        return Err(error);
-    }
-    fs::rename(&draft, path).map_err(IoError::at("rename", &draft))?;
-    sync_dir(path.parent().expect("a file lies in a directory"))
+    DurableFile::at(path).write(write)
 }
 
-fn write_draft(draft: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), IoError> {
-    let file = File::create(draft).map_err(IoError::at("create", draft))?;
-    write(&file).map_err(IoError::at("write", draft))?;
-    file.sync_all().map_err(IoError::at("sync", draft))
+/// A file that is written atomically and durably.
+///
+/// ```text
+/// write NAME.tmp ─▶ sync it ─▶ name it NAME ─▶ sync the directory
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct DurableFile<'p> {
+    path: &'p Path,
+    mode: u32,
+    replaces: bool,
+}
+
+impl<'p> DurableFile<'p> {
+    /// Describes a file that has the default permissions, and replaces an existing one.
+    pub fn at(path: &'p Path) -> Self {
+        Self { path, mode: 0o666, replaces: true }
+    }
+
+    /// Sets the permissions with which the file is created. The umask applies to them.
+    pub fn with_mode(self, mode: u32) -> Self {
+        Self { mode, ..self }
+    }
+
+    /// Makes writing fail if the file exists.
+    pub fn only_new(self) -> Self {
+        Self { replaces: false, ..self }
+    }
+
+    /// Writes the file.
+    ///
+    /// # Errors
+    ///
+    /// If the operating system reports an error. The temporary file is removed.
+    pub fn write(self, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), IoError> {
+        let draft = self.path.with_added_extension("tmp");
+        let written = self.write_draft(&draft, write).and_then(|()| self.publish(&draft));
+        if written.is_err() {
+            // The draft would use space that the log may need. A failure to remove it matters less
+            // than the original error.
+            let _removed = fs::remove_file(&draft);
+        }
+        written?;
+        sync_dir(directory_of(self.path))
+    }
+
+    fn write_draft(
+        self,
+        draft: &Path,
+        write: impl FnOnce(&File) -> io::Result<()>,
+    ) -> Result<(), IoError> {
+        // A draft that a crash has left would keep its permissions.
+        let _removed = fs::remove_file(draft);
+        let file = File::options().write(true).create_new(true).mode(self.mode).open(draft);
+        let file = file.map_err(IoError::at("create", draft))?;
+        write(&file).map_err(IoError::at("write", draft))?;
+        file.sync_all().map_err(IoError::at("sync", draft))
+    }
+
+    fn publish(self, draft: &Path) -> Result<(), IoError> {
+        if !self.replaces {
+            // Unlike a rename, a hard link never replaces a file.
+            match fs::hard_link(draft, self.path) {
+                Ok(()) => return fs::remove_file(draft).map_err(IoError::at("remove", draft)),
+                Err(error) if lacks_hard_links(&error) && !self.path.exists() => {}
+                Err(error) => return Err(IoError::at("create", self.path)(error)),
+            }
+        }
+        fs::rename(draft, self.path).map_err(IoError::at("rename", draft))
+    }
+}
+
+/// Returns whether an error means that the file system has no hard links, like those of many USB
+/// sticks.
+fn lacks_hard_links(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::PermissionDenied)
+}
+
+/// Returns the directory that has the name of a file.
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

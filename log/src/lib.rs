@@ -113,7 +113,7 @@ pub use archive::sealed::{
 };
 pub use copier::{CopiedFile, Copier};
 pub use error::{Damage, Gap, LogError};
-pub use files::{IoError, sync_dir, write_durably};
+pub use files::{DurableFile, IoError, create_dir_durably, sync_dir, write_durably};
 pub use history::{Batches, History, HistoryError};
 pub use memory::MemoryLog;
 pub use notice::{Notice, OnCommit, OnFatal, OnNotice};

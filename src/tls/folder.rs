@@ -10,12 +10,11 @@
 //! ```
 
 use std::fmt::Write as _;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use etcd_log::IoError;
+use etcd_log::{DurableFile, IoError, create_dir_durably};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 
@@ -100,7 +99,7 @@ impl CertFolder {
 
     /// Stores a certificate authority that was created elsewhere.
     pub(super) fn adopt_authority(&self, pair: &IssuedCertificate) -> Result<(), CertError> {
-        fs::create_dir_all(&self.0).map_err(IoError::at("create", &self.0))?;
+        create_dir_durably(&self.0)?;
         self.write(AUTHORITY, pair)
     }
 
@@ -258,14 +257,5 @@ pub(super) fn read(path: &Path) -> Result<Option<String>, CertError> {
 }
 
 pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), CertError> {
-    let beside = path.with_added_extension("new");
-    // An existing file would keep its permissions.
-    let _removed = fs::remove_file(&beside);
-    let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside);
-    let written = opened.and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    });
-    written.map_err(IoError::at("write", &beside))?;
-    Ok(fs::rename(&beside, path).map_err(IoError::at("replace", path))?)
+    Ok(DurableFile::at(path).with_mode(mode).write(|mut file| file.write_all(text.as_bytes()))?)
 }

@@ -19,7 +19,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use etcd_log::IoError;
+use etcd_log::create_dir_durably;
 use ring::digest;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -217,7 +217,7 @@ impl SelfIssuedCertificates {
     pub fn adopt(&self, authorities: &Authorities) -> Result<(), CertError> {
         let (dir, path) = (self.folder.path(), file(self.folder.path()));
         let pair = self.issue(authorities)?;
-        fs::create_dir_all(dir).map_err(IoError::at("create", dir))?;
+        create_dir_durably(dir)?;
         // The authority must be trusted before its certificate is used.
         replace(&path, &authorities.pem(), 0o600)?;
         self.folder.write(MACHINE, &pair)
