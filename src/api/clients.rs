@@ -48,7 +48,7 @@ use super::v3::{self, CallCounters};
 use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};
 use crate::security::{LoginError, Principal, Proof};
-use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
+use crate::tls::{CommonName, HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
 use crate::util::network::network;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -180,8 +180,8 @@ pub struct ClientPort {
     pub same_origin: SameOrigin,
     /// The TLS configuration; `None` for plain HTTP.
     pub tls: Option<ReloadableTls>,
-    /// Whether the common name of a client's certificate is its user.
-    pub has_certificate_users: bool,
+    /// The name in a client's certificate that is its user; `None` if certificates are no users.
+    pub certificate_user: Option<CommonName>,
     /// The limits of each client.
     pub limits: Limits,
     /// The duration from which a request is logged as slow.
@@ -201,7 +201,7 @@ impl Default for ClientPort {
         Self {
             same_origin: SameOrigin::default(),
             tls: None,
-            has_certificate_users: true,
+            certificate_user: Some(CommonName::First),
             limits: Limits::default(),
             slow: Duration::MAX,
             watch_progress_interval: Duration::from_mins(10),
@@ -215,7 +215,7 @@ impl Default for ClientPort {
 impl ClientPort {
     /// Returns the user that a client certificate names.
     pub(super) fn certificate_user(&self, session: Option<&Session>) -> Option<Principal> {
-        let user = session.filter(|_| self.has_certificate_users)?.user()?.parse().ok()?;
+        let user = session?.user(self.certificate_user?)?.parse().ok()?;
         Some(Principal::user(user, Proof::Certificate))
     }
 }

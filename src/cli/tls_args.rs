@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args, ValueEnum};
 use super::values::secret;
 use crate::security::JoinToken;
 use crate::server::TlsOptions;
-use crate::tls::{ClientProtocols, ClusterSecret, PeerCheck, TlsFiles, TlsVersion};
+use crate::tls::{ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles, TlsVersion};
 
 /// The flags of the original etcd, and their current names.
 const FLAGS_OF_2013: [(&str, &str); 6] = [
@@ -178,7 +178,7 @@ impl TlsArgs {
             clients,
             auto: self.auto_tls,
             protocols: ClientProtocols { min, ..ClientProtocols::default() },
-            has_certificate_users: true,
+            certificate_user: Some(CommonName::First),
             peers,
             peer_check,
             plain_too: self.peer_plain_too,

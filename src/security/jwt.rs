@@ -4,7 +4,7 @@
 //! {"username":"alice","revision":17,"exp":1798164300,"password":"9f86d0…"}
 //! ```
 //!
-//! A token is valid until `exp`, while its user exists. One that a machine has issued also ends when the
+//! A token is valid from `nbf` until `exp`, while its user exists. One that a machine has issued also ends when the
 //! password changes. `revision` is for other verifiers: it is required of none, and not compared.
 
 use std::collections::BTreeMap;
@@ -62,6 +62,9 @@ impl From<jsonwebtoken::errors::Error> for InvalidJwtOptions {
 #[derive(Serialize, Deserialize)]
 struct Claims {
     username: UserName,
+    /// The start, in seconds since 1970. Only other issuers set it.
+    #[serde(default, skip_serializing)]
+    nbf: Option<f64>,
     /// The end, in seconds since 1970.
     exp: u64,
     #[serde(skip_deserializing)]
@@ -107,7 +110,13 @@ impl JwtKeys {
         };
         let keys = Self { algorithm, verifying, signing: signing.transpose()?, life };
         if let Some(key) = &keys.signing {
-            let claims = Claims { username: UserName::root(), exp: 0, revision: 0, password: None };
+            let claims = Claims {
+                username: UserName::root(),
+                nbf: None,
+                exp: 0,
+                revision: 0,
+                password: None,
+            };
             let token = jsonwebtoken::encode(&Header::new(algorithm), &claims, key)?;
             keys.claims(&token).ok_or(InvalidJwtOptions::Key)?;
         }
@@ -123,14 +132,15 @@ impl JwtKeys {
     ) -> Option<String> {
         let exp = now.0.div_ceil(SECOND).saturating_add(self.life.as_secs());
         let (revision, password) = (access.changed().0, Some(fingerprint(hash)));
-        let claims = Claims { username: user.clone(), exp, revision, password };
+        let claims = Claims { username: user.clone(), nbf: None, exp, revision, password };
         jsonwebtoken::encode(&Header::new(self.algorithm), &claims, self.signing.as_ref()?).ok()
     }
 
     /// Returns the user of a valid token.
     pub(super) fn verify(&self, token: &str, access: &Access, now: LogTime) -> Option<Principal> {
-        let Claims { username, exp, password, .. } = self.claims(token)?;
-        let user = access.user(username.as_str()).filter(|_| now.0 / SECOND < exp)?;
+        let Claims { username, nbf, exp, password, .. } = self.claims(token)?;
+        let has_begun = nbf.is_none_or(|start| start <= Duration::from_nanos(now.0).as_secs_f64());
+        let user = access.user(username.as_str()).filter(|_| has_begun && now.0 / SECOND < exp)?;
         let proof = match password {
             Some(then) => {
                 Proof::Session(user.password.clone().filter(|it| fingerprint(it) == then)?)
@@ -140,12 +150,11 @@ impl JwtKeys {
         Some(Principal::user(username, proof))
     }
 
-    /// Returns the claims of an authentic token, whether it has ended or not.
+    /// Returns the claims of an authentic token, whatever its times.
     fn claims(&self, token: &str) -> Option<Claims> {
         let mut validation = Validation::new(self.algorithm);
-        // The end is compared with the clock of the log. Like etcd, a machine is no audience.
+        // Start and end are compared with the clock of the log. Like etcd, a machine is no audience.
         (validation.validate_exp, validation.validate_aud) = (false, false);
-        validation.validate_nbf = true;
         Some(jsonwebtoken::decode(token, &self.verifying, &validation).ok()?.claims)
     }
 }

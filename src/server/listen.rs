@@ -77,7 +77,7 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
     ClientPort {
         same_origin,
         tls,
-        has_certificate_users: options.tls.has_certificate_users,
+        certificate_user: options.tls.certificate_user,
         limits,
         slow,
         watch_progress_interval,

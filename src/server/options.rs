@@ -17,7 +17,7 @@ use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
 use crate::storage::restored_file::RestoreOrigin;
-use crate::tls::{ClientProtocols, ClusterSecret, PeerCheck, TlsFiles};
+use crate::tls::{ClientProtocols, ClusterSecret, CommonName, PeerCheck, TlsFiles};
 use crate::util::task;
 
 /// The addresses at which a machine listens. Port 0 stands for any free one.
@@ -39,7 +39,6 @@ pub struct ListenAddresses {
 
 /// The TLS options of the ports.
 #[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub struct TlsOptions {
     /// The files of the client port; `None` without TLS.
     pub clients: Option<TlsFiles>,
@@ -47,8 +46,8 @@ pub struct TlsOptions {
     pub auto: bool,
     /// The versions of TLS and the cipher suites for clients.
     pub protocols: ClientProtocols,
-    /// Whether the common name of a client's certificate is its user.
-    pub has_certificate_users: bool,
+    /// The name in a client's certificate that is its user; `None` if certificates are no users.
+    pub certificate_user: Option<CommonName>,
     /// The files of the peer port; `None` without TLS.
     pub peers: Option<TlsFiles>,
     /// The check of the certificates of other machines. With [`PeerCheck::Unverified`], the peer port has

@@ -22,8 +22,8 @@ pub(super) struct CertificateIdentity {
     /// The names of machines, from the alternative names of the form `etcd:NAME`. A malformed name
     /// is an empty string, which matches no machine.
     pub machines: Vec<String>,
-    /// The user: the common name.
-    pub user: Option<String>,
+    /// The common names, in their order; `None` for one that is not text.
+    common_names: Vec<Option<String>>,
     /// Whether its extended key usages, if it has any, include that of a server.
     pub is_for_servers: bool,
     /// The serial number.
@@ -32,6 +32,15 @@ pub(super) struct CertificateIdentity {
     pub from: SystemTime,
     /// The end of the validity.
     pub until: SystemTime,
+}
+
+/// Which common name counts, if a certificate has several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommonName {
+    /// The first one, with this program's own flags.
+    First,
+    /// The last one, as in etcd.
+    Last,
 }
 
 /// The issuer of a certificate or revocation list. Two certificate authorities may have the same
@@ -108,18 +117,26 @@ impl CertificateIdentity {
             }
             _ => None,
         });
-        let common_name = certificate.subject().iter_common_name().next();
+        let common_names = certificate.subject().iter_common_name();
         let validity = certificate.validity();
         let usages = certificate.extended_key_usage();
         Some(Self {
             machines: machines.collect(),
-            user: common_name.and_then(|name| name.as_str().ok()).map(str::to_owned),
+            common_names: common_names.map(|name| name.as_str().ok().map(str::to_owned)).collect(),
             is_for_servers: usages
                 .is_ok_and(|it| it.is_none_or(|it| it.value.server_auth || it.value.any)),
             serial: certificate.raw_serial().to_vec(),
             from: time(validity.not_before.timestamp()),
             until: time(validity.not_after.timestamp()),
         })
+    }
+
+    /// Returns the common name; `None` if there is none, or it is not text.
+    pub(super) fn common_name(&self, which: CommonName) -> Option<&str> {
+        match which {
+            CommonName::First => self.common_names.first()?.as_deref(),
+            CommonName::Last => self.common_names.last()?.as_deref(),
+        }
     }
 
     /// Returns the URI for the certificate of a machine (RFC 3986).

@@ -35,7 +35,7 @@ pub use client::ClientTls;
 pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
 pub use files::{TlsFault, TlsFileError, TlsFiles};
 pub use folder::{CertError, CertFolder};
-pub use identity::written;
+pub use identity::{CommonName, written};
 pub use peer_check::{AllowedNames, PeerCheck};
 pub use protocols::{CipherSuites, ClientProtocols, NoCipherSuite, TlsVersion};
 pub(crate) use refusal::{HandshakeAddresses, PortKind, RefusalCause};

@@ -13,7 +13,7 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::identity::CertificateIdentity;
+use super::identity::{CertificateIdentity, CommonName};
 use super::provider;
 
 /// The check of the certificates of other machines.
@@ -61,7 +61,7 @@ impl PeerCheck {
         identity: &CertificateIdentity,
     ) -> Option<&'static str> {
         let Self::Servers(AllowedNames { common_names, hosts }) = self else { return None };
-        let has_common_name = |name: &String| identity.user.as_ref() == Some(name);
+        let has_common_name = |name: &String| identity.common_name(CommonName::Last) == Some(name);
         if !identity.is_for_servers {
             Some("its certificate is for clients only")
         } else if !common_names.is_empty() && !common_names.iter().any(has_common_name) {

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::client;
 
-use super::identity::CertificateIdentity;
+use super::identity::{CertificateIdentity, CommonName};
 use super::reloading::Current;
 
 /// The maximum time between two checks of the expiry, because the clock may be adjusted.
@@ -87,8 +87,8 @@ impl Session {
     }
 
     /// Returns the user that the certificate names; `None` if it is that of a machine.
-    pub fn user(&self) -> Option<&str> {
-        self.identity.user.as_deref().filter(|_| self.identity.machines.is_empty())
+    pub fn user(&self, which: CommonName) -> Option<&str> {
+        self.identity.common_name(which).filter(|_| self.identity.machines.is_empty())
     }
 
     /// Checks that the other side is a machine, and the one with this name if it is given.

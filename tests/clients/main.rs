@@ -15,6 +15,7 @@ mod gateway;
 mod gateway_forms;
 mod go_client;
 mod http2;
+mod jwt;
 mod kubernetes;
 mod large;
 mod leases;

@@ -114,6 +114,25 @@ fn only_allowed_names_are_members() {
 }
 
 #[test]
+fn last_of_several_common_names_counts() {
+    let deployment = Deployment::new();
+    let named = |name, second| {
+        let spec = CertSpec { name, second_name: Some(second), ..CertSpec::default() };
+        deployment.ca.sign(&format!("{name}-{second}"), &spec)
+    };
+    let mut server = deployment.start(0, "--peer-cert-allowed-cn=cp0,cp1");
+    let error = deployment.refusal(&named("cp1", "web"));
+    assert!(error.contains("--peer-cert-allowed-cn"), "{error}");
+    let _second = start_all([deployment.member(1, &named("web", "cp1"), "")]);
+
+    deployment.enable_authentication();
+    assert_eq!(server.post("/v1/auth/users/alice", &[]).status, 200);
+    server.trust = Some(deployment.ca.trust(Some(&named("root", "alice"))));
+    let account = server.get("/v1/auth/whoami").body;
+    assert!(account.contains(r#""user":"alice""#), "{account}");
+}
+
+#[test]
 fn certificate_is_no_user_without_client_cert_auth_and_http_is_plain() {
     let deployment = Deployment::new();
     let more = "--client-cert-auth=false --listen-client-http-urls=http://127.0.0.1:0";

@@ -29,6 +29,8 @@ pub struct Ca {
 pub struct CertSpec<'a> {
     /// The common name.
     pub name: &'a str,
+    /// A second common name, after that one.
+    pub second_name: Option<&'a str>,
     /// The IP address in the subject alternative names.
     pub address: &'a str,
     /// The URI in the subject alternative names, which names a machine.
@@ -47,6 +49,7 @@ impl Default for CertSpec<'_> {
     fn default() -> Self {
         Self {
             name: "node1",
+            second_name: None,
             address: "127.0.0.1",
             uri: None,
             usages: &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
@@ -92,6 +95,10 @@ impl Ca {
     pub fn sign(&self, file: &str, spec: &CertSpec<'_>) -> Signed {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, spec.name);
+        if let Some(name) = spec.second_name {
+            // By its OID, since a second `CommonName` would replace the first.
+            params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), name);
+        }
         params.subject_alt_names = vec![SanType::IpAddress(spec.address.parse().unwrap())];
         if let Some(uri) = spec.uri {
             params.subject_alt_names.push(SanType::URI(Ia5String::try_from(uri).unwrap()));

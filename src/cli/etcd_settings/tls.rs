@@ -8,7 +8,7 @@ use super::Contradiction;
 use super::values::{List, list, parse_switch};
 use crate::cli::values::parse_own_host;
 use crate::server::TlsOptions;
-use crate::tls::{AllowedNames, CipherSuites, PeerCheck, TlsFiles, TlsVersion};
+use crate::tls::{AllowedNames, CipherSuites, CommonName, PeerCheck, TlsFiles, TlsVersion};
 
 /// This program's own flags for each port. They exclude all of etcd's for it: clap does not require a
 /// flag that conflicts with a given one, so a CA could otherwise be left without effect.
@@ -130,7 +130,11 @@ impl EtcdTlsArgs {
             // Machines with this program's own flags stay as strict as with `--client-ca-file`.
             tls.peers.iter_mut().for_each(|peers| peers.ca_of_others.clone_from(&ca));
             tls.clients = Some(TlsFiles { cert, key, ca, crl, ca_of_others: None });
-            (tls.auto, tls.has_certificate_users) = (false, names_users);
+            tls.auto = false;
+            tls.certificate_user = None;
+        }
+        if names_users {
+            tls.certificate_user = Some(CommonName::Last);
         }
         if let Some((cert, key)) = self.peer_cert_file.zip(self.peer_key_file) {
             let (ca, crl) = (self.peer_trusted_ca_file, self.peer_crl_file);
