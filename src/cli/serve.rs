@@ -12,7 +12,7 @@ use etcd_log::{LogFormat, MemberRole};
 use etcd_projections::{WatchRing, machine_key};
 use tracing::level_filters::LevelFilter;
 
-use super::etcd_settings::{EtcdArgs, HAS_NETWORK};
+use super::etcd_settings::{EtcdArgs, HAS_NETWORK, parse_switch};
 use super::output::LineFormat;
 use super::retain_arg::RetainArg;
 use super::tls_args::TlsArgs;
@@ -23,6 +23,7 @@ use super::values::{
 use crate::api::{ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
+use crate::node::JoinPolicy;
 use crate::server::{EtcdFeatures, ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::Identity;
@@ -156,6 +157,14 @@ pub(super) struct ServeArgs {
     #[arg(long, verbatim_doc_comment, requires = "members")]
     #[arg(help_heading = "Cluster")]
     replica: bool,
+
+    /// With authentication, refuse machines that
+    /// were not added [default: if the cluster
+    /// was created with the flags of etcd]
+    #[arg(long, value_name = "BOOL", verbatim_doc_comment, value_parser = parse_switch)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = "Cluster")]
+    restrict_joins: Option<bool>,
 
     /// Keep this many events in memory for
     /// watches, 64 MiB at most; older events are
@@ -345,6 +354,7 @@ impl ServeArgs {
             request_id_use,
             tls: self.tls.into_options(),
             join: self.join,
+            join_policy: JoinPolicy { flag: self.restrict_joins, ..JoinPolicy::default() },
             may_found: true,
             origin: None,
             role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },

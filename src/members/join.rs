@@ -15,7 +15,6 @@ use super::change::MembershipChange;
 use super::{CHANGE_TIMEOUT, Members, RESPONSE_TIMEOUT, peer_urls};
 use crate::peers::{PeerRefusal, Response};
 use crate::replica::{Unavailable, WriteError};
-use crate::util::printable::Printable;
 
 /// Why a machine may not join.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +57,13 @@ pub enum JoinError {
         /// The URL of the machine.
         url: Arc<str>,
     },
+    /// Joins are restricted, and the machine was not added.
+    #[error(
+        "authentication is enabled, and no member was added with this machine's peer URL; run as root: etcdctl member add {} --peer-urls {}",
+        .0.name,
+        .0.peer_url
+    )]
+    NotAdded(Machine),
     /// A machine that is not a member reported a new address.
     #[error("machine {0} is not a member, or was removed")]
     Removed(Arc<str>),
@@ -157,9 +163,10 @@ impl Members {
             }
             Some(_) | None => {}
         }
-        if let Some(node) = added_as(&machine, role, &change.machines)? {
+        if let Some(node) = self.added_as(&machine, role, &change.machines).await? {
             return Ok(Response::Added { node });
         }
+        self.check_added(&machine, &change.machines)?;
         if role == MemberRole::Replica && change.machines.role(machine.node) != role {
             // Before the machine itself, so that it never gets a vote.
             let peer_urls = vec![Arc::clone(&machine.peer_url)];
@@ -194,35 +201,34 @@ impl Members {
             _ => false,
         }
     }
-}
 
-/// Returns the id with which a new machine was added before its start, unless it uses that one already.
-fn added_as(
-    machine: &Machine,
-    role: MemberRole,
-    machines: &Machines,
-) -> Result<Option<NodeId>, JoinError> {
-    if machines.settings(machine.node).is_some() {
-        return Ok(None);
+    /// Returns the id with which a new machine was added before its start, unless it uses that one already.
+    async fn added_as(
+        &self,
+        machine: &Machine,
+        role: MemberRole,
+        machines: &Machines,
+    ) -> Result<Option<NodeId>, JoinError> {
+        if machines.settings(machine.node).is_some() {
+            return Ok(None);
+        }
+        let is_its = |url: &Arc<str>| peer_urls::is_same(url, &machine.peer_url);
+        let added = machines.unstarted().find(|(_, added)| added.peer_urls.iter().any(is_its));
+        if let Some((node, _)) = added {
+            return Ok(Some(node));
+        }
+        if self.restricts_joins()
+            && let Some(node) = peer_urls::find_by_resolving(machines, &machine.peer_url).await
+        {
+            return Ok(Some(node));
+        }
+        let learner = machines.unstarted().find(|(_, added)| added.role == MemberRole::Learner);
+        if let (Some((_, learner)), MemberRole::Voter) = (learner, role) {
+            let (added, url) = (learner.peer_urls.join(","), Arc::clone(&machine.peer_url));
+            return Err(JoinError::LearnerElsewhere { added, url });
+        }
+        Ok(None)
     }
-    let is_its = |url: &Arc<str>| peer_urls::is_same(url, &machine.peer_url);
-    let added = machines.unstarted().find(|(_, added)| added.peer_urls.iter().any(is_its));
-    if let Some((node, _)) = added {
-        return Ok(Some(node));
-    }
-    let learner = machines.unstarted().find(|(_, added)| added.role == MemberRole::Learner);
-    if let (Some((_, learner)), MemberRole::Voter) = (learner, role) {
-        let (added, url) = (learner.peer_urls.join(","), Arc::clone(&machine.peer_url));
-        return Err(JoinError::LearnerElsewhere { added, url });
-    }
-    if machines.unstarted().next().is_some() {
-        tracing::warn!(
-            "machine {} joins as a further member: none was added with its peer URL {}",
-            Printable(&machine.name),
-            Printable(&machine.peer_url)
-        );
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

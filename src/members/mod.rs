@@ -12,6 +12,7 @@
 //! | what happens | file |
 //! |---|---|
 //! | a machine joins | `join` |
+//! | a machine that was not added asks to join | `join_policy` |
 //! | an operator adds, updates or promotes a member, or makes it the leader | `action` |
 //! | a client of etcd changes the members soon after a failure | `stability` |
 //! | a member moves to another address | `relocation` |
@@ -31,6 +32,7 @@ mod change;
 mod duplicates;
 mod founding;
 mod join;
+mod join_policy;
 pub(crate) mod peer_urls;
 mod reconcile;
 mod register;
@@ -41,7 +43,7 @@ mod upgrade;
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use etcd_log::{Machine, MemberRole, NodeId};
@@ -62,6 +64,7 @@ use stability::Stability;
 pub use action::MemberError;
 pub use join::JoinError;
 pub(crate) use join::taken_name;
+pub use join_policy::JoinPolicy;
 pub use removal::LeaveError;
 pub(crate) use stability::Reconfiguration;
 
@@ -103,6 +106,7 @@ pub(crate) struct Members {
 #[derive(Debug)]
 struct Inner {
     context: MembersContext,
+    join_policy: OnceLock<JoinPolicy>,
     known_peers: Mutex<KnownPeers>,
     address_checks: Mutex<AddressChecks>,
     registration: Mutex<Registration>,
@@ -142,6 +146,7 @@ impl Members {
     pub(crate) fn start(context: MembersContext) -> Self {
         let inner = Inner {
             context,
+            join_policy: OnceLock::new(),
             known_peers: Mutex::default(),
             address_checks: Mutex::default(),
             registration: Mutex::default(),

@@ -1,9 +1,14 @@
 //! Peer URLs that operators give: their form, and which member has one.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use etcd_log::NodeId;
 use etcd_projections::Machines;
+use futures_util::future::join_all;
+use tokio::net::lookup_host;
+
+use super::RESPONSE_TIMEOUT;
 
 /// The maximum number of URLs of a member.
 const MAX_URLS: usize = 16;
@@ -28,8 +33,33 @@ pub(super) fn are_valid(urls: &[Arc<str>]) -> bool {
 
 /// Returns whether two URLs name the same host and port. Names are not resolved.
 pub(super) fn is_same(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(|url| url.split_once("://").map_or(url, |(_, rest)| rest));
-    one.eq_ignore_ascii_case(other)
+    address_of(one).eq_ignore_ascii_case(address_of(other))
+}
+
+/// Returns the host and the port of a URL.
+pub(super) fn address_of(url: &str) -> &str {
+    url.split_once("://").map_or(url, |(_, rest)| rest)
+}
+
+/// Returns the member that has not started, and has a URL that resolves to the same address as this one.
+/// etcd lets a list name a host whose member announces its address.
+pub(super) async fn find_by_resolving(machines: &Machines, url: &str) -> Option<NodeId> {
+    let mut resolving = Vec::new();
+    for (node, added) in machines.unstarted() {
+        for added in &added.peer_urls {
+            resolving.push(async move {
+                let (added, announced) = tokio::join!(resolve(added), resolve(url));
+                added.iter().any(|address| announced.contains(address)).then_some(node)
+            });
+        }
+    }
+    join_all(resolving).await.into_iter().flatten().next()
+}
+
+/// Returns the addresses of a URL; none if its host is not resolved in time.
+async fn resolve(url: &str) -> Vec<SocketAddr> {
+    let found = tokio::time::timeout(RESPONSE_TIMEOUT, lookup_host(address_of(url))).await;
+    found.into_iter().flatten().flatten().collect()
 }
 
 /// Returns the URLs of a member: those that were set for it, or else the one that it has registered.

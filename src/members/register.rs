@@ -82,6 +82,7 @@ impl Members {
                 self.consensus.liveness.removed();
                 return Ok(());
             }
+            None if machines.iter().next().is_none() => self.restrict_new_cluster().await?,
             Some(known) if known.peer_url != machine.peer_url => {
                 self.yield_to_process_at(known.peer_address()).await;
             }

@@ -4,14 +4,25 @@
 use etcd_log::IoError;
 
 use super::Node;
+use crate::members::JoinPolicy;
 use crate::storage::founding_file::FoundingFile;
 
 impl Node {
-    /// Continues the creation of a cluster, if the file says that it is not complete. Call this
-    /// before the machine serves others.
-    pub(crate) fn continue_founding(&self, file: FoundingFile) -> Result<(), IoError> {
-        if let Some(founding) = file.read(self.cluster())? {
-            self.inner.members.begin_founding(founding, file);
+    /// Sets which machines may join, and continues the creation of a cluster if the file says that it
+    /// is not complete. Call this before the machine serves others.
+    pub(crate) fn prepare_joins(
+        &self,
+        mut policy: JoinPolicy,
+        file: FoundingFile,
+    ) -> Result<(), IoError> {
+        let members = &self.inner.members;
+        let founding = file.read(self.cluster())?;
+        // The first address is that of this machine.
+        let others = founding.as_ref().and_then(|it| it.list.get(1..)).unwrap_or_default();
+        policy.set_founders(others, &members.identity.machine.peer_url);
+        members.set_join_policy(policy);
+        if let Some(founding) = founding {
+            members.begin_founding(founding, file);
         }
         Ok(())
     }

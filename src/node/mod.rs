@@ -41,7 +41,7 @@ pub use operator::BackUpError;
 pub use reads::Freshness;
 pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 
-pub use crate::members::{JoinError, LeaveError, MemberError, MemberStatus};
+pub use crate::members::{JoinError, JoinPolicy, LeaveError, MemberError, MemberStatus};
 pub use crate::past::{
     CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, Erasable, HistoryQuery,
     KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup, RangeView,

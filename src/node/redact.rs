@@ -29,6 +29,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
+        | Command::RestrictJoins { .. }
         | Command::TakeOver(_)
         | Command::DeleteDir { .. }
         | Command::Restore(_)

@@ -139,7 +139,8 @@ impl Node {
         }
         let is_for_leader = |command: &Command| {
             use Command::{
-                ExtendLeases, Join, Leave, Member, ShiftLeases, Skip, Sync, TakeOver, Upgrade,
+                ExtendLeases, Join, Leave, Member, RestrictJoins, ShiftLeases, Skip, Sync,
+                TakeOver, Upgrade,
             };
             matches!(
                 command.inner(),
@@ -148,6 +149,7 @@ impl Node {
                     | Join(_)
                     | Leave { .. }
                     | Member { .. }
+                    | RestrictJoins { .. }
                     | Upgrade { .. }
                     | ExtendLeases { .. }
                     | ShiftLeases(_)

@@ -346,7 +346,8 @@ impl Server {
             data_limit: data_limit::of_this_process(options.data_limit, options.max_data_limit),
         })
         .await?;
-        node.continue_founding(FoundingFile::of(data_dir.path())).map_err(DataDirError::from)?;
+        node.prepare_joins(options.join_policy, FoundingFile::of(data_dir.path()))
+            .map_err(DataDirError::from)?;
         security.recycle_connections(&node);
         options.of_etcd.enable(&node);
         // After the start, because openraft needs the first entry of the log during it. Damaged

@@ -29,6 +29,7 @@ mod permissions;
 mod ports;
 mod probes;
 mod proxies;
+mod restricted_joins;
 mod snapshots;
 #[path = "../support/mod.rs"]
 mod support;

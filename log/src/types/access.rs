@@ -320,6 +320,7 @@ impl TryFrom<Read> for AuthenticatedCommand {
             | Command::Upgrade { .. }
             | Command::ExtendLeases { .. }
             | Command::ShiftLeases(_)
+            | Command::RestrictJoins { .. }
             | Command::TakeOver(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { user, command }),

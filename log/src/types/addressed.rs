@@ -44,6 +44,7 @@ impl TryFrom<Read> for AddressedCommand {
             | Command::Upgrade { .. }
             | Command::ExtendLeases { .. }
             | Command::ShiftLeases(_)
+            | Command::RestrictJoins { .. }
             | Command::TakeOver(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { address, command }),

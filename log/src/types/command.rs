@@ -241,6 +241,12 @@ pub enum Command {
     Tested(Tested),
     /// What an erasure leaves of a command whose refusal may depend on the values (format 9).
     Refused {},
+    /// Sets whether a machine must be added before it joins, while authentication is enabled (format 10).
+    /// The leader enforces that.
+    RestrictJoins {
+        /// Whether it must.
+        enabled: bool,
+    },
 }
 
 /// The fields of [`Command::TestAndSet`].
@@ -336,6 +342,7 @@ impl Command {
             | Self::Retain { .. }
             | Self::Tested(_)
             | Self::Refused {} => LogFormat(9),
+            Self::RestrictJoins { .. } => LogFormat(10),
         }
     }
 

@@ -85,6 +85,7 @@ impl Command {
             | Self::Refused {}
             | Self::Alarm { .. }
             | Self::ShiftLeases(_)
+            | Self::RestrictJoins { .. }
             | Self::ExtendLeases { .. } => 0,
             Self::Restore(restore) => restore.sum(size),
             Self::Stage(stage) => {

@@ -120,6 +120,7 @@ fn each_command_requires_its_log_format() {
         (r#"{"as":{"id":"x","hash":"1","since":0,"do":{"delete":{"key":"/a"}}}}"#, 3),
         (r#"{"user":{"name":"a","change":{"add":{}}}}"#, 4),
         (r#"{"role":{"name":"a","change":"add"}}"#, 4),
+        (r#"{"restrictJoins":{"enabled":true}}"#, 10),
         (r#"{"token":{"id":"1","change":"remove"}}"#, 4),
         (r#"{"auth":{"enabled":false}}"#, 4),
         (r#"{"by":{"user":"a","do":{"delete":{"key":"/a"}}}}"#, 4),

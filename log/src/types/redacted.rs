@@ -125,6 +125,7 @@ impl Command {
             | Self::Lease { .. }
             | Self::ExtendLeases { .. }
             | Self::ShiftLeases(_)
+            | Self::RestrictJoins { .. }
             | Self::Skip {}
             | Self::Alarm { .. }
             | Self::Join(_)

@@ -181,6 +181,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
+        | Command::RestrictJoins { .. }
         | Command::TakeOver(_)
         | Command::From(_)
         | Command::As(_)

@@ -169,6 +169,7 @@ impl Access {
             Command::Lease { .. }
             | Command::ExtendLeases { .. }
             | Command::ShiftLeases(_)
+            | Command::RestrictJoins { .. }
             | Command::TakeOver(_)
             | Command::Join(_)
             | Command::Sync { .. }

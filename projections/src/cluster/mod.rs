@@ -3,6 +3,7 @@
 pub(crate) mod alarms;
 pub(crate) mod erasures;
 pub(crate) mod identity;
+pub(crate) mod joins;
 pub(crate) mod machines;
 pub(crate) mod members;
 pub(crate) mod skipped;

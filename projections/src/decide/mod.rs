@@ -25,6 +25,7 @@ use etcd_log::{
 use crate::accounts::access::Access;
 use crate::cluster::alarms::decide_alarm;
 use crate::cluster::erasures::decide_retain;
+use crate::cluster::joins::restrict_joins;
 use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, deadline};
@@ -141,6 +142,7 @@ pub(crate) fn decide<'c>(
         Command::Join(machine) => join(tree, machine)?,
         Command::Leave { name } => leave(tree, name)?,
         Command::Member { node, change } => Change(change_member(tree, *node, change)?),
+        Command::RestrictJoins { enabled } => Change(restrict_joins(tree, *enabled)?),
         _ => unknown_variant(command),
     })
 }

@@ -11,6 +11,7 @@
 //! ├─ cluster             the identity of the cluster and the log format
 //! ├─ compacted           the first revision that clients of etcd v3 can read
 //! ├─ erasures/c0         the last erasure of a range, named after a hash of that
+//! ├─ joins               exists if machines must be added before they join
 //! ├─ leases/e1           the lease `e1`, with its lifetime in seconds
 //! │  └─ %2Fapp%2Fa       the key `/app/a` has this lease
 //! ├─ machines
@@ -184,6 +185,11 @@ pub(crate) fn skipped_key() -> KeyPath {
 /// Returns the directory with the alarms.
 pub(crate) fn alarms_key() -> KeyPath {
     KeyPath::clean(ALARMS_KEY).expect("the system's keys are short")
+}
+
+/// Returns the key that exists while joins are restricted.
+pub(crate) fn joins_key() -> KeyPath {
+    system_key().child("joins")
 }
 
 /// Returns the directory with the erasures.

@@ -264,6 +264,7 @@ fn keys_of_command(
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
+        | Command::RestrictJoins { .. }
         | Command::Stage(_)
         | Command::Sync { .. }
         | Command::Upgrade { .. }

@@ -17,6 +17,7 @@ mod unmapped;
 mod values;
 mod yaml;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Arg, Args};
@@ -75,10 +76,24 @@ impl EtcdArgs {
         options.of_etcd.requires_stable_members =
             self.strict_reconfig_check.unwrap_or(self.has_network());
         options.of_etcd.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
+        self.apply_to_joins(options);
         // Before the URLs, whose schemes must agree with it.
         self.tls.apply(&mut options.tls, self.network.initial_cluster.is_some())?;
         self.network.apply(options)?;
         self.tuning.apply(options)
+    }
+
+    /// Restricts joins, unless machines join in this program's own ways: by `-C`, or with a secret.
+    fn apply_to_joins(&self, options: &mut Options) {
+        let listed = self.network.initial_cluster.as_ref();
+        let has_own_way = !options.join.is_empty() || options.tls.has_own_authority();
+        options.join_policy.is_of_etcd =
+            listed.is_some() || (self.network.has_own_urls() && !has_own_way);
+        let mut members = BTreeMap::<_, Vec<_>>::new();
+        for (name, url) in listed.into_iter().flat_map(|list| &list.0) {
+            members.entry(name).or_default().push(url.to_string().into());
+        }
+        options.join_policy.founders = members.into_values().collect();
     }
 }
 

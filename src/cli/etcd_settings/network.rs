@@ -74,13 +74,17 @@ fn items<T>(list: Option<&List<T>>) -> &[T] {
 }
 
 impl NetworkArgs {
-    pub(super) fn is_given(&self) -> bool {
+    /// Returns whether this machine's URLs for clients or peers are set.
+    pub(super) fn has_own_urls(&self) -> bool {
         let clients =
             [&self.listen_client_urls, &self.listen_client_http_urls, &self.advertise_client_urls];
-        let others =
-            [&self.listen_peer_urls, &self.listen_metrics_urls, &self.initial_advertise_peer_urls];
-        clients.iter().any(|it| it.is_some())
-            || others.iter().any(|it| it.is_some())
+        let peers = [&self.listen_peer_urls, &self.initial_advertise_peer_urls];
+        clients.iter().any(|it| it.is_some()) || peers.iter().any(|it| it.is_some())
+    }
+
+    pub(super) fn is_given(&self) -> bool {
+        self.has_own_urls()
+            || self.listen_metrics_urls.is_some()
             || self.initial_cluster.is_some()
             || self.initial_cluster_state.is_some()
             || self.host_whitelist.is_some()

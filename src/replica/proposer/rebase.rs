@@ -88,6 +88,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::Skip {}
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
+        | Command::RestrictJoins { .. }
         | Command::Join(_)
         | Command::Member { .. }
         | Command::Leave { .. } => false,

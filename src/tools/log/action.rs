@@ -41,9 +41,10 @@ pub enum Action {
     Erase,
     Retain,
     Refused,
+    RestrictJoins,
 }
 
-const NAMES: [(Action, &str); 31] = [
+const NAMES: [(Action, &str); 32] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -75,6 +76,7 @@ const NAMES: [(Action, &str); 31] = [
     (Action::Erase, "erase"),
     (Action::Retain, "retain"),
     (Action::Refused, "refused"),
+    (Action::RestrictJoins, "restrictJoins"),
 ];
 
 impl Action {
@@ -104,6 +106,7 @@ impl Action {
             Command::Join(_) => Self::Join,
             Command::Leave { .. } => Self::Leave,
             Command::Member { .. } => Self::Member,
+            Command::RestrictJoins { .. } => Self::RestrictJoins,
             Command::Upgrade { .. } => Self::Upgrade,
             Command::User { .. } => Self::User,
             Command::Role { .. } => Self::Role,

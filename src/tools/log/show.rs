@@ -316,6 +316,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::Compact { .. }
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
+        | Command::RestrictJoins { .. }
         | Command::TakeOver(_)
         | Command::Alarm { .. }
         | Command::Retain { .. }

@@ -148,6 +148,7 @@ impl fmt::Display for CommandText<'_> {
                 write!(f, "join {name} ({node}) at {peers} and {clients}")
             }
             Command::Leave { name } => write!(f, "leave {}", Printable(name)),
+            Command::RestrictJoins { enabled } => write!(f, "restrict joins: {enabled}"),
             Command::Member { node, change } => MemberText(*node, change).fmt(f),
             Command::By(AuthenticatedCommand { user, command }) => {
                 write!(f, "{}, by {user}", CommandText(command))

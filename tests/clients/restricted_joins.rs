@@ -1,0 +1,206 @@
+//! With etcd's flags and authentication, only founders and added members join.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::caller::{Caller, list};
+use crate::support::port::kept_port;
+use crate::support::{Server, etcd, eventually};
+use crate::take_over::restore;
+
+/// The directories and peer ports of the members `m0` to `m3`.
+struct Hosts {
+    dir: TempDir,
+    ports: [u16; 4],
+}
+
+impl Hosts {
+    fn new() -> Self {
+        Self { dir: TempDir::new().unwrap(), ports: [(); 4].map(|()| kept_port()) }
+    }
+
+    fn data(&self, me: usize) -> PathBuf {
+        self.dir.path().join(format!("m{me}"))
+    }
+
+    fn url(&self, me: usize) -> String {
+        format!("http://127.0.0.1:{}", self.ports[me])
+    }
+
+    /// Returns the flag that lists the first members.
+    fn listing(&self, count: usize) -> String {
+        let members: Vec<_> = (0..count).map(|at| format!("m{at}={}", self.url(at))).collect();
+        format!("--initial-cluster {}", members.join(","))
+    }
+
+    fn launch(&self, me: usize, more: &str) -> Server {
+        let url = self.url(me);
+        let line = format!(
+            "--name m{me} -c 0 --listen-peer-urls {url} --initial-advertise-peer-urls {url} \
+             --strict-reconfig-check=false {more} -d"
+        );
+        Server::launch(etcd(&line.split_whitespace().collect::<Vec<_>>()).arg(self.data(me)))
+    }
+
+    fn start<const N: usize>(&self, members: [usize; N], more: &str) -> [Server; N] {
+        let mut servers = members.map(|me| self.launch(me, more));
+        servers.iter_mut().for_each(Server::wait_until_ready);
+        servers
+    }
+
+    fn assert_refused(&self, me: usize, more: &str) {
+        let error = self.launch(me, more).wait_for_log("etcd: ");
+        let remedy = format!("etcdctl member add m{me} --peer-urls {}", self.url(me));
+        assert!(error.ends_with(&remedy), "{error}");
+    }
+}
+
+fn members(root: &Caller) -> Vec<Value> {
+    list(&root.succeed("cluster/member/list", &json!({"linearizable": true}))["members"]).to_vec()
+}
+
+#[test]
+fn stranger_is_refused_until_it_is_added() {
+    let hosts = Hosts::new();
+    let [first] = hosts.start([0], &hosts.listing(1));
+    // Without authentication, any machine joins. This one's settings alone would restrict nothing.
+    let through = format!("-C 127.0.0.1:{}", hosts.ports[0]);
+    let [second] = hosts.start([1], &through);
+    assert_eq!(first.post("/v1/machines/m1/lead", &[]).status, 204);
+    let [root, _] = Caller::of(&second.url).enable_auth();
+
+    let listing = hosts.listing(3);
+    hosts.assert_refused(2, &format!("{listing} --initial-cluster-token other"));
+    hosts.assert_refused(2, &format!("{listing} --initial-cluster-state existing"));
+    hosts.assert_refused(2, &through);
+    hosts.assert_refused(2, &format!("{through} --replica"));
+    assert_eq!(members(&root).len(), 2);
+
+    root.succeed("cluster/member/add", &json!({"peerURLs": [hosts.url(2)], "isLearner": true}));
+    let _replica = hosts.start([2], &format!("{listing} --replica"));
+    assert_eq!(members(&root)[2]["name"], "m2");
+}
+
+#[test]
+fn removed_founder_stays_out_and_present_ones_restart_with_any_token() {
+    let hosts = Hosts::new();
+    let listing = hosts.listing(3);
+    let [first, second, mut third] = hosts.start([0, 1, 2], &listing);
+    let [root, _] = Caller::of(&first.url).enable_auth();
+    root.succeed("cluster/member/remove", &json!({"ID": members(&root)[2]["ID"]}));
+    third.wait();
+    fs::remove_dir_all(hosts.data(2)).unwrap();
+
+    drop((first, second));
+    let [first, _second] = hosts.start([0, 1], &format!("{listing} --initial-cluster-token other"));
+    hosts.assert_refused(2, &listing);
+    assert_eq!(members(&root.at(&first.url)).len(), 2);
+}
+
+/// The list of the restore has host names, and the members announce addresses.
+#[test]
+fn founders_of_a_restored_cluster_join_even_late() {
+    let hosts = Hosts::new();
+    let file = hosts.dir.path().join("keys.db");
+    let lost = Server::start(&hosts.dir.path().join("lost"));
+    Caller::of(&lost.url).enable_auth()[0].save_snapshot(&file);
+    let listing = hosts.listing(3).replace("127.0.0.1", "localhost");
+    for me in 0..3 {
+        restore(&file, &hosts.data(me), &format!("--name m{me} {listing}")).unwrap();
+    }
+    let _majority = hosts.start([0, 1], "");
+    hosts.assert_refused(3, &hosts.listing(4));
+    let [late] = hosts.start([2], "");
+    assert_eq!(members(&Caller::of(&late.url).log_in("root", "secret")).len(), 3);
+}
+
+#[test]
+fn cluster_of_an_earlier_release_warns_until_the_flag_restricts_it() {
+    let hosts = Hosts::new();
+    let [old] = hosts.start([0], "--plays-format 9");
+    Caller::of(&old.url).enable_auth();
+    drop(old);
+    let warns = || {
+        let status = etcd(&["status", "-d"]).arg(hosts.data(0)).output().unwrap();
+        assert!(status.status.success(), "{status:?}");
+        String::from_utf8(status.stdout).unwrap().contains("set --restrict-joins on all machines")
+    };
+
+    let [upgraded] = hosts.start([0], "");
+    until_key(&upgraded, "cluster", "format=10");
+    assert!(warns());
+    assert!(upgraded.startup_log.iter().any(|line| line.contains("--restrict-joins")));
+    let [_replica] = hosts.start([1], &format!("{} --replica", hosts.listing(2)));
+    drop(upgraded);
+
+    let [restricted] = hosts.start([0], "--restrict-joins");
+    hosts.assert_refused(2, &hosts.listing(3));
+    until_key(&restricted, "joins", "restricted");
+    eventually("no machine warns", || !warns());
+    drop(restricted);
+    let _without_the_flag = hosts.start([0], "");
+    hosts.assert_refused(2, &hosts.listing(3));
+}
+
+/// Waits until a key of the system has a text.
+fn until_key(server: &Server, name: &str, text: &str) {
+    let root = server.client_as("root", "secret");
+    eventually(text, || root.get(&format!("/v1/keys/_etcd/{name}")).body.contains(text));
+}
+
+#[test]
+fn restored_backup_is_as_restricted_as_its_cluster_was() {
+    for was_restricted in [true, false] {
+        let hosts = Hosts::new();
+        let [lost] = hosts.start([0], &format!("--restrict-joins={was_restricted}"));
+        Caller::of(&lost.url).enable_auth();
+        let backup = hosts.dir.path().join("backup");
+        let made = etcd(&["backup", "make"]).arg(&backup).arg("-d").arg(hosts.data(0)).output();
+        assert!(made.unwrap().status.success());
+        drop(lost);
+        fs::remove_dir_all(hosts.data(0)).unwrap();
+        restore(&backup, &hosts.data(0), "").unwrap();
+
+        // The list may be outdated, so it admits no machine.
+        let [restored] = hosts.start([0], &hosts.listing(2));
+        assert_eq!(members(&Caller::of(&restored.url).log_in("root", "secret")).len(), 1);
+        if was_restricted {
+            hosts.assert_refused(1, &hosts.listing(2));
+        } else {
+            hosts.start([1], &hosts.listing(2));
+        }
+    }
+}
+
+#[test]
+fn founder_that_announces_another_url_leaves_no_unstarted_member() {
+    let hosts = Hosts::new();
+    let mut first = hosts.launch(0, &hosts.listing(2));
+    let [listed, other] = [1, 2].map(|at| hosts.url(at));
+    let line = format!(
+        "--name m1 -c 0 --listen-peer-urls {listed},{other} --initial-advertise-peer-urls {other} {}",
+        hosts.listing(2)
+    );
+    let _second = Server::start_with(&hosts.data(1), &line.split(' ').collect::<Vec<_>>());
+    first.wait_until_ready();
+    eventually("two members", || members(&Caller::of(&first.url)).len() == 2);
+}
+
+#[test]
+fn any_machine_joins_a_cluster_with_our_own_list_or_without_the_restriction() {
+    for is_lifted in [false, true] {
+        let hosts = Hosts::new();
+        let through = format!("-C 127.0.0.1:{}", hosts.ports[0]);
+        if is_lifted {
+            hosts.start([0], &hosts.listing(1));
+        }
+        let [first] = hosts.start([0], if is_lifted { "--restrict-joins=false" } else { &through });
+        let [root, _] = Caller::of(&first.url).enable_auth();
+        let _second = hosts.start([1], &through);
+        assert_eq!(members(&root).len(), 2);
+    }
+}
