@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use etcd_log::{EventNumber, KeyPath, Right, UserName};
-use etcd_projections::{Access, Denied, Permission};
+use etcd_log::{EventNumber, KeyPath, Right, SecretHash, UserName};
+use etcd_projections::{Access, Denied, Permission, Quotas};
 
 use super::client::Client;
 use super::login::Visitor;
@@ -61,10 +61,17 @@ impl Client {
         Ok(OwnAccount { user, is_root, may_write: may_write || is_root, readable })
     }
 
-    /// Returns the users and roles as this machine knows them, with their hashes. The caller must have
-    /// checked that the client is `root`.
-    pub(crate) fn known_accounts(&self) -> Access {
-        self.node.current().state.access().clone()
+    /// Returns the accounts with their hashes, and the quotas, as this machine knows them. The caller must
+    /// have checked that the client is `root`.
+    pub(crate) fn accounts_and_quotas(&self) -> (Access, Quotas) {
+        let now = self.node.current();
+        (now.state.access().clone(), now.state.quotas().clone())
+    }
+
+    /// Hashes a new password.
+    pub(crate) async fn hash_password(&self, password: String) -> Result<SecretHash, LoginError> {
+        let inner = &self.node.inner;
+        inner.logins.hash(password, inner.published.format()).await
     }
 
     /// Returns the current users and roles, if the client may read those that it wants.

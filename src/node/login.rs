@@ -26,6 +26,11 @@ impl Node {
         self.inner.logins.use_jwt(keys);
     }
 
+    /// Gives new passwords a hash that etcd verifies, too. Call this before the machine serves clients.
+    pub(crate) fn hash_for_etcd(&self) {
+        self.inner.logins.hash_for_etcd();
+    }
+
     /// Returns the principal of a request if that is possible without waiting.
     pub fn recall(&self, visitor: &Visitor, shown: Option<&[u8]>) -> Option<Principal> {
         let Some(shown) = shown.filter(|_| visitor.principal != Principal::Owner) else {

@@ -28,6 +28,7 @@ mod scripts;
 mod startup_gate;
 mod store_clock;
 mod transactions;
+mod warnings;
 mod writes;
 
 pub use auto_compaction::AutoCompaction;

@@ -2,16 +2,17 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use etcd_log::{LogTime, TokenId, TokenOf, UserName};
+use etcd_log::{LogFormat, LogTime, SecretHash, TokenId, TokenOf, UserName};
 use etcd_projections::{Access, unknown_variant};
 
 use super::credentials::{Credentials, is_password};
 use super::jwt::JwtKeys;
 use super::login_throttle::LoginThrottle;
-use super::password::{Busy, verify_password, verify_token};
+use super::password::{Busy, add_bcrypt, hash_password, verify_password, verify_token};
 use super::principal::{Principal, Proof};
 use super::session_token;
 use super::verified_passwords::VerifiedPasswords;
@@ -26,6 +27,8 @@ struct Inner {
     verified: VerifiedPasswords,
     login_throttle: LoginThrottle,
     jwt: OnceLock<JwtKeys>,
+    /// Whether new passwords get a hash that etcd verifies, too.
+    hashes_for_etcd: AtomicBool,
     /// Limits the log lines about refused credentials.
     warnings: RateLimit,
 }
@@ -64,6 +67,29 @@ impl Logins {
     /// Accepts JSON Web Tokens from now on, and issues them if the keys can. Only the first call counts.
     pub(crate) fn use_jwt(&self, keys: JwtKeys) {
         self.0.jwt.get_or_init(|| keys);
+    }
+
+    /// Gives new passwords a hash that etcd verifies, too.
+    pub(crate) fn hash_for_etcd(&self) {
+        self.0.hashes_for_etcd.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether new passwords are meant to work in etcd.
+    pub(crate) fn hashes_for_etcd(&self) -> bool {
+        self.0.hashes_for_etcd.load(Ordering::Relaxed)
+    }
+
+    /// Hashes a new password, for a log of this format.
+    pub(crate) async fn hash(
+        &self,
+        password: String,
+        format: LogFormat,
+    ) -> Result<SecretHash, LoginError> {
+        let hash = hash_password(password.clone()).await?;
+        if self.hashes_for_etcd() && format >= SecretHash::SECOND_HASH_FORMAT {
+            return Ok(add_bcrypt(hash, password).await?);
+        }
+        Ok(hash)
     }
 
     /// Returns a token for a session; `None` unless the principal was authenticated by a password.

@@ -4,7 +4,8 @@
 //! Storage Cheat Sheet*), which takes 20 ms of a core and so limits guessing. A few threads with
 //! low priority do this. Tokens are 256 random bits, for which a plain hash is sufficient.
 //!
-//! Users that were taken over from etcd keep their bcrypt hashes until their passwords change.
+//! Users that were taken over from etcd keep their bcrypt hashes until their passwords change. With
+//! the flags of etcd, a new password gets such a hash too, for snapshots that etcd restores.
 
 use std::num::NonZero;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -32,6 +33,9 @@ const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyBpdC4uLg$
 /// The capacity of the memory for a hash, in blocks of a KiB. Only the used part is backed by
 /// physical memory. Allocators return blocks of this size to the system, but keep smaller ones.
 const MEMORY: usize = 40 << 10;
+
+/// The cost of bcrypt, as in etcd.
+const BCRYPT_COST: u32 = 10;
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -130,6 +134,15 @@ pub async fn hash_password(password: String) -> Result<SecretHash, Busy> {
     .await
 }
 
+/// Adds the hash that etcd verifies. As there, only the first 72 bytes of the password count for it.
+pub(super) async fn add_bcrypt(hash: SecretHash, password: String) -> Result<SecretHash, Busy> {
+    run_hashing(move || {
+        let second = bcrypt::hash(password, BCRYPT_COST);
+        hash.with_bcrypt(&second.expect("the cost is valid, and the system provides randomness"))
+    })
+    .await
+}
+
 /// Returns whether a password is correct. Takes the same time if there is no hash.
 pub(super) async fn verify_password(
     password: String,
@@ -137,7 +150,7 @@ pub(super) async fn verify_password(
 ) -> Result<bool, Busy> {
     run_hashing(move || {
         let known = hash.as_ref().filter(|hash| !hash.is_locked());
-        let hash = known.map_or(DUMMY_HASH, SecretHash::as_str);
+        let hash = known.map_or(DUMMY_HASH, SecretHash::primary);
         matches_hash(&password, hash).unwrap_or(false) && known.is_some()
     })
     .await

@@ -91,6 +91,8 @@ pub struct EtcdFeatures {
     pub auto_compaction: Option<AutoCompaction>,
     /// Whether clients of etcd v3 can change the members only after those have responded for a while.
     pub requires_stable_members: bool,
+    /// Whether new passwords get a hash that etcd verifies, too.
+    pub hashes_for_etcd: bool,
 }
 
 impl EtcdFeatures {
@@ -101,6 +103,9 @@ impl EtcdFeatures {
         }
         if let Some(policy) = self.auto_compaction {
             task::spawn(node.clone().compact_regularly(policy));
+        }
+        if self.hashes_for_etcd {
+            node.hash_for_etcd();
         }
         if self.requires_stable_members {
             node.require_stable_members();

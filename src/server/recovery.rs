@@ -84,6 +84,9 @@ impl Recovery {
     /// Logs what was recovered.
     pub(crate) fn report(&self, archived: (usize, u64), node: &Node) {
         let Self { recovered, from, started, joined, has_list } = self;
+        for warning in node.warnings() {
+            tracing::warn!("{warning}");
+        }
         let now = node.current();
         let (index, keys) = (now.state.position().index, now.state.tree().len());
         let took = started.elapsed().as_millis();

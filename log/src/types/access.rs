@@ -21,6 +21,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Command, Ttl};
+use super::format::LogFormat;
 use super::key_range::KeyRange;
 use super::numbers::TokenId;
 
@@ -112,6 +113,9 @@ impl UserName {
 
 /// The hash of a password or of a token's secret.
 ///
+/// Since log format 10, a hash of Argon2id may be followed by a space and a hash of bcrypt of the same
+/// password. That one is only for etcd, which verifies no other.
+///
 /// Its [`Debug`] output omits the hash.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -120,6 +124,9 @@ pub struct SecretHash(Arc<str>);
 impl SecretHash {
     /// The hash that no password or token matches.
     pub const LOCKED: &str = "*";
+
+    /// The first log format in which a password can have two hashes.
+    pub const SECOND_HASH_FORMAT: LogFormat = LogFormat(10);
 
     /// Returns the hash as text.
     pub fn as_str(&self) -> &str {
@@ -134,6 +141,27 @@ impl SecretHash {
     /// Returns whether this is [`Self::LOCKED`].
     pub fn is_locked(&self) -> bool {
         &*self.0 == Self::LOCKED
+    }
+
+    /// Adds a hash of bcrypt to one of Argon2id. The result needs [`Self::SECOND_HASH_FORMAT`].
+    pub fn with_bcrypt(&self, bcrypt: &str) -> Self {
+        Self::from(format!("{} {bcrypt}", self.primary()))
+    }
+
+    /// Returns the hash that this store verifies.
+    pub fn primary(&self) -> &str {
+        self.both().map_or(&self.0, |(primary, _)| primary)
+    }
+
+    /// Returns the hash that etcd verifies, if there is one.
+    pub fn bcrypt(&self) -> Option<&str> {
+        let last = self.both().map_or(&*self.0, |(_, second)| second);
+        last.starts_with("$2").then_some(last)
+    }
+
+    /// Returns both hashes, if there are two.
+    pub(super) fn both(&self) -> Option<(&str, &str)> {
+        self.0.split_once(' ').filter(|(primary, _)| primary.starts_with("$argon2"))
     }
 }
 

@@ -307,6 +307,10 @@ impl Command {
             | Self::RestoreStaged(_)
             | Self::Revert(_)
             | Self::Role { change: RoleChange::Declare, .. } => LogFormat::BYTES,
+            Self::User {
+                change: UserChange::Add { password: Some(hash) } | UserChange::Password(hash),
+                ..
+            } if hash.both().is_some() => SecretHash::SECOND_HASH_FORMAT,
             Self::Txn(txn) if txn.needs_bytes() => LogFormat::BYTES,
             Self::Restore(restore) if restore.needs_bytes() => LogFormat::BYTES,
             Self::Role { change, .. } if change.has_long_range() => LogFormat::BYTES,

@@ -35,7 +35,6 @@ use super::write::changed;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
 use crate::node::{Client, RotateError};
-use crate::security::{LoginError, hash_password};
 use crate::util::error_chain::ErrorChain;
 
 /// Routes requests below `/v1/auth`; `path` is the rest of the path.
@@ -154,7 +153,7 @@ async fn add_user(
     // Check the permission first: hashing is expensive.
     client.precheck(&add(None), timeout(&fields)?).await?;
     let password = match fields.password()? {
-        Some(password) => Some(hashed(&password).await?),
+        Some(password) => Some(client.hash_password(password.to_string()).await?),
         None => None,
     };
     propose(client, add(password), &fields).await
@@ -169,11 +168,7 @@ async fn set_password(
     let change = |hash| Command::User { name: name.clone(), change: UserChange::Password(hash) };
     client.precheck(&change(SecretHash::locked()), timeout(&fields)?).await?;
     let password = fields.password()?.ok_or(Problem::invalid("User: Password Required"))?;
-    propose(client, change(hashed(&password).await?), &fields).await
-}
-
-async fn hashed(password: &str) -> Result<SecretHash, Problem> {
-    hash_password(password.to_owned()).await.map_err(|busy| LoginError::from(busy).into())
+    propose(client, change(client.hash_password(password.to_string()).await?), &fields).await
 }
 
 async fn change_user(

@@ -43,11 +43,11 @@ pub(super) async fn snapshot(
         client.require_root(Freshness::Stale, DEFAULT_TIMEOUT).await?;
     }
     let view = client.lasting_range(&KeyRange::all(), DEFAULT_TIMEOUT).await?;
-    let access = client.known_accounts();
+    let (access, quotas) = client.accounts_and_quotas();
     let send = move || {
         // All of it, since its permit limits the number of snapshots in progress.
         let view = view;
-        let writer = SnapshotWriter::new(&view.tree, &access, view.time)?;
+        let writer = SnapshotWriter::new(&view.tree, &access, &quotas, view.time)?;
         let pieces = Pieces { responses, remaining: writer.database_bytes() };
         writer.write(&mut BufWriter::with_capacity(PIECE_BYTES, pieces))
     };

@@ -14,7 +14,7 @@ use super::wire::{Empty, HeaderResponse, ResponseHeader};
 use crate::api::transport::grpc::Code::{FailedPrecondition, InvalidArgument};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Accounts, Client};
-use crate::security::{LoginError, PASSWORD_BYTES, hash_password};
+use crate::security::PASSWORD_BYTES;
 
 const EMPTY_NAME: Failure = Failure(InvalidArgument, "etcdserver: user name is empty");
 const USER_EXISTS: Failure = Failure(FailedPrecondition, "etcdserver: user name already exists");
@@ -86,7 +86,7 @@ pub(super) async fn add(
     let password = if is_empty || request.options.is_some_and(|options| options.no_password) {
         None
     } else {
-        Some(hashed(request.password, &request.hashed_password).await?)
+        Some(hashed(client, request.password, &request.hashed_password).await?)
     };
     change(client, &request.name, UserChange::Add { password }, timeout).await
 }
@@ -100,7 +100,7 @@ pub(super) async fn change_password(
     let name = name_of(client, &request.name, USER_NOT_FOUND, timeout).await?;
     let any = UserChange::Password(SecretHash::locked());
     client.precheck(&Command::User { name, change: any }, timeout).await?;
-    let password = hashed(request.password, &request.hashed_password).await?;
+    let password = hashed(client, request.password, &request.hashed_password).await?;
     change(client, &request.name, UserChange::Password(password), timeout).await
 }
 
@@ -162,11 +162,15 @@ pub(super) async fn list(
 }
 
 /// Hashes a password. A hash of etcd, made with bcrypt, cannot be used instead.
-async fn hashed(password: String, hash_of_etcd: &str) -> Result<SecretHash, Failure> {
+async fn hashed(
+    client: &Client,
+    password: String,
+    hash_of_etcd: &str,
+) -> Result<SecretHash, Failure> {
     if !(1..=PASSWORD_BYTES).contains(&password.len()) || !hash_of_etcd.is_empty() {
         return Err(INVALID_PASSWORD);
     }
-    Ok(hash_password(password).await.map_err(LoginError::from)?)
+    Ok(client.hash_password(password).await?)
 }
 
 async fn change(

@@ -75,6 +75,7 @@ impl EtcdArgs {
     pub(super) fn apply(self, options: &mut Options) -> Result<(), Contradiction> {
         options.of_etcd.requires_stable_members =
             self.strict_reconfig_check.unwrap_or(self.has_network());
+        options.of_etcd.hashes_for_etcd = self.has_network();
         options.of_etcd.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
         self.apply_to_joins(options);
         // Before the URLs, whose schemes must agree with it.

@@ -71,14 +71,14 @@ struct PermissionRecord {
 
 /// Users and roles as etcd stores them, each sorted by name.
 #[derive(Default)]
-pub(crate) struct SnapshotAccounts {
+pub(super) struct SnapshotAccounts {
     is_enabled: bool,
     users: Vec<UserRecord>,
     roles: Vec<RoleRecord>,
 }
 
 impl SnapshotAccounts {
-    pub(crate) fn read(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<Self> {
+    pub(super) fn read(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<Self> {
         let (mut accounts, database) = (Self::default(), &mut snapshot.database);
         database.bucket(SETTINGS, &mut |name, value| {
             accounts.is_enabled |= name == ENABLED && value == [1];
@@ -90,7 +90,7 @@ impl SnapshotAccounts {
     }
 
     /// Returns the commands that create these accounts. Fails if a name is not possible here.
-    pub(crate) fn commands(&self) -> io::Result<Vec<Command>> {
+    pub(super) fn commands(&self) -> io::Result<Vec<Command>> {
         let mut commands = Vec::new();
         for role in &self.roles {
             let name: RoleName = name_of("role", &role.name)?;
@@ -125,14 +125,31 @@ impl SnapshotAccounts {
         Ok(commands)
     }
 
-    /// Converts the accounts of this store. etcd verifies only the hashes that were taken over from it.
-    /// If that of `root` is another one, authentication is disabled, or nobody could set new passwords.
-    pub(crate) fn of(access: &Access) -> Self {
+    /// Returns a warning if users had passwords that the snapshot lacks.
+    pub(super) fn warning(&self) -> Option<String> {
+        let had_password =
+            |user: &UserRecord| user.options.as_ref().is_some_and(|it| !it.no_password);
+        let lost = self.users.iter().filter(|user| had_password(user) && user.password.is_empty());
+        let names: Vec<_> = lost.map(|user| user.name.as_str()).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let remedy = if self.is_enabled {
+            "; set them with etcd user password"
+        } else {
+            ", and has authentication disabled: any client can read and write; set them with etcd user password, and run etcd auth enable"
+        };
+        Some(format!("the snapshot lacks the passwords of {}{remedy}", names.join(", ")))
+    }
+
+    /// Converts the accounts of this store. etcd verifies only hashes of bcrypt. If the password of `root`
+    /// has none, authentication is disabled for etcd, since no client could set new passwords there.
+    pub(super) fn of(access: &Access) -> Self {
         let (mut users, mut can_log_in) = (Vec::new(), false);
         // etcd has no permissions for clients without credentials.
         for (name, user) in access.users().filter(|(name, _)| name.as_str() != UserName::GUEST) {
             let hash = user.password.as_ref().filter(|hash| !hash.is_locked());
-            let password = hash.map(SecretHash::as_str).filter(|hash| hash.starts_with("$2"));
+            let password = hash.and_then(SecretHash::bcrypt);
             let mut roles: Vec<_> = user.roles.iter().map(ToString::to_string).collect();
             if name.as_str() == UserName::ROOT {
                 can_log_in = hash.is_none() || password.is_some();
@@ -162,7 +179,7 @@ impl SnapshotAccounts {
         }
         if access.is_enabled() && !can_log_in {
             tracing::warn!(
-                "a snapshot has authentication disabled, since the password of root has no bcrypt hash"
+                "etcd would restore this snapshot with authentication disabled: the password of root has no bcrypt hash; set it again on a machine with the flags of etcd"
             );
         }
         Self { is_enabled: access.is_enabled() && can_log_in, users, roles }
@@ -175,6 +192,14 @@ impl SnapshotAccounts {
         let users = self.users.iter().map(|it| (it.name.clone().into(), it.encode_to_vec()));
         database.bucket(USERS, users)
     }
+}
+
+/// Returns the users whose passwords would not work in etcd.
+pub(crate) fn passwords_without_bcrypt(access: &Access) -> impl Iterator<Item = &UserName> {
+    let lacks_it = |hash: &SecretHash| !hash.is_locked() && hash.bcrypt().is_none();
+    let users =
+        access.users().filter(move |(_, user)| user.password.as_ref().is_some_and(lacks_it));
+    users.map(|(name, _)| name)
 }
 
 impl RoleRecord {

@@ -9,6 +9,7 @@
 //! lease    id                                         id and lifetime
 //! meta     finishedCompactRev, …                      a revision
 //! auth, authUsers, authRoles                          see `accounts`
+//! eventSourcedSettings                                see `settings`
 //! ```
 //!
 //! Numbers in keys are big-endian, values are protobuf. Only whole files are written and read, once and in
@@ -19,13 +20,15 @@ mod page;
 mod page_reader;
 mod page_writer;
 mod reader;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub(crate) use accounts::SnapshotAccounts;
+pub(crate) use accounts::passwords_without_bcrypt;
 pub(crate) use page::is_database as is_snapshot;
 pub(crate) use reader::{SnapshotKey, SnapshotReader, read_snapshot};
+pub(crate) use settings::RestoredSettings;
 pub(crate) use writer::SnapshotWriter;
 
 const KEYS: &str = "key";

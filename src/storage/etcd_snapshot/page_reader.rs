@@ -43,6 +43,16 @@ impl<R: Read + Seek> PageReader<R> {
 
     /// Passes the pairs of a bucket to a function, in the order of their keys.
     pub(super) fn bucket(&mut self, name: &str, each: EachPair<'_>) -> io::Result<()> {
+        let found = self.find_bucket(name)?;
+        let bucket = found.ok_or_else(|| damaged(&format!("it has no bucket {name}")))?;
+        match number(part(&bucket, 0, BUCKET)?, 0, 8)? {
+            0 => leaf(&bucket[BUCKET..], each),
+            root => self.tree(root, each),
+        }
+    }
+
+    /// Returns the header of a bucket, and its page if that is inline; `None` if it does not exist.
+    pub(super) fn find_bucket(&mut self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let mut found = None;
         self.tree(self.meta.root, &mut |key, value| {
             if key == name.as_bytes() {
@@ -50,11 +60,7 @@ impl<R: Read + Seek> PageReader<R> {
             }
             Ok(())
         })?;
-        let bucket = found.ok_or_else(|| damaged(&format!("it has no bucket {name}")))?;
-        match number(part(&bucket, 0, BUCKET)?, 0, 8)? {
-            0 => leaf(&bucket[BUCKET..], each),
-            root => self.tree(root, each),
-        }
+        Ok(found)
     }
 
     fn tree(&mut self, root: usize, each: EachPair<'_>) -> io::Result<()> {

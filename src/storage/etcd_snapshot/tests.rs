@@ -30,7 +30,7 @@ fn snapshot(count: u16) -> (Vec<u8>, Vec<SnapshotKey>) {
     }
     let (mut state, mut file) = (State::new(1), Vec::new());
     state.commit(&Batch::new(LogTime(0), commands));
-    SnapshotWriter::new(state.tree(), state.access(), LogTime(0))
+    SnapshotWriter::new(state.tree(), state.access(), state.quotas(), LogTime(0))
         .unwrap()
         .write(&mut file)
         .unwrap();

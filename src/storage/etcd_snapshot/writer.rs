@@ -1,4 +1,4 @@
-//! Writes the current keys as a snapshot, with their revisions and leases, and the users and roles.
+//! Writes the current keys as a snapshot, with their revisions and leases, the accounts and the other settings.
 //!
 //! Earlier revisions count as compacted.
 
@@ -7,12 +7,14 @@ use std::io::{self, Write};
 use std::iter::empty;
 
 use etcd_log::{KeyRange, LeaseId, LogTime, Revision};
-use etcd_projections::{Access, KeyRef, KeyRevisions, KeyTree};
+use etcd_projections::{Access, KeyRef, KeyRevisions, KeyTree, Quotas};
 use prost::Message as _;
 use ring::digest::{Context, SHA256};
 
+use super::accounts::SnapshotAccounts;
 use super::page_writer::{Layout, PAGE, PageWriter, Pair};
-use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META, SnapshotAccounts};
+use super::settings::OwnSettings;
+use super::{COMPACTIONS, KEYS, KeyRecord, LEASES, LeaseRecord, META};
 
 /// The other buckets that etcd expects.
 const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
@@ -25,12 +27,18 @@ pub(crate) struct SnapshotWriter<'t> {
     /// The lifetime of each lease, in seconds.
     leases: BTreeMap<LeaseId, u64>,
     accounts: SnapshotAccounts,
+    settings: OwnSettings,
     layout: Layout,
 }
 
 impl<'t> SnapshotWriter<'t> {
     /// Plans a snapshot. A key with a TTL of the v1 API gets a lease for what remains of it at `now`.
-    pub(crate) fn new(tree: &'t KeyTree, access: &Access, now: LogTime) -> io::Result<Self> {
+    pub(crate) fn new(
+        tree: &'t KeyTree,
+        access: &Access,
+        quotas: &Quotas,
+        now: LogTime,
+    ) -> io::Result<Self> {
         let lifetime = |id| Some((id, tree.leases().get(id)?.ttl.get()));
         let mut leases: BTreeMap<_, _> = tree.leases().ids().filter_map(lifetime).collect();
         let mut keys: Vec<_> = tree.keys_in(&KeyRange::all()).collect();
@@ -43,8 +51,14 @@ impl<'t> SnapshotWriter<'t> {
             leases.insert(id, ttl);
             found.lease = Some(id);
         }
-        let (accounts, layout) = (SnapshotAccounts::of(access), Layout::default());
-        let planned = Self { revision: tree.revision(), keys, leases, accounts, layout };
+        let planned = Self {
+            revision: tree.revision(),
+            keys,
+            leases,
+            accounts: SnapshotAccounts::of(access),
+            settings: OwnSettings::of(tree, access, quotas),
+            layout: Layout::default(),
+        };
         Ok(Self { layout: planned.write_database(&mut io::sink())?, ..planned })
     }
 
@@ -75,6 +89,7 @@ impl<'t> SnapshotWriter<'t> {
         let compacted = |name: &str| (name.into(), revision_key(self.revision, 0));
         database.bucket(META, COMPACTIONS.into_iter().map(compacted))?;
         self.accounts.write(&mut database)?;
+        self.settings.write(&mut database)?;
         for name in EMPTY_BUCKETS {
             database.bucket(name, empty())?;
         }

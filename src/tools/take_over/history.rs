@@ -21,7 +21,7 @@ use etcd_log::{
 };
 use etcd_projections::{Commit, KeyRevisions, State, compacted};
 
-use crate::storage::etcd_snapshot::{KeyRecord, SnapshotAccounts, SnapshotReader};
+use crate::storage::etcd_snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
 use crate::util::clock::Clock;
 
 /// A command or a batch ends once it has so many changes or commands, or so many bytes.
@@ -83,8 +83,12 @@ pub(super) fn convert(
     cluster: ClusterId,
     sink: Sink<'_>,
 ) -> io::Result<Summary> {
-    let (accounts, leases) = (SnapshotAccounts::read(snapshot)?.commands()?, snapshot.leases()?);
     let time = Clock::default().now();
+    let settings = RestoredSettings::read(snapshot, time)?;
+    if let Some(warning) = settings.warning {
+        tracing::warn!("{warning}");
+    }
+    let leases = snapshot.leases()?;
     let mut log = Log { state: State::new(1), time, commands: Vec::new(), bytes: 0, sink };
     log.append(Command::Sync { cluster, format: LogFormat::NEWEST })?;
     for (id, ttl) in &leases {
@@ -96,7 +100,7 @@ pub(super) fn convert(
         revisions.add(Revision(revision), &record, is_deletion)
     })?;
     let mut log = revisions.finish()?;
-    for command in accounts {
+    for command in settings.commands {
         log.append(command)?;
     }
     log.flush()?;

@@ -1,0 +1,186 @@
+//! What a snapshot of this store has beside its keys: accounts, tokens, quotas and retention rules.
+//!
+//! ```text
+//! bucket                 key        value
+//! eventSourcedSettings   a number   {"command":{"quota":{"prefix":"/app","bytes":1000}}}
+//!                                   {"command":{"token":{…}},"until":…}
+//! ```
+//!
+//! The commands are those of the log, in the order in which a restore applies them. The buckets of etcd
+//! (`accounts`) have as much of the same as etcd can use.
+//!
+//! etcd keeps a bucket that it does not know, and copies it into its own snapshots. There it is outdated,
+//! and would bring back revoked passwords. So it counts only in a file that etcd has not written to.
+
+use std::io::{self, Read, Seek};
+use std::num::NonZeroU64;
+
+use etcd_log::{Command, Grant, LogTime, RoleChange, TokenChange, Ttl, UserChange, UserName};
+use etcd_projections::{Access, KeyTree, Quotas, Token};
+use serde::{Deserialize, Serialize};
+
+use super::accounts::SnapshotAccounts;
+use super::page_reader::damaged;
+use super::page_writer::PageWriter;
+use super::reader::SnapshotReader;
+use super::{COMPACTIONS, META};
+
+const BUCKET: &str = "eventSourcedSettings";
+
+const SECOND: u64 = 1_000_000_000;
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Setting {
+    command: Command,
+    /// When a token expires. A lifetime in the command would begin again with each restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    until: Option<LogTime>,
+}
+
+impl From<Command> for Setting {
+    fn from(command: Command) -> Self {
+        Self { command, until: None }
+    }
+}
+
+impl Setting {
+    fn parse(value: &[u8]) -> io::Result<Self> {
+        use Command::{Auth, Quota, Retain, Role, Token, User};
+        let setting: Self = serde_json::from_slice(value).map_err(|error| {
+            io::Error::other(format!(
+                "a setting is damaged, or written by a later version: {error}"
+            ))
+        })?;
+        match setting.command {
+            Auth { .. }
+            | Quota { .. }
+            | Retain { .. }
+            | Role { .. }
+            | Token { .. }
+            | User { .. } => Ok(setting),
+            _ => Err(damaged("a command among its settings is no setting")),
+        }
+    }
+
+    /// Returns the command for a restore at this time; `None` for a token that has expired.
+    fn into_command(mut self, now: LogTime) -> Option<Command> {
+        if let Some(until) = self.until
+            && let Command::Token { change: TokenChange::Add { ttl, .. }, .. } = &mut self.command
+        {
+            *ttl = Some(Ttl::new(until.0.saturating_sub(now.0) / SECOND)?);
+        }
+        Some(self.command)
+    }
+}
+
+/// The settings of a state, to be written into a snapshot.
+pub(super) struct OwnSettings(Vec<Setting>);
+
+impl OwnSettings {
+    pub(super) fn of(tree: &KeyTree, access: &Access, quotas: &Quotas) -> Self {
+        let quotas = quotas.iter().map(|quota| Command::Quota {
+            prefix: quota.prefix.clone(),
+            bytes: NonZeroU64::new(quota.most),
+        });
+        let rules = tree.retention().into_iter();
+        let rules =
+            rules.map(|rule| Command::Retain { range: rule.range, seconds: Some(rule.seconds) });
+        let commands = quotas.chain(rules).chain(roles(access)).chain(users(access));
+        // Last, since the other commands have no user.
+        let enable = access.is_enabled().then(|| Command::Auth { enabled: true }.into());
+        Self(commands.map(Setting::from).chain(tokens(access)).chain(enable).collect())
+    }
+
+    pub(super) fn write(&self, database: &mut PageWriter<'_>) -> io::Result<()> {
+        let values: Vec<_> = self.0.iter().map(serde_json::to_vec).collect::<Result<_, _>>()?;
+        let numbers = (0..=u64::MAX).map(|number| number.to_be_bytes().to_vec());
+        database.bucket(BUCKET, numbers.zip(values))
+    }
+}
+
+fn roles(access: &Access) -> impl Iterator<Item = Command> {
+    access.roles().flat_map(|name| {
+        let add =
+            if name.as_str() == UserName::ROOT { RoleChange::Declare } else { RoleChange::Add };
+        let grants = access.role(name.as_str()).into_iter().flat_map(|role| &role.0);
+        let grants =
+            grants.map(|(range, right)| Grant { right: *right, ranges: vec![range.clone()] });
+        let changes = [add].into_iter().chain(grants.map(RoleChange::Grant));
+        changes.map(|change| Command::Role { name: name.clone(), change })
+    })
+}
+
+fn users(access: &Access) -> impl Iterator<Item = Command> {
+    access.users().flat_map(|(name, user)| {
+        let add = UserChange::Add { password: user.password.clone() };
+        let changes = [add].into_iter().chain(user.roles.iter().cloned().map(UserChange::Grant));
+        changes.map(|change| Command::User { name: name.clone(), change })
+    })
+}
+
+fn tokens(access: &Access) -> impl Iterator<Item = Setting> {
+    access.tokens().map(|(id, token)| {
+        let Token { of, secret, until } = token.clone();
+        let change = TokenChange::Add { of, secret, ttl: None };
+        Setting { command: Command::Token { id, change }, until }
+    })
+}
+
+/// The settings that a restore takes from a snapshot.
+pub(crate) struct RestoredSettings {
+    /// The commands that create them, after the keys.
+    pub(crate) commands: Vec<Command>,
+    /// What the snapshot lacks, for the operator.
+    pub(crate) warning: Option<String>,
+}
+
+impl RestoredSettings {
+    /// Reads the settings for a restore at this time.
+    pub(crate) fn read(
+        snapshot: &mut SnapshotReader<impl Read + Seek>,
+        now: LogTime,
+    ) -> io::Result<Self> {
+        if !has_own_settings(snapshot)? {
+            let accounts = SnapshotAccounts::read(snapshot)?;
+            return Ok(Self { commands: accounts.commands()?, warning: accounts.warning() });
+        }
+        let mut commands = Vec::new();
+        snapshot.database.bucket(BUCKET, &mut |_, value| {
+            commands.extend(Setting::parse(value)?.into_command(now));
+            Ok(())
+        })?;
+        Ok(Self { commands, warning: None })
+    }
+}
+
+fn has_own_settings(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<bool> {
+    // etcd records its Raft index there, from the restore on.
+    let mut is_of_etcd = false;
+    snapshot.database.bucket(META, &mut |name, _| {
+        is_of_etcd |= COMPACTIONS.iter().all(|own| own.as_bytes() != name);
+        Ok(())
+    })?;
+    Ok(!is_of_etcd && snapshot.database.find_bucket(BUCKET)?.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_log::{SecretHash, TokenId, TokenOf};
+
+    use super::*;
+
+    #[test]
+    fn restore_does_not_prolong_a_token() {
+        let token = |ttl| {
+            let change =
+                TokenChange::Add { of: TokenOf::Newcomer, secret: SecretHash::locked(), ttl };
+            Command::Token { id: TokenId(1), change }
+        };
+        let at = |seconds| LogTime(0).plus_seconds(seconds);
+        let restored = |until, now| Setting { command: token(None), until }.into_command(at(now));
+        assert_eq!(restored(Some(at(100)), 70), Some(token(Ttl::new(30))));
+        assert_eq!(restored(Some(at(100)), 100), None);
+        assert_eq!(restored(None, 100), Some(token(None)));
+    }
+}

@@ -1,0 +1,114 @@
+//! A restored snapshot is as closed as its cluster was, here and in etcd.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::caller::{Caller, bytes};
+use crate::etcdctl::Etcdctl;
+use crate::support::{Credentials, Server, etcd, eventually};
+use crate::take_over::restore;
+use crate::tools::{self, Etcd};
+
+const OF_ETCD: [&str; 4] = ["-c", "0", "--listen-peer-urls", "http://127.0.0.1:0"];
+
+/// Runs a command as the owner of a directory, and returns its output.
+fn run(dir: &Path, line: &str) -> String {
+    let output = etcd(&line.split(' ').collect::<Vec<_>>()).arg("-d").arg(dir).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn key(name: &str) -> Value {
+    json!({"key": bytes(name)})
+}
+
+#[test]
+fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
+    let dir = TempDir::new().unwrap();
+    let [lost, file, restored] = ["lost", "keys.db", "restored"].map(|name| dir.path().join(name));
+    let first = Server::start(&lost);
+    first.post("/v1/auth/users/guest", &[]);
+    first.put("/v1/retention", &[("prefix", "/app/"), ("seconds", "3600")]);
+    let [root, _] = Caller::of(&first.url).enable_auth();
+    // The quota is exceeded from the start.
+    root.put("/app/large", &"x".repeat(2000));
+    first.client_as("root", "secret").put("/v1/quotas/app", &[("bytes", "1000")]);
+    for (user, grant) in [("alice", "readwrite /app"), ("guest", "read /public")] {
+        run(&lost, &format!("role add {user}"));
+        run(&lost, &format!("role grant {user} {grant}"));
+        run(&lost, &format!("user grant {user} {user}"));
+    }
+    let token = run(&lost, "token add alice --ttl 1h");
+    root.save_snapshot(&file);
+
+    restore(&file, &restored, "").unwrap();
+    let second = Server::start(&restored);
+    assert_eq!(second.get("/v1/keys/app/large").status, 403);
+    assert_eq!(second.get("/v1/keys/public").status, 404);
+    let anonymous = Caller::of(&second.url);
+    let bearer = Credentials(format!("Bearer {}", token.trim()));
+    for alice in [anonymous.log_in("alice", "secret"), anonymous.with(&bearer)] {
+        alice.succeed("kv/range", &key("/app/large"));
+        assert!(alice.fail("kv/put", &key("/other")).contains("permission denied"));
+        assert!(alice.fail("kv/put", &key("/app/more")).contains("space exceeded"));
+    }
+    let root = second.client_as("root", "secret");
+    assert!(root.get("/v1/retention").body.contains("3600"));
+    assert!(root.get("/v1/keys/_etcd/auth/tokens?recursive=true").body.contains(r#""ttl":"#));
+    assert!(!run(&restored, "status").contains("warning"));
+}
+
+#[test]
+fn passwords_work_in_etcd_and_its_changes_count_on_the_way_back() {
+    if tools::folder().is_none() {
+        return;
+    }
+    let dir = TempDir::new().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let first = Server::start_with(&path("first"), &OF_ETCD);
+    Caller::of(&first.url).enable_auth()[0].save_snapshot(&path("ours.db"));
+    let [file, data] = ["ours.db", "theirs"].map(|name| path(name).display().to_string());
+    Etcdctl(first.url.clone()).run(&format!("snapshot restore {file} --data-dir {data}"));
+
+    let second = Etcd::start(&path("theirs")).unwrap();
+    let theirs = Caller::of(&second.url);
+    theirs.fail("kv/put", &key("/a"));
+    let change = json!({"name": "alice", "password": "changed"});
+    theirs.log_in("root", "secret").succeed("auth/user/changepw", &change);
+    // etcd's snapshot has only what it has committed to its database, as a compaction does.
+    let root = theirs.log_in("root", "secret");
+    root.put("/a", "1");
+    root.succeed("kv/compaction", &json!({"revision": 2, "physical": true}));
+    root.save_snapshot(&path("theirs.db"));
+
+    restore(&path("theirs.db"), &path("third"), "").unwrap();
+    let third = Server::start(&path("third"));
+    let ours = Caller::of(&third.url);
+    ours.fail("auth/authenticate", &json!({"name": "alice", "password": "secret"}));
+    ours.log_in("alice", "changed");
+}
+
+#[test]
+fn status_warns_of_older_passwords_until_they_are_set_again() {
+    let dir = TempDir::new().unwrap();
+    let old = Server::start_with(dir.path(), &[&OF_ETCD[..], &["--plays-format", "9"]].concat());
+    Caller::of(&old.url).enable_auth();
+    drop(old);
+    let server = Server::start_with(dir.path(), &OF_ETCD);
+    let root = server.client_as("root", "secret");
+    eventually("the upgrade", || root.get("/v1/keys/_etcd/cluster").body.contains("format=10"));
+    for (warning, user) in
+        [("with authentication disabled", "root"), ("no bcrypt hash (1)", "alice")]
+    {
+        let status = run(dir.path(), "status");
+        assert!(status.contains(warning), "{status}");
+        assert_eq!(
+            root.put(&format!("/v1/auth/users/{user}"), &[("password", "secret")]).status,
+            200
+        );
+    }
+    assert!(!run(dir.path(), "status").contains("bcrypt"));
+}
