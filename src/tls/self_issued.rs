@@ -15,7 +15,6 @@
 //! and stop trusting the old one.
 
 use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
     let [root, _] = Caller::of(&first.url).enable_auth();
     // The quota is exceeded from the start.
     root.put("/app/large", &"x".repeat(2000));
-    first.client_as("root", "secret").put("/v1/quotas/app", &[("bytes", "1000")]);
+    first.client_as("root", "secret").ask("PUT", "/v1/quotas/app", &[("bytes", "1000")]);
     for (user, grant) in [("alice", "readwrite /app"), ("guest", "read /public")] {
         run(&lost, &format!("role add {user}"));
         run(&lost, &format!("role grant {user} {grant}"));
@@ -49,7 +49,7 @@ fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
     assert_eq!(second.get("/v1/keys/app/large").status, 403);
     assert_eq!(second.get("/v1/keys/public").status, 404);
     let anonymous = Caller::of(&second.url);
-    let bearer = Credentials(format!("Bearer {}", token.trim()));
+    let bearer = Credentials::token(token.trim());
     for alice in [anonymous.log_in("alice", "secret"), anonymous.with(&bearer)] {
         alice.succeed("kv/range", &key("/app/large"));
         assert!(alice.fail("kv/put", &key("/other")).contains("permission denied"));
@@ -106,7 +106,7 @@ fn status_warns_of_older_passwords_until_they_are_set_again() {
         let status = run(dir.path(), "status");
         assert!(status.contains(warning), "{status}");
         assert_eq!(
-            root.put(&format!("/v1/auth/users/{user}"), &[("password", "secret")]).status,
+            root.ask("PUT", &format!("/v1/auth/users/{user}"), &[("password", "secret")]).status,
             200
         );
     }

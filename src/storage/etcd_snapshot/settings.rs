@@ -27,6 +27,8 @@ use super::{COMPACTIONS, META};
 
 const BUCKET: &str = "eventSourcedSettings";
 
+const EARLIER_RELEASE: &str = "the snapshot is of a release before 0.7.0: it has no tokens, quotas and retention rules, and may lack users and authentication; check them before clients connect";
+
 const SECOND: u64 = 1_000_000_000;
 
 #[derive(Serialize, Deserialize)]
@@ -132,7 +134,7 @@ pub(crate) struct RestoredSettings {
     /// The commands that create them, after the keys.
     pub(crate) commands: Vec<Command>,
     /// What the snapshot lacks, for the operator.
-    pub(crate) warning: Option<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl RestoredSettings {
@@ -141,27 +143,30 @@ impl RestoredSettings {
         snapshot: &mut SnapshotReader<impl Read + Seek>,
         now: LogTime,
     ) -> io::Result<Self> {
-        if !has_own_settings(snapshot)? {
+        let is_of_etcd = is_written_by_etcd(snapshot)?;
+        if is_of_etcd || snapshot.database.find_bucket(BUCKET)?.is_none() {
             let accounts = SnapshotAccounts::read(snapshot)?;
-            return Ok(Self { commands: accounts.commands()?, warning: accounts.warning() });
+            let of_age = (!is_of_etcd).then(|| EARLIER_RELEASE.to_owned());
+            let warnings = of_age.into_iter().chain(accounts.warning()).collect();
+            return Ok(Self { commands: accounts.commands()?, warnings });
         }
         let mut commands = Vec::new();
         snapshot.database.bucket(BUCKET, &mut |_, value| {
             commands.extend(Setting::parse(value)?.into_command(now));
             Ok(())
         })?;
-        Ok(Self { commands, warning: None })
+        Ok(Self { commands, warnings: Vec::new() })
     }
 }
 
-fn has_own_settings(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<bool> {
+fn is_written_by_etcd(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<bool> {
     // etcd records its Raft index there, from the restore on.
     let mut is_of_etcd = false;
     snapshot.database.bucket(META, &mut |name, _| {
         is_of_etcd |= COMPACTIONS.iter().all(|own| own.as_bytes() != name);
         Ok(())
     })?;
-    Ok(!is_of_etcd && snapshot.database.find_bucket(BUCKET)?.is_some())
+    Ok(is_of_etcd)
 }
 
 #[cfg(test)]

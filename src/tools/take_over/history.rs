@@ -85,7 +85,7 @@ pub(super) fn convert(
 ) -> io::Result<Summary> {
     let time = Clock::default().now();
     let settings = RestoredSettings::read(snapshot, time)?;
-    if let Some(warning) = settings.warning {
+    for warning in settings.warnings {
         tracing::warn!("{warning}");
     }
     let leases = snapshot.leases()?;
