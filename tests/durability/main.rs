@@ -18,6 +18,7 @@ mod large;
 mod leases;
 mod locks;
 mod recorded;
+mod released;
 mod skipped_numbers;
 mod storage_suite;
 #[path = "../support/mod.rs"]

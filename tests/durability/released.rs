@@ -1,0 +1,119 @@
+//! The files that releases have written, in `tests/released`, open whole in this version.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd_log::LogFormat;
+use tempfile::TempDir;
+
+use crate::support::{Server, etcd};
+
+/// The folders, oldest first.
+const RELEASES: [&str; 2] = ["0.5.4-7094f630", "0.6.0-fd130252"];
+
+/// A copy of the files of a release.
+struct Release(TempDir);
+
+impl Release {
+    fn copy(name: &str) -> Self {
+        let dir = TempDir::new().unwrap();
+        let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(name);
+        let copied = Command::new("cp").arg("-R").arg(recorded.join(".")).arg(dir.path()).status();
+        assert!(copied.unwrap().success());
+        Self(dir)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Runs a command among the files, and returns all that it prints.
+    fn run(&self, line: &str) -> String {
+        let args: Vec<_> = line.split(' ').collect();
+        let output = etcd(&args).current_dir(self.0.path()).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    /// Checks that a machine responds as the release did, accepts a write, and finds nothing to repair.
+    fn assert_serves(&self, data: &str) {
+        let server = Server::start(&self.path(data));
+        assert_eq!(server.get("/v1/keys/app/text").status, 401);
+        let root = server.client_as("root", "secret");
+        let responses = fs::read_to_string(self.path("responses.txt")).unwrap();
+        for recorded in responses.strip_prefix("> ").unwrap().split("\n> ") {
+            let (path, expected) = recorded.split_once('\n').unwrap();
+            assert_eq!(root.get(path).body.trim_end(), expected.trim_end(), "{path}");
+        }
+        assert_eq!(root.set("/after", "the upgrade").status, 200);
+        let mut log = server.startup_log.clone();
+        log.extend(server.stop("-TERM").1);
+        assert!(!log.iter().any(|line| line.contains("damaged")), "{log:#?}");
+        self.run(&format!("log verify -d {data}"));
+    }
+}
+
+#[test]
+fn data_directories_open_with_their_caches_and_without() {
+    for name in RELEASES {
+        let release = Release::copy(name);
+        release.run("log verify -d data");
+        release.assert_serves("data");
+
+        let release = Release::copy(name);
+        for cache in ["data/checkpoints", "data/events"] {
+            fs::remove_dir_all(release.path(cache)).unwrap();
+        }
+        release.assert_serves("data");
+    }
+}
+
+#[test]
+fn backups_are_restored() {
+    let plain = RELEASES.map(|name| (name, "backup"));
+    let encrypted = RELEASES[1..].iter().map(|name| (*name, "encrypted --identity identity.txt"));
+    for (name, backup) in plain.into_iter().chain(encrypted) {
+        let release = Release::copy(name);
+        release.run(&format!("backup verify {backup}"));
+        release.run(&format!("restore {backup} -d restored"));
+        release.assert_serves("restored");
+    }
+}
+
+#[test]
+fn snapshots_that_lack_authentication_are_restored_with_a_warning() {
+    let [without_users, without_passwords] = RELEASES.map(Release::copy);
+    let printed = without_users.run("restore snapshot.db -d restored");
+    assert!(printed.contains("may lack users and authentication"), "{printed}");
+
+    let printed = without_passwords.run("restore snapshot.db -d restored");
+    assert!(printed.contains("passwords of root, and has authentication disabled"), "{printed}");
+    let server = Server::start(&without_passwords.path("restored"));
+    assert!(server.get("/v1/keys/app/text").body.contains("grüße"));
+    let status = without_passwords.run("status -d restored");
+    assert!(status.contains("warning: authentication is disabled and root has no"), "{status}");
+}
+
+/// Otherwise the last release would refuse our data with the advice to upgrade to itself.
+#[test]
+fn version_rises_with_the_formats() {
+    let numbers =
+        |version: &str| -> Vec<u32> { version.split('.').map(|it| it.parse().unwrap()).collect() };
+    let name = RELEASES.last().unwrap();
+    let (released, commit) = name.split_once('-').unwrap();
+    let is_last =
+        include_str!("../support/last-release/common.sh").contains(&format!("last={commit}"));
+    assert!(is_last, "the last release is not recorded: see tests/released/README.md");
+
+    let release = Release::copy(name);
+    let recorded = fs::read_to_string(release.path("version.txt")).unwrap();
+    let current = numbers(env!("CARGO_PKG_VERSION"));
+    let has_same_formats = release.run("--version").lines().skip(1).eq(recorded.lines().skip(1));
+    assert!(
+        has_same_formats || current > numbers(released),
+        "a format has risen: raise the version"
+    );
+    assert!(current >= numbers(LogFormat::NEWEST.read_since().unwrap()));
+}
