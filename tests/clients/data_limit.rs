@@ -186,12 +186,12 @@ fn follower_with_little_memory_limits_the_cluster() {
 }
 
 #[test]
-#[ignore = "builds the last release first"]
-fn machines_of_the_last_release_report_no_limit_and_get_its_refusal() {
-    let Some(released) = last_release::program() else { return };
+#[ignore = "builds release 0.5.4 first"]
+fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
+    let Some(released) = last_release::program_of_0_5() else { return };
     let mut cluster = Cluster::start_programs(&[None], &[]);
     cluster.kill(0);
-    // The format must stay one that the last release reads.
+    // The format must stay one that this release reads.
     std::fs::remove_dir_all(cluster.dir(0)).unwrap();
     cluster.launch(0, &["--plays-format", "8", "--data-limit", "2MiB"]);
     cluster.wait(0);

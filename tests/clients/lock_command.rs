@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
@@ -65,7 +66,10 @@ fn lock_and_etcdctl_exclude_each_other() {
 #[test]
 #[ignore = "builds the last release first"]
 fn lock_and_that_of_the_last_release_exclude_each_other() {
-    let Some(released) = last_release::program() else { return };
+    last_release::programs().for_each(check_exclusion_with);
+}
+
+fn check_exclusion_with(released: &Path) {
     let released =
         |server: &Server, name: &str| program(released, &["lock", name, "-u", &server.url, "--"]);
     check_exclusion("/x", &this_version, &released);

@@ -8,6 +8,7 @@ use std::thread;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use etcd_log::LogFormat;
 use serde_json::{Value, json};
 
 use crate::caller::{bytes, number};
@@ -18,8 +19,9 @@ use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually, last_release};
 #[test]
 #[ignore = "builds the last release first"]
 fn clients_lose_nothing_during_an_upgrade_from_the_last_release() {
-    let Some(released) = last_release::program() else { return };
-    upgrade(Cluster::start_programs(&[Some(released); 3], &[]));
+    for released in last_release::programs() {
+        upgrade(Cluster::start_programs(&[Some(released); 3], &[]));
+    }
 }
 
 /// Format 7 is the first with etcd v3, and has no alarms.
@@ -85,8 +87,10 @@ fn upgrade(mut cluster: Cluster) {
             cluster.wait(at);
         }
         eventually("the new format", || {
-            client.call("kv/put", &json!({"key": "/w=="})).get("error").is_none()
+            let newest = format!("format={}", LogFormat::NEWEST);
+            cluster.server(0).get("/v1/keys/_etcd/cluster").body.contains(&newest)
         });
+        assert_eq!(client.call("kv/put", &json!({"key": "/w=="})).get("error"), None);
         assert_eq!(client.call("maintenance/alarm", &alarm()).get("error"), None);
         let before = written.load(SeqCst);
         eventually("writes in the new format", || written.load(SeqCst) > before + 50);

@@ -363,7 +363,10 @@ fn erasure_needs_root_and_a_clear_request() {
 #[test]
 #[ignore = "builds the last release first"]
 fn history_of_the_last_release_is_erased() {
-    let Some(released) = last_release::program() else { return };
+    last_release::programs().for_each(erase_history_of);
+}
+
+fn erase_history_of(released: &Path) {
     let mut cluster = Cluster::start_programs(&[Some(released)], &SMALL);
     let first = leak(cluster.server(0));
     cluster.set_program(0, None);

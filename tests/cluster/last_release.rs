@@ -63,7 +63,10 @@ fn write_binary(urls: &[String], ends: &AtomicBool) -> Vec<(String, String)> {
 #[test]
 #[ignore = "builds the last release first"]
 fn rolling_upgrade_from_the_last_release_under_load() {
-    let Some(released) = last_release::program() else { return };
+    last_release::programs().for_each(upgrade_under_load);
+}
+
+fn upgrade_under_load(released: &Path) {
     let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
     let urls: Vec<_> = cluster.running().map(|server| server.url.clone()).collect();
     let received = Received::by(Follower::new(&urls));
@@ -108,9 +111,9 @@ fn rolling_upgrade_from_the_last_release_under_load() {
 
 /// Under load, two machines are upgraded and go back. Each version leads in between.
 #[test]
-#[ignore = "builds the last release first"]
-fn unfinished_upgrade_hands_over_where_it_can_and_is_undone() {
-    let Some(released) = last_release::program() else { return };
+#[ignore = "builds release 0.5.4 first"]
+fn unfinished_upgrade_from_0_5_hands_over_where_it_can_and_is_undone() {
+    let Some(released) = last_release::program_of_0_5() else { return };
     let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
     let old = cluster.leader();
     let [one, other] = [1, 2].map(|after| (old + after) % 3);
@@ -158,7 +161,10 @@ fn check_members_wait_for_the_upgrade(cluster: &Cluster, at: usize) {
 #[test]
 #[ignore = "builds the last release first"]
 fn last_release_reads_the_data_of_this_version() {
-    let Some(released) = last_release::program() else { return };
+    last_release::programs().for_each(check_way_back);
+}
+
+fn check_way_back(released: &Path) {
     let mut cluster =
         Cluster::start_programs(&[Some(released); 2], &["--checkpoint-bytes", "20000"]);
     set(cluster.server(0), "before", "released");
@@ -206,7 +212,10 @@ fn without_ttl(text: &str) -> String {
 #[test]
 #[ignore = "builds the last release first"]
 fn last_release_and_this_version_work_in_one_cluster() {
-    let Some(released) = last_release::program() else { return };
+    last_release::programs().for_each(check_mixed_cluster);
+}
+
+fn check_mixed_cluster(released: &Path) {
     let programs = [None, Some(released)];
     for leader in [0, 1] {
         // A cluster that this version creates would have a format that the last release cannot read.

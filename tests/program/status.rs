@@ -107,9 +107,9 @@ fn expiring_certificate_and_full_disk_are_problems() {
 
 /// That release reports no details, and refuses the request for them.
 #[test]
-#[ignore = "builds the last release first"]
-fn machine_of_the_last_release_is_listed() {
-    let Some(released) = last_release::program() else { return };
+#[ignore = "builds release 0.5.4 first"]
+fn machine_of_release_0_5_is_listed() {
+    let Some(released) = last_release::program_of_0_5() else { return };
     let cluster = Cluster::start_programs(&[Some(released), None], &[]);
     for (at, authentication) in [(0, Value::Null), (1, json!(false))] {
         let status = json(&["-u", &cluster.server(at).url], 0);

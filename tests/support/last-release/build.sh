@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the last release from the history of this repository, unless it is built already, and
-# prints the path of its program. Exits with status 3 if there is no such history.
+# Builds the last release, or that of a given commit, from the history of this repository, unless it is
+# built already. Prints the path of its program. Exits with status 3 if there is no such history.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 source tests/support/last-release/common.sh
@@ -8,7 +8,7 @@ source tests/support/last-release/common.sh
 place="$target/last-release/$commit"
 if [ ! -x "$place/debug/etcd" ]; then
   unpack "$place/source"
-  share_dependencies "$place/source/Cargo.toml" released
+  share_dependencies "$place/source/Cargo.toml" "$commit"
   # Builds one small test too, so that the features are those of a test build.
   CARGO_TARGET_DIR="$place" \
     cargo build --quiet --workspace --test tidy --manifest-path "$place/source/Cargo.toml" >&2

@@ -1,12 +1,13 @@
 # shellcheck shell=bash
 # What the scripts of this folder share. They run in the root of the repository.
 
-# The last release.
-commit=7094f630
+# The last release. The argument of a script can name an earlier one.
+last=fd130252
+commit=${1:-$last}
 
 target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
 
-# Unpacks the last release into an empty folder. Exits with status 3 if the repository has no history.
+# Unpacks the release into an empty folder. Exits with status 3 if the repository has no history.
 unpack() {
   git cat-file -e "$commit^{commit}" 2>/dev/null || exit 3
   rm -rf "$1"

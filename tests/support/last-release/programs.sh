@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds and runs the examples and the library tests of the last release, unchanged, against the
-# three library crates and the program of this version, and compares the two folds.
-# `cargo test` must have built the program.
+# Builds and runs the examples and the library tests of the last release, or of that of a given commit,
+# unchanged, against the three library crates and the program of this version, and compares the two
+# folds. `cargo test` must have built the program.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 source tests/support/last-release/common.sh
@@ -15,18 +15,19 @@ cp -r "$old/projections" "$old/released"
 rm -r "$old/released/tests"
 sed -i 's/^name = .*/name = "released"/' "$old/released/Cargo.toml"
 # It refuses to compile beside a newer log format, which the oracle does not use.
-sed -i 's/NEWEST.0 == FOLDED/NEWEST.0 >= FOLDED/' "$old/released/src/later.rs"
+grep -rlZ 'NEWEST.0 == FOLDED' "$old/released/src" | xargs -0 sed -i 's/NEWEST.0 == FOLDED/NEWEST.0 >= FOLDED/'
 cp tests/support/last-release/oracle.rs "$old/projections/tests"
 mkdir "$old/projections/tests/random_log"
 cp projections/tests/support/random_log.rs "$old/projections/tests/random_log/mod.rs"
 
 # One message names the newest log format, which has risen since.
-sed -i 's/reads log formats up to 8/reads log formats up to 9/' "$old/log/tests/later_words.rs"
+sed -i 's/reads log formats up to [0-9]*/reads log formats up to 10/' "$old/log/tests/later_words.rs"
 
 # The libraries are those of today. The root package stays only for its examples and their tests.
 for crate in log projections follow; do
   rm -r "${old:?}/$crate/src"
-  cp -r "$crate/src" "$crate/Cargo.toml" "$old/$crate"
+  # With their times, so that they are compiled once for all releases.
+  cp -rp "$crate/src" "$crate/Cargo.toml" "$old/$crate"
 done
 echo 'released = { path = "../released" }' >>"$old/projections/Cargo.toml"
 cp Cargo.lock "$old"
