@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::support::port::kept_port;
 use crate::support::{WAIT_TIMEOUT, agent, eventually};
 
 /// The key of an element's id in responses.
@@ -34,21 +35,28 @@ pub(crate) fn is_installed() -> bool {
     is_installed
 }
 
+/// Starts a driver, and returns it with its port once it listens.
+fn start_driver() -> (Child, u16) {
+    // With port 0, it takes one that is free for IPv6, and exits if that is in use for IPv4.
+    let port = kept_port();
+    let mut driver = Command::new("chromedriver")
+        .arg(format!("--port={port}"))
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut output = BufReader::new(driver.stdout.as_mut().unwrap());
+    let mut printed = String::new();
+    while !printed.contains("started successfully") {
+        assert!(output.read_line(&mut printed).unwrap() > 0, "the driver has ended: {printed}");
+    }
+    (driver, port)
+}
+
 impl Browser {
     /// Opens a page in a window of this size.
     pub(crate) fn open(url: &str, (width, height): (u32, u32)) -> Self {
-        let mut driver = Command::new("chromedriver")
-            .arg("--port=0")
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let output = BufReader::new(driver.stdout.take().unwrap()).lines().map_while(Result::ok);
-        let port = output.into_iter().find_map(|line| {
-            let (_, port) = line.split_once("started successfully on port ")?;
-            Some(port.trim_end_matches('.').to_owned())
-        });
-        let port = port.expect("the driver prints its port");
+        let (driver, port) = start_driver();
         let profile = TempDir::new().unwrap();
         let mut args = vec![
             "--headless".to_owned(),
