@@ -81,7 +81,7 @@ fn compact(script: &str) -> String {
 /// Removes the spaces around punctuation, up to the first string or regular expression of a line.
 fn without_spaces(line: &str) -> String {
     let (code, rest) = line.split_at(line.find(['"', '\'', '`', '/']).unwrap_or(line.len()));
-    let marks = [" { ", "; ", ": ", ", ", " = ", " => "];
+    let marks = [" { ", "; ", ": ", ", ", " = ", " => ", " === ", " !== ", " && ", " || ", " ?? ", " }"];
     marks.iter().fold(code.to_owned(), |code, mark| code.replace(mark, mark.trim())) + rest
 }
 

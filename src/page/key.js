@@ -116,7 +116,8 @@ export class Key {
   /** Names the point in time that is shown. */
   past(key, at, logged, isThere) {
     return el("div", { className: "then" }, el("span", {}, `State after #${at}`, logged ? [", ", time(logged)] : ""),
-      isThere && account.root && !isSystem(key) ? el("button", { type: "button", id: "restore", onclick: () => this.writes.restore(key, at) }, "Restore this state…") : null,
+      // Any time before the first command leads to #0, and restoring that would delete every key.
+      isThere && at > 0 && account.root && !isSystem(key) ? el("button", { type: "button", id: "restore", onclick: () => this.writes.restore(key, at) }, "Restore this state…") : null,
       el("button", { type: "button", onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
   }
 

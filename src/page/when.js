@@ -51,18 +51,20 @@ export function parse(typed) {
   return { at, meaning: `${named(local - offset)}\n(${at})` };
 }
 
+/** Returns the index and the logged time of a point in time. `key` is one that the user may read. */
+export async function position(at, key) {
+  const { headers } = await ask("GET", "/v1/keys/", { exact: key || "/", at, limit: 1 }).catch((error) => {
+    // The key need not have existed then.
+    if (error.status !== 404) throw error;
+    return error;
+  });
+  return { index: Number(headers.get("x-etcd-index")), time: headers.get("x-etcd-time") };
+}
+
 /** Returns the indexes of typed points in time, or null for those that are empty. `key` is one that the user may read. */
 export async function resolve(texts, key) {
   const points = texts.map((text) => (text?.trim() ? { text, ...parse(text) } : null));
-  const indexes = await Promise.all(points.map(async (point) => {
-    if (point === null) return null;
-    const { headers } = await ask("GET", "/v1/keys/", { exact: key || "/", at: point.at, limit: 1 }).catch((error) => {
-      // The key need not have existed then.
-      if (error.status !== 404) throw error;
-      return error;
-    });
-    return Number(headers.get("x-etcd-index"));
-  }));
+  const indexes = await Promise.all(points.map(async (point) => point && (await position(point.at, key)).index));
   const notes = points.flatMap((point, at) => (point && !/^\d+$/.test(point.at) ? [`${point.text}: ${point.meaning}, after #${indexes[at]}.`] : []));
   if (notes.length > 0) notify(notes.join(" "));
   return indexes;

@@ -5,7 +5,7 @@ import { difference } from "./compare.js";
 import { ask as dialog, copy, el, notify, peek, shown } from "./dom.js";
 import { remaining } from "./edit.js";
 import { ALL, below, listedIn } from "./keys.js";
-import { comparison } from "./revert.js";
+import { comparison, label } from "./revert.js";
 
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
@@ -138,7 +138,7 @@ export class Writes {
     if (changes.length === 0) return notify(erased || "Nothing to restore: the state is the same.");
     const typed = el("input", { id: "confirm", autocomplete: "off", spellcheck: false });
     const isSent = await dialog(`Restore ${named} to the state after #${at}`, (form, send) => {
-      send.textContent = `Change ${changes.length === 1 ? "1 key" : `${changes.length.toLocaleString()} keys`}`;
+      label(send, "Change", changes);
       form.append(el("div", { className: "wide" }, changes.slice(0, 200).map(comparison), changes.length > 200 && "…", erased));
       if (changes.length > 1) {
         send.disabled = true;

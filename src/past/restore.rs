@@ -341,13 +341,19 @@ impl Past {
         };
         // A time that is too early would delete everything. An index requests that explicitly.
         let is_explicit = matches!(from, PointInTime::Index(_) | PointInTime::Revision(_));
-        if begin.index == Index(0) && !is_explicit && by.is_none() && !query.only_deleted {
+        let is_too_early = begin.index == Index(0) && !is_explicit;
+        if is_too_early && by.is_none() && !query.only_deleted {
             return Err(PastError::BeforeFirst { moment: from });
         }
-        let Some(to) = to else { return Ok((begin, reached.newest)) };
-        let end = self.position_after(events, to, reached)?;
-        if end < begin || from.is_number_after(to) {
+        let end = to.map_or(Ok(reached.newest), |to| self.position_after(events, to, reached))?;
+        if let Some(to) = to.filter(|to| end < begin || from.is_number_after(*to)) {
             return Err(PastError::Backwards { from, to });
+        }
+        if is_too_early && by.is_none() && matches!(query.undone, Undone::Commands { .. }) {
+            // All that was taken over from etcd has the time of the first command, however old it is.
+            let first = self.position_at(events, PointInTime::Index(Index(1)), reached)?;
+            let taken_over = self.position_at(events, PointInTime::Time(first.time), reached)?;
+            return Ok((taken_over, end.max(taken_over)));
         }
         Ok((begin, end))
     }

@@ -54,7 +54,7 @@ fn page_without_a_key_follows_compares_and_restores_all_keys() {
     shows(&browser, "#changed", "service/web/1");
     browser.click("#restore");
     browser.write("#confirm", "all keys");
-    browser.click("Change 2 keys");
+    browser.click("Change 1 key and delete 1 key");
     shows(&browser, "#message", "Restored.");
     assert_eq!(["?exact=service/web/1", "?exact=fresh"].map(|it| value(&server, it)), ["old", ""]);
     browser.click("#undo");

@@ -1,10 +1,13 @@
 //! Finding changes and deleted keys, and reverting them.
 
+use std::fs;
+
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::browser::{self, Browser};
-use crate::support::Server;
 use crate::support::users::{ALICE, ROOT, enable_auth};
+use crate::support::{Server, etcd};
 use crate::users::{errors, log_in};
 use crate::{WIDE, assert_accessible};
 
@@ -33,8 +36,8 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     browser.click("#revert");
     browser.write("[name=by]", "alice");
     browser.click("Preview");
-    shows("#found", "/app/<b> changes");
-    shows("#found", "/app/port is left alone: changed by root");
+    shows("#found", "/app/<b> will change");
+    shows("#found", "/app/port will be left alone: changed by root");
     browser.click("#found summary");
     shows("#found .add", "first");
     assert_accessible(&browser, "revert");
@@ -56,4 +59,64 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     shows("#message", "Reverted 1 key");
     assert_eq!((&*value("/old/*").body, value("/old/b").status), ("first", 404));
     assert_eq!(errors(&browser), Vec::<String>::new());
+}
+
+/// Starts a machine with the history of an etcd, which has set `/a` and `/b`, and deleted `/gone`.
+fn taken_over(dir: &TempDir) -> Server {
+    let put = |key| json!({"put": {"key": key, "value": "old", "created": 2, "version": 1}});
+    let commands = json!([
+        {"sync": {"cluster": "00000000000000c1", "format": 9}},
+        {"takeOver": {"revision": 2, "changes": [put("/a"), put("/b"), put("/gone")]}},
+        {"takeOver": {"revision": 3, "changes": [{"delete": "/gone"}]}},
+    ]);
+    let batch = json!({"index": 1, "time": chrono::Utc::now(), "commands": commands});
+    fs::write(dir.path().join("log"), format!("{batch}\n")).unwrap();
+    let import = etcd(&["log", "import", "log", "--without-end", "-d", "data"])
+        .current_dir(dir)
+        .output()
+        .unwrap();
+    assert!(import.status.success(), "{import:?}");
+    Server::start(&dir.path().join("data"))
+}
+
+#[test]
+fn span_of_time_brings_back_no_key_that_was_deleted_before_the_takeover() {
+    let dir = TempDir::new().unwrap();
+    let server = taken_over(&dir);
+    server.delete("/v1/keys/b");
+    let preview = |from| {
+        server.post("/v1/restore?all=true&deleted=true&dry_run=true", &[("from", from)]).body
+    };
+    assert_eq!(preview("-1h"), "{\"key\":\"/b\",\"to\":\"old\"}\n");
+    assert!(preview("rev:3").contains("/gone"));
+}
+
+#[test]
+fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
+    if !browser::is_installed() {
+        return;
+    }
+    let dir = TempDir::new().unwrap();
+    let server = taken_over(&dir);
+    for key in ["/v1/keys/a", "/v1/keys/new"] {
+        server.put(key, &[("value", "new")]);
+    }
+    let browser = Browser::open(&server.url, WIDE);
+    let preview = || {
+        browser.click("Preview");
+        browser.until("document.querySelector('#found').textContent");
+        browser.run("return [...document.querySelectorAll('#found li, dialog .main')].map((it) => it.textContent)")
+    };
+    browser.click("#revert");
+    let since = json!(["/a will change", "/new will be deleted", "Revert 1 key and delete 1 key"]);
+    assert_eq!(preview(), since);
+    assert_accessible(&browser, "revert that deletes");
+    browser.run("document.querySelector('[name=from]').value = '1'");
+    assert_eq!(preview()[3], "Revert: delete 3 keys");
+    browser.run("document.querySelector('[name=from]').value = 'yesterday'");
+    assert_eq!(preview(), since);
+    browser.click("#found [value='/a']");
+    browser.click("Revert: delete 1 key");
+    browser.until("document.querySelector('#undo')");
+    assert_eq!(["a", "b", "new"].map(|key| crate::value(&server, key)), ["new", "old", ""]);
 }
