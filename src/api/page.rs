@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files of the page: path, content type and content.
-static FILES: [(&str, &str, &str); 25] = files! {
+static FILES: [(&str, &str, &str); 27] = files! {
     "index.html": HTML,
     "style.css": STYLE,
     "icon.svg": "image/svg+xml",
@@ -47,6 +47,8 @@ static FILES: [(&str, &str, &str); 25] = files! {
     "latest.js": SCRIPT,
     "history.js": SCRIPT,
     "compare.js": SCRIPT,
+    "text.js": SCRIPT,
+    "leases.js": SCRIPT,
     "edit.js": SCRIPT,
     "writes.js": SCRIPT,
     "revert.js": SCRIPT,
@@ -81,7 +83,10 @@ fn compact(script: &str) -> String {
 /// Removes the spaces around punctuation, up to the first string or regular expression of a line.
 fn without_spaces(line: &str) -> String {
     let (code, rest) = line.split_at(line.find(['"', '\'', '`', '/']).unwrap_or(line.len()));
-    let marks = [" { ", "; ", ": ", ", ", " = ", " => ", " === ", " !== ", " && ", " || ", " ?? ", " }"];
+    let marks = [
+        "; ", ": ", ", ", " = ", " => ", " === ", " !== ", " && ", " || ", " ?? ", " ? ", "{ ",
+        " {", " }",
+    ];
     marks.iter().fold(code.to_owned(), |code, mark| code.replace(mark, mark.trim())) + rest
 }
 

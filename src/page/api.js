@@ -37,7 +37,10 @@ export function binary(value) {
   }
 }
 
-const bytes = (value) => binary(value) ?? new TextEncoder().encode(value);
+export const bytes = (value) => binary(value) ?? new TextEncoder().encode(value);
+
+/** Returns a character for each byte, as `btoa` takes them. */
+export const latin1 = (read) => read.reduce((text, byte) => text + String.fromCharCode(byte), "");
 
 /** Returns the content of a file as the API shows it. */
 export async function content(file) {
@@ -48,7 +51,7 @@ export async function content(file) {
   } catch {
     // It is not text.
   }
-  return BINARY + btoa(read.reduce((text, byte) => text + String.fromCharCode(byte), ""));
+  return BINARY + btoa(latin1(read));
 }
 
 /** Returns the link to a binary value. Links send no token, so after a login it contains the value itself. */
@@ -69,17 +72,18 @@ function written({ value = undefined, prevValue = undefined, ...others }) {
 /** Sends a request. Fields go into the query of a GET, and into the body of a write; null and undefined ones are omitted. */
 export async function ask(method, path, fields = {}, signal = undefined) {
   const reads = method === "GET";
-  const [search, body] = reads ? [query(fields), undefined] : written(fields);
+  const isJson = path.startsWith("/v3/");
+  const [search, body] = reads ? [query(fields), undefined] : isJson ? ["", JSON.stringify(fields)] : written(fields);
   const headers = {};
   const shown = sessionStorage.getItem(SHOWN);
   if (shown) headers.authorization = shown;
-  if (!reads) headers["content-type"] = "application/x-www-form-urlencoded";
+  if (!reads) headers["content-type"] = isJson ? "application/json" : "application/x-www-form-urlencoded";
   // Otherwise the browser would open its own login dialog.
   const answer = await fetch(joined(path, search), { method, headers, body, signal, credentials: "omit" });
   if (answer.status === 401 && (shown !== sessionStorage.getItem(SHOWN) || (!isDeclined && (await logIn())))) return ask(method, path, fields, signal);
   // A user who may not read all keys may still read those below `/`.
   if (answer.status === 403 && reads && path.endsWith("?exact=")) return ask(method, path.replace("?exact=", ""), fields, signal);
-  if (!answer.ok) throw new Refused(answer, (await answer.text()).trim());
+  if (!answer.ok) throw new Refused(answer, isJson ? (await answer.json()).message : (await answer.text()).trim());
   return answer;
 }
 

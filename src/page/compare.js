@@ -7,15 +7,6 @@ import { el, fill, shown } from "./dom.js";
 const cache = new Map();
 const MAX_CACHED = 100;
 
-/** Indents JSON for the editor; other text is unchanged. */
-export function pretty(text) {
-  try {
-    return text.length <= 500_000 && /^\s*[[{]/.test(text) ? JSON.stringify(JSON.parse(text), null, 2) : text;
-  } catch {
-    return text;
-  }
-}
-
 /** Returns an element that gets the decoded lines once they arrive, or a note if there are none. */
 function rendered(fields, note) {
   const [element, id] = [el("div"), JSON.stringify(fields)];

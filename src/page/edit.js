@@ -2,9 +2,9 @@
 
 import { binary, content, link } from "./api.js";
 import { size } from "./cluster.js";
-import { pretty } from "./compare.js";
 import { el, notify } from "./dom.js";
 import { name } from "./keys.js";
+import { load, pretty } from "./text.js";
 
 /** Returns the remaining time to live, in seconds, of a key that expires at a time; null if it does not. */
 export const remaining = (expires) => (expires === null ? null : Math.max(1, Math.ceil((expires - Date.now()) / 1000)));
@@ -18,22 +18,25 @@ export function download(key, at, value) {
 export class Edit {
   /** Edits the loaded value of a key. Calls `save` and `remove` with this editor. */
   constructor(key, found, { save, remove }) {
-    const { value, expiration } = found;
+    const { value, expiration, isLeased } = found;
     this.key = key;
     this.begin(found);
-    this.text = el("textarea", { id: "value", value, spellcheck: false, ariaLabel: "Value" });
-    // The text area normalizes line ends.
+    this.text = el("textarea", { id: "value", spellcheck: false, ariaLabel: "Value" });
+    this.read = load(this.text, value);
     this.untouched = this.text.value;
     const isBinary = binary(value) !== null;
     /** The content of the file that replaces a binary value. @type {string | null} */
     this.chosen = null;
     this.input = isBinary ? el("input", { id: "file", type: "file", onchange: () => { this.reading = this.choose(); } }) : this.text;
-    this.ttl = el("input", { id: "ttl", type: "number", min: 0, title: "0: no expiry", placeholder: expiration ? "unchanged" : "no expiry", ariaLabel: "TTL in seconds" });
+    this.ttl = el("input", { id: "ttl", type: "number", min: 0, title: "0: no expiry", placeholder: isLeased ? "its lease" : expiration ? "unchanged" : "no expiry", ariaLabel: "TTL in seconds" });
     this.left = el("span", { className: "faint" });
     this.text.addEventListener("keydown", (event) => {
       if ((event.ctrlKey || event.metaKey) && (event.key === "s" || event.key === "Enter")) { event.preventDefault(); save(this); }
     });
-    const format = () => { this.text.value = pretty(this.text.value); };
+    const format = () => {
+      const formatted = pretty(this.read());
+      if (formatted !== this.read()) this.text.value = formatted;
+    };
     this.element = el("div", {}, isBinary ? [download(key, null, value), el("p", {}, el("label", {}, "Replace it with ", this.input))] : this.text,
       el("p", { className: "actions" },
         el("button", { type: "button", id: "save", className: "main", onclick: () => save(this) }, "Save"),
@@ -62,10 +65,10 @@ export class Edit {
     return isThere || this.chosen !== null || this.text.value !== this.untouched || this.ttl.value !== "";
   }
 
-  /** The fields of the write. Without a new time to live, the remaining one is kept. */
+  /** The fields of the write. The time to live is undefined if it stays, and null for none. */
   get fields() {
-    const value = this.chosen ?? (this.text.value === this.untouched && this.before !== null ? this.before : this.text.value);
-    const ttl = this.ttl.value === "" ? remaining(this.expires) : Number(this.ttl.value) || null;
+    const value = this.chosen ?? (this.text.value === this.untouched && this.before !== null ? this.before : this.read());
+    const ttl = this.ttl.value === "" ? undefined : Number(this.ttl.value) || null;
     return { value, ttl };
   }
 

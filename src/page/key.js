@@ -89,8 +89,10 @@ export class Key {
       return { found: null, listed, logged: listed.logged };
     }
     // The user may have no permission for the keys below it.
-    const subtree = await ask("GET", path, { at, recursive: true, limit: 1 }, signal).catch(() => null);
-    const hasChildren = subtree !== null && (nextPart(subtree) !== null || (await lines(subtree)).length > 1);
+    const subtree = await ask("GET", path, { at, recursive: true, leases: true, limit: 1 }, signal).catch(() => null);
+    const keys = subtree ? await lines(subtree) : [];
+    found.isLeased = !found.expiration && keys.some((it) => it.key === key && it.expiration);
+    const hasChildren = subtree !== null && (nextPart(subtree) !== null || keys.length > 1);
     return { found, listed: hasChildren ? await list() : null, logged: answer.headers.get("x-etcd-time") };
   }
 

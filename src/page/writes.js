@@ -5,7 +5,9 @@ import { difference } from "./compare.js";
 import { ask as dialog, copy, el, notify, peek, shown } from "./dom.js";
 import { remaining } from "./edit.js";
 import { ALL, below, listedIn } from "./keys.js";
+import { leaseOf, swap } from "./leases.js";
 import { comparison, label } from "./revert.js";
+import { load } from "./text.js";
 
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
@@ -23,6 +25,14 @@ export function changeTable(changes, most, name = (key) => shown(key, 200)) {
 }
 
 const restorePath = (key) => (key === ALL ? "/v1/restore/?all=true" : `/v1/restore${inPath(key)}`);
+
+/** Returns the condition that a key has a value, or with null that it does not exist. */
+const guard = (value) => (value === null ? { prevExist: false } : { prevValue: value });
+
+/** Gives a key its earlier value and expiry, if it still has the value `now`. */
+function putBack({ key, before, expires }, now, lease) {
+  return lease ? swap(key, now, before, lease) : ask("PUT", `/v1/keys${inPath(key)}`, { value: before, ttl: remaining(expires), ...guard(now) });
+}
 
 export class Writes {
   /** Calls `go` to change the view, after a change with `{}`, and `done` when the editor can be closed. */
@@ -47,12 +57,16 @@ export class Writes {
     const path = `/v1/keys${inPath(edit.key)}`;
     await edit.reading;
     const { value, ttl } = edit.fields;
-    const { before, expires } = edit;
-    const guard = before === null ? { prevExist: false } : { prevValue: before };
+    const { key, before, expires } = edit;
     try {
-      const answer = await ask("PUT", path, { value, ttl, ...guard });
-      const instead = before === null ? null : { value: before, ttl: remaining(expires), prevValue: value };
-      this.undo(edit.key, (await answer.json()).index, "Saved.", instead);
+      const lease = await leaseOf(key);
+      if (ttl === undefined && before !== null && (lease || expires)) {
+        await swap(key, before, value);
+        this.undo(key, null, "Saved.", () => swap(key, value, before));
+      } else {
+        const answer = await ask("PUT", path, { value, ttl, ...guard(before) });
+        this.undo(key, (await answer.json()).index, "Saved.", before === null ? null : () => putBack({ key, before, expires }, value, lease));
+      }
     } catch (error) {
       const isChanged = error.message.startsWith("Test ") || error.status === 404 || error.message.startsWith("Key Already Exists");
       return isChanged ? this.settle(edit, path, value) : notify(error.message);
@@ -82,10 +96,11 @@ export class Writes {
   /** Deletes a key with the value that is shown. */
   async remove({ key, before, expires }) {
     if (!(await confirmed(`Delete ${key}?`, "This can be undone."))) return;
+    const lease = await leaseOf(key).catch(() => undefined);
     const answer = await this.write("DELETE", `/v1/keys${inPath(key)}`, { prevValue: before }, "Deleted.");
     if (!answer) return;
     this.done();
-    const instead = { value: before, ttl: remaining(expires), prevExist: false };
+    const instead = () => putBack({ key, before, expires }, null, lease);
     this.undo(key, (await answer.json()).index, `Deleted ${key}.`, instead);
     this.go({});
   }
@@ -106,14 +121,15 @@ export class Writes {
   /** Asks for a new key. It gets a leading slash, unless the proposed beginning has none. */
   async create(beginning, value = "") {
     const name = el("input", { id: "new-key", value: beginning, required: true, spellcheck: false });
-    const text = el("textarea", { id: "new-value", value, spellcheck: false });
+    const text = el("textarea", { id: "new-value", spellcheck: false });
+    const read = load(text, value);
     const ttl = el("input", { type: "number", min: 1, placeholder: "no expiry" });
     const isSent = await dialog("New key", (form, send) => {
       send.textContent = "Create";
       form.append(el("label", {}, "Key", name), el("label", {}, "Value", text), el("label", {}, "TTL in seconds", ttl));
     });
     const lacksSlash = beginning.startsWith("/") && !name.value.startsWith("/");
-    if (isSent) this.add(lacksSlash ? `/${name.value}` : name.value, text.value, ttl.value);
+    if (isSent) this.add(lacksSlash ? `/${name.value}` : name.value, read(), ttl.value);
   }
 
   /** Sets a key that does not exist, and shows it. */
@@ -127,7 +143,7 @@ export class Writes {
     const [path, named] = [restorePath(key), key || "all keys"];
     let [changes, seen] = [[], null];
     try {
-      const answer = await ask("POST", path, { at, dry_run: true });
+      const answer = await ask("POST", path, { at, leases: true, dry_run: true });
       seen = answer.headers.get("x-etcd-index");
       changes = await lines(answer);
     } catch (error) {
@@ -145,27 +161,27 @@ export class Writes {
         typed.addEventListener("input", () => { send.disabled = typed.value !== named; });
         form.append(el("label", {}, `Type “${named}” to confirm`, typed));
       }
-      form.append(command("POST", path, { at, if_index: seen }));
+      form.append(command("POST", path, { at, leases: true, if_index: seen }));
     });
     if (!isSent) return;
-    const answer = await this.write("POST", path, { at, if_index: seen }, "Restored.");
+    const answer = await this.write("POST", path, { at, leases: true, if_index: seen }, "Restored.");
     if (answer) this.undo(key, (await answer.json()).index, "Restored.");
     this.go({ at: null, from: null });
   }
 
-  /**
-   * Shows a message with a button that reverts a command, unless the keys have changed since. Where no history can be read,
-   * or if the user may not restore, it sets the previous value again: `instead`.
-   */
+  /** Shows a message with a button that reverts a command, unless the keys have changed since. */
   undo(key, index, message, instead = null) {
-    const back = async () => {
+    const revert = async () => {
       try {
-        const answer = await ask("POST", restorePath(key), { at: index - 1, if_index: index });
-        notify((await answer.json()).changed === 0 ? "Nothing to undo." : "Undone.");
+        if (index) return await (await ask("POST", restorePath(key), { at: index - 1, leases: true, if_index: index })).json();
       } catch (error) {
-        if (instead && [403, 410, 503].includes(error.status)) await this.write("PUT", `/v1/keys${inPath(key)}`, instead, "Undone.");
-        else notify(error.message);
+        if (!instead || ![403, 410, 503].includes(error.status)) throw error;
       }
+      // Without an index, the history or the permission to restore, the previous value is set again.
+      return instead();
+    };
+    const back = async () => {
+      notify(await revert().then((result) => (result?.changed === 0 ? "Nothing to undo." : "Undone."), (error) => error.message));
       this.go({ key });
     };
     notify(message, el("button", { type: "button", id: "undo", onclick: back }, "Undo"));

@@ -6,6 +6,7 @@
 
 mod any_keys;
 mod browser;
+mod editor;
 mod points_in_time;
 mod reverts;
 #[path = "../support/mod.rs"]

@@ -1,0 +1,115 @@
+//! The editor changes only what the user has changed.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::browser::{self, Browser};
+use crate::support::users::{ALICE, enable_auth};
+use crate::support::{Server, WAIT_TIMEOUT};
+use crate::users::log_in;
+use crate::{WIDE, value};
+
+/// Clicks a button, and waits for the message about its result.
+fn press(browser: &Browser, button: &str, message: &str) {
+    browser.click(button);
+    browser.until(&format!(
+        "document.querySelector('#message span').textContent.startsWith('{message}')"
+    ));
+}
+
+#[test]
+fn format_changes_only_whitespace() {
+    if !browser::is_installed() {
+        return;
+    }
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let dense = r#"{"id":1234567890123456789,"2":[1.0,-0,1E400,{ }],"2":"\u00e4 \"{,:\\"}"#;
+    server.put("/v1/keys/a", &[("value", dense)]);
+    let browser = Browser::open(&format!("{}/?key=/a", server.url), WIDE);
+    browser.click("Format");
+    press(&browser, "#save", "Saved");
+    let indented = r#"{
+  "id": 1234567890123456789,
+  "2": [
+    1.0,
+    -0,
+    1E400,
+    {}
+  ],
+  "2": "\u00e4 \"{,:\\"
+}"#;
+    assert_eq!(value(&server, "a"), indented);
+}
+
+#[test]
+fn carriage_returns_and_the_deadline_stay() {
+    if !browser::is_installed() {
+        return;
+    }
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let browser = Browser::open(&server.url, WIDE);
+    let json = |text: String| serde_json::from_str::<Value>(&text).unwrap();
+    for (before, added) in [("a\r\nb", "\r\nz"), ("a\r\nb\nc\rd", "\nz"), ("↵\rb", "\nz")] {
+        let set = json(server.put("/v1/keys/a", &[("value", before), ("ttl", "900")]).body);
+        browser.go(&format!("{}/?key=/a", server.url));
+        browser.write("#value", "\nz");
+        press(&browser, "#save", "Saved");
+        let saved = json(server.get("/v1/keys/a").body);
+        assert_eq!(saved["value"], format!("{before}{added}"));
+        assert_eq!(saved["expiration"], set["expiration"]);
+    }
+}
+
+/// A user other than root cannot revert, so the page undoes changes in another way.
+#[test]
+fn lease_stays_until_a_ttl_is_entered() {
+    if !browser::is_installed() {
+        return;
+    }
+    for has_users in [false, true] {
+        let dir = TempDir::new().unwrap();
+        let server = Server::start(dir.path());
+        let login = format!("Basic {}", STANDARD.encode(format!("alice:{ALICE}")));
+        let call = |path: &str, message: Value| -> Value {
+            let request = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/{path}", server.url));
+            let request = if has_users { request.header("authorization", &login) } else { request };
+            let mut response = request.send(message.to_string()).unwrap();
+            serde_json::from_str(&response.body_mut().read_to_string().unwrap()).unwrap()
+        };
+        if has_users {
+            enable_auth(&server);
+        }
+        let key = STANDARD.encode(b"/app/\xc3\xa4\xff");
+        call("lease/grant", json!({"ID": i64::MAX, "TTL": 900}));
+        call("kv/put", json!({"key": key, "value": STANDARD.encode("a"), "lease": i64::MAX}));
+        let browser = Browser::open(&format!("{}/?key=/app/ä␛FF", server.url), WIDE);
+        if has_users {
+            log_in(&browser, "alice", ALICE);
+        }
+        let assert_stored = |value: &str, has_lease: bool| {
+            let found = &call("kv/range", json!({"key": key}))["kvs"][0];
+            assert_eq!(found["value"], STANDARD.encode(value));
+            assert_eq!(found["lease"], json!(has_lease.then(|| i64::MAX.to_string())));
+            let shown = if has_lease { "its lease" } else { "no expiry" };
+            browser.until(&format!("document.querySelector('#ttl').placeholder === '{shown}'"));
+            browser.until(&format!("document.querySelector('#value').value === '{value}'"));
+        };
+        for (field, typed, value, has_lease) in
+            [("#value", "b", "ab", true), ("#ttl", "0", "a", false)]
+        {
+            browser.write(field, typed);
+            press(&browser, "#save", "Saved");
+            assert_stored(value, has_lease);
+            press(&browser, "#undo", "Undone");
+            assert_stored("a", true);
+        }
+        browser.click("#delete");
+        press(&browser, "dialog .main", "Deleted");
+        press(&browser, "#undo", "Undone");
+        assert_stored("a", true);
+    }
+}
