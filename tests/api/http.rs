@@ -68,6 +68,7 @@ fn assert_refused(reply: &str, status: &str, line: &str) {
     let (headers, body) = reply.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{reply:?}"));
     assert!(headers.starts_with(&format!("HTTP/1.1 {status} ")), "{line}: {reply}");
     assert!(headers.contains("connection: close"), "{headers}");
+    assert_eq!(headers.contains("\r\nx-etcd-error: head-too-large"), status == "431", "{headers}");
     if line == BY_HYPER {
         return assert_eq!(body, "");
     }
@@ -135,6 +136,18 @@ fn request_of_another_protocol_or_version_gets_an_error() {
     ] {
         assert_refused(&raw(&server, bytes.as_bytes()), "400", BY_HYPER);
     }
+}
+
+#[test]
+fn too_large_header_of_a_later_request_gets_its_code_and_a_similar_value_does_not() {
+    let (_dir, server) = fresh();
+    let value = "HTTP/1.1 431 Request Header Fields Too Large\r\n\r\n";
+    server.put("/v1/keys/a", &[("value", value)]);
+    let get = "GET /v1/keys/a?raw=true HTTP/1.1\r\nHost: localhost\r\n";
+    let both = format!("{get}\r\n{get}X: {}\r\n\r\n", "x".repeat(20 << 10));
+    let mut stream = send(&server, both.as_bytes());
+    assert_eq!(read_response(&mut stream).1, value);
+    assert_refused(&rest(stream), "431", BY_HYPER);
 }
 
 /// The response can be read even if the client has sent more data.

@@ -100,6 +100,8 @@ codes! {
     TooManyTries = "too-many-tries", TOO_MANY_REQUESTS;
     /// The client exceeds its rate of requests.
     TooManyRequests = "too-many-requests", TOO_MANY_REQUESTS;
+    /// The request line and the headers exceed their limits.
+    HeadTooLarge = "head-too-large", REQUEST_HEADER_FIELDS_TOO_LARGE;
     /// The machine cannot read or write its files.
     Internal = "internal", INTERNAL_SERVER_ERROR;
     /// There is no leader.

@@ -142,7 +142,7 @@ impl Http1 {
                 raw_error(ErrorCode::RequestTimeout, "Headers Timed Out")
             }
             End::Tls => HANDSHAKE_FAILURE.to_vec(),
-            End::Served | End::Unused(_) => Vec::new(),
+            End::Served | End::Unused(_) => self.socket.state().take_withheld(),
         };
         if shutdown.has_begun() {
             close_at_once(self.socket, &last_bytes);

@@ -11,6 +11,9 @@ use hyper::{Request, Version, header};
 /// The maximum size of the request line and the headers.
 pub(super) const MAX_HEADER_BYTES: usize = 16 << 10;
 
+/// The maximum number of header fields, which is the default of hyper.
+const MAX_FIELDS: usize = 100;
+
 /// The memory that the copy keeps between requests.
 const KEPT_BYTES: usize = 1 << 10;
 
@@ -72,6 +75,12 @@ impl RequestGuard {
         self.copy.drain(..header_bytes + of_body);
         self.copy.shrink_to(KEPT_BYTES);
         Ok(())
+    }
+
+    /// Returns whether enough has arrived after the last checked request to exceed a limit of the headers.
+    pub(super) fn may_exceed_limits(&self) -> bool {
+        self.copy.len() >= MAX_HEADER_BYTES
+            || memchr::memchr_iter(b'\n', &self.copy).count() > MAX_FIELDS
     }
 
     /// Returns where the headers at the start of the copy end, and how many are `Content-Length`.

@@ -2,6 +2,9 @@
 //!
 //! hyper shares it with the connection, which reads ahead: to recognise the protocol, and to notice a
 //! client that leaves while its request is handled. hyper then gets those bytes first.
+//!
+//! hyper refuses oversized headers itself, and has no setting for that response. The socket withholds it, and
+//! the connection sends it last, with its error code. If it is not recognised, it only lacks the code.
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -15,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
+use super::error_code::{ErrorCode, X_ETCD_ERROR};
 use super::request_guard::RequestGuard;
 use crate::peers::Stream;
 use crate::util::lock::lock;
@@ -39,6 +43,8 @@ pub(super) struct SocketState {
     pub(super) guard: RequestGuard,
     /// Whether the last write had to wait for the client.
     pub(super) is_writing: bool,
+    /// The response to oversized headers, until hyper has ended.
+    withheld: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -50,8 +56,13 @@ pub(in crate::api) enum Wire {
 
 impl Socket {
     pub(in crate::api) fn new(wire: Wire) -> Self {
-        let state =
-            SocketState { wire, unread: vec![], guard: RequestGuard::default(), is_writing: false };
+        let state = SocketState {
+            wire,
+            unread: vec![],
+            guard: RequestGuard::default(),
+            is_writing: false,
+            withheld: vec![],
+        };
         // If the connection is already closed, the first read fails as well.
         let _prepared = state.tcp().map(prepare);
         Self(Arc::new(Mutex::new(state)))
@@ -100,6 +111,26 @@ impl SocketState {
     /// Makes everything after the last checked request unread again.
     pub(super) fn rewind(&mut self) {
         self.unread.splice(..0, std::mem::take(&mut self.guard.copy));
+    }
+
+    /// Returns what has to be sent after hyper has ended. Nothing further is withheld.
+    pub(super) fn take_withheld(&mut self) -> Vec<u8> {
+        self.guard.copy.clear();
+        std::mem::take(&mut self.withheld)
+    }
+
+    /// Withholds these bytes if they are hyper's response to oversized headers. Returns whether they are.
+    fn withhold(&mut self, bytes: &[u8]) -> bool {
+        // A stored value may look like a response, so the request counts too.
+        if bytes.starts_with(b"HTTP/1.1 431 ")
+            && self.guard.may_exceed_limits()
+            && let Some(headers) = bytes.strip_suffix(b"\r\n\r\n")
+        {
+            let code = format!("\r\n{X_ETCD_ERROR}: {}\r\n\r\n", ErrorCode::HeadTooLarge.name());
+            self.withheld = [headers, code.as_bytes()].concat();
+            return true;
+        }
+        false
     }
 
     fn write<T>(&mut self, write: impl FnOnce(Pin<&mut dyn Stream>) -> Poll<T>) -> Poll<T> {
@@ -158,7 +189,11 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.state().write(|stream| stream.poll_write(cx, bytes))
+        let mut socket = self.state();
+        if socket.withhold(bytes) {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        socket.write(|stream| stream.poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -166,7 +201,13 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.state().write(|stream| stream.poll_write_vectored(cx, slices))
+        let mut socket = self.state();
+        if let [bytes] = slices
+            && socket.withhold(bytes)
+        {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        socket.write(|stream| stream.poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -178,6 +219,11 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.state().stream().poll_shutdown(cx)
+        let mut socket = self.state();
+        if socket.withheld.is_empty() {
+            socket.stream().poll_shutdown(cx)
+        } else {
+            Poll::Ready(Ok(()))
+        }
     }
 }
