@@ -23,7 +23,7 @@ impl RetainArg {
     /// Returns a warning about a size that may be meant as an age, and then deletes too much.
     pub(super) fn warning(&self) -> Option<String> {
         let (Retain::Bytes(bytes), text) = (self.policy, &self.text) else { return None };
-        let advice = if let Some(number) = text.strip_suffix('M').map(str::trim_end) {
+        let advice = if let Some(number) = text.strip_suffix(['M', 'm']).map(str::trim_end) {
             format!("is a size, not months or minutes; write {number}MB, or an age like 180d")
         } else if text.parse::<f64>().is_err() {
             return None;

@@ -62,12 +62,13 @@ fn start_logs_the_retention() {
     for (line, retention, has_warning) in [
         ("", "history beyond a size of 10.0 GiB is deleted", false),
         ("--retain 6M", "history beyond a size of 6.0 MB is deleted", true),
+        ("--retain 500m", "history beyond a size of 500.0 MB is deleted", true),
         ("--retain 180d", "history older than 180d is deleted", false),
         ("--retain forever", "all history is kept", false),
     ] {
         let log = Server::start_command(&mut user.machine(line)).startup_log.join("\n");
         assert!(log.contains(&format!("INFO retention: {retention}")), "{log}");
-        assert_eq!(log.contains("WARN --retain 6M is a size"), has_warning, "{log}");
+        assert_eq!(log.contains(&format!("WARN {line} is a size")), has_warning, "{log}");
     }
 }
 

@@ -25,6 +25,9 @@ use crate::types::LogTime;
 /// history, which is rarely intended.
 const MIN_BYTES: u64 = 1 << 20;
 
+/// The smallest number with the unit `m` that is accepted as megabytes. Smaller ones may mean months.
+const MIN_MEGABYTES: u64 = 100;
+
 /// The retention policy: a maximum size such as `10GiB`, a maximum age such as `30d`, or `forever`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retain {
@@ -92,7 +95,7 @@ pub enum InvalidRetain {
     /// A small number without a unit, which could mean a size or an age.
     #[error("missing unit: use {0}GiB for a size, {0}d, {0}h or {0}w for an age, or forever")]
     NoUnit(u64),
-    /// A number with the unit `m`, which could mean megabytes, minutes or months.
+    /// A small number with the unit `m`, which could mean megabytes, minutes or months.
     #[error(
         "ambiguous unit m: use {number}MB for a size, or {days}d for {number} months; the shortest unit of an age is h"
     )]
@@ -126,7 +129,9 @@ impl FromStr for Retain {
             };
         }
         let size: ByteSize = text.parse().map_err(|_| InvalidRetain::Unknown)?;
-        if let Some(number) = text.strip_suffix('m').map(str::trim_end) {
+        if let Some(number) = text.strip_suffix('m').map(str::trim_end)
+            && size < ByteSize::mb(MIN_MEGABYTES)
+        {
             let months: f64 = number.parse().map_err(|_| InvalidRetain::Unknown)?;
             let days = (months * 30.0).ceil().to_string();
             return Err(InvalidRetain::Ambiguous { number: number.to_owned(), days });
@@ -162,6 +167,7 @@ mod tests {
             ("1048576", Retain::Bytes(1 << 20)),
             ("0", Retain::Bytes(0)),
             ("2MB", Retain::Bytes(2_000_000)),
+            ("100m", Retain::Bytes(100_000_000)),
             ("30d", Retain::Age(30 * day)),
             ("12h", Retain::Age(day / 2)),
             ("2w", Retain::Age(14 * day)),
