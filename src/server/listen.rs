@@ -10,7 +10,7 @@ use super::error::{ServeError, system};
 use super::options::{ListenAddresses, Options};
 use super::security::Security;
 use super::socket_file::SocketFile;
-use crate::api::{ClientPort, MemoryBudget, PeerPort, PortRole, SameOrigin};
+use crate::api::{ClientPort, ETCD_PORT, MemoryBudget, PeerPort, PortRole, SameOrigin};
 use crate::storage::data_dir::Identity;
 use crate::tls::ReloadableTls;
 use crate::util::error_chain::ErrorChain;
@@ -43,14 +43,15 @@ impl Ports {
         let sockets = addresses.sockets.iter().map(|it| SocketFile::bind(it));
         let sockets = sockets.collect::<Result<_, _>>()?;
         // Last, since another port may have this address.
-        clients.extend(addresses.etcd_if_free.and_then(listen_for_etcd));
+        clients.extend(addresses.etcd_if_free.and_then(listen_if_free));
         Ok(Self { clients, sockets, peers, monitoring, page })
     }
 
     /// Logs the local address of each port.
     pub(super) fn announce(&self) -> Result<(), ServeError> {
-        let clients = self.clients.iter().enumerate().map(|(at, (listener, _))| {
-            (if at == 0 { "clients" } else { "clients of etcd v3" }, listener)
+        let clients = self.clients.iter().enumerate().map(|(at, (listener, role))| {
+            let further = if role.is_etcd { "clients of etcd v3" } else { "clients of the v1 API" };
+            (if at == 0 { "clients" } else { further }, listener)
         });
         let ports = clients
             .chain(self.peers.iter().map(|it| ("peers", it)))
@@ -169,15 +170,16 @@ pub(crate) fn describe(identity: &Identity, addresses: &Addresses) -> Machine {
     }
 }
 
-/// Binds the usual port of etcd. Another machine on this host, or etcd itself, may have it.
-fn listen_for_etcd(address: SocketAddr) -> Option<(TcpListener, PortRole)> {
-    let warn = |error| {
-        tracing::warn!(
-            "{}; clients of etcd v3 must use port 4001, or set --etcd-port",
-            ErrorChain(&error)
-        );
+/// Binds the second of the usual ports for clients. Another machine on this host, or etcd itself, may have it.
+fn listen_if_free(address: SocketAddr) -> Option<(TcpListener, PortRole)> {
+    let is_etcd = address.port() == ETCD_PORT;
+    let advice = if is_etcd {
+        "clients of etcd v3 must use port 4001, or set --etcd-port"
+    } else {
+        "clients must use port 2379"
     };
-    Some((listen(address).map_err(warn).ok()?, PortRole { is_etcd: true, is_plain: false }))
+    let warn = |error| tracing::warn!("{}; {advice}", ErrorChain(&error));
+    Some((listen(address).map_err(warn).ok()?, PortRole { is_etcd, is_plain: false }))
 }
 
 fn listen(address: SocketAddr) -> Result<TcpListener, ServeError> {

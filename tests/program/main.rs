@@ -4,6 +4,7 @@
 mod advice;
 mod bench;
 mod connection;
+mod default_ports;
 mod docs;
 mod etcd_certificates;
 mod etcd_settings;
