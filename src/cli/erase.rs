@@ -10,6 +10,7 @@ use super::cluster_arg::ClusterArg;
 use super::key_arg::ExactArg;
 use super::output::wait;
 use crate::tools::erase::{self, Erasing};
+use crate::tools::keys::KeyError;
 use crate::util::point_in_time::{PointInTime, span_of};
 
 #[derive(Debug, Args)]
@@ -18,6 +19,8 @@ Erased values cannot be brought back. Current values stay, so change or delete
 a leaked one first:
   etcd erase /db/password
   etcd erase /registry/secrets/ --prefix --before 2026-03-01 --dry-run
+
+Exit status: 4 if the key has a history only with --exact.
 
 Without -u or -d, the command goes to the machine in ./default.etcd, with the
 permissions of root.")]
@@ -85,16 +88,28 @@ fn parse_age(text: &str) -> Result<Age, String> {
 impl EraseArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { key, prefix: is_prefix, before, dry_run, exact, cluster } = self;
-        let key =
-            if is_prefix { parse_prefix(&key)? } else { exact.name(Some(&key))?.key().clone() };
-        let (erasing, mut client) =
-            (Erasing { key, is_prefix, before }, cluster.endpoint_or_socket()?);
+        let name = (!is_prefix).then(|| exact.name(Some(&key))).transpose()?;
+        let key = match &name {
+            Some(name) => name.key().clone(),
+            None => parse_prefix(&key)?,
+        };
+        let mut client = cluster.endpoint_or_socket()?;
+        let mut literal = None;
+        let erasing = Erasing { key, is_prefix, before };
         wait(async |out| {
-            if dry_run {
+            if let Some(name) = &name {
+                literal = erase::mistaken_key(&mut client, name).await?;
+            }
+            if literal.is_some() {
+                Ok(())
+            } else if dry_run {
                 erasing.dry_run(&mut client, out).await
             } else {
                 erasing.run(&mut client, out).await
             }
+        })?;
+        literal.map_or(Ok(()), |literal| {
+            Err(KeyError::NotErased { path: erasing.key, literal }.into())
         })
     }
 }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::client::{RequestError, ask};
-use super::key_name::KeyName;
+use super::key_name::{KeyName, warn_of_star};
 use super::keys::check_write;
 use super::table;
 use crate::util::printable::Printable;
@@ -87,7 +87,11 @@ pub async fn change_grant(
     name: &KeyName,
     out: &mut impl Write,
 ) -> Result<(), AccountError> {
+    let is_added = grant.method == Method::PUT;
     change(client, grant, out).await?;
+    if is_added {
+        warn_of_star(name.key());
+    }
     // The change is made, whether this check succeeds or not.
     let _checked = check_write(client, name, None).await;
     Ok(())

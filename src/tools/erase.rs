@@ -8,6 +8,9 @@ use etcd_log::{Index, KeyPath};
 use serde::Deserialize;
 
 use super::accounts::{AccountError, ask_for, parse_lines};
+use super::client::RequestError;
+use super::key_name::{KeyName, warn_of_star};
+use super::keys::{Reading, meant_literal};
 use super::table;
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::Printable;
@@ -138,6 +141,18 @@ impl ErasableLine {
     }
 }
 
+/// Returns the key whose values `etcd history` shows for a name, if an erasure would apply to another.
+///
+/// # Errors
+///
+/// If no machine responds, or the credentials are wrong.
+pub async fn mistaken_key(
+    client: &mut Client,
+    name: &KeyName,
+) -> Result<Option<KeyPath>, AccountError> {
+    Ok(meant_literal(client, name, Reading::Changes(None)).await.map_err(RequestError::from)?)
+}
+
 /// Sets how many seconds the replaced values of the keys with a prefix are kept; `None` removes the setting.
 ///
 /// # Errors
@@ -153,6 +168,9 @@ pub async fn retain(
         Request::new(if seconds.is_some() { Method::PUT } else { Method::DELETE }, "/v1/retention");
     let request = request.query("prefix", prefix.escaped()).query_some("seconds", seconds);
     warn_without_compaction(&parse_lines(&ask_for(client, request).await?)?);
+    if seconds.is_some() {
+        warn_of_star(prefix);
+    }
     Ok(writeln!(out, "retention of {}*: {}", Printable(prefix), age(seconds))?)
 }
 

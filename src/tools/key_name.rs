@@ -78,6 +78,16 @@ pub fn warn_of_unknown_key(key: &KeyPath) {
     tracing::warn!("{} never existed in the history that is kept", Printable(key));
 }
 
+/// Logs that a setting for a key and those below it takes no pattern, if the key looks like one.
+pub(super) fn warn_of_star(key: &KeyPath) {
+    if key.as_bytes().contains(&b'*') {
+        tracing::warn!(
+            "the star in {} is literal, not a wildcard; for all keys of a directory, name it without the star",
+            Printable(key)
+        );
+    }
+}
+
 /// Logs that a result for `/` omits keys. `amount` qualifies their number, and `when` the state.
 pub(super) fn warn_of_keys_outside_root(amount: &str, count: u64, when: &str) {
     if count > 0 {

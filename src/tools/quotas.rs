@@ -10,6 +10,7 @@ use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
 use super::accounts::{AccountError, ask_for, parse_lines};
+use super::key_name::warn_of_star;
 use super::table;
 use crate::util::path_encoding::ENCODED;
 use crate::util::printable::Printable;
@@ -36,6 +37,9 @@ pub async fn set(
     let method = if bytes.is_some() { Method::PUT } else { Method::DELETE };
     let path = format!("/v1/quotas{}", utf8_percent_encode(prefix.as_str(), ENCODED));
     ask_for(client, Request::new(method, path).form_some("bytes", bytes)).await?;
+    if bytes.is_some() {
+        warn_of_star(prefix);
+    }
     let prefix = Printable(prefix);
     let max = bytes.map_or("no limit".to_owned(), |bytes| ByteSize(bytes.get()).to_string());
     Ok(writeln!(out, "quota of {prefix}: {max}")?)

@@ -245,3 +245,29 @@ fn listing_and_import_copy_every_key() {
     assert!(copied == keys(&from), "{}", quiet(run(&to, "list -r")));
     assert_eq!(copied.iter().filter(|(.., expires)| *expires).count(), 2);
 }
+
+#[test]
+fn erase_fails_if_only_the_exact_key_has_a_history() {
+    let (_dir, server) = start();
+    noted(run(&server, "erase service/web/1 --dry-run"), 4, "--exact");
+    noted(run(&server, "erase service/web/1"), 4, "for the key service/web/1, add --exact");
+    quiet(run(&server, "delete --exact service/web/1"));
+    noted(run(&server, "erase service/web/1"), 4, "--exact");
+    noted(run(&server, "erase /service/web/1"), 0, "has no value in the history");
+    noted(run(&server, "erase unknown"), 0, "has no value in the history");
+    assert!(quiet(run(&server, "erase --exact service/web/1")).contains("erased 2 earlier values"));
+    put(&server, "app", "other");
+    quiet(run(&server, "delete /app"));
+    assert!(noted(run(&server, "erase app"), 0, "--exact").contains("erased 1 earlier value"));
+}
+
+#[test]
+fn star_in_a_setting_is_literal_and_has_a_warning() {
+    let (_dir, server) = start();
+    quiet(run(&server, "role add dev"));
+    for line in ["role grant dev read /app/*", "quota set /app/* 1MB", "retain /app/* 1h"] {
+        noted(run(&server, line), 0, "the star in /app/* is literal");
+    }
+    quiet(run(&server, "role revoke dev /app/*"));
+    quiet(run(&server, "role grant dev read /app"));
+}

@@ -40,6 +40,18 @@ pub enum KeyError {
     /// Neither the present state nor the history contains the key, or a key below it.
     #[error("{} never existed in the history that is kept; nothing was reverted{}", Printable(.0), slash_hint(.0))]
     NeverExisted(KeyPath),
+    /// An erasure names a path, but only the key as it is written has a history.
+    #[error(
+        "{} has no history, so nothing was erased; for the key {}, add --exact",
+        Printable(path),
+        Printable(literal)
+    )]
+    NotErased {
+        /// The path.
+        path: KeyPath,
+        /// The key as it is written.
+        literal: KeyPath,
+    },
     /// The condition of a write does not hold.
     #[error("condition failed: {0}")]
     Condition(String),
@@ -132,6 +144,7 @@ impl KeyError {
             Self::NotFound(_)
             | Self::NotFoundAt { .. }
             | Self::NoHistory(_)
+            | Self::NotErased { .. }
             | Self::NeverExisted(_) => 4,
             Self::Condition(_) | Self::Conflicts { .. } | Self::Locked { .. } => 5,
             Self::Unreachable(_) => 6,

@@ -46,12 +46,7 @@ pub async fn key_to_read(
         tracing::warn!("this user may not read all keys; reading those below /");
         return Ok(KeyPath::root());
     }
-    if let Some(literal) = only_literal(client, name, reading).await? {
-        // A key that was deleted must not seem to have the value or the history of another.
-        if first_event(client, key).await.is_some_and(|response| has_lines(&response)) {
-            name.warn_of_other_key(&literal);
-            return Ok(key.clone());
-        }
+    if let Some(literal) = meant_literal(client, name, reading).await? {
         name.warn_of_fallback(&literal);
         return Ok(literal);
     }
@@ -59,6 +54,25 @@ pub async fn key_to_read(
         count_outside_root(client, reading).await;
     }
     Ok(key.clone())
+}
+
+/// Returns the literal key that a read uses in place of the path, if there is one.
+///
+/// # Errors
+///
+/// As [`key_to_read`].
+pub async fn meant_literal(
+    client: &mut Client,
+    name: &KeyName,
+    reading: Reading,
+) -> Result<Option<KeyPath>, ClientError> {
+    let Some(literal) = only_literal(client, name, reading).await? else { return Ok(None) };
+    // A key that was deleted must not seem to have the value or the history of another.
+    if first_event(client, name.key()).await.is_some_and(|response| has_lines(&response)) {
+        name.warn_of_other_key(&literal);
+        return Ok(None);
+    }
+    Ok(Some(literal))
 }
 
 /// Logs a warning if a write was probably meant for another key, or omits keys outside `/`. `at` is

@@ -24,7 +24,7 @@ mod write;
 pub use error::{CommandStatus, KeyError};
 pub use exec::exec;
 pub use lock::{Lock, lock};
-pub use lookup::{Reading, check_write, key_to_read, never_existed};
+pub use lookup::{Reading, check_write, key_to_read, meant_literal, never_existed};
 pub use read::{Format, ListQuery, get, history, list};
 pub use register::{Registration, register};
 pub use revert::{preview_revert, revert};
