@@ -171,3 +171,34 @@ fn signal_ends_the_watch_after_its_command() {
     assert_eq!(watch.0.wait().unwrap().code(), Some(128 + 15));
     assert!(dir.path().join("ended").exists());
 }
+
+/// One watch begins before the lock is taken, and one while it is held.
+#[test]
+fn command_runs_for_the_key_of_a_lock_but_not_for_its_queue() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(&dir.path().join("data"));
+    let seen = |file: &str| text(&dir.path().join(file));
+    let watch = |file: &str| {
+        let script = format!(r#"echo "$ETCD_WATCH_KEY" >> {file}"#);
+        let watch = Watch::exec(dir.path(), &["/", "-u", &server.url], &script);
+        eventually("the watch has begun", || !seen(file).is_empty());
+        watch
+    };
+    // It has a name and a value like those in the queue.
+    let set_data = |key: &str| {
+        crate::exact_keys::put(&server, key, "");
+        eventually(key, || seen("early").contains(key) && seen("late").contains(key));
+    };
+    server.post("/v1/keys/a", &[("value", "0")]);
+    let _early = watch("early");
+    let mut lock = etcd(&["lock", "/job", "-u", &server.url, "--", "sh", "-c", "touch held; cat"]);
+    let mut lock = lock.current_dir(&dir).stdin(Stdio::piped()).spawn().unwrap();
+    eventually("the lock is held", || dir.path().join("held").exists());
+    let _late = watch("late");
+    set_data("/x/0123456789abcdef");
+    // Waiting closes the input, which ends the command.
+    assert!(lock.wait().unwrap().success());
+    set_data("/y/0123456789abcdef");
+    let expected = "/a\n/job\n/x/0123456789abcdef\n/job\n/y/0123456789abcdef\n";
+    assert_eq!([seen("early"), seen("late")], [expected; 2]);
+}

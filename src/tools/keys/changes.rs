@@ -1,6 +1,7 @@
 //! The changes that a command has to be run for: the last one of each key, in order.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use etcd_log::{Index, KeyPath};
@@ -10,6 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The number of waiting changes, and the bytes of their values, from which on no further events are
 /// read until the command has ended.
 const MAX_WAITING: (usize, usize) = (10_000, 64 << 20);
+
+/// The number of hexadecimal digits in the id of a random lease, which has no leading zeros.
+const LEASE_DIGITS: RangeInclusive<usize> = 8..=16;
 
 /// What happened to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +51,10 @@ impl Changes {
             Change::DeleteDir => return,
             change => unknown_variant(change),
         };
-        self.add(KeyChange { key: event.key.clone(), action, value, index: event.index });
+        let change = KeyChange { key: event.key.clone(), action, value, index: event.index };
+        if !self.is_of_lock_queue(&change) {
+            self.add(change);
+        }
     }
 
     /// Replaces everything by the keys that exist at an index. Only what differs from the known
@@ -57,10 +64,11 @@ impl Changes {
         for (key, value) in state {
             let hash = xxh3_64(value.as_bytes());
             let known = gone.remove(&key);
+            let change = KeyChange { key, action: "GET", value: Some(value), index };
             if known == Some(hash) {
-                self.known.insert(key, hash);
-            } else {
-                self.add(KeyChange { key, action: "GET", value: Some(value), index });
+                self.known.insert(change.key, hash);
+            } else if known.is_some() || !self.is_of_lock_queue(&change) {
+                self.add(change);
             }
         }
         for key in gone.into_keys() {
@@ -79,6 +87,18 @@ impl Changes {
     /// Returns whether further events may be read.
     pub(super) fn have_room(&self) -> bool {
         self.waiting.len() < MAX_WAITING.0 && self.bytes < MAX_WAITING.1
+    }
+
+    /// Returns whether a change is that of the empty key `LOCK/LEASE`, by which `etcd lock` excludes the clients
+    /// of etcd v3 (`lock::queue`). The command would take it for the value of the lock.
+    fn is_of_lock_queue(&self, change: &KeyChange) -> bool {
+        let Some((lock, lease)) = change.key.as_str().rsplit_once('/') else { return false };
+        let is_lease = LEASE_DIGITS.contains(&lease.len())
+            && lease.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+        let is_held = || KeyPath::clean(lock).is_ok_and(|lock| self.known.contains_key(&lock));
+        is_lease
+            && !self.known.contains_key(&change.key)
+            && change.value.as_ref().is_none_or(|value| value.is_empty() && is_held())
     }
 
     fn add(&mut self, change: KeyChange) {
