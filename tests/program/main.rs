@@ -17,6 +17,7 @@ mod installing;
 mod joining;
 mod keys;
 mod lock;
+mod log_keys;
 mod log_live;
 mod log_running;
 mod log_scripts;

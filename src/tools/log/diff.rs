@@ -10,10 +10,11 @@
 //! ```
 
 use std::cmp::Ordering;
+use std::collections::HashSet;
 use std::io::Write;
 
 use etcd_log::{KeyPath, Value};
-use etcd_projections::KeyTree;
+use etcd_projections::{KeyChange, KeyTree};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -57,10 +58,18 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
     walk.check_end(Some(query.from), Some(from))?;
     check_order(&walk, query, to)?;
     let then = walk.state().tree().clone();
-    walk.go(to)?;
+    let mut rewritten = HashSet::new();
+    while let Some(entry) = walk.next(to)? {
+        let events = entry.commits.iter().flat_map(|it| &it.changes).map(KeyChange::event);
+        let erased = events.filter(|it| then.value(&it.key).is_some_and(Value::is_erased));
+        rewritten.extend(erased.map(|event| event.key.clone()));
+    }
     walk.check_end(query.to, to)?;
-    let changes =
-        ChangedKeys { then: files(&then, &query.key), now: files(walk.state().tree(), &query.key) };
+    let changes = ChangedKeys {
+        then: files(&then, &query.key),
+        now: files(walk.state().tree(), &query.key),
+        rewritten,
+    };
     changes.write(query, out)
 }
 
@@ -93,6 +102,8 @@ fn files<'a>(tree: &'a KeyTree, key: &'a KeyPath) -> Vec<File<'a>> {
 struct ChangedKeys<'a> {
     then: Vec<File<'a>>,
     now: Vec<File<'a>>,
+    /// The keys whose erased value was replaced in between. Placeholders of one length are equal.
+    rewritten: HashSet<KeyPath>,
 }
 
 impl ChangedKeys<'_> {
@@ -107,7 +118,9 @@ impl ChangedKeys<'_> {
             };
             let from = if order.is_le() { then.next() } else { None };
             let to = if order.is_ge() { now.next() } else { None };
-            if let Some((key, _)) = from.or(to).filter(|_| from != to) {
+            if let Some((key, _)) =
+                from.or(to).filter(|(key, _)| from != to || self.rewritten.contains(*key))
+            {
                 let [from, to] = [from, to].map(|file| file.map(|(_, value)| *value));
                 write_change(key, (from, to), query, out)?;
             }

@@ -14,6 +14,7 @@ use std::io::Write;
 
 use chrono::SecondsFormat;
 use etcd_log::{KeyPath, LogTime, Payload};
+use etcd_projections::{TreeChange, is_reserved};
 use serde::Serialize;
 
 use super::ToolError;
@@ -114,6 +115,13 @@ impl Stats {
             self.expired += 1;
             self.count_key(key);
         }
+        // These commands have no key of their own, so each one that they change counts.
+        if let (Some(Action::Txn | Action::TakeOver), Some(event)) = (shown.action, shown.event)
+            && !is_reserved(&event.key)
+            && !matches!(event.change, TreeChange::DeleteDir)
+        {
+            self.count_key(Some(event.key.as_str()));
+        }
     }
 
     fn count(&mut self, time: LogTime, action: Action, bytes: u64) {
@@ -128,9 +136,11 @@ impl Stats {
     }
 
     fn count_key(&mut self, key: Option<&str>) {
-        let Some((directory, _)) = key.and_then(|key| key.rsplit_once('/')) else { return };
-        *self.by_directory.entry(format!("{directory}/")).or_default() += 1;
-        *self.by_key.entry(key.unwrap_or_default().to_owned()).or_default() += 1;
+        let Some(key) = key.filter(|key| !key.is_empty()) else { return };
+        *self.by_key.entry(key.to_owned()).or_default() += 1;
+        if let Some((directory, _)) = key.rsplit_once('/') {
+            *self.by_directory.entry(format!("{directory}/")).or_default() += 1;
+        }
     }
 
     fn print(&self, style: OutputStyle, out: &mut dyn Write) -> Result<(), ToolError> {
