@@ -108,7 +108,7 @@ impl BackupTask {
     /// Backs up continuously while the process runs.
     pub async fn run(self, metrics: Metrics) {
         let Some((url, interval)) = self.always.clone() else { return };
-        metrics.backed_up(std::time::Instant::now());
+        metrics.begin_backups();
         let (mut active, mut is_behind): (Option<ActiveBackup>, _) = (None, false);
         let warning_limit = RateLimit::every(WARNING_INTERVAL);
         loop {

@@ -49,6 +49,8 @@ pub struct Metrics {
     failed_proposals: IntCounter,
     failed_logins: IntCounter,
     shed: IntCounterVec,
+    /// When the first continuous backup of this process began.
+    backup_begun: Arc<Mutex<Option<Instant>>>,
     /// The last time at which the backup was up to date.
     backed_up: Arc<Mutex<Option<Instant>>>,
     certificates: IntGaugeVec,
@@ -102,6 +104,7 @@ impl Default for Metrics {
             failed_proposals,
             failed_logins,
             shed,
+            backup_begun: Arc::default(),
             backed_up: Arc::default(),
             certificates,
             expiries: Arc::default(),
@@ -199,15 +202,24 @@ impl Metrics {
         self.failed_logins.inc();
     }
 
-    /// Records that the backup contained everything that was committed at that time. Also called
-    /// when a backup is configured.
+    /// Records that the first continuous backup begins. Until one succeeds, the age counts from now.
+    pub fn begin_backups(&self) {
+        *lock(&self.backup_begun) = Some(Instant::now());
+    }
+
+    /// Returns whether a continuous backup has succeeded in this process.
+    pub fn has_backed_up(&self) -> bool {
+        lock(&self.backed_up).is_some()
+    }
+
+    /// Records that the backup contained everything that was committed at that time.
     pub fn backed_up(&self, then: Instant) {
         *lock(&self.backed_up) = Some(then);
     }
 
     /// Returns the time since the backup was last up to date; `None` without a backup.
     pub fn backup_age(&self) -> Option<Duration> {
-        lock(&self.backed_up).map(|at| at.elapsed())
+        lock(&self.backed_up).or(*lock(&self.backup_begun)).map(|at| at.elapsed())
     }
 
     /// Records when the certificate of a port expires. The port is `clients` or `peers`.

@@ -32,6 +32,7 @@ impl Node {
         let backup = continuous.map(|(_, interval)| BackupAge {
             age_seconds: inner.metrics.backup_age().unwrap_or_default().as_secs(),
             interval_seconds: interval.as_secs(),
+            pending: !inner.metrics.has_backed_up(),
         });
         let certificates = inner.metrics.certificate_expiries().into_iter();
         let faults = [

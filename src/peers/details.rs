@@ -52,4 +52,6 @@ pub struct BackupAge {
     pub age_seconds: u64,
     /// The interval between backups.
     pub interval_seconds: u64,
+    /// Whether no backup has succeeded since the machine's start.
+    pub pending: bool,
 }

@@ -15,7 +15,7 @@ use super::client::{LONG_TIMEOUT, ask};
 use super::keys::KeyError;
 use super::machines::MachineRow;
 use super::table;
-use crate::peers::Details;
+use crate::peers::{BackupAge, Details};
 use crate::util::printable::Printable;
 
 const DAY: i64 = 24 * 3600;
@@ -256,12 +256,7 @@ fn problems_of(machine: &MachineRow, now: DateTime<Utc>) -> Vec<String> {
     }
     if let Some(status) = &machine.status {
         problems.extend(status.faults.iter().cloned());
-        if let Some(backup) = &status.backup
-            && backup.age_seconds > backup.interval_seconds.saturating_add(BACKUP_MARGIN)
-        {
-            let age = duration_text(backup.age_seconds);
-            problems.push(format!("backup is {age} old; the machine's log names the reason"));
-        }
+        problems.extend(status.backup.as_ref().and_then(backup_problem));
         for (port, expiry) in &status.certificates {
             let left = (*expiry - now).num_seconds();
             let (what, time) =
@@ -276,6 +271,18 @@ fn problems_of(machine: &MachineRow, now: DateTime<Utc>) -> Vec<String> {
         }
     }
     problems.into_iter().map(|problem| format!("{}: {problem}", machine.name)).collect()
+}
+
+/// Describes a backup that is overdue. The first one is due when the machine starts.
+fn backup_problem(backup: &BackupAge) -> Option<String> {
+    let age = duration_text(backup.age_seconds);
+    let (due, what) = if backup.pending {
+        (0, format!("no backup has succeeded since the start {age} ago"))
+    } else {
+        (backup.interval_seconds, format!("backup is {age} old"))
+    };
+    let is_overdue = backup.age_seconds > due.saturating_add(BACKUP_MARGIN);
+    is_overdue.then(|| format!("{what}; the machine's log names the reason"))
 }
 
 /// Returns the row of a machine. What it does not report is a dash.
@@ -295,8 +302,10 @@ fn cells(machine: &MachineRow, now: DateTime<Utc>) -> [String; 8] {
         of(&|status| status.version.clone()),
         machine.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
         of(&|status| ByteSize(status.bytes).to_string()),
-        of(&|it| {
-            it.backup.as_ref().map_or_else(|| "none".to_owned(), |it| duration_text(it.age_seconds))
+        of(&|status| match &status.backup {
+            None => "none".to_owned(),
+            Some(backup) if backup.pending => "pending".to_owned(),
+            Some(backup) => duration_text(backup.age_seconds),
         }),
         of(&certificate),
     ]
@@ -322,6 +331,15 @@ mod tests {
                              "clientUrl": "", "status": status});
         let now = "2026-01-10T00:00:00Z".parse().unwrap();
         problems_of(&serde_json::from_value(machine).unwrap(), now)
+    }
+
+    #[test]
+    fn first_backup_is_due_at_the_start() {
+        let after = |age_seconds| {
+            backup_problem(&BackupAge { age_seconds, interval_seconds: 3600, pending: true })
+        };
+        assert_eq!(after(24), None);
+        assert!(after(301).unwrap().starts_with("no backup has succeeded since the start 5m ago"));
     }
 
     #[test]

@@ -91,6 +91,20 @@ fn backup_of_another_machine_and_authentication_are_reported() {
 }
 
 #[test]
+fn backup_has_no_age_until_one_has_succeeded() {
+    let dir = TempDir::new().unwrap();
+    let obstacle = dir.path().join("mount");
+    std::fs::write(&obstacle, "").unwrap();
+    let to = format!("--backup-to={}/backups", obstacle.display());
+    let args = ["-c", "0", "-s", "0", "--backup-interval=1s", &to];
+    let server = Server::start_with(&dir.path().join("data"), &args);
+    let cell = || text(&["-u", &server.url], 0).split_whitespace().nth_back(1).unwrap().to_owned();
+    assert_eq!(cell(), "pending");
+    std::fs::remove_file(&obstacle).unwrap();
+    eventually("the backup has an age", || cell().ends_with('s'));
+}
+
+#[test]
 fn expiring_certificate_and_full_disk_are_problems() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let signed = ca.sign("machine", &CertSpec { valid_days: (-1, 4), ..CertSpec::default() });
