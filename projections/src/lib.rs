@@ -104,7 +104,7 @@ pub use replay::ReplayError;
 pub use requests::Requests;
 pub use state::partial::{PartialState, ValueStore};
 pub use state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
-pub use state::{Diverged, State};
+pub use state::{ComparedPlaceholder, Diverged, State};
 
 // The former names of enums. Variants can be imported through these, but not through a deprecated
 // type alias.

@@ -10,7 +10,7 @@ pub use crate::compat::replay::{Resuming, replay, replay_with};
 use crate::keys::tree::KeyTree;
 use crate::model::commit::Commit;
 use crate::model::position::Position;
-use crate::state::{Diverged, State};
+use crate::state::{ComparedPlaceholder, Diverged, State};
 
 /// The error of a replay.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +58,9 @@ pub enum ReplayError {
         /// The last command that the projection has processed.
         index: Index,
     },
+    /// The log mixes redacted commands with later original ones.
+    #[error(transparent)]
+    Placeholder(#[from] ComparedPlaceholder),
 }
 
 impl State {
@@ -66,7 +69,7 @@ impl State {
     ///
     /// # Errors
     ///
-    /// If the batch does not follow, or the state of its proposer was different.
+    /// If the batch does not follow or compares an erased value, or the state of its proposer was different.
     pub fn commit_next(&mut self, next: &IndexedBatch) -> Result<Vec<Commit>, ReplayError> {
         let mut commits = Vec::new();
         self.commit_next_each(next, |commit, _| commits.push(commit))?;
@@ -88,7 +91,7 @@ impl State {
             self.compare(check).map_err(|source| ReplayError::Diverged { index, source })?;
         }
         self.commit_each(entry, Some(batch), sink);
-        Ok(())
+        Ok(self.check_placeholders()?)
     }
 
     /// Compares the state with the end marker of a recorded log.

@@ -92,6 +92,7 @@ impl Stored {
                 state.commit(batch);
                 assert_eq!(state.position(), expected.position(), "after {batch:?}");
             }
+            state.check_placeholders().unwrap();
             assert_eq!(state.digest(), self.live().digest());
             assert_eq!(without_ring(&state), without_ring(self.live()));
         }
@@ -232,6 +233,37 @@ fn nothing_that_is_left_depends_on_the_erased_value() {
         stored.text(1).replace(&stored.live().digest().to_string(), "random")
     });
     assert_eq!(left[0], left[1]);
+}
+
+#[test]
+fn original_comparison_after_a_redacted_write_is_detected() {
+    let txn = r#"{"txn":{"if":[{"range":"/a,/q","target":{"value":"x"},"result":"less"}]}}"#;
+    for comparison in [
+        r#"{"testAndSet":{"key":"/p","prevValue":"x","value":"y"}}"#,
+        r#"{"by":{"user":"root","do":{"testAndDelete":{"key":"/p","prevValue":"x"}}}}"#,
+        r#"{"refresh":{"key":"/p","prevValue":"x","ttl":9}}"#,
+        txn,
+        &r#"{"txn":{"then":[NESTED]}}"#.replace("NESTED", txn),
+    ] {
+        let set = r#"{"set":{"key":"/p","value":"x"}}"#;
+        let mut stored = log_of(&[set, comparison, set].join("\n"));
+        let original = stored.log[2].clone();
+        stored.erase(&KeyRange::all(), stored.live().position());
+        stored.redact(1, Index(0), usize::MAX);
+        stored.log[2] = original;
+        // The placeholder comes from the log, or from a checkpoint.
+        for start in [0, 2] {
+            let mut state = stored.states[start].clone();
+            for batch in &stored.log[start..] {
+                state.commit(batch);
+            }
+            assert_eq!(
+                state.check_placeholders().map_err(|it| it.index),
+                Err(Index(3)),
+                "{comparison}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod pass;
 mod progress;
 
 use etcd_log::{IoError, LogError, RaftIndex};
+use etcd_projections::ComparedPlaceholder;
 
 use crate::storage::checkpoint::CheckpointError;
 
@@ -31,6 +32,9 @@ pub enum EraseError {
     /// The replay contradicts the log or the machine, so it cannot tell what has to stay.
     #[error("replaying the log gives another state at entry {0}")]
     Diverged(RaftIndex),
+    /// The log mixes redacted commands with later original ones.
+    #[error(transparent)]
+    Placeholder(#[from] ComparedPlaceholder),
     /// The log lacks its oldest entries, and no checkpoint replaces them.
     #[error("no checkpoint covers the history before entry {0}")]
     NoStart(RaftIndex),

@@ -126,7 +126,11 @@ impl<L: LogStorage> Pass<'_, L> {
         let mut failure = None;
         for start in self.starts(end.0, last)? {
             match self.survey(redaction, start, end) {
-                Err(error @ (EraseError::Checkpoint(_) | EraseError::Diverged(_))) => {
+                Err(
+                    error @ (EraseError::Checkpoint(_)
+                    | EraseError::Diverged(_)
+                    | EraseError::Placeholder(_)),
+                ) => {
                     failure = Some(error);
                 }
                 // Retention has deleted the start of the span meanwhile.
@@ -193,7 +197,9 @@ impl<L: LogStorage> Pass<'_, L> {
             if let Some(check) = batch.and_then(|batch| batch.check.as_ref()) {
                 state.state().compare(check).map_err(|_| EraseError::Diverged(index))?;
             }
-            visit(entry, &state.commit_entry(index, batch)?);
+            let commits = state.commit_entry(index, batch)?;
+            state.state().check_placeholders()?;
+            visit(entry, &commits);
             Ok(ControlFlow::Continue(()))
         })
     }

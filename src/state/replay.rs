@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use etcd_log::{Batch, Entry, IoError, LogError, RaftIndex};
 use etcd_projections::{
-    Commit, Diverged, KeyChange, PartialState, RestoreError, State, ValueStore as _,
+    Commit, ComparedPlaceholder, Diverged, KeyChange, PartialState, RestoreError, State,
+    ValueStore as _,
 };
 use tokio_stream::{Stream, StreamExt as _};
 
@@ -113,6 +114,9 @@ pub enum ReplayError {
         /// The position, and the two digests.
         source: Diverged,
     },
+    /// The log mixes redacted commands with later original ones.
+    #[error(transparent)]
+    Placeholder(#[from] ComparedPlaceholder),
 }
 
 /// A replayed entry.
@@ -134,7 +138,7 @@ impl<T: Replayed, S: Stream<Item = Result<Arc<Entry>, LogError>> + Unpin> Replay
     ///
     /// # Errors
     ///
-    /// If the log cannot be read, or the state differs from a check in it.
+    /// If the log cannot be read or compares an erased value, or the state differs from a check in it.
     pub async fn next(&mut self) -> Result<Option<ReplayedEntry>, ReplayError> {
         let Some(entry) = self.entries.next().await.transpose()? else { return Ok(None) };
         let raft_index = entry.id.index;
@@ -144,6 +148,7 @@ impl<T: Replayed, S: Stream<Item = Result<Arc<Entry>, LogError>> + Unpin> Replay
         }
         let batch = entry.batch().map(|batch| &**batch);
         let commits = self.state.apply(raft_index, batch)?;
+        self.state().check_placeholders()?;
         Ok(Some(ReplayedEntry { entry, commits }))
     }
 

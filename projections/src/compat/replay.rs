@@ -45,7 +45,9 @@ pub fn replay_with(
         if let Some(check) = &batch.check {
             state.compare(check).map_err(|source| ReplayError::Diverged { index, source })?;
         }
-        state.apply(batch).iter().for_each(&mut fold);
+        let outcomes = state.apply(batch);
+        state.check_placeholders()?;
+        outcomes.iter().for_each(&mut fold);
     }
     recording.end.map_or(Ok(()), |end| state.compare_end(&end))?;
     Ok(state)

@@ -326,6 +326,7 @@ impl<'s> Fold<'s> {
         }
         let revisions = EventRevisions { released, lease, ..revisions };
         state.expiry.apply(&event);
+        state.placeholders.apply(&event.change);
         state.machines.apply(&event);
         state.access.apply(&event, secret.as_ref());
         state.quotas.apply(&event, &state.tree);

@@ -8,6 +8,7 @@ mod fold;
 mod footprint;
 mod leases;
 pub(crate) mod partial;
+mod placeholders;
 pub(crate) mod snapshot;
 mod trail;
 
@@ -29,7 +30,10 @@ use crate::model::position::{Bookmark, Position};
 use crate::requests::Requests;
 use digest::Digester;
 use fold::Fold;
+use placeholders::Placeholders;
 use trail::Trail;
+
+pub use placeholders::ComparedPlaceholder;
 
 /// The error of a state that differs from the one of a batch's proposer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +91,7 @@ pub struct State {
     pub(crate) requests: Requests,
     digester: Digester,
     trail: Trail,
+    placeholders: Placeholders,
     /// What a deprecated method has left to be taken.
     pub(crate) last_batch: LastBatch,
 }
@@ -111,6 +116,7 @@ impl State {
             requests: Requests::default(),
             digester: Digester::default(),
             trail: Trail::default(),
+            placeholders: Placeholders::default(),
             last_batch: LastBatch::default(),
         }
     }
@@ -255,6 +261,7 @@ impl State {
             sink(Fold::new(self, time).skip(), None);
         } else {
             for command in &batch.commands {
+                self.placeholders.inspect(&self.tree, command, self.position.index);
                 let (commit, keys_before) = Fold::new(self, time).command(command);
                 sink(commit, keys_before);
             }
@@ -293,6 +300,16 @@ impl State {
         }
         let at = check.entry.map_or(CheckedAt::Command(check.index), CheckedAt::Entry);
         Err(Diverged { at, states: Box::new((found, expected)) })
+    }
+
+    /// Checks that no command so far has compared the placeholder of an erased value. A replay calls this
+    /// after each batch, before it uses the commits; [`Self::commit_next`] does so itself.
+    ///
+    /// # Errors
+    ///
+    /// If one has: then any key may have a wrong value.
+    pub fn check_placeholders(&self) -> Result<(), ComparedPlaceholder> {
+        self.placeholders.check()
     }
 
     /// Returns the recorded position and digest that a check must be compared with, if there is

@@ -29,6 +29,7 @@ use crate::model::system_keys::account_of;
 use crate::requests::Requests;
 use crate::state::State;
 use crate::state::digest::Digester;
+use crate::state::placeholders::Placeholders;
 
 /// The metadata of a state, which its items must match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -216,8 +217,10 @@ impl State {
     ) -> Result<Self, RestoreError> {
         let (mut events, mut requests, mut secrets) = (Vec::new(), Vec::new(), Vec::new());
         let (mut counter, mut staged) = (RevisionCounter::default(), Staged::default());
+        let mut placeholders = Placeholders::default();
         let nodes = items.into_iter().filter_map(|item| match item {
             CheckpointItem::File { key, value, deadline, revisions } => {
+                placeholders.add(&value);
                 Some((key, TreeEntry::File { value, deadline }, revisions))
             }
             CheckpointItem::Directory { key } => {
@@ -270,6 +273,7 @@ impl State {
             access,
             requests,
             staged,
+            placeholders,
             ..Self::new(ring_capacity)
         })
     }
