@@ -39,7 +39,7 @@ impl Founding {
     pub(super) fn format(self, state: &State) -> LogFormat {
         match self {
             // Redacted commands need that format.
-            _ if state.digest() == Digest::ERASED => LogFormat::BYTES,
+            _ if state.digest() == Digest::ERASED => state.format().max(LogFormat::BYTES),
             Self::Copy => state.format(),
             Self::Replacement { .. } => state.format().max(Command::Skip {}.format()),
         }
