@@ -36,7 +36,7 @@ use crate::util::error_chain::ErrorChain;
 pub use clean::Cleanliness;
 pub use encryption::{Identities, InvalidRecipient, Recipient};
 pub(crate) use erase::SeriesEraser;
-pub(crate) use fetch::{Purpose, fetch};
+pub(crate) use fetch::{FetchAttempts, Purpose, fetch};
 pub use layout::{Series, commands_of, split_replaced};
 pub use store::{BackupStore, BackupUrl, InvalidUrl, StoredFile};
 pub use task::{BackupStatus, BackupTask};

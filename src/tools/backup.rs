@@ -18,8 +18,8 @@ use super::log::{LogPath, Opened, ToolError, verify};
 use super::starting::{self, NotRunning};
 use super::table;
 use crate::backup::{
-    BackupError, BackupStatus, BackupStore, BackupTask, BackupUrl, Identities, Purpose, Recipient,
-    Series, SeriesEraser, commands_of, fetch,
+    BackupError, BackupStatus, BackupStore, BackupTask, BackupUrl, FetchAttempts, Identities,
+    Purpose, Recipient, Series, SeriesEraser, commands_of, fetch,
 };
 use crate::erasure::Pace;
 use crate::storage::checkpoint::CheckpointStore;
@@ -177,26 +177,31 @@ pub fn verify_all(
     for found in &all {
         let location = from.below(&found.folder);
         writeln!(out, "{location}:")?;
-        let private = private_dir()?;
-        let near = private.path().to_owned();
-        let verified = fetch(&*destination, &found.folder, &near, Purpose::Read, identities)
-            .map_err(BackupCommandError::from);
-        let verified = verified.and_then(|()| {
-            let path = near.clone();
-            Ok(verify(&LogPath { path, without_end: false }, (false, false), out)?)
-        });
-        match verified {
-            Err(
-                error @ (BackupCommandError::Output(_)
-                | BackupCommandError::Backup(BackupError::NoIdentity(_))),
-            ) => return Err(error),
-            Err(error) => {
-                let why =
-                    ErrorChain(&error).to_string().replace(&*near.to_string_lossy(), &location);
-                writeln!(out, "damaged: {why}")?;
-                bad += 1;
+        let mut attempts = FetchAttempts::begin(&*destination, &found.folder);
+        loop {
+            let private = private_dir()?;
+            let near = private.path().to_owned();
+            let verified = fetch(&*destination, &found.folder, &near, Purpose::Read, identities)
+                .map_err(BackupCommandError::from);
+            let verified = verified.and_then(|()| {
+                let path = near.clone();
+                Ok(verify(&LogPath { path, without_end: false }, (false, false), out)?)
+            });
+            match verified {
+                Err(
+                    error @ (BackupCommandError::Output(_)
+                    | BackupCommandError::Backup(BackupError::NoIdentity(_))),
+                ) => return Err(error),
+                Err(_) if attempts.retry() => {}
+                Err(error) => {
+                    let why =
+                        ErrorChain(&error).to_string().replace(&*near.to_string_lossy(), &location);
+                    writeln!(out, "damaged: {why}")?;
+                    bad += 1;
+                    break;
+                }
+                Ok(()) => break,
             }
-            Ok(()) => {}
         }
     }
     if bad > 0 { Err(BackupCommandError::Invalid(bad, all.len())) } else { Ok(()) }
