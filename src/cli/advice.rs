@@ -41,6 +41,18 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             "choose another directory with -d; or start with -i, which moves that data into a subdirectory{}",
             if dir.join("member").is_dir() { TAKE_OVER } else { "" }
         )),
+        ServeError::DataDir(DataDirError::MemberReplaced(dir)) => Some(format!(
+            "to serve a snapshot, stop all members, move this directory away, run etcd restore SNAPSHOT -d DIR --name NAME --initial-cluster MEMBERS on each member, and start again; to serve the earlier data, move {} to another directory",
+            dir.join("member").display()
+        )),
+        ServeError::DataDir(DataDirError::NextToRestored { dir, restored }) => Some(format!(
+            "to serve the restored data, set --data-dir to {restored}, or move that directory away and restore into {}; for an empty cluster, move {restored} away",
+            dir.display(),
+            restored = restored.display()
+        )),
+        ServeError::DataDir(DataDirError::RestoredForOther(_, name)) => Some(format!(
+            "start with --name {name}; if this is another member, remove the directory, and restore it with the name of this one"
+        )),
         ServeError::Join(JoinRefused::Refused { why, .. }) => taken_name(why).map(|name| {
             format!(
                 "if this machine replaces {name}, whose disk was lost, run etcd machine remove {name} -u URL with the URL of a running machine, and then start this one again with the same command line; otherwise, choose another name with -n"

@@ -1,22 +1,16 @@
-//! The arguments of `etcd backup` and `etcd restore`.
+//! The arguments of `etcd backup`.
 
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
-use clap::error::ErrorKind;
 use clap::{Args, Subcommand};
 use etcd_log::IoError;
 
-use super::etcd_settings::{Members, parse_members};
 use super::output::{is_closed_pipe, wait};
-use super::serve::DEFAULT_NAME;
-use super::values::{parse_name, secret};
+use super::values::secret;
 use crate::backup::{BackupUrl, Identities, Recipient};
 use crate::tools::backup::{self, BackupCommandError};
-use crate::tools::restore::{self, Restore};
-use crate::tools::take_over::SnapshotRestore;
-use crate::util::point_in_time::PointInTime;
 use crate::util::text_file;
 
 #[derive(Debug, Subcommand)]
@@ -80,7 +74,7 @@ pub(super) struct IdentityArg {
 }
 
 impl IdentityArg {
-    fn read(self) -> Result<Identities, Box<dyn Error>> {
+    pub(super) fn read(self) -> Result<Identities, Box<dyn Error>> {
         let Some(path) = self.identity else { return Ok(Identities::default()) };
         let text =
             std::fs::read(&path).and_then(text_file::text).map_err(IoError::at("read", &path))?;
@@ -88,45 +82,6 @@ impl IdentityArg {
             || format!("{} has no private key of age: a line with AGE-SECRET-KEY-", path.display());
         Ok(Identities::parse(&text).ok_or_else(missing)?)
     }
-}
-
-/// What to restore.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-After the loss of all machines, restore one, and let new ones join it:
-  etcd restore /mnt/backups -d node1 && etcd -d node1
-  etcd -d node2 -c 4002 -s 7002 -C 127.0.0.1:7001
-
-Replace etcd, on each of its members:
-  etcd restore snapshot.db -d /var/lib/etcd --name a \\
-    --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380
-
-To restore earlier values of keys while the cluster runs, use etcd revert.")]
-pub(super) struct RestoreArgs {
-    /// Path or URL of the backups, or a snapshot of etcd
-    #[arg(value_name = "PATH|URL")]
-    from: BackupUrl,
-    /// Restore the state at this point in time: an index, a
-    /// date and time, or a duration before the end (-1h30m)
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, verbatim_doc_comment)]
-    at: Option<PointInTime>,
-    /// Data directory of the new machine (new or empty)
-    #[arg(short = 'd', long = "data-dir", value_name = "DIR")]
-    into: PathBuf,
-    /// Name of the new machine [default: that of the machine
-    /// in the backup]
-    #[arg(verbatim_doc_comment)]
-    #[arg(short = 'n', long, value_name = "NAME", value_parser = parse_name)]
-    name: Option<String>,
-    #[command(flatten)]
-    identity: IdentityArg,
-    /// Members of the new cluster
-    #[arg(long, value_name = "NAME=URL,...", value_parser = parse_members, requires = "name")]
-    #[arg(help_heading = "Snapshot of etcd")]
-    initial_cluster: Option<Members>,
-    /// Accept a snapshot without a hash
-    #[arg(long, help_heading = "Snapshot of etcd")]
-    skip_hash_check: bool,
 }
 
 impl BackupCommand {
@@ -148,30 +103,6 @@ impl BackupCommand {
         match done.and_then(|()| Ok(out.flush()?)) {
             Err(BackupCommandError::Output(error)) if is_closed_pipe(&error) => Ok(()),
             done => Ok(done?),
-        }
-    }
-}
-
-impl RestoreArgs {
-    pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
-        let Self { from, at, into, name, identity, initial_cluster, skip_hash_check: without_hash } =
-            self;
-        let is_for_snapshot = initial_cluster.is_some() || without_hash;
-        match from {
-            BackupUrl::Folder(file) if file.is_file() || is_for_snapshot => {
-                if at.is_some() {
-                    let text = "--at is for backups; a snapshot has no times\n";
-                    return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text).into());
-                }
-                let name = name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
-                let members = initial_cluster.map(|it| it.0).unwrap_or_default();
-                let what = SnapshotRestore { file, without_hash, into, name, members };
-                wait(async |out| what.run(out))
-            }
-            from => {
-                let what = Restore { from, at, into, name, identities: identity.read()? };
-                wait(async |out| restore::restore(&what, out).await)
-            }
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::recovery::RecoveryError;
 use crate::storage::restored_file::Restored;
+use crate::storage::unstarted::{self, is_unstarted};
 
 /// Makes a machine that `etcd restore` has prepared join the members that were named there. Refuses
 /// to start one that was restored alone among others, which would each be a cluster.
@@ -35,6 +36,31 @@ pub(super) fn follow_restore(data_dir: &DataDir, options: &mut Options) -> Resul
     Ok(())
 }
 
+/// Gives a restored machine the name with which it is first started. One of several members keeps its name:
+/// if all were restored under that of the first, each would create a cluster.
+pub(super) fn name_restored(
+    data_dir: &DataDir,
+    options: &Options,
+    known: Identity,
+) -> Result<Identity, DataDirError> {
+    let dir = data_dir.path();
+    if !options.is_named || *known.name == *options.name || !is_unstarted(dir) {
+        return Ok(known);
+    }
+    if Restored::read(dir)?.is_some_and(|restored| !restored.others.is_empty()) {
+        return Err(DataDirError::RestoredForOther(dir.to_owned(), known.name.to_string()));
+    }
+    let named = Identity { name: Arc::from(&*options.name), ..known };
+    data_dir.update_identity(&named)?;
+    Ok(named)
+}
+
+/// Refuses a new cluster where the operator most likely means a restored one.
+fn check_not_next_to_restored(data_dir: &DataDir) -> Result<(), DataDirError> {
+    let Some(restored) = unstarted::next_to(data_dir.path()) else { return Ok(()) };
+    Err(DataDirError::NextToRestored { dir: data_dir.path().to_owned(), restored })
+}
+
 /// Creates the identity of a new machine. With `-C`, it joins the cluster of the listed machines, or
 /// creates it with them.
 pub(crate) async fn bootstrap(
@@ -50,7 +76,10 @@ pub(crate) async fn bootstrap(
         // cluster.
         return match joining {
             Some(identity) => Err(ServeError::Joining(identity.name)),
-            None if options.may_found => Ok(Identity::founder(&options.name)),
+            None if options.may_found => {
+                check_not_next_to_restored(data_dir)?;
+                Ok(Identity::founder(&options.name))
+            }
             None => Err(ServeError::NoCluster),
         };
     }
@@ -60,8 +89,12 @@ pub(crate) async fn bootstrap(
         ..Identity::founder(&options.name)
     });
     options.check_name(&identity, data_dir)?;
-    data_dir.save_pending_join(&identity)?;
     let machine = describe(&identity, &listeners.addresses);
+    if options.may_found && options.join.iter().any(|listed| listed == machine.peer_address()) {
+        // Another listed machine may create the cluster, once this one responds.
+        check_not_next_to_restored(data_dir)?;
+    }
+    data_dir.save_pending_join(&identity)?;
     tracing::info!(
         "machine {} looks for its cluster at {}; liveness check: {}/livez",
         machine.name,
@@ -88,6 +121,7 @@ pub(crate) async fn bootstrap(
                 return Err(ServeError::NoCluster);
             }
             Ok(BootstrapMode::Create { machines }) => {
+                check_not_next_to_restored(data_dir)?;
                 return found(data_dir, &identity.name, machines, &options.join);
             }
             Err(refused) => {

@@ -60,13 +60,13 @@ use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
 use crate::storage::recovery::{RecoveryError, start_state};
-use crate::storage::restored_file::Restored;
+use crate::storage::unstarted;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
 
 use admin_socket::AdminSocket;
-use bootstrap::{bootstrap, follow_restore};
+use bootstrap::{bootstrap, follow_restore, name_restored};
 use early::EarlyPorts;
 use error::system;
 use join::warn_of_other_cluster;
@@ -256,6 +256,7 @@ async fn identify(
     match data_dir.identity()? {
         Some(known) if known.removed => Err(ServeError::WasRemoved(data_dir.path().to_owned())),
         Some(known) => {
+            let known = name_restored(data_dir, options, known)?;
             options.check_name(&known, data_dir)?;
             Ok((known, true))
         }
@@ -273,7 +274,11 @@ fn settle(
 ) -> Result<(), DataDirError> {
     if !is_known {
         data_dir.claim(identity, LogFormat::FIRST)?;
-    } else if !listed.is_empty() {
+    } else if let Err(error) = data_dir.keep_etcd_out() {
+        // A machine has to start on a full disk, too.
+        tracing::warn!("cannot keep etcd 3 out of the data directory: {}", ErrorChain(&error));
+    }
+    if is_known && !listed.is_empty() {
         // In the background, since those machines may be down.
         task::spawn(warn_of_other_cluster(
             (identity.node, identity.cluster),
@@ -281,7 +286,7 @@ fn settle(
             network,
         ));
     }
-    Ok(Restored::remove(data_dir.path())?)
+    Ok(unstarted::clear(data_dir.path())?)
 }
 
 impl Server {

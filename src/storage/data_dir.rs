@@ -6,6 +6,7 @@
 //!   node.json      the machine's identity: changes only on removal and recovery
 //!   joining.json   the identity under which a join is pending
 //!   founding.json  the machines that a new cluster waits for
+//!   member         a file that keeps etcd out; `guarded` records that it was written
 //!   wal/           the tail of the log: segments, and their high-water mark
 //!   checkpoints/   the state at some positions of the log
 //!   archive/       sealed files with the older part of the log
@@ -24,9 +25,11 @@ use std::path::{Path, PathBuf};
 use chrono::Utc;
 use etcd_log::{IoError, LogFormat, sync_dir, write_durably};
 
+use super::etcd_guard::{self, GUARDED, MEMBER};
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
 use super::other_etcd::OtherEtcd;
+use super::unstarted::UNSTARTED;
 use crate::util::files::{if_found, paths_in};
 
 pub use super::identity::Identity;
@@ -39,8 +42,11 @@ pub fn admin_socket_path(dir: &Path) -> PathBuf {
 /// The file that makes a machine use TLS between machines, whatever its flags are.
 const TLS_REQUIRED: &str = "tls-required";
 
+/// How the names of the subdirectories with data that was moved aside begin.
+pub(super) const ASIDE_PREFIX: &str = "replaced-";
+
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-const CONTENTS: [&str; 10] = [
+const CONTENTS: [&str; 11] = [
     "node.json",
     "joining.json",
     "founding.json",
@@ -51,6 +57,7 @@ const CONTENTS: [&str; 10] = [
     "events",
     "clock.json",
     TLS_REQUIRED,
+    UNSTARTED,
 ];
 
 /// The reason why a data directory cannot be used.
@@ -77,6 +84,20 @@ pub enum DataDirError {
         /// The data that was found.
         found: OtherEtcd,
     },
+    /// Data of etcd was put beside that of its machine.
+    #[error("{}: member/ has data of etcd, which this program cannot read; it would serve the earlier data beside it", .0.display())]
+    MemberReplaced(PathBuf),
+    /// It is new, and directly inside or above one that was restored and never started.
+    #[error("refusing to create an empty cluster in {}: {} was restored and never started", dir.display(), restored.display())]
+    NextToRestored {
+        /// The new directory.
+        dir: PathBuf,
+        /// The restored one.
+        restored: PathBuf,
+    },
+    /// It was restored for another member of the cluster, which has this name.
+    #[error("{dir} was restored for member {1}, which is not the name of this machine", dir = .0.display())]
+    RestoredForOther(PathBuf, String),
     /// A later version wrote it.
     #[error("{}: format {found} is newer than {known}, the newest that this program reads", path.display())]
     NewerFormat {
@@ -190,8 +211,8 @@ impl DataDir {
         }
     }
 
-    /// Checks that the directory does not contain data of another etcd, unless it already belongs
-    /// to a machine.
+    /// Checks that the directory does not contain data of another etcd, unless its machine has been
+    /// running beside that.
     ///
     /// # Errors
     ///
@@ -201,8 +222,33 @@ impl DataDir {
             Some(found) if !self.path.join("node.json").exists() => {
                 Err(DataDirError::OtherEtcd { dir: self.path.clone(), found })
             }
+            Some(_) if self.path.join(MEMBER).is_dir() && etcd_guard::was_written(&self.path) => {
+                Err(DataDirError::MemberReplaced(self.path.clone()))
+            }
             _ => Ok(()),
         }
+    }
+
+    /// Keeps etcd from starting on a directory that has passed [`Self::check_other_etcd`].
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be moved or written.
+    pub fn keep_etcd_out(&self) -> Result<(), DataDirError> {
+        let member = self.path.join(MEMBER);
+        if member.is_dir() {
+            let aside = self.move_to_subdirectory(&[MEMBER])?;
+            tracing::warn!(
+                "moved member/ to {}: it has data of etcd, which this machine has never served",
+                aside.display()
+            );
+        } else if !member.exists() && etcd_guard::was_written(&self.path) {
+            tracing::warn!(
+                "{} was removed, but this machine still has its data; to start without it, use -i",
+                member.display()
+            );
+        }
+        Ok(etcd_guard::write(&self.path)?)
     }
 
     /// Checks that this process reads a log format in use in the directory.
@@ -291,6 +337,7 @@ impl DataDir {
         }
         let identity = identity.clone().requiring(log_format);
         identity.check(self.reads, &self.path.join("node.json"))?;
+        etcd_guard::write(&self.path)?;
         self.update_identity(&identity)?;
         self.restore_ownership();
         self.clear_pending_join()
@@ -301,7 +348,7 @@ impl DataDir {
     /// only root needs to.
     pub fn restore_ownership(&self) {
         let Ok(owner) = fs::metadata(&self.path) else { return };
-        for name in CONTENTS.iter().chain(&["LOCK"]) {
+        for name in CONTENTS.iter().chain(&["LOCK", MEMBER, GUARDED]) {
             restore_ownership(&self.path.join(name), &owner);
         }
     }
@@ -351,15 +398,20 @@ impl DataDir {
         if present.is_empty() {
             return Ok(None);
         }
-        let aside = self.path.join(Utc::now().format("replaced-%Y%m%dT%H%M%S%.3fZ").to_string());
+        self.move_to_subdirectory(&present).map(Some)
+    }
+
+    fn move_to_subdirectory(&self, names: &[&str]) -> Result<PathBuf, DataDirError> {
+        let time = Utc::now().format("%Y%m%dT%H%M%S%.3fZ");
+        let aside = self.path.join(format!("{ASIDE_PREFIX}{time}"));
         fs::create_dir(&aside).map_err(IoError::at("create", &aside))?;
-        for name in present {
+        for name in names {
             let path = self.path.join(name);
             fs::rename(&path, aside.join(name)).map_err(IoError::at("move", &path))?;
         }
         sync_dir(&aside)?;
         sync_dir(&self.path)?;
-        Ok(Some(aside))
+        Ok(aside)
     }
 
     /// Undoes [`Self::move_aside`] after a start that failed.

@@ -62,6 +62,11 @@ impl Restored {
         Self { format: FORMAT, origin, others }
     }
 
+    /// Returns whether a directory has the file.
+    pub fn exists(dir: &Path) -> bool {
+        path(dir).is_file()
+    }
+
     /// Reads the file of a data directory; `None` if there is none.
     ///
     /// # Errors

@@ -24,8 +24,12 @@ use super::force_new_cluster::{RecoverError, SurvivingLog, append, replay};
 use super::log::{Fork, LogPath, ToolError, fork_into};
 use super::new_cluster::Founding;
 use super::previous_tls::PreviousTls;
-use crate::backup::{BackupError, BackupStore, BackupUrl, Identities, Purpose, Series, fetch};
+use crate::backup::{
+    BackupError, BackupStore, BackupUrl, FetchAttempts, Identities, Purpose, Series, fetch,
+};
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
+use crate::storage::etcd_guard::is_guard;
+use crate::storage::unstarted;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
 use crate::util::printable::Printable;
@@ -121,7 +125,14 @@ pub async fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), Rest
     let data_dir = DataDir::open(&restore.into)?;
     let mut skipped = Vec::new();
     for found in &all {
-        match restore_from(&*destination, (found, newest), &data_dir, restore).await {
+        let mut attempts = FetchAttempts::begin(&*destination, &found.folder);
+        let restored = loop {
+            match restore_from(&*destination, (found, newest), &data_dir, restore).await {
+                Err(error) if is_of_backup(&error) && attempts.retry() => {}
+                restored => break restored,
+            }
+        };
+        match restored {
             Ok(restored) => {
                 for (folder, error) in skipped {
                     let location = restore.from.below(folder);
@@ -150,6 +161,7 @@ fn is_of_backup(error: &RestoreError) -> bool {
             | RestoreError::Recover(_)
             | RestoreError::Tool(ToolError::Log(_) | ToolError::Replay(_) | ToolError::History(_))
     );
+    let is_of_kind = is_of_kind || matches!(error, RestoreError::Backup(it) if it.is_missing());
     let causes = successors(Some(error as &dyn Error), |&error| error.source());
     let refused = causes.filter_map(|error| Some(error.downcast_ref::<io::Error>()?.kind()));
     is_of_kind && !refused.into_iter().any(|kind| DISK_FULL.contains(&kind))
@@ -166,6 +178,7 @@ async fn restore_from(
     let (fetched, founding) = (data_dir.drafts(), Founding::Replacement { reached: newest });
     let restored = async {
         fetch(destination, &found.folder, &fetched, Purpose::Keep, &restore.identities)?;
+        unstarted::mark(data_dir.path())?;
         match restore.at {
             Some(at) => {
                 restore_to((at, found.last < newest), data_dir, &fetched, restore, founding)
@@ -180,6 +193,7 @@ async fn restore_from(
             let _removed = fs::remove_dir_all(half);
         }
         let _removed = fs::remove_file(data_dir.tls_required());
+        let _removed = unstarted::clear(data_dir.path());
     }
     restored
 }
@@ -187,9 +201,8 @@ async fn restore_from(
 /// Returns whether a directory is missing or empty, except for files that any directory may
 /// contain.
 pub(super) fn is_free(dir: &Path) -> bool {
-    let mut names =
-        fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    names.all(|name| name == "LOCK" || name == "lost+found")
+    let mut paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.all(|path| path.ends_with("LOCK") || path.ends_with("lost+found") || is_guard(&path))
 }
 
 /// Returns the backups of the only cluster, those with the latest commands first. For a point in

@@ -30,6 +30,7 @@ mod ports;
 mod probes;
 mod proxies;
 mod restricted_joins;
+mod served_data;
 mod snapshot_settings;
 mod snapshots;
 #[path = "../support/mod.rs"]

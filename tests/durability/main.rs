@@ -3,6 +3,7 @@
 
 mod archive;
 mod backup;
+mod backup_erasure;
 #[cfg(feature = "s3")]
 mod bucket;
 mod checkpoint_damage;

@@ -81,7 +81,7 @@ fn wrong_advice_is_detected() {
         "run etcd log stats --url URL",
         "run etcd log sing",
         "run etcd machines",
-        "run etcd restore PATH",
+        "run etcd log fork PATH",
         "run etcd machine remove NAME NAME",
         "set --colour",
         "set --without-end",

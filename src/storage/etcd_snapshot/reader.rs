@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::sync::Once;
 
 use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
@@ -43,6 +44,15 @@ impl<R: Read + Seek> SnapshotReader<R> {
         Ok(Self { database: PageReader::open(file, bytes)?, has_hash })
     }
 
+    /// Warns if the file is the database of an etcd, which gets a write only some time after the WAL.
+    pub(crate) fn warn_if_database(&self) {
+        if !self.has_hash {
+            tracing::warn!(
+                "the file has no hash, like member/snap/db: if it is from an etcd 3 that was killed or still runs, it lacks the last acknowledged writes, which are only in the WAL; in that case, start that member and use etcdctl snapshot save, or stop it with SIGTERM before you copy the file"
+            );
+        }
+    }
+
     /// Returns the lifetime of each lease, in seconds.
     pub(crate) fn leases(&mut self) -> io::Result<BTreeMap<u64, u64>> {
         let mut lifetimes = BTreeMap::new();
@@ -79,7 +89,10 @@ pub(crate) fn read_snapshot(
     file: impl Read + Seek,
     each: &mut dyn FnMut(SnapshotKey) -> io::Result<()>,
 ) -> io::Result<()> {
+    // An import reads its file several times.
+    static WARNING: Once = Once::new();
     let mut snapshot = SnapshotReader::open(file)?;
+    WARNING.call_once(|| snapshot.warn_if_database());
     let (lifetimes, database) = (snapshot.leases()?, &mut snapshot.database);
     // The last revision of each key, by its hash; `None` if that has deleted it.
     let mut last = HashMap::<u128, Option<[u8; REVISION_BYTES]>>::new();

@@ -3,6 +3,7 @@
 //! ```text
 //! up to the compaction   the last version of each key, at its revision │ compact
 //! after it               every change, revision by revision
+//! with a bump            compact, at the raised revision
 //! ```
 //!
 //! Each command is folded, and its result compared with the snapshot. So a restore is exact, or fails.
@@ -46,8 +47,10 @@ pub(super) struct Summary {
 /// What has to be known of a snapshot before its first version.
 #[derive(Debug)]
 pub(super) struct Survey {
-    /// Its revision.
+    /// Its revision, including a bump.
     pub(super) last: Revision,
+    /// Whether the revision was raised, and all earlier ones count as compacted.
+    is_bumped: bool,
     /// The first revision that is readable; `None` without a compaction.
     compaction: Option<Revision>,
     /// The keys that this revision has deleted. Their values may be gone.
@@ -69,7 +72,12 @@ impl Survey {
             Ok(())
         })?;
         let compaction = (compaction > 1).then_some(Revision(compaction));
-        Ok(Self { last: Revision(last), compaction, deleted })
+        Ok(Self { last: Revision(last), is_bumped: false, compaction, deleted })
+    }
+
+    /// Raises the revision, unless the amount is 0.
+    pub(super) fn bumped_by(self, amount: u64) -> Self {
+        Self { last: Revision(self.last.0.saturating_add(amount)), is_bumped: amount > 0, ..self }
     }
 }
 
@@ -94,12 +102,12 @@ pub(super) fn convert(
     for (id, ttl) in &leases {
         log.grant(LeaseId(*id), Ttl::new(*ttl).unwrap_or(Ttl::MIN))?;
     }
-    let Survey { compaction: compact_at, deleted, .. } = survey;
+    let Survey { compaction: compact_at, deleted, last, is_bumped } = survey;
     let mut revisions = Revisions { log, leases, compact_at, deleted, part: Part::default() };
     snapshot.versions(&mut |revision, record, is_deletion| {
         revisions.add(Revision(revision), &record, is_deletion)
     })?;
-    let mut log = revisions.finish()?;
+    let mut log = revisions.finish(is_bumped.then_some(last))?;
     for command in settings.commands {
         log.append(command)?;
     }
@@ -261,9 +269,9 @@ impl<'s> Revisions<'s> {
         self.log.append(Command::TakeOver(TakeOver { revision, changes })).map(drop)
     }
 
-    fn finish(mut self) -> io::Result<Log<'s>> {
+    fn finish(mut self, bumped: Option<Revision>) -> io::Result<Log<'s>> {
         self.flush()?;
-        if let Some(revision) = self.compact_at {
+        for revision in self.compact_at.into_iter().chain(bumped) {
             self.compact(revision)?;
         }
         Ok(self.log)

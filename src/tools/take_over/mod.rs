@@ -36,6 +36,8 @@ pub struct SnapshotRestore {
     pub file: PathBuf,
     /// Whether to accept one without a hash, such as the database of a stopped etcd.
     pub without_hash: bool,
+    /// What is added to the revision. Unless it is 0, all earlier revisions count as compacted.
+    pub revision_bump: u64,
     /// The data directory of the new machine: it must be empty or not exist.
     pub into: PathBuf,
     /// The name of the new machine.
@@ -101,6 +103,11 @@ impl SnapshotRestore {
         } else if *first != self.name {
             writeln!(out, "{name} gets the data from {} when both run", Printable(first))?;
         }
+        if self.revision_bump == 0 {
+            tracing::warn!(
+                "if the cluster had writes after this snapshot, the revision goes back, and clients that watch or cache keys, such as Kubernetes, miss changes; in that case, restore with --bump-revision 1000000000 --mark-compacted"
+            );
+        }
         Ok(writeln!(out, "start {name} with the settings of etcd, and the data directory {dir}")?)
     }
 
@@ -111,6 +118,7 @@ impl SnapshotRestore {
         is_first: bool,
     ) -> Result<Summary, SnapshotRestoreError> {
         let survey = Survey::of(&mut snapshot).map_err(|it| self.invalid(it))?;
+        let survey = survey.bumped_by(self.revision_bump);
         let all: Vec<_> = self.members.iter().map(|(_, address)| address.clone()).collect();
         let others = self.members.iter().filter(|(name, _)| *name != self.name);
         let others = others.map(|(_, address)| address.clone()).collect();
@@ -120,6 +128,7 @@ impl SnapshotRestore {
             // Without a log, but so that a restore fails on all members if it fails on one.
             let converted = convert(&mut snapshot, survey, cluster, &mut |_| Ok(()));
             let summary = converted.map_err(|it| self.invalid(it))?;
+            data_dir.keep_etcd_out()?;
             restored.write(data_dir.path())?;
             data_dir.restore_ownership();
             return Ok(summary);
@@ -163,6 +172,11 @@ impl SnapshotRestore {
 }
 
 fn open(path: &Path, without_hash: bool) -> io::Result<Snapshot> {
+    if path.is_dir() {
+        return Err(io::Error::other(
+            "it is a directory; for backups, omit the flags for snapshots",
+        ));
+    }
     let (file, mut start) = (File::open(path)?, Vec::new());
     (&file).take(64).read_to_end(&mut start)?;
     if !is_snapshot(&start) {
@@ -174,5 +188,6 @@ fn open(path: &Path, without_hash: bool) -> io::Result<Snapshot> {
             "it has no hash, so it may be incomplete; use the file of etcdctl snapshot save, or --skip-hash-check",
         ));
     }
+    snapshot.warn_if_database();
     Ok(snapshot)
 }

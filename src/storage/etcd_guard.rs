@@ -1,0 +1,55 @@
+//! Keeps etcd out of a data directory. It ignores our files, and would create an empty cluster beside them.
+//!
+//! ```text
+//! member     a regular file where etcd needs a directory, so that it exits
+//! guarded    records that `member` was written
+//! ```
+//!
+//! | `member` | with `guarded` | without: the directory is of an earlier release |
+//! |---|---|---|
+//! | a directory | an operator expects that data to be served: the start stops | it was ignored so far, and is moved aside |
+//! | missing | an operator may expect the data to be gone: a warning | it is written |
+//!
+//! The record is not in `node.json`, where earlier releases refuse unknown fields.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::Path;
+
+use etcd_log::{IoError, write_durably};
+
+/// The name of etcd's directory, and of the file in its place.
+pub(super) const MEMBER: &str = "member";
+
+/// The name of the file that records the guard.
+pub(super) const GUARDED: &str = "guarded";
+
+/// The files and their texts, in the order in which they are written.
+const FILES: [(&str, &str); 2] = [
+    (
+        MEMBER,
+        "This file keeps etcd 3 from creating an empty cluster beside data that it cannot read.",
+    ),
+    (GUARDED, "This machine does not start if a directory has replaced the file named member."),
+];
+
+/// Writes the files that are missing, durably.
+pub(super) fn write(dir: &Path) -> Result<(), IoError> {
+    for (name, text) in FILES {
+        let path = dir.join(name);
+        if !path.exists() {
+            write_durably(&path, |mut file: &File| writeln!(file, "{text}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a directory has had the guard.
+pub(super) fn was_written(dir: &Path) -> bool {
+    dir.join(GUARDED).exists()
+}
+
+/// Returns whether a path is one of the files.
+pub(crate) fn is_guard(path: &Path) -> bool {
+    FILES.iter().any(|(name, _)| path.ends_with(name)) && path.is_file()
+}
