@@ -13,6 +13,9 @@ use crate::util::rate_limit::RateLimit;
 /// The port at which clients look for etcd.
 pub const ETCD_PORT: u16 = 2379;
 
+/// The default port for clients, at which the commands of this program look for a machine.
+pub const CLIENT_PORT: u16 = 4001;
+
 /// How one client port differs from others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PortRole {

@@ -20,7 +20,7 @@ use super::values::{
     parse_address, parse_data_limit, parse_election, parse_host, parse_host_and_port,
     parse_interval, parse_name, parse_segment_size, parse_size, parse_wait, secret,
 };
-use crate::api::{ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
+use crate::api::{CLIENT_PORT, ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
 use crate::node::JoinPolicy;
@@ -33,9 +33,6 @@ use crate::util::host_name::host_name;
 /// The latest log format that `--plays-format` accepts. Test builds also accept the next one, which
 /// stands for a future format without new commands.
 const MAX_SIMULATED_FORMAT: i64 = LogFormat::NEWEST.0 as i64 + cfg!(debug_assertions) as i64;
-
-/// The default client port.
-const CLIENT_PORT: u16 = 4001;
 
 /// The default timing of elections.
 const TIMING: Timing = Timing {
@@ -417,7 +414,7 @@ impl ServeArgs {
         let has_defaults = self.client_port == CLIENT_PORT && of_etcd.is_none();
         ListenAddresses {
             clients: [own].into_iter().chain(of_etcd).collect(),
-            etcd_if_free: has_defaults.then(|| at(ETCD_PORT)),
+            clients_if_free: has_defaults.then(|| at(ETCD_PORT)),
             sockets: Vec::new(),
             peers: vec![at(self.peer_port)],
             monitoring: self.metrics_address.into_iter().collect(),

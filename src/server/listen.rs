@@ -43,7 +43,7 @@ impl Ports {
         let sockets = addresses.sockets.iter().map(|it| SocketFile::bind(it));
         let sockets = sockets.collect::<Result<_, _>>()?;
         // Last, since another port may have this address.
-        clients.extend(addresses.etcd_if_free.and_then(listen_if_free));
+        clients.extend(addresses.clients_if_free.and_then(listen_if_free));
         Ok(Self { clients, sockets, peers, monitoring, page })
     }
 

@@ -25,8 +25,8 @@ use crate::util::task;
 pub struct ListenAddresses {
     /// For clients; at least one. The first is advertised by default.
     pub clients: Vec<(SocketAddr, PortRole)>,
-    /// For clients of etcd, if it is free.
-    pub etcd_if_free: Option<SocketAddr>,
+    /// For clients, if it is free: the other one of the ports 4001 and 2379.
+    pub clients_if_free: Option<SocketAddr>,
     /// The Unix sockets for clients.
     pub sockets: Vec<PathBuf>,
     /// For other machines; at least one. The first is advertised by default.

@@ -7,15 +7,12 @@ use clap::{Args, ValueEnum};
 
 use super::Contradiction;
 use super::values::{ClientUrl, List, Url, list, parse_member};
-use crate::api::{ETCD_PORT, PortRole};
+use crate::api::{CLIENT_PORT, ETCD_PORT, PortRole};
 use crate::cli::values::{parse_host, parse_own_host};
 use crate::server::Options;
 
 /// The id of the group of these flags. With any of them, the default ports are those of etcd.
 pub(in crate::cli) const HAS_NETWORK: &str = "network_of_etcd";
-
-/// The port at which the commands of this program look for a machine.
-const OWN_PORT: u16 = 4001;
 
 #[derive(Debug, Args)]
 #[group(id = HAS_NETWORK)]
@@ -127,7 +124,7 @@ impl NetworkArgs {
             // A setting that names no port for clients must not close their usual one.
             let own = listen.clients[0].0.ip();
             let loopback = if own.is_loopback() { own } else { Ipv4Addr::LOCALHOST.into() };
-            listen.etcd_if_free = Some(SocketAddr::new(loopback, OWN_PORT));
+            listen.clients_if_free = Some(SocketAddr::new(loopback, CLIENT_PORT));
         }
         let lists = [&self.listen_client_urls, &self.listen_client_http_urls];
         for url in lists.into_iter().flat_map(|list| items(list.as_ref())) {
