@@ -3,9 +3,8 @@
 //! A machine has only the *recipient*, which is the public key. A series names it in the file `recipient`.
 //! Reading needs the *identity*, which is the private key.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufReader, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use std::{fmt, iter};
 
 use age::secrecy::ExposeSecret as _;
 use age::{Decryptor, Encryptor, pq, x25519};
-use etcd_log::{IoError, write_durably};
+use etcd_log::{DurableFile, IoError, write_durably};
 
 use super::BackupError;
 use super::store::BackupStore;
@@ -168,16 +167,10 @@ impl Identities {
     pub fn generate(path: &Path) -> Result<Recipient, IoError> {
         let key = pq::Identity::generate();
         let recipient = Recipient::new(key.to_public());
-        let written = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)
-            .and_then(|mut file| {
-                writeln!(file, "# public key: {recipient}\n{}", key.to_string().expose_secret())?;
-                file.sync_all()
-            });
-        written.map(|()| recipient).map_err(IoError::at("create", path))
+        DurableFile::at(path).with_mode(0o600).only_new().write(|mut file| {
+            writeln!(file, "# public key: {recipient}\n{}", key.to_string().expose_secret())
+        })?;
+        Ok(recipient)
     }
 
     /// Returns the private key of a recipient.

@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{MetadataExt as _, fchown, symlink};
 use std::path::{Path, PathBuf};
 
-use etcd_log::{IoError, sync_dir, write_durably};
+use etcd_log::{DurableFile, IoError, create_dir_durably, write_durably};
 
 use super::BackupError;
 use super::store::{BackupStore, StoredFile};
@@ -91,39 +91,22 @@ impl BackupStore for Folder {
 
     fn put(&self, name: &str, file: &Path) -> Result<(), BackupError> {
         let path = self.path.join(name);
-        let folder = path.parent().unwrap_or(&self.path);
-        make_dirs(folder)?;
-        let draft = path.with_extension("tmp");
-        fs::copy(file, &draft).map_err(IoError::at("write", &draft))?;
-        let synced = File::open(&draft).and_then(|draft| draft.sync_all());
-        synced.map_err(IoError::at("sync", &draft))?;
-        // A hard link never replaces an existing file, unlike a rename. File systems without hard
-        // links get a check and a rename instead.
-        let named = match fs::hard_link(&draft, &path) {
-            Err(error) if lacks_hard_links(&error) && !path.exists() => fs::rename(&draft, &path),
-            named => named,
-        };
-        match fs::remove_file(&draft) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(IoError::at("remove", &draft)(error).into());
-            }
-            _ => {}
-        }
-        match named {
-            Err(_) if path.exists() => {
+        create_dir_durably(path.parent().unwrap_or(&self.path))?;
+        let mut from = File::open(file).map_err(IoError::at("read", file))?;
+        let mode = from.metadata().map_err(IoError::at("read", file))?.mode();
+        let new = DurableFile::at(&path).with_mode(mode).only_new();
+        match new.write(|mut out| io::copy(&mut from, &mut out).map(drop)) {
+            Err(error) if error.path == path && path.exists() => {
                 let is_same = is_same(file, &path).map_err(IoError::at("read", &path))?;
                 if is_same { Ok(()) } else { Err(BackupError::Other(path)) }
             }
-            named => {
-                named.map_err(IoError::at("write", &path))?;
-                Ok(sync_dir(folder)?)
-            }
+            written => Ok(written?),
         }
     }
 
     fn replace(&self, name: &str, file: &Path) -> Result<(), BackupError> {
         let path = self.path.join(name);
-        make_dirs(path.parent().unwrap_or(&self.path))?;
+        create_dir_durably(path.parent().unwrap_or(&self.path))?;
         Ok(write_durably(&path, |mut out| {
             // The file stays as private as it was.
             if let Ok(old) = fs::metadata(&path) {
@@ -168,30 +151,9 @@ impl BackupStore for Folder {
     }
 }
 
-/// Returns whether an error means that the file system has no hard links, like those of many USB
-/// sticks.
-fn lacks_hard_links(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::PermissionDenied)
-}
-
 /// Returns whether a file is incomplete: it is being written, or its writer was stopped.
 fn is_incomplete(name: &str) -> bool {
     Path::new(name).extension().is_some_and(|end| end == "tmp")
-}
-
-/// Creates a directory and its parents durably.
-fn make_dirs(folder: &Path) -> Result<(), IoError> {
-    if folder.as_os_str().is_empty() || folder.is_dir() {
-        return Ok(());
-    }
-    let parent = folder.parent().unwrap_or(Path::new(""));
-    make_dirs(parent)?;
-    match fs::create_dir(folder) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(IoError::at("create", folder)(error))
-        }
-        _ => sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent }),
-    }
 }
 
 fn is_same(one: &Path, other: &Path) -> io::Result<bool> {

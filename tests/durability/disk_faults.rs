@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::Server;
+use crate::support::{Server, etcd};
 
 /// Small segments and frequent checkpoints, so that many files are sealed.
 const ARGS: [&str; 8] =
@@ -125,4 +125,26 @@ fn process_exits_when_fsync_of_the_archive_fails() {
     let fault = Fault { call: "fsync", path: "archive", error: "EIO", from: 3 };
     let words = "archive: Input/output error (os error 5)";
     assert_fault_stops_the_process_without_loss(&fault, words);
+}
+
+/// A file whose directory is not synced can be gone after a power loss.
+#[test]
+fn keys_and_revocations_are_not_reported_as_written_unless_their_directory_is_synced() {
+    if !can_inject() {
+        assert!(std::env::var_os("CI").is_none(), "strace cannot inject faults");
+        eprintln!("skipped: strace cannot inject faults");
+        return;
+    }
+    let dir = TempDir::new().unwrap();
+    for args in [&["cert", "init"][..], &["cert", "client", "alice"]] {
+        assert!(etcd(args).current_dir(dir.path()).output().unwrap().status.success());
+    }
+    for line in ["cert revoke alice", "cert client bob", "backup keygen certs/backup.key"] {
+        let mut strace = Command::new("strace");
+        strace.args(["-f", "-o", "/dev/null", "-e", "inject=fsync:error=EIO", "-P"]);
+        strace.arg(dir.path().join("certs")).arg(env!("CARGO_BIN_EXE_etcd")).args(line.split(' '));
+        let output = strace.current_dir(dir.path()).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("cannot sync certs"), "{line}: {error}");
+    }
 }
