@@ -52,6 +52,7 @@ impl Node {
             backup,
             certificates: certificates.map(|(port, until)| (port, until.into())).collect(),
             faults: faults.chain(damaged).chain(self.data_limit_fault()).chain(unerased).collect(),
+            warnings: self.warnings(),
             erasure: self.erasure_status(),
         }
     }

@@ -25,6 +25,8 @@ pub struct Details {
     pub certificates: BTreeMap<String, DateTime<Utc>>,
     /// The faults of its storage, for people.
     pub faults: Vec<String>,
+    /// Where the cluster is less protected than its operator may assume, for people.
+    pub warnings: Vec<String>,
     /// How far it is with the erasures; absent if it knows of none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erasure: Option<ErasureStatus>,

@@ -3,6 +3,7 @@
 //! One machine asks the others through their peer ports. So the command needs only one client port
 //! or admin socket, and no leader.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use bytesize::ByteSize;
@@ -68,6 +69,8 @@ pub struct ClusterStatus {
     authentication: Option<bool>,
     machines: Vec<MachineRow>,
     problems: Vec<String>,
+    /// What any machine warns of. The health does not depend on it.
+    warnings: BTreeSet<String>,
 }
 
 impl ClusterStatus {
@@ -117,12 +120,14 @@ impl ClusterStatus {
         // A leader that has lost its majority may not have noticed that yet.
         let leader = machines.iter().find(|it| is_leader(it) && outage.is_none());
         let newest = machines.iter().filter(|it| it.status.is_some()).max_by_key(|it| it.index);
+        let details = machines.iter().filter_map(|it| it.status.as_ref());
         Ok(Self {
             cluster: response.cluster().unwrap_or_default().to_string(),
             health,
             reported_by: response.url,
             leader: leader.map(|leader| leader.name.clone()),
             authentication: newest.and_then(|it| Some(it.status.as_ref()?.authentication)),
+            warnings: details.flat_map(|it| it.warnings.clone()).collect(),
             machines,
             problems,
         })
@@ -175,9 +180,10 @@ impl ClusterStatus {
         let now = Utc::now();
         table::write(out, titles, self.machines.iter().map(|machine| cells(machine, now)))?;
         write_erasure(&self.machines, out)?;
-        if !self.problems.is_empty() {
+        if !self.problems.is_empty() || !self.warnings.is_empty() {
             writeln!(out)?;
         }
+        self.warnings.iter().try_for_each(|it| writeln!(out, "warning: {}", Printable(it)))?;
         self.problems.iter().try_for_each(|it| writeln!(out, "problem: {}", Printable(it)))
     }
 }
