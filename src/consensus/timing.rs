@@ -23,6 +23,14 @@ impl Default for Timing {
     }
 }
 
+impl Timing {
+    /// Lengthens a timeout between machines for long links. A heartbeat interval is meant to be at least
+    /// a round trip, and no exchange takes more than five.
+    pub(crate) fn for_links(&self, timeout: Duration) -> Duration {
+        timeout.max(self.election.0.min(5 * self.heartbeat))
+    }
+}
+
 /// A generator of random durations, not fit for secrets (splitmix64; Steele, Lea and Flood, "Fast
 /// splittable pseudorandom number generators", 2014).
 #[derive(Clone, Debug)]

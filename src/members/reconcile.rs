@@ -52,7 +52,7 @@ impl Members {
 
     async fn take_step(&self) {
         // The applied state may predate changes by other leaders.
-        if self.barrier.pass(RESPONSE_TIMEOUT).await.is_err() {
+        if self.barrier.confirm(RESPONSE_TIMEOUT).await.is_err() {
             return;
         }
         let Some(step) = self.next_step() else { return };

@@ -69,7 +69,7 @@ impl Members {
     }
 
     async fn try_to_register(&self) -> Result<(), JoinError> {
-        self.barrier.pass(TIMEOUT).await?;
+        self.barrier.confirm(TIMEOUT).await?;
         if self.published.index() == Index(0) {
             let (cluster, format) = (self.identity.cluster, self.identity.reads);
             let sync = Command::Sync { cluster, format };
@@ -95,7 +95,7 @@ impl Members {
         }
         self.write_own_address().await?;
         // Wait until this machine has applied its registration, too.
-        Ok(self.barrier.pass(TIMEOUT).await?)
+        Ok(self.barrier.confirm(TIMEOUT).await?)
     }
 
     /// Changes the progress from one state to another. Returns whether it was in the first one:

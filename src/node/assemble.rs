@@ -1,6 +1,7 @@
 //! Assembles a machine from its parts. A server process and a simulation both use this.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_log::{LogId, LogStorage};
 use etcd_projections::State;
@@ -83,7 +84,8 @@ pub async fn start<L: LogStorage>(
     let current = Checkpoints::new(stored.checkpoints.clone(), &checkpoint, file.as_ref());
     let network = Arc::clone(&environment.network);
     let metrics = environment.metrics.clone();
-    let peers = Peers::with_metrics(identity.machine.node, identity.cluster, network, metrics);
+    let peers = Peers::with_metrics(identity.machine.node, identity.cluster, network, metrics)
+        .with_min_timeout(environment.timing.for_links(Duration::ZERO));
     let (publisher, reader) = published::channel(checkpoint.state, checkpoint.applied);
     let recording = parts.events.as_ref().and_then(|events| record(events, &stored.disk));
     if let Some(events) = &parts.events {

@@ -98,7 +98,7 @@ impl Node {
         let own = self.inner.peer_auto_tls.as_ref();
         let own = own.ok_or_else(|| impossible("it does not run with --peer-auto-tls"))?;
         // Another machine may have just added or removed the token.
-        let passed = self.inner.reads.barrier.pass(BARRIER_TIMEOUT).await;
+        let passed = self.inner.reads.barrier.confirm(BARRIER_TIMEOUT).await;
         passed.map_err(|_| PeerRefusal::NotReady)?;
         if !is_valid_join_token(&self.access(), id, secret) {
             if self.inner.logins.is_warning_due() {

@@ -42,7 +42,7 @@ impl StartupGate {
         let gate = Self { is_open: is_open.clone() };
         task::spawn(async move {
             let begun = Instant::now();
-            while barrier.pass(TRY).await.is_err() {
+            while barrier.confirm(TRY).await.is_err() {
                 if begun.elapsed() >= TIMEOUT && !consensus.is_alone() {
                     break;
                 }

@@ -1,5 +1,8 @@
 //! The client side of the peer protocol: the address of each machine, and a pool of idle
 //! connections.
+//!
+//! The timeout of a request applies to connecting, and then again to the response. Otherwise, on a long
+//! link, no request would succeed on a new connection, and none would ever reach the pool.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -26,6 +29,7 @@ use super::refusal::PeerRefusal;
 use crate::metrics::Metrics;
 use crate::util::blocking::busy;
 use crate::util::lock::lock;
+use crate::util::task;
 
 /// The maximum number of idle connections to a machine: two for each batch in flight, and a few more.
 const IDLE: usize = 20;
@@ -47,6 +51,8 @@ const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Peers {
     inner: Arc<Inner>,
+    /// No timeout is shorter, unless a client has set it.
+    min_timeout: Duration,
 }
 
 struct Inner {
@@ -70,6 +76,17 @@ struct Peer {
     address: Arc<str>,
     idle: Vec<Box<dyn Stream>>,
 }
+
+/// What a connection was opened for. It is reused only while all of this is current.
+#[derive(Clone)]
+struct Route {
+    node: NodeId,
+    to: Arc<str>,
+    name: Option<Arc<str>>,
+    generation: u64,
+}
+
+type Connected = Result<Box<dyn Stream>, CallError>;
 
 impl Peers {
     /// Creates an empty address book. The cluster of a machine that has not joined one yet is zero.
@@ -97,7 +114,13 @@ impl Peers {
                 hints: UnconfirmedHints::default(),
                 metrics,
             }),
+            min_timeout: Duration::ZERO,
         }
+    }
+
+    /// Sets the time that the links need for any exchange.
+    pub(crate) fn with_min_timeout(self, min_timeout: Duration) -> Self {
+        Self { min_timeout, ..self }
     }
 
     /// Returns a random number that distinguishes this process from others with the same identity,
@@ -161,6 +184,8 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Response, CallError> {
         let body = busy(request.is_long(), || encoding::encode_request(request, payload));
+        let is_clients = matches!(request, Request::Member { .. } | Request::Leave { .. });
+        let timeout = if is_clients { timeout } else { timeout.max(self.min_timeout) };
         let begun = Instant::now();
         let response = self.ask_in_bytes(node, request, &body, timeout).await;
         let metrics = &self.inner.metrics;
@@ -185,54 +210,80 @@ impl Peers {
         body: &[u8],
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        let to = self.address(node).ok_or_else(|| unknown(node))?;
-        let (name, generation) = (self.name(node), self.generation());
+        let route = self.route(node)?;
+        let stream = self.stream_for(&route, timeout).await?;
+        let mut conversation = self.conversation(node, &route.to, stream);
         let mut sent = false;
         let late = |sent| {
             self.drop_idle(node);
-            let (to, late) = (Arc::clone(&to), io::Error::from(io::ErrorKind::TimedOut));
+            let (to, late) = (Arc::clone(&route.to), io::Error::from(io::ErrorKind::TimedOut));
             if sent {
                 CallError::Lost { to, source: late.into() }
             } else {
                 CallError::NotSent { to, source: late }
             }
         };
-        let sending = tokio::time::timeout(timeout, self.begin(node, &to, body, &mut sent)).await;
-        let (mut conversation, mut part) = sending.unwrap_or_else(|_| Err(late(sent)))?;
+        let sending = tokio::time::timeout(timeout, async {
+            conversation.send(FrameKind::Request, body).await?;
+            sent = true;
+            conversation.next().await
+        });
+        let mut part = sending.await.unwrap_or_else(|_| Err(late(sent)))?;
         let busy = ProgressTimeout::begin(BUSY_TIMEOUT);
         loop {
             if let Part::Response(response) = part {
-                if generation == self.generation() {
-                    self.put_back(node, &to, name.as_deref(), conversation.stream);
-                }
+                self.put_back(&route, conversation.stream);
                 return Ok(response);
             }
             if !matches!(request, Request::Append { .. }) {
                 return Err(conversation.unexpected_stream());
             }
-            let next = tokio::time::timeout(KEEP_ALIVE_TIMEOUT, conversation.next());
+            let next =
+                tokio::time::timeout(KEEP_ALIVE_TIMEOUT.max(self.min_timeout), conversation.next());
             let next = busy.wait(next).await.map(Result::ok).ok().flatten();
             part = next.unwrap_or_else(|| Err(late(true)))?;
         }
     }
 
-    /// Sends a request, and returns the first part of the response.
-    async fn begin(
-        &self,
-        node: NodeId,
-        to: &Arc<str>,
-        body: &[u8],
-        sent: &mut bool,
-    ) -> Result<(Conversation, Part), CallError> {
+    /// Connects to a machine unless there is an idle connection. Unlike a request, this certainly has
+    /// had no effect if it is cancelled.
+    pub(crate) async fn connect_ahead(&self, node: NodeId) -> Result<(), CallError> {
+        let route = self.route(node)?;
         let stream = match self.take_idle(node) {
             Some(stream) => stream,
-            None => self.connect(node, to).await?,
+            None => self.connect(node, &route.to).await?,
         };
-        let mut conversation = self.conversation(node, to, stream);
-        conversation.send(FrameKind::Request, body).await?;
-        *sent = true;
-        let part = conversation.next().await?;
-        Ok((conversation, part))
+        self.put_back(&route, stream);
+        Ok(())
+    }
+
+    /// Returns an idle connection, or a new one. A handshake that exceeds `timeout` continues for a
+    /// later request.
+    async fn stream_for(&self, route: &Route, timeout: Duration) -> Connected {
+        if let Some(stream) = self.take_idle(route.node) {
+            return Ok(stream);
+        }
+        let this = self.clone();
+        let Route { node, to, .. } = route.clone();
+        let mut connecting = async move { this.connect(node, &to).await }.boxed();
+        let connected = tokio::time::timeout(timeout, &mut connecting).await;
+        connected.unwrap_or_else(|_| {
+            task::spawn(self.clone().finish_connecting(route.clone(), connecting));
+            Err(not_connected(&route.to))
+        })
+    }
+
+    /// Adds a connection to the pool after a first request: the other machine closes unused ones.
+    async fn finish_connecting(self, route: Route, connecting: impl Future<Output = Connected>) {
+        let Ok(stream) = connecting.await else { return };
+        let mut conversation = self.conversation(route.node, &route.to, stream);
+        conversation.timeout = CONNECT_TIMEOUT.max(self.min_timeout);
+        let body = encoding::encode_request(&Request::Process, &[]);
+        if conversation.send(FrameKind::Request, &body).await.is_ok()
+            && conversation.response().await.is_ok()
+        {
+            self.put_back(&route, conversation.stream);
+        }
     }
 
     /// Sends a request to an address, and returns the response with the identity of the machine
@@ -287,8 +338,10 @@ impl Peers {
     ) -> Result<(NodeId, Response), CallError> {
         let to = Arc::<str>::from(address);
         let body = encoding::encode_request(request, &[]);
+        let timeout = timeout.max(self.min_timeout);
+        let connected = tokio::time::timeout(timeout, self.connect(node, &to)).await;
+        let stream = connected.map_err(|_| not_connected(&to))??;
         let asking = async {
-            let stream = self.connect(node, &to).await?;
             let mut conversation = self.conversation(node, &to, stream);
             conversation.send(FrameKind::Request, &body).await?;
             match conversation.response().await {
@@ -335,7 +388,7 @@ impl Peers {
         let to = self.address(node).ok_or_else(|| unknown(node))?;
         let stream = self.connect(node, &to).await?;
         let mut conversation = self.conversation(node, &to, stream);
-        conversation.timeout = timeout;
+        conversation.timeout = timeout.max(self.min_timeout);
         conversation.send(FrameKind::Request, &encoding::encode_request(request, &[])).await?;
         Ok(conversation)
     }
@@ -347,10 +400,10 @@ impl Peers {
     }
 
     /// Connects to a machine; `node` is zero if any machine may respond.
-    async fn connect(&self, node: NodeId, to: &Arc<str>) -> Result<Box<dyn Stream>, CallError> {
+    async fn connect(&self, node: NodeId, to: &Arc<str>) -> Connected {
         let name = self.name(node);
         let connecting = self.inner.network.connect(to, name.as_deref());
-        let connected = with_timeout(CONNECT_TIMEOUT, connecting).await;
+        let connected = with_timeout(CONNECT_TIMEOUT.max(self.min_timeout), connecting).await;
         connected
             .map(network::buffered)
             .map_err(|source| CallError::NotSent { to: Arc::clone(to), source })
@@ -374,11 +427,17 @@ impl Peers {
         }
     }
 
-    /// Returns a connection to the pool, unless the machine has moved or was renamed meanwhile.
-    fn put_back(&self, node: NodeId, to: &Arc<str>, name: Option<&str>, stream: Box<dyn Stream>) {
-        if let Some(peer) = lock(&self.inner.book).get_mut(&node)
-            && peer.address == *to
-            && self.name(node).as_deref() == name
+    fn route(&self, node: NodeId) -> Result<Route, CallError> {
+        let to = self.address(node).ok_or_else(|| unknown(node))?;
+        Ok(Route { node, to, name: self.name(node), generation: self.generation() })
+    }
+
+    /// Returns a connection to the pool, unless its route is outdated.
+    fn put_back(&self, route: &Route, stream: Box<dyn Stream>) {
+        if let Some(peer) = lock(&self.inner.book).get_mut(&route.node)
+            && peer.address == route.to
+            && self.name(route.node) == route.name
+            && self.generation() == route.generation
             && peer.idle.len() < IDLE
         {
             peer.idle.push(stream);
@@ -399,6 +458,10 @@ pub(crate) fn is_from_expected<T>(responded: &Result<T, CallError>) -> bool {
         }
         Err(_) => false,
     }
+}
+
+fn not_connected(to: &Arc<str>) -> CallError {
+    CallError::NotSent { to: Arc::clone(to), source: io::ErrorKind::TimedOut.into() }
 }
 
 fn unknown(node: NodeId) -> CallError {

@@ -26,7 +26,7 @@ use crate::util::task;
 /// The maximum number of waiting reads. Further ones wait for a slot.
 const QUEUE: usize = 16 << 10;
 
-/// How long a round may take. Its reads have timeouts of their own.
+/// How long a round may take on short links, without connecting. Its reads have timeouts of their own.
 pub(crate) const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The entry that must be applied before a read.
@@ -41,7 +41,7 @@ pub(crate) struct Rounds<T> {
 }
 
 impl<T: Copy + Send + 'static> Rounds<T> {
-    /// Starts the task that asks the leader.
+    /// Starts the task that asks the leader. Each round has to end by a timeout of its own.
     pub(crate) fn start<R>(consensus: Consensus, round: impl Fn() -> R + Send + 'static) -> Self
     where
         R: Future<Output = Result<T, Unavailable>> + Send + 'static,
@@ -50,8 +50,7 @@ impl<T: Copy + Send + 'static> Rounds<T> {
         task::spawn(async move {
             let mut waiting = Vec::new();
             while requests.recv_many(&mut waiting, QUEUE).await > 0 {
-                let round = tokio::time::timeout(ROUND_TIMEOUT, round()).await;
-                let result = round.unwrap_or(Err(Unavailable::NoMajority));
+                let result = round().await;
                 for sender in waiting.drain(..) {
                     // A closed receiver needs no response.
                     let _gone = sender.send(result);
@@ -102,15 +101,20 @@ impl Barrier {
     /// Waits until the published state contains every write that was answered before this call.
     /// Retries until `timeout` has passed.
     pub(crate) async fn pass(&self, timeout: Duration) -> Result<(), Unavailable> {
-        // An attempt takes at most two rounds. It usually succeeds at once, and setting a timer
-        // would be a good part of its cost.
+        // An attempt takes at most two rounds, and each may have to connect. It usually succeeds at
+        // once, and setting a timer would be a good part of its cost.
         let deadline = Instant::now() + timeout;
-        if timeout > 2 * ROUND_TIMEOUT
+        if timeout > 4 * self.consensus.timing.for_links(ROUND_TIMEOUT)
             && let Ok(upto) = self.rounds.next().await
         {
             return self.applied(upto, deadline).await;
         }
         self.applied(self.rounds.succeed(deadline).await?, deadline).await
+    }
+
+    /// As [`Self::pass`], for a timeout that no client has set: it is longer on long links.
+    pub(crate) async fn confirm(&self, timeout: Duration) -> Result<(), Unavailable> {
+        self.pass(self.consensus.timing.for_links(timeout)).await
     }
 
     /// Returns whether the published state certainly contains every answered write. This needs no
@@ -137,7 +141,11 @@ impl Barrier {
 
 async fn round(consensus: Consensus, peers: Peers) -> Passed {
     match consensus.role() {
-        Role::Leader => consensus.read_barrier().await.map_err(|_| Unavailable::NoMajority),
+        Role::Leader => {
+            let timeout = consensus.timing.for_links(ROUND_TIMEOUT);
+            let confirmed = tokio::time::timeout(timeout, consensus.read_barrier()).await;
+            confirmed.ok().and_then(Result::ok).ok_or(Unavailable::NoMajority)
+        }
         Role::Follower(leader) => ask(&peers, leader).await,
         Role::LeaderWithoutQuorum => Err(Unavailable::NoMajority),
         Role::NoLeader => Err(Unavailable::NoLeader),

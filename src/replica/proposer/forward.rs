@@ -13,8 +13,8 @@ use etcd_log::{Command, NodeId};
 use tokio::time::Instant;
 
 use super::{
-    BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Packed, Queued, RETRY, Recipient, Task, refuse_all,
-    respond_to_all,
+    BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Packed, ProposerContext, Queued, RETRY, Recipient,
+    Task, refuse_all, respond_to_all,
 };
 use crate::consensus::{Applied, Consensus};
 use crate::peers::{
@@ -52,12 +52,7 @@ impl Task {
         let timeout =
             RESPONSE_TIMEOUT + transfer_time(commands.iter().map(Command::written_size).sum());
         let request = Request::Propose { commands };
-        let asked = self.context.peers.ask(leader, &request, &[], timeout);
-        let asked = tokio::select! {
-            asked = asked => asked.map_err(|error| to_proposal_error(&error)),
-            // The former leader may or may not have the commands.
-            () = leader_lost(&self.context.consensus, leader) => Err(ProposalError::Unknown),
-        };
+        let asked = ask_leader(&self.context, leader, &request, timeout).await;
         let published = self.context.published.clone();
         match asked {
             Ok(Response::Applied(placed)) => {
@@ -77,6 +72,27 @@ impl Task {
                 tokio::time::sleep(RETRY).await;
             }
         }
+    }
+}
+
+/// Sends commands to the leader, and waits for its response for as long as one can be expected.
+async fn ask_leader(
+    context: &ProposerContext,
+    leader: NodeId,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Response, ProposalError> {
+    let ProposerContext { consensus, peers, .. } = context;
+    tokio::select! {
+        biased;
+        connected = peers.connect_ahead(leader) => connected.map_err(|_| ProposalError::NotLeader)?,
+        () = leader_lost(consensus, leader) => return Err(ProposalError::NotLeader),
+    }
+    tokio::select! {
+        biased;
+        asked = peers.ask(leader, request, &[], timeout) => asked.map_err(|it| to_proposal_error(&it)),
+        // The former leader may or may not have the commands.
+        () = leader_lost(consensus, leader) => Err(ProposalError::Unknown),
     }
 }
 
@@ -131,8 +147,8 @@ async fn leader_lost(consensus: &Consensus, leader: NodeId) {
                 lost_since = None;
                 continue;
             }
-            Some(_) => FORMER_LEADER_TIMEOUT,
-            None => LEADERSHIP_LOST_TIMEOUT,
+            Some(_) => FORMER_LEADER_TIMEOUT.max(2 * consensus.timing.heartbeat),
+            None => consensus.timing.for_links(LEADERSHIP_LOST_TIMEOUT),
         };
         if lost_since.get_or_insert_with(Instant::now).elapsed() >= max_wait {
             return;
