@@ -63,7 +63,7 @@ use load::{Load, LoadGauge};
 use pack::Packed;
 use queue::{Queue, Queued, SMALL_BYTES, queue};
 use rebase::rebase;
-use recipient::{Recipient, refuse_all, respond_to_all};
+use recipient::{Claim, Recipient, refuse_all, respond_to_all};
 use ticket::QueueTicket;
 
 pub(crate) use check::TIMEOUT as CHECK_TIMEOUT;
@@ -248,13 +248,24 @@ impl Proposer {
 
     /// Proposes commands that another machine forwarded. Returns the response to it once they are
     /// applied here. Unless that machine knows the data limit, it refuses all commands or none.
+    ///
+    /// Commands that are still queued when this machine does not lead are refused without the task.
+    /// That may be forwarding to their sender, whose own task waits for this response.
     pub(crate) async fn propose_group(
         &self,
         commands: Vec<Command>,
         knows_data_limit: bool,
     ) -> Result<Response, ProposalError> {
-        let placed = self.queue.push_group(commands, knows_data_limit).await?;
-        placed.await.unwrap_or(Err(ProposalError::Unknown))
+        let claim = Claim::default();
+        let mut placed = self.queue.push_group(commands, knows_data_limit, claim.clone()).await?;
+        loop {
+            if let Ok(placed) = tokio::time::timeout(RETRY, &mut placed).await {
+                return placed.unwrap_or(Err(ProposalError::Unknown));
+            }
+            if !self.consensus.leads() && claim.take() {
+                return Err(ProposalError::NotLeader);
+            }
+        }
     }
 }
 
@@ -453,7 +464,9 @@ async fn batch_timeout(consensus: &Consensus) {
         tokio::time::sleep(interval).await;
         if consensus.leads() {
             since = None;
-        } else if since.get_or_insert_with(Instant::now).elapsed() >= LEADERSHIP_LOST_TIMEOUT {
+        } else if since.get_or_insert_with(Instant::now).elapsed()
+            >= consensus.timing.for_links(LEADERSHIP_LOST_TIMEOUT)
+        {
             return;
         }
     }

@@ -80,7 +80,9 @@ impl Task {
                     None => {}
                 },
                 Queued::Group { commands, sender, .. } => {
-                    packed.add_group(commands, sender, &mut fits);
+                    if sender.claim.take() {
+                        packed.add_group(commands, sender, &mut fits);
+                    }
                 }
             }
         }
@@ -146,14 +148,14 @@ mod tests {
     use super::*;
     use crate::consensus::Applied;
     use crate::peers::LogPosition;
-    use crate::replica::proposer::recipient::respond_to_all;
+    use crate::replica::proposer::recipient::{Claim, respond_to_all};
 
     /// Returns how many commands of a group are packed if only `fitting` fit, and the response to it.
     fn packed(fitting: &[u64], knows_data_limit: bool) -> (usize, Result<Response, ProposalError>) {
         let compact = |number| Command::Compact { revision: Revision(number) };
         let ((response, mut receiver), mut packed) = (oneshot::channel(), Packed::default());
         let fits = |command: &Command| fitting.iter().any(|number| compact(*number) == *command);
-        let sender = GroupSender { knows_data_limit, response };
+        let sender = GroupSender { knows_data_limit, response, claim: Claim::default() };
         packed.add_group((0..3).map(compact).collect(), sender, fits);
         respond_to_all(packed.waiting, Applied { entry: RaftIndex(9), receipts: Vec::new() });
         (packed.commands.len(), receiver.try_recv().unwrap())

@@ -14,7 +14,7 @@ use etcd_log::{Command, Term};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::recipient::GroupSender;
+use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
@@ -169,6 +169,7 @@ impl Queue {
         &self,
         commands: Vec<Command>,
         knows_data_limit: bool,
+        claim: Claim,
     ) -> Result<oneshot::Receiver<Result<Response, ProposalError>>, ProposalError> {
         let (arrived, sizes) = (Instant::now(), commands.iter().map(Command::written_size));
         let (bytes, are_small) = sizes.fold((0, true), |(sum, are_small), bytes| {
@@ -177,7 +178,7 @@ impl Queue {
         let space = tokio::time::timeout(SPACE_TIMEOUT, self.space(bytes, are_small)).await;
         let space = space.map_err(|_| ProposalError::NoMajority)?;
         let (response, placed) = oneshot::channel();
-        let sender = GroupSender { knows_data_limit, response };
+        let sender = GroupSender { knows_data_limit, response, claim };
         let request = Queued::Group { commands, bytes, are_small, arrived, _space: space, sender };
         self.requests.send(request).await.map_err(|_| ProposalError::NotLeader)?;
         Ok(placed)
@@ -277,9 +278,12 @@ mod tests {
         timeout::begin();
         let (queue, _exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES - 1000), None).await.unwrap();
-        let refused = queue.push_group(vec![set(SMALL_BYTES)], true).await;
+        let refused = queue.push_group(vec![set(SMALL_BYTES)], true, Claim::default()).await;
         assert_eq!(refused.map(drop), Err(ProposalError::NoMajority));
-        assert!(queue.push_group(vec![set(1000)], true).await.is_ok(), "small ones have space");
+        assert!(
+            queue.push_group(vec![set(1000)], true, Claim::default()).await.is_ok(),
+            "small ones have space"
+        );
     }
 
     /// Another machine forwards all its waiting commands at once.
@@ -288,7 +292,7 @@ mod tests {
         timeout::begin();
         let (queue, mut exit) = queue();
         let _full = queue.push(set(MAX_QUEUED_BYTES), None).await.unwrap();
-        let _placed = queue.push_group(vec![set(1000); 100], true).await.unwrap();
+        let _placed = queue.push_group(vec![set(1000); 100], true, Claim::default()).await.unwrap();
         let (large, small) = (exit.recv().await.unwrap(), exit.recv().await.unwrap());
         assert!(!large.is_small() && small.is_small() && small.size().1 > SMALL_BYTES);
     }

@@ -1,5 +1,8 @@
 //! Those who wait for a batch, and how they get its commits.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use tokio::sync::oneshot;
 
 use super::ticket::QueuedCommand;
@@ -12,6 +15,18 @@ pub(super) struct GroupSender {
     /// Whether it understands [`Response::OverDataLimit`].
     pub(super) knows_data_limit: bool,
     pub(super) response: oneshot::Sender<Result<Response, ProposalError>>,
+    pub(super) claim: Claim,
+}
+
+/// Decides whether a queued group is proposed or withdrawn. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Claim(Arc<AtomicBool>);
+
+impl Claim {
+    /// Returns `true` to the first caller only.
+    pub(super) fn take(&self) -> bool {
+        !self.0.swap(true, Ordering::Relaxed)
+    }
 }
 
 impl GroupSender {
