@@ -14,14 +14,14 @@ use super::assemble::NodeParts;
 use super::certificate_authority::PeerAutoTls;
 use super::reads::Reads;
 use crate::backup::BackupTask;
-use crate::consensus::{Consensus, Environment};
+use crate::consensus::{Consensus, Environment, Role};
 use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
 use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
 use crate::replica::data_limit::DataLimits;
 use crate::replica::error::{Unavailable, WriteError};
-use crate::replica::keep_alive::has_space;
+use crate::replica::keep_alive::{has_space, is_renewal};
 use crate::replica::proposed::Proposed;
 use crate::replica::proposer::{Proposer, ProposerContext};
 use crate::replica::shutdown::Shutdown;
@@ -161,7 +161,9 @@ impl Node {
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
-        if !has_space(&self.inner.disk, &command) {
+        let is_forwarded =
+            || is_renewal(&command) && matches!(self.inner.consensus.role(), Role::Follower(_));
+        if !has_space(&self.inner.disk, &command) && !is_forwarded() {
             return Err(WriteError::DiskFull);
         }
         if self.is_founding() {

@@ -132,7 +132,10 @@ impl Node {
         commands: Vec<Command>,
     ) -> Result<Response, PeerRefusal> {
         if !commands.iter().all(|command| has_space(&self.inner.disk, command)) {
-            return Err(PeerRefusal::Proposal(ProposalError::DiskFull));
+            // After a handover, the sender tries the successor.
+            let leads = self.inner.consensus.leads();
+            let why = if leads { ProposalError::DiskFull } else { ProposalError::NotLeader };
+            return Err(PeerRefusal::Proposal(why));
         }
         if self.is_founding() {
             return Err(PeerRefusal::Proposal(ProposalError::NoMajority));

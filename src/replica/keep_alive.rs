@@ -14,3 +14,9 @@ pub(crate) fn keeps_alive(command: &Command) -> bool {
 pub(crate) fn has_space(disk: &DiskSpace, command: &Command) -> bool {
     if keeps_alive(command) { disk.has_half_reserve() } else { !disk.is_low() }
 }
+
+/// Returns whether a follower forwards a command however full its own disk is: on the leader, the time of
+/// the lease or key runs on.
+pub(crate) fn is_renewal(command: &Command) -> bool {
+    keeps_alive(command) || matches!(command.inner(), Command::Refresh { .. })
+}

@@ -71,7 +71,7 @@ pub(super) async fn wait_until_due(context: &ProposerContext, leases: &LeaseGuar
         if !consensus.leads() {
             leases.interrupt();
         }
-        if leases.is_held(&published.now().state) {
+        if leases.is_held(context) {
             tokio::time::sleep(heartbeat).await;
             leases.interrupt();
             continue;

@@ -2,7 +2,7 @@
 //!
 //! A new leader therefore moves the deadlines of all leases, at once and before any other batch. The same
 //! holds for a leader that had lost the majority, or did not work for a while: its process was paused, or
-//! its disk hung.
+//! its disk hung or was too full for keep-alives.
 //!
 //! ```text
 //! last leader ──┤ no leader: clients cannot extend ├── new leader
@@ -95,9 +95,10 @@ impl LeaseGuard {
         self.is_interrupted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether there are leases that no client can extend yet, so that no time may pass for them.
-    pub(super) fn is_held(&self, state: &State) -> bool {
-        self.is_founding.load(Ordering::Relaxed) && !state.tree().leases().is_empty()
+    /// Returns whether there are leases whose keep-alives are refused, so that no time may pass for them.
+    pub(super) fn is_held(&self, context: &ProposerContext) -> bool {
+        let refuses = self.is_founding.load(Ordering::Relaxed) || !context.disk.has_half_reserve();
+        refuses && !context.published.now().state.tree().leases().is_empty()
     }
 
     /// Notes that the proposer works. It does so at least every half a second while there are leases.
@@ -112,7 +113,7 @@ impl LeaseGuard {
     /// Returns the time until this machine has to propose a batch for the leases even if nothing is
     /// written; `None` if it need not. A late extension would prolong abandoned leases.
     pub(super) fn until_due(&self, context: &ProposerContext, state: &State) -> Option<Duration> {
-        let ProposerContext { consensus, disk, .. } = context;
+        let consensus = &context.consensus;
         if state.tree().leases().is_empty() {
             return None;
         }
@@ -121,8 +122,7 @@ impl LeaseGuard {
         }
         let left = state.expiry().next()?.0.0.saturating_sub(state.position().time.0);
         let until_tick = |shifts: &Shifts| shifts.until_tick(Duration::from_nanos(left));
-        // The reserve of the disk is for ticks as far as for keep-alives.
-        (state.format() >= SHIFT_FORMAT && disk.has_half_reserve())
+        (state.format() >= SHIFT_FORMAT)
             .then(|| self.shifts.as_ref().map_or(Duration::ZERO, until_tick))
     }
 
