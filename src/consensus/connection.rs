@@ -16,11 +16,13 @@ use openraft::raft::{
     SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::VoteOf;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::acknowledged::Acknowledged;
 use super::liveness::Liveness;
 use super::message_validation::check_response_vote;
+use super::send_checkpoint::SendError;
 use super::sent_checkpoints::SentCheckpoints;
 use super::snapshot::Snapshot;
 use super::timing::Timing;
@@ -32,6 +34,9 @@ use crate::util::rate_limit::RateLimit;
 
 /// The delay before an unreachable machine is tried again.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// How long a voter may take to write its vote. A vote counts for as long as its campaign lasts.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a request to another machine. The first retries after a [`NetworkError`] have no delay.
 pub(super) type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
@@ -51,6 +56,8 @@ pub(super) struct Network {
     pub(super) first_kept: AtomicU64,
     pub(super) acknowledged: Acknowledged,
     pub(super) sent_checkpoints: SentCheckpoints,
+    /// Notified after a transfer that may have failed because of its file.
+    pub(super) suspect_checkpoint: Notify,
     /// Limits the log lines about checkpoints that cannot be sent.
     log_limit: RateLimit,
 }
@@ -76,6 +83,7 @@ impl Network {
             first_kept: AtomicU64::default(),
             acknowledged: Acknowledged::default(),
             sent_checkpoints: SentCheckpoints::default(),
+            suspect_checkpoint: Notify::new(),
             log_limit: RateLimit::default(),
         }
     }
@@ -134,7 +142,7 @@ impl NetVote<TypeConfig> for Connection {
             None => Request::Vote { vote, last },
         };
         let asked = Instant::now();
-        match self.ask(&message, &[], option.hard_ttl()).await? {
+        match self.ask(&message, &[], VOTE_TIMEOUT + option.hard_ttl()).await? {
             Response::Voted { vote: known, last, granted } => {
                 check_response_vote(vote, known).map_err(|error| Unreachable::new(&error))?;
                 if granted {
@@ -182,6 +190,9 @@ impl NetSnapshot<TypeConfig> for Connection {
             closed = cancel => return Err(closed.into()),
         };
         let known = sent.map(from_vote).map_err(|error| {
+            if matches!(error, SendError::Read(_) | SendError::NotInstalled(_)) {
+                network.suspect_checkpoint.notify_one();
+            }
             if network.log_limit.is_due() {
                 let why = ErrorChain(&error);
                 tracing::warn!("cannot send a checkpoint to machine {target}: {why}");

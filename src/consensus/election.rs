@@ -10,6 +10,9 @@
 //! Without pre-vote (Raft dissertation, section 9.6), a machine that was paused or partitioned
 //! would return with a higher term and depose a healthy leader.
 //!
+//! An election takes three syncs in a row: the candidate's vote, the voter's, and the result. On slow disks,
+//! that exceeds the timeout. So a voter that waits for one of them neither campaigns nor grants a pre-vote.
+//!
 //! The request carries the current address of the sender, and the response names the leader. This
 //! is how the members find a machine that has moved.
 
@@ -54,7 +57,7 @@ pub(super) async fn run(consensus: Consensus, hints: Hints) {
         if consensus.has_stopped() {
             return;
         }
-        let reset = consensus.liveness.timeout_reset().filter(|reset| *reset > since);
+        let reset = consensus.timeout_reset().filter(|reset| *reset > since);
         if let Some(reset) = reset {
             since = reset;
         } else {
@@ -89,14 +92,34 @@ impl Consensus {
         let _campaigned = self.raft.trigger().elect(false).await;
     }
 
+    /// Returns when the election timeout restarts. While disks are slow, that may be in the future.
+    pub(super) fn timeout_reset(&self) -> Option<Instant> {
+        self.liveness.timeout_reset().max(self.voting_until())
+    }
+
+    /// Returns until when slow disks hold up an election that this machine shares with others.
+    fn voting_until(&self) -> Option<Instant> {
+        self.unsynced
+            .voting_until(self.timing.election.1)
+            .filter(|_| self.is_voter(self.me) && !self.is_alone())
+    }
+
     /// Returns whether this machine is fit to lead, or no other machine has become leader for a
     /// long time.
     fn may_stand(&self, begun: Instant) -> bool {
-        let max_wait = self.timing.election.1 * 3;
-        self.is_fit_to_lead() || self.liveness.last_led().unwrap_or(begun).elapsed() >= max_wait
+        let (shortest, longest) = self.timing.election;
+        let wait = if !self.is_fit_to_lead() {
+            longest * 3
+        } else if self.disk.is_low() && !self.is_alone() {
+            // The others go first. If only this log can win, a handover follows.
+            longest + shortest
+        } else {
+            return true;
+        };
+        self.liveness.last_led().unwrap_or(begun).elapsed() >= wait
     }
 
-    /// Returns whether nothing speaks against this machine as the leader.
+    /// Returns whether this machine would work as the leader, given disk space.
     ///
     /// A machine that stepped down because of its disk leaves the first attempts to others, and so does
     /// one whose clock they would refuse. While a write takes long, this machine's vote would be written
@@ -190,7 +213,7 @@ impl Consensus {
             task::spawn(self.clone().ask_configured_peers(hints.clone(), request.clone(), timeout));
             return false;
         }
-        self.liveness.timeout_reset().is_none_or(|reset| reset < begun)
+        self.timeout_reset().is_none_or(|reset| reset < begun)
     }
 
     /// Sends the request to the configured addresses too, as all other machines may have moved.
@@ -242,7 +265,9 @@ impl Consensus {
     /// again in a later one.
     pub fn pre_vote(&self, last: Option<LogId>) -> Response {
         let leader = self.leader();
-        let granted = !self.hears_leader() && last >= self.last_entry();
+        let now = Instant::now();
+        let is_voting = self.voting_until() >= Some(now);
+        let granted = !self.hears_leader() && !is_voting && last >= self.last_entry();
         let following = leader.and_then(|node| self.following(node));
         Response::PreVote { granted, following }
     }

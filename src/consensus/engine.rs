@@ -29,6 +29,7 @@ use crate::peers::{Peers, ProposalError};
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Receipt;
 use crate::storage::checkpoint::CheckpointError;
+use crate::storage::disk_space::DiskSpace;
 
 /// The maximum number of appends that wait for the disk at a time. A leader resends after a
 /// timeout, and each of these requests is held in memory.
@@ -69,6 +70,7 @@ pub struct ConsensusParts {
     pub(super) heartbeats: Arc<Semaphore>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.
     pub(super) proposing: RwLock<()>,
+    pub(super) disk: DiskSpace,
     pub(super) unsynced: Unsynced,
     pub(crate) leader_validation: LeaderValidation,
     pub(super) published: StateReader,

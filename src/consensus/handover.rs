@@ -22,14 +22,18 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::RwLockReadGuard;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::engine::Consensus;
 use super::types::{from_log_id, from_vote};
 use crate::peers::{CallError, PeerRefusal, Request, Response};
+use crate::util::rate_limit::RateLimit;
 
 /// The interval at which a former leader checks whether its successor leads.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// For how many election timeouts a former leader waits at most, while votes are being written.
+const MAX_ELECTIONS: u32 = 3;
 
 /// How long a machine that is about to stop does not campaign: longer than any stop.
 const STOPPING: Duration = Duration::from_mins(1);
@@ -97,6 +101,32 @@ impl Consensus {
         Err(failure)
     }
 
+    /// Hands over whenever this machine leads with a disk that is nearly full. If no other machine can
+    /// take over, it stays in office for the reads. Ends with the engine.
+    pub(super) async fn hand_over_if_full(self) {
+        let mut timer = self.idle_timer();
+        let log_limit = RateLimit::default();
+        while !self.has_stopped() {
+            timer.next(self.timing.heartbeat).await;
+            if !self.disk.is_low() || !self.leads() || self.is_alone() {
+                continue;
+            }
+            let machines = self.published.machines();
+            match self.hand_over(|node| machines.by_node(node).is_some()).await {
+                Ok(_) => tracing::warn!("handed the leadership over: disk nearly full"),
+                Err(error) => {
+                    if log_limit.is_due() {
+                        tracing::warn!(
+                            "disk nearly full, and cannot hand over to another machine: {error}"
+                        );
+                    }
+                    // Each attempt pauses the keep-alives of leases.
+                    sleep(self.timing.election.1).await;
+                }
+            }
+        }
+    }
+
     /// Asks the voters that have all entries to take over, until one does. This leader has stepped
     /// down already: its disk may never complete a batch in flight.
     pub(super) async fn name_successor(self, vote: Vote) {
@@ -143,7 +173,7 @@ impl Consensus {
     }
 
     async fn hand_over_to(&self, node: NodeId, vote: Vote) -> Result<(), HandoverError> {
-        let (max_pause, max_election) = self.timing.election;
+        let max_pause = self.timing.election.0;
         let pausing = timeout(max_pause, async {
             let paused = self.proposing.write().await;
             self.until_matched(node).await;
@@ -152,15 +182,28 @@ impl Consensus {
         let _paused = pausing.await.map_err(|_| HandoverError::Behind)?;
         self.ask_to_take_over(node, vote).await?;
         self.liveness.step_down(vote.term);
-        let elected = timeout(max_election, async {
-            loop {
-                match self.liveness.leader_beyond(vote, max_election) {
-                    Some(leader) => return leader,
-                    None => sleep(POLL_INTERVAL).await,
-                }
+        if self.next_leader(vote).await == Some(node) {
+            Ok(())
+        } else {
+            Err(HandoverError::NotElected)
+        }
+    }
+
+    /// Waits until another machine leads after this one, or the election timeout has passed.
+    async fn next_leader(&self, vote: Vote) -> Option<NodeId> {
+        let max_wait = self.timing.election.1;
+        let begun = Instant::now();
+        loop {
+            let leader = self.liveness.leader_beyond(vote, max_wait);
+            let since = self.timeout_reset().map_or(begun, |reset| reset.max(begun));
+            if leader.is_some()
+                || since.elapsed() >= max_wait
+                || begun.elapsed() >= MAX_ELECTIONS * max_wait
+            {
+                return leader;
             }
-        });
-        if elected.await == Ok(node) { Ok(()) } else { Err(HandoverError::NotElected) }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn ask_to_take_over(&self, node: NodeId, vote: Vote) -> Result<(), HandoverError> {
@@ -188,6 +231,9 @@ impl Consensus {
         last: Option<LogId>,
     ) -> Result<Response, PeerRefusal> {
         self.check_vote(from, vote, true)?;
+        if self.disk.is_low() {
+            return Err(PeerRefusal::Impossible("its disk is nearly full".to_owned()));
+        }
         if !self.is_fit_to_lead() {
             let text = "it is stopping, its disk was slow recently, or its clock is wrong";
             return Err(PeerRefusal::Impossible(text.to_owned()));

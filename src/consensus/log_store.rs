@@ -193,7 +193,7 @@ impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> io::Result<()> {
-        self.write(Write::Vote(to_vote(*vote))).await
+        self.unsynced.vote(self.write(Write::Vote(to_vote(*vote)))).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {

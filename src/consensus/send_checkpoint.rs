@@ -35,6 +35,9 @@ pub(super) enum SendError {
     Read(#[from] IoError),
     #[error(transparent)]
     Call(#[from] CallError),
+    /// The whole file was sent.
+    #[error(transparent)]
+    NotInstalled(CallError),
     #[error("the response is invalid")]
     Response(#[from] Implausible),
 }
@@ -52,9 +55,10 @@ impl Connection {
             event: data.file.event,
             bytes,
         };
+        let response_timeout = self.network.timing.for_links(RESPONSE_TIMEOUT);
         let peers = &self.network.peers;
         let mut conversation = peers.open_stream(self.target, &request, PIECE_TIMEOUT).await?;
-        if let Part::Response(response) = next_within(RESPONSE_TIMEOUT, &mut conversation).await? {
+        if let Part::Response(response) = next_within(response_timeout, &mut conversation).await? {
             return installed(vote, &conversation, &response);
         }
         loop {
@@ -71,9 +75,9 @@ impl Connection {
         let transfer = transfer_time(usize::try_from(bytes).unwrap_or_default());
         let installing = ProgressTimeout::begin(INSTALL_TIMEOUT + transfer);
         loop {
-            let next = next_within(RESPONSE_TIMEOUT + transfer, &mut conversation);
+            let next = next_within(response_timeout + transfer, &mut conversation);
             let next = installing.wait(next).await;
-            match next.map_err(|_| conversation.timed_out())?? {
+            match next.map_err(|_| conversation.timed_out())?.map_err(SendError::NotInstalled)? {
                 // A progress signal: the other machine is still verifying or installing it.
                 Part::Piece(_) => {}
                 Part::Response(response) => return installed(vote, &conversation, &response),

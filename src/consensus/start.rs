@@ -23,6 +23,7 @@ use super::leader_validation::LeaderValidation;
 use super::log_store::{LogStart, LogStore};
 use super::message_validation::{MessageValidator, check_stored_vote};
 use super::purge::Unreadable;
+use super::snapshot::Checkpoints;
 use super::state_machine::StateMachine;
 use super::timing::Timing;
 use crate::peers::Peers;
@@ -60,8 +61,10 @@ impl Consensus {
         let permanent_failure = options.state_machine.permanent_failure.clone();
         check_stored_vote(&log.state())
             .map_err(|error| failed("continue from its stored vote", error, &permanent_failure))?;
+        let disk = stored.disk.clone();
+        let checkpoints = options.state_machine.checkpoints.clone();
         let incoming_checkpoints =
-            IncomingCheckpoints::new(stored.checkpoints.clone(), stored.disk.clone());
+            IncomingCheckpoints::new(checkpoints.store.clone(), disk.clone());
         let store = LogStore {
             log: log.clone(),
             starts_after: Some(LogStart(options.starts_after)),
@@ -98,6 +101,7 @@ impl Consensus {
             appends: Arc::new(Semaphore::new(MAX_APPENDS)),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             proposing: RwLock::default(),
+            disk,
             unsynced,
             leader_validation: options.leader_validation,
             published: options.published,
@@ -112,7 +116,7 @@ impl Consensus {
         consensus.learn_addresses().await?;
         consensus.check_no_duplicate(address).await?;
         let hints = Hints { address: address.into(), others: hints };
-        consensus.spawn_tasks(distance, options.written, unreadable, hints);
+        consensus.spawn_tasks(distance, options.written, unreadable, checkpoints, hints);
         Ok(consensus)
     }
 
@@ -133,6 +137,7 @@ impl Consensus {
         distance: CheckpointDistance,
         written: mpsc::UnboundedReceiver<CheckpointFile>,
         unreadable: Unreadable,
+        checkpoints: Checkpoints,
         hints: Hints,
     ) {
         task::spawn(self.clone().purge_checkpointed(distance, written));
@@ -140,6 +145,8 @@ impl Consensus {
         task::spawn(election::run(self.clone(), hints));
         task::spawn(heartbeat::run(self.clone()));
         task::spawn(super::round_trip::run(self.clone()));
+        task::spawn(self.clone().hand_over_if_full());
+        task::spawn(self.clone().repair_checkpoints(checkpoints));
     }
 
     /// Creates a group of one, unless the log has a group already.

@@ -54,7 +54,7 @@ pub struct StateMachine {
     pub(super) unsynced: Unsynced,
     /// Notes an entry that cannot be applied.
     pub(super) permanent_failure: PermanentFailure,
-    checkpoints: Checkpoints,
+    pub(super) checkpoints: Checkpoints,
     pub(super) writer: CheckpointWriter,
 }
 

@@ -54,6 +54,10 @@ struct Waits {
     current: VecDeque<Instant>,
     /// Past ones that count: when each ended, and how long it was.
     past: VecDeque<(Instant, Duration)>,
+    /// Whether a vote is being written.
+    is_voting: bool,
+    /// When the last vote was on disk, and how long that took, if it counts.
+    slow_vote: Option<(Instant, Duration)>,
 }
 
 impl Unsynced {
@@ -96,6 +100,26 @@ impl Unsynced {
         waits.current.make_contiguous().fill(Instant::now());
         waits.past.extend(took.filter(|it| *it > IGNORED_WAIT).map(|took| (Instant::now(), took)));
         output
+    }
+
+    /// Waits for the write of a vote, which [`Self::voting_until`] reports.
+    pub(super) async fn vote<T>(&self, write: impl Future<Output = T>) -> T {
+        let begun = Instant::now();
+        lock(&self.waits).is_voting = true;
+        let output = write.await;
+        let mut waits = lock(&self.waits);
+        waits.is_voting = false;
+        waits.slow_vote =
+            Some((Instant::now(), begun.elapsed())).filter(|(_, took)| *took > IGNORED_WAIT);
+        output
+    }
+
+    /// Returns until when disks hold up an election: while this one writes a vote, and as long again, up
+    /// to `max`, since another machine writes the next one.
+    pub(super) fn voting_until(&self, max: Duration) -> Option<Instant> {
+        let waits = lock(&self.waits);
+        let after_last = waits.slow_vote.map(|(ended, took)| ended + took.min(max));
+        waits.is_voting.then(Instant::now).or(after_last)
     }
 
     /// Returns for how long the disk has been busy with its current write.

@@ -139,6 +139,17 @@ impl DiskSpace {
         self.monitor.free.store(bytes, Ordering::Relaxed);
     }
 
+    /// Creates the monitor of a simulated disk, which is empty until [`Self::simulate_full`].
+    pub fn simulated(reserve: u64) -> Self {
+        Self { monitor: Arc::new(Monitor { reserve, ..Monitor::default() }) }
+    }
+
+    /// Fills a simulated disk, or empties it.
+    pub fn simulate_full(&self, is_full: bool) {
+        self.monitor.free.store(if is_full { 0 } else { u64::MAX }, Ordering::Relaxed);
+        self.monitor.is_low.store(is_full, Ordering::Relaxed);
+    }
+
     /// Returns whether writes must be refused.
     pub fn is_low(&self) -> bool {
         self.monitor.is_low.load(Ordering::Relaxed)

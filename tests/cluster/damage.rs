@@ -1,4 +1,4 @@
-//! Damaged history files of a leader: it continues to serve, and other machines can still join.
+//! Damaged files of a leader: it continues to serve, and other machines can still join.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -76,4 +76,43 @@ fn history_is_fetched_from_a_machine_with_undamaged_files() {
         let files = sealed(&cluster.dir(2));
         files.iter().any(|path| path.to_string_lossy().contains("/00000000000000000001-"))
     });
+}
+
+/// Harms the checkpoint of a leader whose only follower needs one, so that no write causes another.
+fn follower_catches_up_despite(harm: impl Fn(&Path)) {
+    let mut cluster = Cluster::start(3, &ARGS);
+    cluster.machine("lead", 0, 0).unwrap();
+    cluster.kill(2);
+    let is_written = |cluster: &Cluster, bytes| {
+        cluster.server(0).post("/v1/keys/k", &[("value", &"v".repeat(bytes))]).status == 200
+    };
+    let dir = cluster.dir(0).join("checkpoints");
+    let checkpoints = || {
+        let paths = fs::read_dir(&dir).into_iter().flatten().map(|file| file.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|end| end == "checkpoint"))
+    };
+    for _ in 0..4 {
+        let newest = checkpoints().max();
+        eventually("a write succeeds", || is_written(&cluster, 9000));
+        eventually("it causes a checkpoint", || checkpoints().max() > newest);
+    }
+    cluster.kill(1);
+    harm(&checkpoints().max().unwrap());
+    cluster.launch(2, &[]);
+    cluster.wait_for_log(2, "received a checkpoint");
+    eventually("the two machines accept writes", || is_written(&cluster, 1));
+}
+
+#[test]
+fn damaged_checkpoint_is_written_again() {
+    follower_catches_up_despite(|path| {
+        let mut bytes = fs::read(path).unwrap();
+        bytes[40] ^= 1;
+        fs::write(path, bytes).unwrap();
+    });
+}
+
+#[test]
+fn deleted_checkpoint_is_written_again() {
+    follower_catches_up_despite(|path| fs::remove_file(path).unwrap());
 }

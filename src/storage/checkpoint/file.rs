@@ -273,7 +273,7 @@ fn item_error(path: &Path, error: ItemError) -> CheckpointError {
 }
 
 /// Verifies the file's hash. Returns the length of the compressed lines.
-fn check(file: &mut File, path: &Path) -> Result<u64, CheckpointError> {
+pub(super) fn check(file: &mut File, path: &Path) -> Result<u64, CheckpointError> {
     let bytes = file.metadata().map_err(IoError::at("read", path))?.len();
     let cut_short = || CheckpointError::CutShort(path.to_owned());
     let length = bytes.checked_sub(TRAILER_BYTES as u64).ok_or_else(cut_short)?;

@@ -243,6 +243,20 @@ impl CheckpointStore {
         self.read_mapped(path, without_value).map(drop)
     }
 
+    /// Checks the hash of a checkpoint. Removes a file that is certainly damaged, so that thinning does
+    /// not keep it in place of a valid one.
+    pub(crate) fn check_or_remove(
+        &self,
+        checkpoint: &CheckpointFile,
+    ) -> Result<(), CheckpointError> {
+        let path = &checkpoint.path;
+        let checked = file::check(&mut File::open(path).map_err(IoError::at("open", path))?, path);
+        if let Err(CheckpointError::Hash { .. } | CheckpointError::CutShort(_)) = checked {
+            self.remove(|file| file == checkpoint)?;
+        }
+        checked.map(drop)
+    }
+
     /// Reads a checkpoint, and passes each item through `map` first.
     ///
     /// # Errors
