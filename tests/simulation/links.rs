@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use etcd::consensus::Timing;
 use etcd::peers::{Connect, Connecting, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
@@ -57,9 +58,38 @@ struct Inner {
     /// Until when each link is busy with the bytes it was given.
     busy: BTreeMap<(Arc<str>, Arc<str>), Duration>,
     lost: BTreeSet<(Lost, String)>,
+    /// What a new connection takes in addition, as for TLS.
+    handshake: Duration,
+    /// The settings that machines start with, which have to suit the links.
+    timing: Timing,
+    /// A machine whose forwarded commands arrive late, and by how much.
+    late_proposals: Option<(String, Duration)>,
 }
 
 impl Links {
+    pub(crate) fn set_handshake(&self, handshake: Duration) {
+        self.lock().handshake = handshake;
+    }
+
+    pub(crate) fn set_timing(&self, timing: Timing) {
+        self.lock().timing = timing;
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        self.lock().timing
+    }
+
+    pub(crate) fn delay_proposals(&self, from: &str, delay: Duration) {
+        self.lock().late_proposals = Some((from.to_owned(), delay));
+    }
+
+    /// Returns the delay of a frame, if it has forwarded commands that are to arrive late.
+    fn delay_of(&self, from: &str, frame: &[u8]) -> Option<Duration> {
+        const MARK: &[u8] = b"propose";
+        let (name, delay) = self.lock().late_proposals.clone()?;
+        (name == from && frame.windows(MARK.len()).any(|it| it == MARK)).then_some(delay)
+    }
+
     pub(crate) fn set_bandwidth(&self, bandwidth: Option<u32>) {
         self.lock().bandwidth = bandwidth;
     }
@@ -113,6 +143,10 @@ impl Connect for Network {
     fn connect<'a>(&'a self, address: &'a str, _name: Option<&'a str>) -> Connecting<'a> {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
+            let handshake = self.links.lock().handshake;
+            if !handshake.is_zero() {
+                sleep(handshake).await;
+            }
             let to = address.split(':').next().unwrap_or_default();
             Ok(Box::new(self.link(stream, to, true)) as Box<dyn Stream>)
         })
@@ -211,13 +245,14 @@ impl AsyncWrite for Link {
             return if space == 0 { Poll::Pending } else { Poll::Ready(Ok(space)) };
         }
         ready!(self.send_again(cx))?;
-        if self.links.bandwidth().is_none() {
+        let delay = self.links.delay_of(&self.from, bytes);
+        if self.links.bandwidth().is_none() && delay.is_none() {
             return Pin::new(&mut self.stream).poll_write(cx, bytes);
         }
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
         if self.turn.is_none() {
             let turn = self.links.turn(&self.from, &self.to, piece.len());
-            self.turn = Some(Box::pin(sleep(turn)));
+            self.turn = Some(Box::pin(sleep(turn + delay.unwrap_or_default())));
         }
         if let Some(turn) = &mut self.turn {
             ready!(turn.as_mut().poll(cx));

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use etcd::storage::backfill::FillHistory;
+use etcd::storage::disk_space::DiskSpace;
 use etcd_log::{
     BackfillError, Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, NodeId,
     RaftIndex, Redact, Wal, Write,
@@ -28,6 +29,9 @@ pub(crate) struct Disk {
     archive: BTreeMap<RaftIndex, Arc<Entry>>,
     /// What erasures have left of written entries.
     redacted: BTreeMap<RaftIndex, Arc<Entry>>,
+    pub(crate) space: DiskSpace,
+    /// What every sync takes in addition.
+    pub(crate) latency: Duration,
     /// The longest sync.
     pub(crate) slowest: Duration,
     /// Whether syncs hang.
@@ -47,6 +51,8 @@ impl Default for Disk {
             synced: 0,
             archive,
             redacted: BTreeMap::new(),
+            space: DiskSpace::simulated(1 << 20),
+            latency: Duration::from_micros(100),
             slowest: FAST,
             hangs,
             holds_backfill,
@@ -127,9 +133,9 @@ impl SimLog {
                 notify.notified().await;
                 continue;
             }
-            let slowest = self.disk.lock().unwrap().slowest;
+            let Disk { latency, slowest, .. } = *self.disk.lock().unwrap();
             let max = u64::try_from(slowest.as_millis()).unwrap();
-            tokio::time::sleep(dice.millis(0, max) + Duration::from_micros(100)).await;
+            tokio::time::sleep(dice.millis(0, max) + latency).await;
             while self.disk.lock().unwrap().hangs {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }

@@ -19,7 +19,6 @@ use etcd::server::join::{Accepted, Applicant, JoinRefused, join};
 use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore, leads_into};
 use etcd::storage::clock_file::ClockFile;
-use etcd::storage::disk_space::DiskSpace;
 use etcd::storage::events::EventStore;
 use etcd::storage::machine_storage::MachineStorage as Storage;
 use etcd::util::clock::Clock;
@@ -450,12 +449,12 @@ fn parts(
         environment: Environment {
             network,
             hints: through,
-            timing: Timing { seed: Some(world.dice().number()), ..Timing::default() },
+            timing: Timing { seed: Some(world.dice().number()), ..world.links().timing() },
             clock: stored.clock(),
             metrics: Metrics::default(),
         },
         start: StartPoint { starts_after: log.starts_after(checkpoint.applied), checkpoint, file },
-        stored: Storage { log, checkpoints, disk: DiskSpace::default() },
+        stored: Storage { log, checkpoints, disk: stored.disk().space.clone() },
         backfill: BackfillSource(Arc::new(move || filled.filler())),
         checkpoint_distance: CheckpointDistance::Fixed(CHECKPOINT_BYTES),
         events: Some(events),

@@ -198,6 +198,12 @@ impl World {
         inner.up.insert(name.to_owned(), (node.clone(), consensus.clone()));
     }
 
+    /// A machine that is up, and its runtime.
+    pub(crate) fn machine(&self, name: &str) -> (Node, Handle) {
+        let inner = self.lock();
+        (inner.up[name].0.clone(), inner.runtimes[name].clone())
+    }
+
     pub(crate) fn ready(&self, name: &str) {
         self.note(format_args!("{name} is ready"));
         self.lock().ready.insert(name.to_owned());

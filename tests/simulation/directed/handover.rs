@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use etcd::node::MemberAction;
+use etcd::node::{Client, MemberAction};
 
-use super::LONG;
+use super::{LONG, TIMEOUT};
 use crate::faults::{Fault, VERY_SLOW};
 use crate::linearizability::Response;
 use crate::{Simulation, in_own_process};
@@ -14,6 +14,15 @@ impl Simulation {
     fn newest_index(&self) -> u64 {
         let up = self.world.machines_up().into_iter();
         up.map(|(_, node, _)| node.now().state.position().index.0).max().unwrap()
+    }
+
+    /// Makes a machine the leader, and waits until that is reported.
+    pub(super) fn hand_over_to(&mut self, name: &str) {
+        let node = self.world.id_of(name).unwrap();
+        let lead = async move |client: Client| {
+            client.manage_member(node, MemberAction::Lead, TIMEOUT).await
+        };
+        self.call(name, lead).unwrap();
     }
 
     fn unknown_outcomes(&self) -> usize {
@@ -73,4 +82,26 @@ fn replica_with_a_fault_delays_no_write() {
         assert!(simulation.world.machine_views().iter().all(|view| view.voters[0].len() == 3));
         simulation.finish_and_check();
     });
+}
+
+/// The commands of the successor reach the former leader while that forwards its own to the successor.
+/// Neither may wait for the other.
+#[test]
+fn commands_that_cross_in_a_handover_have_known_outcomes() {
+    in_own_process(
+        "directed::handover::commands_that_cross_in_a_handover_have_known_outcomes",
+        || {
+            let mut simulation = Simulation::at_rest();
+            for _ in 0..6 {
+                let (_, successor) = simulation.leader_and_follower();
+                simulation.world.links().delay_proposals(&successor, Duration::from_millis(100));
+                simulation.hand_over_to(&successor);
+                simulation.run_for(LONG / 40);
+            }
+            simulation.world.quiet();
+            simulation.run_for(LONG / 5);
+            assert_eq!(simulation.unknown_outcomes(), 0);
+            simulation.finish_and_check();
+        },
+    );
 }

@@ -2,20 +2,30 @@
 //! the fault.
 
 mod clocks;
+mod full_disk;
 mod handover;
 mod history;
 mod integrity;
+mod latency;
 mod leases;
 mod members;
 mod progress;
 
 use std::time::Duration;
 
+use etcd::node::Client;
+use etcd::security::Principal;
+use etcd_log::{Command, KeyPath};
+use futures_util::FutureExt as _;
+
 use super::faults::Fault;
 use super::{Simulation, trace_text};
 
 /// How long a fault lasts.
 const LONG: Duration = Duration::from_secs(20);
+
+/// The default timeout of a request.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Simulation {
     /// Starts three voters that accept writes, without any fault.
@@ -63,6 +73,25 @@ impl Simulation {
                 if is_late { Err(never()) } else { this.step() }
             });
         }
+    }
+
+    /// Runs a client on a machine until it has its result.
+    fn call<F>(&mut self, name: &str, call: impl FnOnce(Client) -> F) -> F::Output
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let (node, runtime) = self.world.machine(name);
+        let task = runtime.spawn(call(node.client(Principal::Owner)));
+        self.run_until("the client has a result", |_| task.is_finished());
+        task.now_or_never().unwrap().unwrap()
+    }
+
+    /// Writes a key through a machine.
+    fn write(&mut self, name: &str, timeout: Duration) -> Result<(), String> {
+        let key = KeyPath::clean("/probe").unwrap();
+        let set = Command::Set { key, value: "x".into(), ttl: None };
+        let written = self.call(name, async move |client| client.propose(set, timeout).await);
+        written.map(drop).map_err(|error| format!("{name}: {error}"))
     }
 
     fn run_for(&mut self, time: Duration) {
