@@ -51,7 +51,7 @@ pub(crate) fn advice(error: &ServeError) -> Option<String> {
             restored = restored.display()
         )),
         ServeError::DataDir(DataDirError::RestoredForOther(_, name)) => Some(format!(
-            "start with --name {name}; if this is another member, remove the directory, and restore it with the name of this one"
+            "start with --name {name}; if this is another member, remove the directory, and restore the snapshot with the name of this one; a backup is restored on one member only, and the others start empty"
         )),
         ServeError::Join(JoinRefused::Refused { why, .. }) => taken_name(why).map(|name| {
             format!(

@@ -47,7 +47,8 @@ pub(super) fn name_restored(
     if !options.is_named || *known.name == *options.name || !is_unstarted(dir) {
         return Ok(known);
     }
-    if Restored::read(dir)?.is_some_and(|restored| !restored.others.is_empty()) {
+    let has_others = Restored::read(dir)?.is_some_and(|restored| !restored.others.is_empty());
+    if has_others || options.join.len() > usize::from(options.may_found) {
         return Err(DataDirError::RestoredForOther(dir.to_owned(), known.name.to_string()));
     }
     let named = Identity { name: Arc::from(&*options.name), ..known };

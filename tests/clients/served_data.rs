@@ -150,6 +150,10 @@ fn restored_machine_takes_the_name_of_its_first_start() {
     home.run(&format!("restore keys.db -d a --name a {}", two_members()));
     let error = home.refusal("-s 0 -d a --name b");
     assert!(error.contains("--name a") && !error.contains(" -i"), "{error}");
+    // Each member that is restored from a backup would be a cluster of its own.
+    home.run("restore backups -d b");
+    let error = home.refusal(&format!("-s 0 -d b --name b {}", two_members()));
+    assert!(error.contains("on one member only"), "{error}");
 }
 
 #[test]
