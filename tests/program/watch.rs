@@ -195,10 +195,10 @@ fn command_runs_for_the_key_of_a_lock_but_not_for_its_queue() {
     let mut lock = lock.current_dir(&dir).stdin(Stdio::piped()).spawn().unwrap();
     eventually("the lock is held", || dir.path().join("held").exists());
     let _late = watch("late");
-    set_data("/x/0123456789abcdef");
+    set_data("/a/0123456789abcdef");
     // Waiting closes the input, which ends the command.
     assert!(lock.wait().unwrap().success());
     set_data("/y/0123456789abcdef");
-    let expected = "/a\n/job\n/x/0123456789abcdef\n/job\n/y/0123456789abcdef\n";
+    let expected = "/a\n/job\n/a/0123456789abcdef\n/job\n/y/0123456789abcdef\n";
     assert_eq!([seen("early"), seen("late")], [expected; 2]);
 }

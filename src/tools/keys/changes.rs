@@ -1,12 +1,14 @@
 //! The changes that a command has to be run for: the last one of each key, in order.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use etcd_log::{Index, KeyPath};
 use etcd_projections::{Change, Event, unknown_variant};
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::lock::names_holder;
 
 /// The number of waiting changes, and the bytes of their values, from which on no further events are
 /// read until the command has ended.
@@ -39,6 +41,8 @@ pub(super) struct Changes {
     next: u64,
     /// Hashes of the last values that the command has received or waits for.
     known: HashMap<KeyPath, u64>,
+    /// The keys that `etcd lock` holds.
+    locks: HashSet<KeyPath>,
 }
 
 impl Changes {
@@ -95,13 +99,18 @@ impl Changes {
         let Some((lock, lease)) = change.key.as_str().rsplit_once('/') else { return false };
         let is_lease = LEASE_DIGITS.contains(&lease.len())
             && lease.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-        let is_held = || KeyPath::clean(lock).is_ok_and(|lock| self.known.contains_key(&lock));
+        let is_held = || KeyPath::clean(lock).is_ok_and(|lock| self.locks.contains(&lock));
         is_lease
             && !self.known.contains_key(&change.key)
             && change.value.as_ref().is_none_or(|value| value.is_empty() && is_held())
     }
 
     fn add(&mut self, change: KeyChange) {
+        if change.value.as_deref().is_some_and(names_holder) {
+            self.locks.insert(change.key.clone());
+        } else {
+            self.locks.remove(&change.key);
+        }
         match &change.value {
             Some(value) => self.known.insert(change.key.clone(), xxh3_64(value.as_bytes())),
             None => self.known.remove(&change.key),

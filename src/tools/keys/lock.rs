@@ -276,6 +276,12 @@ fn holder() -> String {
     format!("{} pid {} {chance:016x}", host_name(), std::process::id())
 }
 
+/// Returns whether a value has the form that [`holder`] gives it.
+pub(super) fn names_holder(value: &str) -> bool {
+    let numbers = value.rsplit_once(" pid ").and_then(|(_, rest)| rest.split_once(' '));
+    numbers.is_some_and(|(pid, chance)| pid.parse::<u32>().is_ok() && chance.len() == 16)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
