@@ -251,7 +251,7 @@ impl Members {
     /// A new leader may not know all members yet, and a former one may have been deposed.
     async fn confirm_leadership(&self) -> bool {
         self.consensus.leads()
-            && self.barrier.pass(CONFIRMATION_TIMEOUT).await.is_ok()
+            && self.barrier.confirm(CONFIRMATION_TIMEOUT).await.is_ok()
             && self.consensus.leads()
     }
 }

@@ -60,7 +60,7 @@ impl Node {
         let logins = &self.inner.logins;
         if !self.access().is_enabled() {
             // Without a majority, the local state decides.
-            let _passed = self.inner.reads.barrier.pass(BARRIER_TIMEOUT).await;
+            let _passed = self.inner.reads.barrier.confirm(BARRIER_TIMEOUT).await;
             let access = self.access();
             if !access.is_enabled() {
                 return Ok(Principal::Anonymous);
@@ -72,7 +72,7 @@ impl Node {
         let access = self.access();
         let first = logins.log_in(&access, shown, visitor.address).await;
         let Err(LoginError::Wrong) = first else { return first };
-        let _passed = self.inner.reads.barrier.pass(BARRIER_TIMEOUT).await;
+        let _passed = self.inner.reads.barrier.confirm(BARRIER_TIMEOUT).await;
         let newer = self.access();
         let result = if let Some(principal) = self.recall_in(&newer, shown) {
             Ok(principal)
