@@ -23,6 +23,7 @@ const FOREIGN_FLAGS: &[&str] = &[
     "--data-urlencode",
     "--features",
     "--keys-only",
+    "--peer-urls",
     "-F",
     "-H",
     "-L",

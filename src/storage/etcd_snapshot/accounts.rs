@@ -179,7 +179,7 @@ impl SnapshotAccounts {
         }
         if access.is_enabled() && !can_log_in {
             tracing::warn!(
-                "etcd would restore this snapshot with authentication disabled: the password of root has no bcrypt hash; set it again on a machine with the flags of etcd"
+                "etcdutl would restore this snapshot with authentication disabled: the password of root has no bcrypt hash; set it again on a machine with the flags of etcd"
             );
         }
         Self { is_enabled: access.is_enabled() && can_log_in, users, roles }
