@@ -6,8 +6,10 @@ mod random_log;
 
 use std::collections::BTreeMap;
 
-use etcd_log::{Batch, KeyRange};
-use etcd_projections::{Commit, Key, KeyState, KeyTree, State, StepResult, Success, TxnResult};
+use etcd_log::{Batch, ClusterId, Command, KeyRange, LeaseId, LogFormat, LogTime};
+use etcd_projections::{
+    Commit, Key, KeyChange, KeyState, KeyTree, State, StepResult, Success, TxnResult,
+};
 use proptest::prelude::*;
 
 fn keys(tree: &KeyTree) -> BTreeMap<Key, KeyState> {
@@ -24,31 +26,64 @@ fn written(txn: &TxnResult) -> usize {
     txn.steps.iter().map(of).sum()
 }
 
+/// The commits alone give every key with its deadline, lease and revisions, before and after.
+fn assert_complete(log: &[Batch]) {
+    let (mut state, mut model) = (State::new(1), BTreeMap::<Key, KeyState>::new());
+    for batch in log {
+        for commit in state.commit(batch) {
+            for change in &commit.changes {
+                apply(&mut model, change, &commit);
+            }
+            if let Some(refresh) = commit.refresh()
+                && let Some(key) = model.get_mut(&refresh.key())
+            {
+                key.deadline = Some(refresh.deadline());
+            }
+        }
+        assert_eq!(model, keys(state.tree()));
+    }
+}
+
+fn apply(model: &mut BTreeMap<Key, KeyState>, change: &KeyChange, commit: &Commit) {
+    if change.is_internal() {
+        if let Some(released) = change.revisions().released {
+            assert_eq!(model.get_mut(&change.key()).unwrap().lease.take(), Some(released));
+        }
+        return;
+    }
+    assert_eq!(model.remove(&change.key()), change.before());
+    assert_eq!(change.revision(), commit.revision);
+    // Before log format 7, keys have no versions.
+    let mut after = change.after();
+    if let Some(after) = after.as_mut().filter(|_| commit.revision.0 == 1) {
+        after.revisions.version = 1;
+    }
+    model.extend(after.map(|after| (change.key(), after)));
+}
+
+#[test]
+fn before_format_9_a_removed_directory_takes_the_lease_of_the_file_with_its_key() {
+    for (format, lease) in [(8, None), (9, Some(LeaseId(2)))] {
+        let commands = [
+            r#"{"lease":{"id":"0000000000000002","change":{"grant":9}}}"#,
+            r#"{"set":{"key":"/a/b/c","value":"x"}}"#,
+            r#"{"txn":{"then":[{"put":{"key":"/a/b","value":"x","lease":"0000000000000002"}}]}}"#,
+            r#"{"deleteTree":{"key":"/a"}}"#,
+        ];
+        let sync = Command::Sync { cluster: ClusterId(1), format: LogFormat(format) };
+        let commands =
+            [sync].into_iter().chain(commands.map(|it| serde_json::from_str(it).unwrap()));
+        let batch = Batch::new(LogTime(1), commands.collect());
+        let deletion = State::new(1).commit(&batch).pop().unwrap();
+        assert_eq!(deletion.client_changes().find_map(|it| it.before()?.lease), lease);
+        assert_complete(&[batch]);
+    }
+}
+
 proptest! {
-    /// The commits alone give every key with its deadline, lease and revisions, before and after.
     #[test]
     fn changes_are_complete(log in random_log::log()) {
-        let (mut state, mut model) = (State::new(1), BTreeMap::<Key, KeyState>::new());
-        for batch in &log {
-            for commit in state.commit(batch) {
-                for change in commit.client_changes() {
-                    prop_assert_eq!(model.remove(&change.key()), change.before());
-                    prop_assert_eq!(change.revision(), commit.revision);
-                    // Before log format 7, keys have no versions.
-                    let mut after = change.after();
-                    if let Some(after) = after.as_mut().filter(|_| commit.revision.0 == 1) {
-                        after.revisions.version = 1;
-                    }
-                    model.extend(after.map(|after| (change.key(), after)));
-                }
-                if let Some(refresh) = commit.refresh()
-                    && let Some(key) = model.get_mut(&refresh.key())
-                {
-                    key.deadline = Some(refresh.deadline());
-                }
-            }
-            prop_assert_eq!(&model, &keys(state.tree()));
-        }
+        assert_complete(&log);
     }
 
     #[test]
