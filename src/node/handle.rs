@@ -14,7 +14,7 @@ use super::assemble::NodeParts;
 use super::certificate_authority::PeerAutoTls;
 use super::reads::Reads;
 use crate::backup::BackupTask;
-use crate::consensus::{Consensus, Environment, Role};
+use crate::consensus::{Consensus, Environment};
 use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
 use crate::past::{Past, PastOptions};
@@ -161,8 +161,7 @@ impl Node {
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
-        let is_forwarded =
-            || is_renewal(&command) && matches!(self.inner.consensus.role(), Role::Follower(_));
+        let is_forwarded = || is_renewal(&command) && !self.inner.consensus.leads();
         if !has_space(&self.inner.disk, &command) && !is_forwarded() {
             return Err(WriteError::DiskFull);
         }

@@ -12,11 +12,11 @@ pub(crate) fn keeps_alive(command: &Command) -> bool {
 
 /// Returns whether the disk has space for a command.
 pub(crate) fn has_space(disk: &DiskSpace, command: &Command) -> bool {
-    if keeps_alive(command) { disk.has_half_reserve() } else { !disk.is_low() }
+    if is_renewal(command) { disk.has_half_reserve() } else { !disk.is_low() }
 }
 
-/// Returns whether a follower forwards a command however full its own disk is: on the leader, the time of
-/// the lease or key runs on.
+/// Returns whether a command extends a lease or the TTL of a key. A follower forwards it however full its
+/// own disk is: on the leader, the time runs on.
 pub(crate) fn is_renewal(command: &Command) -> bool {
     keeps_alive(command) || matches!(command.inner(), Command::Refresh { .. })
 }

@@ -113,12 +113,12 @@ impl Task {
     fn select_requests(&mut self) -> (Vec<Queued>, BatchSelection) {
         let only_small = self.after_large && self.waiting.iter().any(Queued::is_small);
         let was_full = std::mem::take(&mut self.after_disk_full);
-        let only_alive = was_full && self.waiting.iter().any(Queued::keeps_alive);
+        let only_renewals = was_full && self.waiting.iter().any(Queued::is_renewal);
         let (mut commands, mut bytes, mut is_full) = (0, 0, false);
         let fits = |request: &mut Queued| {
             if is_full
                 || (only_small && !request.is_small())
-                || (only_alive && !request.keeps_alive())
+                || (only_renewals && !request.is_renewal())
             {
                 return false;
             }

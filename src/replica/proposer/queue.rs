@@ -18,7 +18,7 @@ use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
-use crate::replica::keep_alive::keeps_alive;
+use crate::replica::keep_alive::is_renewal;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
 
 /// The maximum number of queued requests. Further ones wait for a slot.
@@ -50,8 +50,8 @@ pub(super) enum Queued {
         arrived: Instant,
         /// The only term in which it may be proposed, if it is bound to one.
         only_in: Option<Term>,
-        /// Whether it extends a lease.
-        keeps_alive: bool,
+        /// Whether it extends a lease or a TTL.
+        is_renewal: bool,
         /// Whether it is a restore, or a part of one.
         restores: bool,
     },
@@ -89,8 +89,8 @@ impl Queued {
     }
 
     /// Returns whether the request extends a lease. A leader accepts these when its disk is nearly full.
-    pub(super) fn keeps_alive(&self) -> bool {
-        matches!(self, Self::Command { keeps_alive: true, .. })
+    pub(super) fn is_renewal(&self) -> bool {
+        matches!(self, Self::Command { is_renewal: true, .. })
     }
 
     /// Returns whether the request is quick to write and to send.
@@ -149,12 +149,12 @@ impl Queue {
         command: Command,
         only_in: Option<Term>,
     ) -> Result<QueueTicket, WriteError> {
-        let (arrived, keeps_alive) = (Instant::now(), keeps_alive(&command));
+        let (arrived, is_renewal) = (Instant::now(), is_renewal(&command));
         let (is_long, restores) = (command.size() > LONG_BYTES, restores(&command));
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let (queued, ticket) = share(command, space);
-        let request = Queued::Command { queued, bytes, arrived, only_in, keeps_alive, restores };
+        let request = Queued::Command { queued, bytes, arrived, only_in, is_renewal, restores };
         // There is nearly always a slot, and the future that waits for one is large.
         if let Err(unsent) = self.requests.try_send(request) {
             let sending = Box::pin(self.requests.send(unsent.into_inner()));

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use etcd_log::{LeaseId, Ttl};
+use etcd_log::{Command, KeyPath, LeaseId, Ttl};
 
 use super::{LONG, TIMEOUT};
+use crate::faults::Fault;
 use crate::{Simulation, in_own_process};
 
 const LEASE: LeaseId = LeaseId(7);
@@ -78,5 +79,29 @@ fn lease_stands_still_while_all_are_full() {
         assert_eq!(simulation.keep_alive(&first), Some(true));
         simulation.run_for(TIMEOUT);
         assert_eq!(simulation.keep_alive(&first), Some(false), "time passes again");
+    });
+}
+
+#[test]
+fn refresh_is_forwarded_even_after_an_election() {
+    in_own_process("directed::full_disk::refresh_is_forwarded_even_after_an_election", || {
+        let mut simulation = Simulation::with_a_lease();
+        let (leader, full) = simulation.leader_and_follower();
+        let key = KeyPath::clean("/held").unwrap();
+        let ttl = Ttl::new(60).unwrap();
+        let set = Command::Set { key: key.clone(), value: "x".into(), ttl: Some(ttl) };
+        simulation.call(&leader, async move |it| it.propose(set, TIMEOUT).await).unwrap();
+        let refresh = |simulation: &mut Simulation| {
+            let refresh = Command::Refresh { key: key.clone(), prev_value: None, ttl };
+            let receipt =
+                simulation.call(&full, async move |it| it.propose(refresh, TIMEOUT).await);
+            assert!(receipt.unwrap().commit.refresh().is_some());
+        };
+        simulation.set_full(&full, true);
+        refresh(&mut simulation);
+
+        let others = simulation.names.iter().filter(|name| **name != full).cloned().collect();
+        simulation.for_some_time(Fault::Crash(others), 2 * SECOND);
+        refresh(&mut simulation);
     });
 }
