@@ -5,6 +5,7 @@
 #![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -60,6 +61,15 @@ impl SmallDisk {
 
     fn data(&self) -> PathBuf {
         self.path().join("data")
+    }
+
+    /// Takes all free blocks. A sync releases some that the file system has reserved.
+    fn fill(&self) {
+        let mut filler = File::create(self.path().join("filler")).unwrap();
+        while filler.write_all(&[1; 1024]).is_ok() {
+            while filler.write_all(&[1; 1024]).is_ok() {}
+            filler.sync_all().unwrap();
+        }
     }
 
     fn ballast(&self) -> bool {
@@ -133,6 +143,7 @@ fn machine_refuses_writes_while_other_files_fill_the_disk() {
     server.post("/v1/keys/k", &[("value", &value(0))]);
     assert!(disk.ballast());
     assert!(call_lease(&server, "grant", r#"{"ID":7,"TTL":600}"#).contains(r#""TTL":"600""#));
+    server.post("/v1/keys/lock", &[("value", "held"), ("ttl", "600")]);
     let filler = disk.path().join("filler");
     let taken = SIZE - (24 << 20);
     assert!(run(Command::new("fallocate").arg("-l").arg(taken.to_string()).arg(&filler)));
@@ -144,6 +155,7 @@ fn machine_refuses_writes_while_other_files_fill_the_disk() {
     eventually("a lease is extended", || {
         call_lease(&server, "keepalive", r#"{"ID":7}"#).contains(r#""TTL":"600""#)
     });
+    assert_eq!(server.post("/v1/keys/lock", &[("refresh", "true"), ("ttl", "600")]).status, 200);
     assert!(is_refused(&server));
     fs::remove_file(&filler).unwrap();
     eventually("writes are accepted again", || !is_refused(&server));
@@ -173,4 +185,17 @@ fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
     assert!(line.starts_with("Watch From Index: 1 Is No Longer Kept; The Oldest Is "), "{line}");
     assert!(server.stop("-TERM").0.success());
     verify(&disk.data());
+}
+
+#[test]
+fn upgrade_on_a_disk_without_a_free_block_keeps_etcd_out() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
+    let guards = ["member", "guarded"].map(|name| disk.data().join(name));
+    for path in &guards {
+        fs::remove_file(path).unwrap();
+    }
+    disk.fill();
+    let _server = Server::start_with(&disk.data(), &ARGS);
+    assert!(guards.iter().all(|path| path.is_file()));
 }
