@@ -141,7 +141,7 @@ fn redact_directory(dir: &Path, done: Index, pace: &mut Pace) -> Result<Index, E
         WalOptions::new(dir.join("wal"), dir.join("archive"), NodeId::random(), Arc::new(drop));
     let (log, _) = Wal::open(&WalOptions { retain: Retain::Forever, segment_bytes: 0, ..options })?;
     let (reader, checkpoints) = (log.reader(), CheckpointStore::new(dir.join("checkpoints"), 1));
-    let mut pass = Pass { log: &log, checkpoints: &checkpoints, pace };
+    let mut pass = Pass { log: &log, last: reader.last_command(), checkpoints: &checkpoints, pace };
     let pending = pass.erasures(reader.end(reader.last_archived()))?.after(done);
     if pending.last() > reader.state().oldest.1 {
         let (floor, (entry, _)) = (pass.floor(&pending, &[])?, reader.find(pending.last())?);

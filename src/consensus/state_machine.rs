@@ -5,8 +5,8 @@
 
 use std::io;
 
-use etcd_log::{LogFormat, LogId, Membership, RaftIndex};
-use etcd_projections::Diverged;
+use etcd_log::{ClusterId, LogFormat, LogId, Membership, RaftIndex};
+use etcd_projections::{ComparedPlaceholder, Diverged};
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -33,6 +33,9 @@ enum ApplyError {
     /// The state of this machine differs from that of the proposer.
     #[error(transparent)]
     Diverged(#[from] Diverged),
+    /// The log mixes redacted commands with later original ones.
+    #[error(transparent)]
+    Placeholder(#[from] ComparedPlaceholder),
     /// The entry uses a log format that this program does not read.
     #[error(
         "a command has log format {found}, and this program reads up to {reads}; upgrade to {}",
@@ -49,6 +52,8 @@ enum ApplyError {
 pub struct StateMachine {
     /// The newest log format that this program reads.
     reads: LogFormat,
+    /// The cluster of this machine. The log may begin with the history of another one.
+    cluster: Option<ClusterId>,
     membership: (Option<LogId>, Membership),
     publisher: Publisher,
     pub(super) unsynced: Unsynced,
@@ -68,6 +73,7 @@ impl StateMachine {
     ) -> Self {
         Self {
             reads: LogFormat::NEWEST,
+            cluster: None,
             membership,
             publisher,
             unsynced: Unsynced::default(),
@@ -77,10 +83,10 @@ impl StateMachine {
         }
     }
 
-    /// Limits the log formats that it reads, to act as an earlier version.
+    /// Sets the cluster of the machine, and the log formats that it reads.
     #[must_use]
-    pub fn reading(self, reads: LogFormat) -> Self {
-        Self { reads, ..self }
+    pub fn of_machine(self, cluster: ClusterId, reads: LogFormat) -> Self {
+        Self { reads, cluster: Some(cluster), ..self }
     }
 
     /// Starts to write a checkpoint, if one is due.
@@ -129,6 +135,23 @@ impl StateMachine {
         busy(takes_long, || {
             self.publisher.apply(id, Some(batch), takes_long);
         });
+        Ok(self.check_placeholders(batch.indexes())?)
+    }
+
+    /// Fails if one of the last `commands` has compared an erased value. In the history that a restore has
+    /// accepted, that is only a warning.
+    fn check_placeholders(&self, commands: u64) -> Result<(), ComparedPlaceholder> {
+        let now = self.publisher.now();
+        let is_new =
+            |it: &ComparedPlaceholder| it.index.0 + commands > now.state.position().index.0;
+        let Some(compared) = now.state.check_placeholders().err().filter(is_new) else {
+            return Ok(());
+        };
+        if now.state.cluster() == self.cluster {
+            self.publisher.mark_diverged();
+            return Err(compared);
+        }
+        tracing::warn!("keys may have wrong values: {compared}");
         Ok(())
     }
 }

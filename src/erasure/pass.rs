@@ -21,6 +21,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub struct Pass<'p, L> {
     /// The log.
     pub log: &'p L,
+    /// Its last command.
+    pub last: Index,
     /// Its checkpoints.
     pub checkpoints: &'p CheckpointStore,
     /// The pauses.
@@ -180,10 +182,12 @@ impl<L: LogStorage> Pass<'_, L> {
         checkpoint: Option<&CheckpointFile>,
     ) -> Result<PartialState<ValueFile>, EraseError> {
         let values = self.checkpoints.value_file();
-        let Some(file) = checkpoint else { return Ok(PartialState::new(values)) };
+        let Some(file) = checkpoint else {
+            return Ok(PartialState::new(values).with_log_end(self.last));
+        };
         let restore =
             |it: Contents<'_>| PartialState::from_checkpoint(it.header, it.items, it.entry, values);
-        Ok(self.checkpoints.read_as(&file.path, restore)?.state?)
+        Ok(self.checkpoints.read_as(&file.path, restore)?.state?.with_log_end(self.last))
     }
 
     fn replay(

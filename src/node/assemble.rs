@@ -104,7 +104,7 @@ pub async fn start<L: LogStorage>(
             let _sent = sender.send(file.clone());
         });
     let state_machine = StateMachine::new(checkpoint.membership, publisher, current, writer)
-        .reading(identity.reads);
+        .of_machine(identity.cluster, identity.reads);
     // Boxed: the future is large, and would enlarge that of every caller.
     let consensus = Box::pin(Consensus::start(ConsensusOptions {
         identity: identity.clone(),

@@ -188,7 +188,7 @@ impl<L: LogStorage> Eraser<L> {
             let MachineStorage { log, checkpoints, .. } = stored;
             checkpoints.refuse_before(pending.last())?;
             checkpoints.thin(log.first())?;
-            let mut pass = Pass { log, checkpoints, pace };
+            let mut pass = Pass { log, last: bookmark.position.index, checkpoints, pace };
             let floor = pass.floor(&pending, &done)?;
             let first = pass.redact(&pending, floor, (applied.next(), Some(bookmark)))?;
             stored.note_checkpoints(|_| true)?;

@@ -60,7 +60,7 @@ pub struct SecondState {
 impl SecondState {
     /// Returns the state before the first entry.
     pub fn new(values: ValueFile, live: StateReader) -> Self {
-        Self { partial: PartialState::new(values), live }
+        Self { partial: PartialState::new(values).with_log_end(live.index()), live }
     }
 
     /// Restores the state of a checkpoint. The inner error is that of the temporary file.
@@ -75,7 +75,10 @@ impl SecondState {
     ) -> Result<Result<Self, IoError>, RestoreError> {
         let items = items.map(|item| live.share(item));
         let partial = PartialState::from_checkpoint(header, items, entry, values)?;
-        Ok(partial.map(|partial| Self { partial, live: live.clone() }))
+        Ok(partial.map(|partial| Self {
+            partial: partial.with_log_end(live.index()),
+            live: live.clone(),
+        }))
     }
 }
 

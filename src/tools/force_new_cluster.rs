@@ -128,7 +128,8 @@ pub(super) async fn replay(data_dir: &DataDir, wal: &Wal) -> Result<SurvivingLog
     let next = start.applied.map_or(RaftIndex(0), |id| id.index.next());
     let reader = wal.reader();
     let entries = reader.iter(next..RaftIndex(u64::MAX));
-    let mut replay = Replay::new(start.state, tokio_stream::iter(entries));
+    let mut replay =
+        Replay::new(start.state.with_log_end(reader.last_command()), tokio_stream::iter(entries));
     while let Some(step) = replay.next().await? {
         if Some(step.entry.id) <= log.committed {
             certain = replay.state().position().index;

@@ -302,6 +302,14 @@ impl State {
         Err(Diverged { at, states: Box::new((found, expected)) })
     }
 
+    /// Tells the state the last command of the log that it replays. [`Self::check_placeholders`] then accepts
+    /// the history that a restored cluster has inherited.
+    #[must_use]
+    pub fn with_log_end(mut self, last: Index) -> Self {
+        self.placeholders.set_log_end(last);
+        self
+    }
+
     /// Checks that no command so far has compared the placeholder of an erased value. A replay calls this
     /// after each batch, before it uses the commits; [`Self::commit_next`] does so itself.
     ///

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use etcd_log::{
-    Batch, Command, KeyPath, LeaseChange, RaftIndex, TakenChange, Target, Txn, TxnStep, Value,
+    Batch, Command, Index, KeyPath, LeaseChange, RaftIndex, TakenChange, Target, Txn, TxnStep,
+    Value,
 };
 
 use super::State;
@@ -134,6 +135,12 @@ impl<S: ValueStore> PartialState<S> {
         state.quotas = Quotas::restore_with(&state.tree, Some(values.evicted_sizes()));
         state.quotas.evicted = None;
         Ok(Ok(Self { state, values }))
+    }
+
+    /// As [`State::with_log_end`].
+    #[must_use]
+    pub fn with_log_end(self, last: Index) -> Self {
+        Self { state: self.state.with_log_end(last), ..self }
     }
 
     /// Returns the state. Evicted values are empty in it.

@@ -8,6 +8,9 @@
 //! No check reveals that, since the digests there are erased. In a valid log, every comparison with an
 //! erased value has been replaced by its result.
 //!
+//! Release 0.6.0 restored such copies. What they resulted in has been served since, so it is the history of
+//! the restored cluster, and is accepted. Its log continues after skipped indexes.
+//!
 //! This only observes the fold. It is not part of the replicated state.
 
 use etcd_log::{Command, Condition, Index, Target, Tested, Txn, TxnStep, Value};
@@ -32,9 +35,16 @@ pub(super) struct Placeholders {
     count: usize,
     /// The first command that has compared one.
     compared: Option<ComparedPlaceholder>,
+    /// Erasures before this command are those of a cluster that has been restored since.
+    inherited_before: Index,
 }
 
 impl Placeholders {
+    /// Notes the last command of the log. No erasure takes half as many commands as a restore skips.
+    pub(super) fn set_log_end(&mut self, last: Index) {
+        self.inherited_before = Index(last.0.saturating_sub(Command::SKIPPED / 2));
+    }
+
     /// Counts a value that a key gets.
     pub(super) fn add(&mut self, value: &Value) {
         self.count += usize::from(value.is_erased());
@@ -52,7 +62,7 @@ impl Placeholders {
 
     /// Notes whether the command after `last` compares one of them.
     pub(super) fn inspect(&mut self, tree: &KeyTree, command: &Command, last: Index) {
-        if self.count > 0 && self.compared.is_none() && compares(tree, command.inner()) {
+        if self.count > 0 && self.compared.is_none() && self.compares(tree, command.inner()) {
             self.compared = Some(ComparedPlaceholder { index: last.next() });
         }
     }
@@ -61,20 +71,31 @@ impl Placeholders {
     pub(super) fn check(self) -> Result<(), ComparedPlaceholder> {
         self.compared.map_or(Ok(()), Err)
     }
-}
 
-fn compares(tree: &KeyTree, command: &Command) -> bool {
-    if let Command::Txn(txn) = command {
-        return txn_compares(tree, txn);
+    fn compares(self, tree: &KeyTree, command: &Command) -> bool {
+        if let Command::Txn(txn) = command {
+            return self.txn_compares(tree, txn);
+        }
+        Tested::of(command)
+            .and_then(|(it, _)| tree.value(&it.key))
+            .is_some_and(|it| self.includes(it))
     }
-    Tested::of(command).is_some_and(|(it, _)| tree.value(&it.key).is_some_and(Value::is_erased))
-}
 
-fn txn_compares(tree: &KeyTree, txn: &Txn) -> bool {
-    let meets_one = |condition: &Condition| {
-        matches!(condition.target, Target::Value(_) | Target::Bytes(_))
-            && tree.keys_in(&condition.range).take(Txn::MAX_CHANGES).any(|it| it.value.is_erased())
-    };
-    txn.conditions.iter().any(meets_one)
-        || txn.steps().any(|step| matches!(step, TxnStep::Txn(txn) if txn_compares(tree, txn)))
+    fn txn_compares(self, tree: &KeyTree, txn: &Txn) -> bool {
+        let meets_one = |condition: &Condition| {
+            matches!(condition.target, Target::Value(_) | Target::Bytes(_))
+                && tree
+                    .keys_in(&condition.range)
+                    .take(Txn::MAX_CHANGES)
+                    .any(|it| self.includes(it.value))
+        };
+        txn.conditions.iter().any(meets_one)
+            || txn
+                .steps()
+                .any(|step| matches!(step, TxnStep::Txn(txn) if self.txn_compares(tree, txn)))
+    }
+
+    fn includes(self, value: &Value) -> bool {
+        value.erased().is_some_and(|erased| erased.index >= self.inherited_before)
+    }
 }

@@ -80,3 +80,24 @@ async fn events_are_in_files_before_their_checkpoint() {
     machine.apply(entries(10, &[1, 1])).await.unwrap();
     assert_eq!(found.recv().await.unwrap(), [Position::default()..events.newest()]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn compared_placeholder_stops_the_machine_unless_it_is_inherited() {
+    let commands = [
+        r#"{"setBytes":{"key":"/lock","value":{"erased":{"index":8},"bytes":5}}}"#,
+        r#"{"testAndSet":{"key":"/lock","prevValue":"token","value":"next"}}"#,
+    ];
+    let [erased, compare] = commands.map(|it| serde_json::from_str(it).unwrap());
+    let sync = Command::Sync { cluster: ClusterId(1), format: LogFormat::BYTES };
+    let batch = Arc::new(Batch::new(LogTime(1), vec![sync, erased, compare]));
+    let entry = Entry { id: LogId::default(), payload: Payload::Batch(batch) };
+    let apply_in = async |cluster| {
+        let dir = TempDir::new().unwrap();
+        let mut machine =
+            start(dir.path(), u64::MAX, |_, _| {}).0.of_machine(cluster, LogFormat::NEWEST);
+        machine.apply(futures_util::stream::iter([Ok((from_entry(&entry), None))])).await
+    };
+    let error = apply_in(ClusterId(1)).await.unwrap_err().to_string();
+    assert!(error.contains("#3 compares an erased value"), "{error}");
+    apply_in(ClusterId(2)).await.unwrap();
+}

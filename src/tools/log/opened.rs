@@ -146,7 +146,7 @@ impl Opened {
     pub(super) fn walk(&self, ring: usize) -> Result<Walk, ToolError> {
         let start = self.start(ring)?;
         let next = start.applied.map_or(RaftIndex(0), |id| id.index.next());
-        Ok(Walk::new(start.state, self.reads(next)))
+        Ok(Walk::new(start.state.with_log_end(self.log.last_command()), self.reads(next)))
     }
 
     /// Reads the committed entries from one on.

@@ -19,7 +19,7 @@ use etcd_projections::{Position, ReplayError, State};
 
 use super::ToolError;
 use super::import::Import;
-use super::source::{LogPath, Source};
+use super::source::{LogPath, Source, state_before_export};
 use super::walk::check_end;
 use crate::util::clock::Clock;
 use crate::util::point_in_time::{Bound, PointInTime};
@@ -55,7 +55,7 @@ impl Recorded {
             to: import.to.map(|to| without_revision(import, to)).transpose()?,
             newest: LogTime(0),
             waiting: VecDeque::new(),
-            state: State::new(1),
+            state: state_before_export(&import.file, 1),
             first_name: None,
         })
     }

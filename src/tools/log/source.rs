@@ -9,9 +9,11 @@
 //! The commands treat all of them alike. The one difference is that an exported log has no Raft
 //! entries, and so does not record who proposed a batch.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use etcd_log::{History, Index, IndexedBatch, LogTime, Payload, RaftIndex};
+use etcd_log::{History, Index, IndexedBatch, LogTime, Payload, RaftIndex, RecordedEnd};
 use etcd_projections::State;
 
 use super::ToolError;
@@ -82,7 +84,9 @@ impl Source {
     pub(super) fn walk(&self, ring: usize) -> Result<Walk, ToolError> {
         match self {
             Self::Directory(opened) => opened.walk(ring),
-            Self::Exported(_) => Ok(Walk::new(State::new(ring), self.reads()?)),
+            Self::Exported(from) => {
+                Ok(Walk::new(state_before_export(&from.path, ring), self.reads()?))
+            }
         }
     }
 
@@ -91,7 +95,7 @@ impl Source {
         let Self::Directory(opened) = self else { return self.walk(1) };
         let checkpoint = opened.checkpoints(1).read(&file.path)?;
         let next = checkpoint.applied.map_or(RaftIndex(0), |id| id.index.next());
-        Ok(Walk::new(checkpoint.state, opened.reads(next)))
+        Ok(Walk::new(checkpoint.state.with_log_end(opened.log.last_command()), opened.reads(next)))
     }
 
     /// Returns all retained entries without replaying them, and the last command before them.
@@ -168,4 +172,18 @@ impl Source {
             }
         })))
     }
+}
+
+/// Returns the state from which an exported log is replayed.
+pub(super) fn state_before_export(path: &Path, ring: usize) -> State {
+    State::new(ring).with_log_end(marked_end(path).unwrap_or_default())
+}
+
+/// Returns the index in the end marker of a regular file, without reading the rest.
+fn marked_end(path: &Path) -> Option<Index> {
+    let mut tail = [0; 512];
+    let length = path.metadata().ok().filter(std::fs::Metadata::is_file)?.len();
+    File::open(path).ok()?.read_exact_at(&mut tail, length.checked_sub(512)?).ok()?;
+    let line = tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
+    Some(serde_json::from_slice::<RecordedEnd>(line).ok()?.end.index)
 }
