@@ -66,6 +66,7 @@ impl Members {
         if let Some(enabled) = self.inner.join_policy.get_or_init(|| policy).flag {
             task::spawn(self.clone().keep_logged(enabled));
         }
+        task::spawn(self.clone().wait_for_founders());
     }
 
     /// Writes the flag into the log, so that it also holds under a leader that lacks it.
@@ -112,7 +113,8 @@ impl Members {
     /// repeated after a failure.
     pub(super) async fn restrict_new_cluster(&self) -> Result<(), WriteError> {
         let policy = self.join_policy();
-        if !policy.wants_restriction() || self.published.now().state.tree().has_had_machines() {
+        let is_wanted = policy.wants_restriction() || self.restricts_joins();
+        if !is_wanted || self.published.now().state.tree().has_had_machines() {
             return Ok(());
         }
         self.propose_if_readable(Command::RestrictJoins { enabled: true }).await?;
@@ -123,37 +125,44 @@ impl Members {
             {
                 let change = MemberChange::Add { peer_urls: urls.clone(), role: MemberRole::Voter };
                 self.propose_if_readable(Command::Member { node, change }).await?;
-                task::spawn(self.clone().cancel_if_joined_otherwise(node));
             }
         }
         Ok(())
     }
 
-    /// Waits for a founder. Without authentication, one that announces another URL than its listed one
-    /// joins as a further member. Its `member add` is then cancelled, so that no other machine can use it.
-    async fn cancel_if_joined_otherwise(self, node: NodeId) {
+    /// Runs until all founders have started. Without authentication, one that announces another URL than
+    /// its listed one joins as a further member. Its `member add` is then cancelled, so that no other
+    /// machine can use it.
+    async fn wait_for_founders(self) {
         let mut shutdown = self.shutdown.clone();
         while shutdown.sleep(INTERVAL).await {
             let machines = self.published.machines();
-            let Some((_, added)) = machines.unstarted().find(|(added, _)| *added == node) else {
+            let is_waiting = self.restricts_joins() && machines.unstarted().next().is_some();
+            if machines.iter().next().is_some() && !is_waiting {
                 return;
-            };
-            for url in &added.peer_urls {
-                let asking = self.peers.ask_at(
-                    peer_urls::address_of(url),
-                    &Request::Process,
-                    RESPONSE_TIMEOUT,
-                );
-                if let Ok((found, Response::Process { .. })) = asking.await
-                    && machines.by_node(found).is_some()
+            }
+            for (node, added) in machines.unstarted() {
+                if self.consensus.leads() && self.has_machine_at(&added.peer_urls, &machines).await
                 {
                     // The next round tries again after a failure.
                     let cancel = Command::Member { node, change: MemberChange::Cancel };
                     let _tried = self.propose_if_readable(cancel).await;
-                    break;
                 }
             }
         }
+    }
+
+    async fn has_machine_at(&self, urls: &[Arc<str>], machines: &Machines) -> bool {
+        for url in urls {
+            let address = peer_urls::address_of(url);
+            let asking = self.peers.ask_at(address, &Request::Process, RESPONSE_TIMEOUT);
+            if let Ok((found, Response::Process { .. })) = asking.await
+                && machines.by_node(found).is_some()
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Checks that a machine may become a member: it was added, it takes the place of a member without a

@@ -52,6 +52,15 @@ impl Hosts {
         servers
     }
 
+    /// Starts a member that also listens at the URL of the next one, and announces that.
+    fn start_with_other_url(&self, me: usize, more: &str) -> Server {
+        let [listed, other] = [me, me + 1].map(|at| self.url(at));
+        let line = format!(
+            "--name m{me} -c 0 --listen-peer-urls {listed},{other} --initial-advertise-peer-urls {other} {more}"
+        );
+        Server::start_with(&self.data(me), &line.split(' ').collect::<Vec<_>>())
+    }
+
     fn assert_refused(&self, me: usize, more: &str) {
         let error = self.launch(me, more).wait_for_log("etcd: ");
         let remedy = format!("etcdctl member add m{me} --peer-urls {}", self.url(me));
@@ -177,15 +186,37 @@ fn restored_backup_is_as_restricted_as_its_cluster_was() {
 }
 
 #[test]
+fn restored_snapshot_is_restricted_without_any_flag() {
+    let hosts = Hosts::new();
+    let file = hosts.dir.path().join("keys.db");
+    let [lost] = hosts.start([2], "--restrict-joins");
+    Caller::of(&lost.url).enable_auth()[0].save_snapshot(&file);
+    restore(&file, &hosts.data(0), "").unwrap();
+    let _restored =
+        Server::start_with(&hosts.data(0), &["-c", "0", "-s", &hosts.ports[0].to_string()]);
+    hosts.assert_refused(1, &format!("-C 127.0.0.1:{}", hosts.ports[0]));
+}
+
+#[test]
+fn late_founder_with_another_url_leaves_no_unstarted_member_after_a_restart() {
+    let hosts = Hosts::new();
+    let listing = hosts.listing(3);
+    let file = hosts.dir.path().join("keys.db");
+    Caller::of(&Server::start(&hosts.dir.path().join("lost")).url).save_snapshot(&file);
+    for me in 0..3 {
+        restore(&file, &hosts.data(me), &format!("--name m{me} {listing}")).unwrap();
+    }
+    hosts.start([0, 1], &listing);
+    let [first, _second] = hosts.start([0, 1], &listing);
+    let _third = hosts.start_with_other_url(2, &listing);
+    eventually("three members", || members(&Caller::of(&first.url)).len() == 3);
+}
+
+#[test]
 fn founder_that_announces_another_url_leaves_no_unstarted_member() {
     let hosts = Hosts::new();
     let mut first = hosts.launch(0, &hosts.listing(2));
-    let [listed, other] = [1, 2].map(|at| hosts.url(at));
-    let line = format!(
-        "--name m1 -c 0 --listen-peer-urls {listed},{other} --initial-advertise-peer-urls {other} {}",
-        hosts.listing(2)
-    );
-    let _second = Server::start_with(&hosts.data(1), &line.split(' ').collect::<Vec<_>>());
+    let _second = hosts.start_with_other_url(1, &hosts.listing(2));
     first.wait_until_ready();
     eventually("two members", || members(&Caller::of(&first.url)).len() == 2);
 }

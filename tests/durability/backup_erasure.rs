@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{Server, WAIT_TIMEOUT, agent, etcd};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually, last_release};
 
 /// If `/lock` is `token`, this sets `/balance` to 200.
 const TXN: &str = r#"{"compare":[{"key":"L2xvY2s=","target":"VALUE","value":"dG9rZW4="}],
@@ -41,8 +41,14 @@ fn printed(output: &Output) -> String {
 
 impl Backup {
     fn new() -> Self {
+        Self::with(&[])
+    }
+
+    /// Makes it of a machine with further flags.
+    fn with(flags: &[&str]) -> Self {
         let home = TempDir::new().unwrap();
-        let server = Server::start(&home.path().join("first"));
+        let flags = [&["-c", "0", "-s", "0"], flags].concat();
+        let server = Server::start_with(&home.path().join("first"), &flags);
         let run = |line: &str| {
             let output = command(&home, line).output().unwrap();
             assert!(output.status.success(), "{line}: {output:?}");
@@ -139,4 +145,38 @@ fn every_tool_stops_in_a_mixture() {
         assert!(printed(&output).contains("compares an erased value"), "{line}: {output:?}");
         assert!(!output.status.success() && !backup.home.path().join("new").exists(), "{line}");
     }
+}
+
+/// Its clients have seen what the mixture resulted in, so that is its history.
+#[test]
+#[ignore = "builds the last release"]
+fn cluster_that_the_last_release_restored_from_a_mixture_keeps_working() {
+    let Some(released) = last_release::program() else { return };
+    let backup = Backup::with(&["--plays-format", "9"]);
+    backup.put_mixture();
+    let home = backup.home.path();
+    let restore = ["restore", "place", "-d", "wrong"];
+    let restored = Command::new(released).args(restore).current_dir(home).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    let run = |line: &str| {
+        let output = command(&backup.home, line).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+
+    let _server = Server::start(&home.join("wrong"));
+    assert_eq!(run("get /balance -d wrong"), "100\n");
+    run("set /balance 200 -d wrong");
+    run("backup make later -d wrong");
+    run("restore later -d new");
+    backup.assert_restored();
+    run("log verify -d new");
+    fs::write(home.join("log.jsonl"), run("log export -d new")).unwrap();
+    run("log verify -d log.jsonl");
+    run("log import log.jsonl -d imported");
+
+    run("erase /balance -d wrong");
+    eventually("the erasure is done", || run("status -d wrong").contains(": done"));
+    run("backup make later -d wrong");
+    run("backup erase later");
 }

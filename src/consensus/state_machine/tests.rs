@@ -83,6 +83,7 @@ async fn events_are_in_files_before_their_checkpoint() {
 
 #[tokio::test(start_paused = true)]
 async fn compared_placeholder_stops_the_machine_unless_it_is_inherited() {
+    timeout::begin();
     let commands = [
         r#"{"setBytes":{"key":"/lock","value":{"erased":{"index":8},"bytes":5}}}"#,
         r#"{"testAndSet":{"key":"/lock","prevValue":"token","value":"next"}}"#,

@@ -1,4 +1,5 @@
-//! What a snapshot of this store has beside its keys: accounts, tokens, quotas and retention rules.
+//! What a snapshot of this store has beside its keys: accounts, tokens, quotas, retention rules, and
+//! whether joins are restricted.
 //!
 //! ```text
 //! bucket                 key        value
@@ -48,7 +49,7 @@ impl From<Command> for Setting {
 
 impl Setting {
     fn parse(value: &[u8]) -> io::Result<Self> {
-        use Command::{Auth, Quota, Retain, Role, Token, User};
+        use Command::{Auth, Quota, RestrictJoins, Retain, Role, Token, User};
         let setting: Self = serde_json::from_slice(value).map_err(|error| {
             io::Error::other(format!(
                 "a setting is damaged, or written by a later version: {error}"
@@ -57,6 +58,7 @@ impl Setting {
         match setting.command {
             Auth { .. }
             | Quota { .. }
+            | RestrictJoins { .. }
             | Retain { .. }
             | Role { .. }
             | Token { .. }
@@ -88,7 +90,8 @@ impl OwnSettings {
         let rules = tree.retention().into_iter();
         let rules =
             rules.map(|rule| Command::Retain { range: rule.range, seconds: Some(rule.seconds) });
-        let commands = quotas.chain(rules).chain(roles(access)).chain(users(access));
+        let joins = tree.restricts_joins().then_some(Command::RestrictJoins { enabled: true });
+        let commands = quotas.chain(rules).chain(joins).chain(roles(access)).chain(users(access));
         // Last, since the other commands have no user.
         let enable = access.is_enabled().then(|| Command::Auth { enabled: true }.into());
         Self(commands.map(Setting::from).chain(tokens(access)).chain(enable).collect())
