@@ -5,7 +5,7 @@ use std::thread;
 
 use tempfile::TempDir;
 
-use crate::past::{files_below, fresh, json, restore, set};
+use crate::api::past::{files_below, fresh, json, restore, set};
 use crate::support::{Reply, Server, StopOnDrop};
 
 /// Restores a directory several times while others write. Returns the responses.

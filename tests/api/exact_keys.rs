@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::past::{fresh, json};
+use crate::api::past::{fresh, json};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Reply, Server, WAIT_TIMEOUT};
 

@@ -1,6 +1,6 @@
 //! A read names the fields that had no effect in `X-Etcd-Ignored`.
 
-use crate::past::{fresh, set};
+use crate::api::past::{fresh, set};
 
 const IGNORED: &str = "x-etcd-ignored";
 

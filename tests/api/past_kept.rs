@@ -7,7 +7,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use crate::past::{ARGS, json, restore, set};
+use crate::api::past::{ARGS, json, restore, set};
 use crate::support::{Server, eventually};
 
 /// The responses to various requests about the past.

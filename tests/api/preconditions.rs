@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::past::{fresh, json, set};
+use crate::api::past::{fresh, json, set};
 use crate::support::users::{ALICE, enable_auth};
 use crate::support::{Reply, Server, StopOnDrop};
 

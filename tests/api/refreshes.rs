@@ -5,7 +5,7 @@
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::past::{json, set};
+use crate::api::past::{json, set};
 use crate::support::{Lines, Reply, Server, eventually};
 
 fn fresh() -> (TempDir, Server) {

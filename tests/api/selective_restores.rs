@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::past::{files_below, fresh, json, set};
+use crate::api::past::{files_below, fresh, json, set};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, eventually};
 

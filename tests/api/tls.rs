@@ -16,10 +16,10 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVer
 use tempfile::TempDir;
 use ureq::tls::TlsConfig;
 
-use super::support::certs::{Ca, CertSpec, Signed};
-use super::support::port::kept_port;
-use super::support::{Server, StopOnDrop, WAIT_TIMEOUT, etcd, eventually};
 use super::transcript::assert_transcript;
+use crate::support::certs::{Ca, CertSpec, Signed};
+use crate::support::port::kept_port;
+use crate::support::{Server, StopOnDrop, WAIT_TIMEOUT, etcd, eventually};
 
 /// Starts a machine with TLS on the client port.
 fn start(dir: &TempDir, own: &Signed, more: &[&str], trust: TlsConfig) -> Server {
@@ -97,7 +97,7 @@ fn client_with_the_wrong_protocol_gets_an_error() {
     let own = ca.sign("own", &CertSpec::default());
     let server = start(&dir, &own, &[], ca.trust(None));
     let plain = server.url.replace("https://", "http://");
-    let reply = super::support::agent(WAIT_TIMEOUT).get(format!("{plain}/v1/keys/a")).call();
+    let reply = crate::support::agent(WAIT_TIMEOUT).get(format!("{plain}/v1/keys/a")).call();
     let mut reply = reply.unwrap();
     assert_eq!(reply.status(), 400);
     let body = reply.body_mut().read_to_string().unwrap();
@@ -363,14 +363,14 @@ fn machine_creates_its_own_certificate() {
         server.startup_log
     );
     let pem = std::fs::read(&authority).unwrap();
-    server.trust = Some(super::support::certs::trust(&pem, None));
+    server.trust = Some(crate::support::certs::trust(&pem, None));
     assert_eq!(server.get("/health").status, 200);
     let key = std::fs::metadata(dir.path().join("tls/client.key")).unwrap();
     assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
     // Clients that trust the CA need no new file after a restart.
     server.stop("-TERM");
     let mut server = Server::start_with(dir.path(), &args);
-    server.trust = Some(super::support::certs::trust(&pem, None));
+    server.trust = Some(crate::support::certs::trust(&pem, None));
     // After a restart, the election may still wait for the disk.
     eventually("the machine leads", || server.get("/v1/keys/").status == 200);
     let health = server.get("/health");
@@ -414,7 +414,7 @@ fn cert_commands_create_working_certificates() {
     let own = Signed { cert: file("node1.crt"), key: file("node1.key") };
     let (alice, ca) = (Signed { cert: file("alice.crt"), key: file("alice.key") }, file("ca.crt"));
     let pem = std::fs::read(&ca).unwrap();
-    let trust = super::support::certs::trust(&pem, Some(&alice));
+    let trust = crate::support::certs::trust(&pem, Some(&alice));
     assert_eq!(cert(&["client", "bob"]).0, Some(0));
     assert_eq!(cert(&["client", "carol"]).0, Some(0));
     let (status, printed) = cert(&["revoke", "bob"]);
@@ -427,7 +427,7 @@ fn cert_commands_create_working_certificates() {
     let version_as = |name: &str| {
         let shown =
             Signed { cert: file(&format!("{name}.crt")), key: file(&format!("{name}.key")) };
-        version(&server, super::support::certs::trust(&pem, Some(&shown)))
+        version(&server, crate::support::certs::trust(&pem, Some(&shown)))
     };
     assert_eq!([version_as("bob"), version_as("carol")], [None, Some(200)]);
     assert_eq!(cert(&["revoke", "carol"]).0, Some(0));
@@ -448,7 +448,7 @@ fn cert_commands_create_working_certificates() {
     eventually("both certificates are revoked", || {
         [version_as("stolen"), version_as("alice")] == [None, None]
     });
-    assert_eq!(version(&server, super::support::certs::trust(&pem, None)), None);
+    assert_eq!(version(&server, crate::support::certs::trust(&pem, None)), None);
 }
 
 /// A machine gets the revocation list of another cluster's CA.
@@ -472,7 +472,7 @@ fn revocation_list_of_another_ca_has_no_effect() {
     };
     let (ca, crl) = (file("other/ca.crt"), file("one/revoked.crl"));
     let more = ["--client-ca-file", text(&ca), "--client-crl", text(&crl)];
-    let trust = super::support::certs::trust(&std::fs::read(&ca).unwrap(), Some(&signed("alice")));
+    let trust = crate::support::certs::trust(&std::fs::read(&ca).unwrap(), Some(&signed("alice")));
     let server = start(&dir, &signed("node1"), &more, trust);
     assert_eq!(server.get("/health").status, 200);
     let logged = server.startup_log.join("\n");

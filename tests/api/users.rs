@@ -9,10 +9,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 
+use crate::api::transcript::assert_transcript;
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Credentials, Reply, Server, etcd, eventually};
-use crate::transcript::assert_transcript;
 
 fn start_with_auth() -> (TempDir, Server) {
     let dir = TempDir::new().unwrap();

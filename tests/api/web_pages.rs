@@ -1,7 +1,7 @@
 //! Protection against requests that foreign web pages make through a browser, without an effect on
 //! other clients. Pages cannot forge the headers used here.
 
-use super::support::{Server, etcd};
+use crate::support::{Server, etcd};
 
 /// The origin of a foreign page.
 const FOREIGN: (&str, &str) = ("origin", "http://evil.example");

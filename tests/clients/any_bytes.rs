@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
 
-use crate::caller::{Caller, list, number};
+use crate::clients::caller::{Caller, list, number};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, etcd, eventually, timeout};
 

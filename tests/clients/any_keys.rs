@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 use tokio_stream::StreamExt as _;
 
-use crate::caller::{Caller, bytes};
+use crate::clients::caller::{Caller, bytes};
 use crate::support::{Credentials, Reply, Server, etcd, eventually, timeout};
 
 /// They are written with the indexes 3 to 8.

@@ -15,8 +15,8 @@ use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, number};
-use crate::http2::{
+use crate::clients::caller::{Caller, bytes, list, number};
+use crate::clients::http2::{
     KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, connect, connect_with, framed, request, status,
 };
 use crate::support::cluster::Cluster;

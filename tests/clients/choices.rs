@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::caller::bytes;
+use crate::clients::caller::bytes;
 
 /// How many transactions contain each other.
 const NESTED: u64 = 2;

@@ -16,8 +16,10 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-use crate::caller::{Caller, bytes, number};
-use crate::http2::{KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, connect_with, framed, request};
+use crate::clients::caller::{Caller, bytes, number};
+use crate::clients::http2::{
+    KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, connect_with, framed, request,
+};
 use crate::support::{Server, eventually, timeout};
 
 /// The types of frames, and their flags (RFC 9113).

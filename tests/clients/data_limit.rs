@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, number};
+use crate::clients::caller::{Caller, bytes, list, number};
 use crate::support::cluster::Cluster;
 use crate::support::metrics::Metrics;
 use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually, last_release};

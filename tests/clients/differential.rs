@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, number, revision};
-use crate::choices::Choices;
+use crate::clients::caller::{Caller, bytes, list, number, revision};
+use crate::clients::choices::Choices;
+use crate::clients::take_over::restore;
+use crate::clients::tools::Etcd;
 use crate::support::Server;
-use crate::take_over::restore;
-use crate::tools::Etcd;
 
 /// The number of requests, unless the environment variable names another one.
 const REQUESTS: u64 = 1500;

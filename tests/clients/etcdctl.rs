@@ -8,10 +8,10 @@ use std::process::Command;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 
+use crate::clients::tools::{self, Etcd};
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::users::enable_auth;
 use crate::support::{KillOnDrop, Server, etcd, eventually, program};
-use crate::tools::{self, Etcd};
 
 /// The client of the server at a URL.
 pub(crate) struct Etcdctl(pub(crate) String);

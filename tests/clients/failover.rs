@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::caller::{Caller, list, number, revision};
+use crate::clients::caller::{Caller, list, number, revision};
 use crate::support::cluster::Cluster;
 use crate::support::eventually;
 

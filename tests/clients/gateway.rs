@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, text};
+use crate::clients::caller::{Caller, bytes, text};
 use crate::support::{Server, WAIT_TIMEOUT, eventually};
 
 fn succeed(server: &Server, method: &str, request: &Value) -> Value {

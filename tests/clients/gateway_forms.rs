@@ -6,10 +6,10 @@ use std::thread;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, text};
-use crate::link::slow_link;
+use crate::clients::caller::{Caller, bytes, text};
+use crate::clients::link::slow_link;
+use crate::clients::tools::Etcd;
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually};
-use crate::tools::Etcd;
 
 /// Returns the status of a POST, and its last line.
 fn post(url: &str, method: &str, headers: &[(&str, &str)], body: &str) -> (u16, Value) {

@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, number};
-use crate::link::slow_link;
+use crate::clients::caller::{Caller, bytes, number};
+use crate::clients::link::slow_link;
+use crate::clients::tools::{Etcd, go_client};
 use crate::support::{KillOnDrop, Server};
-use crate::tools::{Etcd, go_client};
 
 /// Runs the client, which must succeed.
 fn run(mut client: Command, args: &[&str]) {

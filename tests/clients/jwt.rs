@@ -4,7 +4,7 @@ use jsonwebtoken::{EncodingKey, Header, encode, get_current_timestamp};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes};
+use crate::clients::caller::{Caller, bytes};
 use crate::support::{Credentials, Server};
 
 #[test]

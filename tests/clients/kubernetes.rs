@@ -15,8 +15,8 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::caller::{bytes, list, number, revision, text};
-use crate::failover::Failover;
+use crate::clients::caller::{bytes, list, number, revision, text};
+use crate::clients::failover::Failover;
 use crate::support::cluster::Cluster;
 use crate::support::eventually;
 

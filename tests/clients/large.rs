@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, number, revision};
+use crate::clients::caller::{Caller, bytes, number, revision};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, eventually};
 

@@ -10,7 +10,7 @@ use etcd_projections::lease_key;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, number, revision};
+use crate::clients::caller::{Caller, bytes, number, revision};
 use crate::support::cluster::Cluster;
 use crate::support::users::{ALICE, enable_auth};
 use crate::support::{Server, StopOnDrop, etcd, eventually};

@@ -9,11 +9,11 @@ use std::process::Command;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes};
-use crate::etcdctl::Etcdctl;
+use crate::clients::caller::{Caller, bytes};
+use crate::clients::etcdctl::Etcdctl;
+use crate::clients::tools;
 use crate::support::users::{ROOT, enable_auth};
 use crate::support::{KillOnDrop, Server, etcd, eventually, last_release, program};
-use crate::tools;
 
 /// Makes the command with which a program locks a name. The command to run is added to it.
 type Locker<'a> = &'a dyn Fn(&Server, &str) -> Command;

@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, number, revision, text};
+use crate::clients::caller::{Caller, bytes, number, revision, text};
 use crate::support::{Server, eventually};
 
 /// Starts a machine with the leases 1 to 4.

@@ -6,11 +6,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, list, revision};
+use crate::clients::caller::{Caller, list, revision};
+use crate::clients::tools::Etcd;
 use crate::support::cluster::Cluster;
 use crate::support::port::kept_port;
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
-use crate::tools::Etcd;
 
 #[test]
 fn session_is_valid_on_every_machine_until_the_password_changes() {

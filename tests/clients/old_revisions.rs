@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, revision};
+use crate::clients::caller::{Caller, bytes, list, revision};
 use crate::support::{Server, eventually};
 
 fn has_index(dir: &Path) -> bool {

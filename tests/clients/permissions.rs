@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, revision, text};
-use crate::choices::{Choices, KEYS};
+use crate::clients::caller::{Caller, bytes, list, revision, text};
+use crate::clients::choices::{Choices, KEYS};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Credentials, Server, WAIT_TIMEOUT};
 

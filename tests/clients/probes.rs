@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, text};
-use crate::http2::{KEY, RANGE, WATCH, WATCH_ALL, connect, framed, request, status};
+use crate::clients::caller::{Caller, bytes, text};
+use crate::clients::http2::{KEY, RANGE, WATCH, WATCH_ALL, connect, framed, request, status};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, eventually, timeout};
 

@@ -17,11 +17,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::etcdctl::Etcdctl;
-use crate::http2::{KEY, RANGE, connect, framed, request, status};
+use crate::clients::etcdctl::Etcdctl;
+use crate::clients::http2::{KEY, RANGE, connect, framed, request, status};
+use crate::clients::tools;
 use crate::support::port::kept_port;
 use crate::support::{KillOnDrop, Server, timeout};
-use crate::tools;
 
 fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
     Request::builder().method(method).uri(url).body(Full::from(body.to_owned())).unwrap()

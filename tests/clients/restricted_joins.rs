@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, list};
+use crate::clients::caller::{Caller, list};
+use crate::clients::take_over::restore;
 use crate::support::port::kept_port;
 use crate::support::{Server, etcd, eventually};
-use crate::take_over::restore;
 
 /// The directories and peer ports of the members `m0` to `m3`.
 struct Hosts {

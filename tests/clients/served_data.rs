@@ -8,11 +8,11 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, number, revision};
+use crate::clients::caller::{Caller, bytes, number, revision};
+use crate::clients::take_over::restore;
+use crate::clients::tools::folder;
 use crate::support::port::kept_port;
 use crate::support::{Server, etcd};
-use crate::take_over::restore;
-use crate::tools::folder;
 
 /// A stopped machine in `first` with the key `/kept`, its snapshot `keys.db`, and its backup in `backups`.
 struct Home {

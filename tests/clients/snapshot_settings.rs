@@ -6,11 +6,11 @@ use std::path::Path;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes};
-use crate::etcdctl::Etcdctl;
+use crate::clients::caller::{Caller, bytes};
+use crate::clients::etcdctl::Etcdctl;
+use crate::clients::take_over::restore;
+use crate::clients::tools::{self, Etcd};
 use crate::support::{Credentials, Server, etcd, eventually};
-use crate::take_over::restore;
-use crate::tools::{self, Etcd};
 
 const OF_ETCD: [&str; 4] = ["-c", "0", "--listen-peer-urls", "http://127.0.0.1:0"];
 

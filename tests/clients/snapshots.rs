@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, number, revision};
-use crate::etcdctl::Etcdctl;
+use crate::clients::caller::{Caller, bytes, list, number, revision};
+use crate::clients::etcdctl::Etcdctl;
+use crate::clients::tools::{self, Etcd};
 use crate::support::{Server, etcd};
-use crate::tools::{self, Etcd};
 
 fn keys(caller: &Caller) -> Value {
     caller.succeed("kv/range", &json!({"key": bytes("/app/"), "range_end": bytes("/app0")}))

@@ -8,11 +8,11 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, number, revision};
-use crate::etcdctl::Etcdctl;
+use crate::clients::caller::{Caller, bytes, list, number, revision};
+use crate::clients::etcdctl::Etcdctl;
+use crate::clients::tools::Etcd;
 use crate::support::port::kept_port;
 use crate::support::{Server, etcd};
-use crate::tools::Etcd;
 
 /// Restores a snapshot. Returns the output, or the error.
 pub(crate) fn restore(file: &Path, dir: &Path, more: &str) -> Result<String, String> {

@@ -11,8 +11,8 @@ use base64::engine::general_purpose::STANDARD;
 use etcd_log::LogFormat;
 use serde_json::{Value, json};
 
-use crate::caller::{bytes, number};
-use crate::failover::Failover;
+use crate::clients::caller::{bytes, number};
+use crate::clients::failover::Failover;
 use crate::support::cluster::Cluster;
 use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually, last_release};
 

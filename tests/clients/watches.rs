@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::caller::{Caller, bytes, list, number, revision};
+use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::support::{Server, StopOnDrop};
 
 /// Starts a machine with keys below `/big` whose values have a million bytes each.

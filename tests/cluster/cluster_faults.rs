@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::linearizability::{self, Call, Operation, Response};
+use crate::cluster::linearizability::{self, Call, Operation, Response};
 use crate::support::cluster::Cluster;
 use crate::support::{WAIT_TIMEOUT, agent_of, eventually};
 

@@ -11,13 +11,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use etcd_follow::Follower;
 
-use crate::following::Received;
+use crate::cluster::following::Received;
+use crate::cluster::upgrade::{NEWEST, format, write};
 use crate::support::cluster::Cluster;
 use crate::support::writers::Writers;
 use crate::support::{
     Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, etcd, eventually, last_release, program,
 };
-use crate::upgrade::{NEWEST, format, write};
 
 /// More writes than there are between two state digests in the log.
 const WRITES: usize = 1100;

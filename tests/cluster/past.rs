@@ -4,9 +4,9 @@
 
 use serde_json::Value;
 
+use crate::cluster::upgrade::until_all_respond;
 use crate::support::cluster::Cluster;
 use crate::support::{Reply, Server, eventually};
-use crate::upgrade::until_all_respond;
 
 /// Checkpoints are so frequent that a new machine starts from one.
 const ARGS: [&str; 6] = ["--checkpoint-bytes", "50kB", "--segment-bytes", "64KiB", "-m", "10"];

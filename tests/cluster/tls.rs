@@ -15,7 +15,9 @@ use tokio::io::AsyncReadExt as _;
 use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use tempfile::TempDir;
 
-use crate::cluster_faults::{FAULTS, Fault, SMALL, Target, assert_linearizable_while, inject_all};
+use crate::cluster::cluster_faults::{
+    FAULTS, Fault, SMALL, Target, assert_linearizable_while, inject_all,
+};
 use crate::support::certs::{Ca, CertSpec, Signed};
 use crate::support::cluster::Cluster;
 use crate::support::timeout;

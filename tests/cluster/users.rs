@@ -1,6 +1,8 @@
 //! Users of a cluster: every change is effective on all machines at once, even under faults.
 
-use crate::cluster_faults::{FAULTS, Fault, SMALL, Target, assert_linearizable_while, inject_all};
+use crate::cluster::cluster_faults::{
+    FAULTS, Fault, SMALL, Target, assert_linearizable_while, inject_all,
+};
 use crate::support::cluster::Cluster;
 use crate::support::users::ROOT;
 

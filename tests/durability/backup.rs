@@ -13,7 +13,7 @@ use std::time::Duration;
 use etcd_log::NodeId;
 use tempfile::TempDir;
 
-use crate::disk_faults::can_inject;
+use crate::durability::disk_faults::can_inject;
 use crate::support::{Server, etcd, eventually};
 
 const ANY_PORTS: [&str; 4] = ["-c", "0", "-s", "0"];

@@ -1,7 +1,7 @@
 //! Backups in S3, with moto as the server. The tests need the feature `s3`:
 //!
 //! ```text
-//! pip install 'moto[server]' && cargo test --features s3 --test durability bucket
+//! pip install 'moto[server]' && cargo test --features s3 --test processes bucket
 //! ```
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

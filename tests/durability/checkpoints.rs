@@ -9,7 +9,7 @@ use etcd::storage::checkpoint::Checkpoint;
 use etcd_projections::{CheckpointItem, State};
 use tempfile::TempDir;
 
-use crate::divergence::newest;
+use crate::durability::divergence::newest;
 use crate::support::{Server, error_line_in, etcd, eventually, permanent_refusal};
 
 const ARGS: [&str; 8] = ["-c", "0", "-s", "0", "-m", "10", "--checkpoint-bytes", "20000"];

@@ -13,7 +13,7 @@ use etcd_log::{LeaseId, LogFormat, LogTime, Ttl};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use crate::clock::{bootstrapped_log, parts};
+use crate::durability::clock::{bootstrapped_log, parts};
 use crate::support::{WAIT_TIMEOUT, timeout};
 
 const LEASE: LeaseId = LeaseId(1);

@@ -11,8 +11,8 @@
 //! Each script is a test. Its first lines say what its output proves.
 //!
 //! ```text
-//! cargo test --test durability recorded::scripts::locks
-//! UPDATE_GOLDENFILES=1 cargo test --test durability recorded
+//! cargo test --test processes recorded::scripts::locks
+//! UPDATE_GOLDENFILES=1 cargo test --test processes recorded
 //! ```
 //!
 //! The second command records all scripts again. Check each difference against the claims of its
@@ -73,7 +73,7 @@ fn all_scripts_are_tests() {
     scripts_are_tests::check(
         Path::new(env!("CARGO_MANIFEST_DIR")),
         "tests/scripts/recorded",
-        "recorded::scripts",
+        "durability::recorded::scripts",
     );
 }
 

@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::browser::{self, Browser};
+use crate::page::browser::{self, Browser};
+use crate::page::{DETAIL, WIDE, value};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Server, WAIT_TIMEOUT};
-use crate::{DETAIL, WIDE, value};
 
 /// They are written with the indexes 3 to 8.
 const KEYS: [&str; 6] = ["service/web/1", "/a//b", "/routes/", "foo", "foo/bar", "/foo"];

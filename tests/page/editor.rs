@@ -5,11 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::browser::{self, Browser};
+use crate::page::browser::{self, Browser};
+use crate::page::users::log_in;
+use crate::page::{WIDE, value};
 use crate::support::users::{ALICE, enable_auth};
 use crate::support::{Server, WAIT_TIMEOUT};
-use crate::users::log_in;
-use crate::{WIDE, value};
 
 /// Clicks a button, and waits for the message about its result.
 fn press(browser: &Browser, button: &str, message: &str) {

@@ -4,9 +4,9 @@ use chrono::{DateTime, FixedOffset, TimeDelta, Utc};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::browser::{self, Browser};
+use crate::page::browser::{self, Browser};
+use crate::page::{WIDE, assert_accessible};
 use crate::support::Server;
-use crate::{WIDE, assert_accessible};
 
 /// Returns what the page sends for a text, or its error.
 fn parse(browser: &Browser, text: &str) -> String {

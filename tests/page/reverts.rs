@@ -5,11 +5,11 @@ use std::fs;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::browser::{self, Browser};
+use crate::page::browser::{self, Browser};
+use crate::page::users::{errors, log_in};
+use crate::page::{WIDE, assert_accessible};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Server, etcd};
-use crate::users::{errors, log_in};
-use crate::{WIDE, assert_accessible};
 
 #[test]
 fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
@@ -118,5 +118,5 @@ fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
     browser.click("#found [value='/a']");
     browser.click("Revert: delete 1 key");
     browser.until("document.querySelector('#undo')");
-    assert_eq!(["a", "b", "new"].map(|key| crate::value(&server, key)), ["new", "old", ""]);
+    assert_eq!(["a", "b", "new"].map(|key| crate::page::value(&server, key)), ["new", "old", ""]);
 }

@@ -3,10 +3,10 @@
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::browser::{self, Browser};
+use crate::page::browser::{self, Browser};
+use crate::page::{DETAIL, WIDE, assert_accessible};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Credentials, Server};
-use crate::{DETAIL, WIDE, assert_accessible};
 
 const TREE: &str = "document.querySelector('#tree').textContent";
 const EVENTS: &str = "document.querySelector('#events').textContent";

@@ -3,8 +3,8 @@
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::WIDE;
-use crate::browser::{self, Browser};
+use crate::page::WIDE;
+use crate::page::browser::{self, Browser};
 use crate::support::Server;
 use crate::support::kubernetes_values::stored;
 

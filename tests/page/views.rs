@@ -3,10 +3,10 @@
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::browser::{self, Browser};
+use crate::page::browser::{self, Browser};
+use crate::page::{DETAIL, WIDE, server, value};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, eventually};
-use crate::{DETAIL, WIDE, server, value};
 
 /// The text of the activity beside the shown key.
 const EVENTS: &str = "document.querySelector('#events').textContent";

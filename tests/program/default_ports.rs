@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::etcd_settings::{client_addresses, command};
+use crate::program::etcd_settings::{client_addresses, command};
 use crate::support::port::kept_port;
 use crate::support::users::enable_auth;
 use crate::support::{Server, WAIT_TIMEOUT, agent};

@@ -6,7 +6,7 @@ use std::process::Command;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 
-use crate::etcd_settings::{READY, client_addresses, command, start_all};
+use crate::program::etcd_settings::{READY, client_addresses, command, start_all};
 use crate::support::certs::{Ca, CertSpec, Signed};
 use crate::support::port::kept_port;
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};

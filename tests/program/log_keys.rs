@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::exact_keys::{call, put, quiet, run, run_with};
+use crate::program::exact_keys::{call, put, quiet, run, run_with};
 use crate::support::{Server, eventually};
 
 #[test]

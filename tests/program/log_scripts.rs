@@ -33,7 +33,7 @@ fn run(script: &Path) {
 #[test]
 fn all_scripts_are_tests() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    scripts_are_tests::check(root, "tests/scripts/log", "log_scripts::scripts");
+    scripts_are_tests::check(root, "tests/scripts/log", "program::log_scripts::scripts");
 }
 
 #[derive(Debug, goldenscript::Command)]

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::exact_keys::{call, noted, put, quiet, run, run_with};
+use crate::program::exact_keys::{call, noted, put, quiet, run, run_with};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Server, eventually};
 

@@ -22,7 +22,7 @@ fn hanging_test_is_named_and_its_child_processes_are_killed() {
             std::thread::park();
         }
     }
-    let name = "timeout::hanging_test_is_named_and_its_child_processes_are_killed";
+    let name = "program::timeout::hanging_test_is_named_and_its_child_processes_are_killed";
     let dir = tempfile::TempDir::new().unwrap();
     let note = dir.path().join("started");
     let mut hanging = Command::new(std::env::current_exe().unwrap());

@@ -186,7 +186,7 @@ fn command_runs_for_the_key_of_a_lock_but_not_for_its_queue() {
     };
     // It has a name and a value like those in the queue.
     let set_data = |key: &str| {
-        crate::exact_keys::put(&server, key, "");
+        crate::program::exact_keys::put(&server, key, "");
         eventually(key, || seen("early").contains(key) && seen("late").contains(key));
     };
     server.post("/v1/keys/a", &[("value", "0")]);

@@ -18,7 +18,7 @@ sed -i 's/^name = .*/name = "released"/' "$old/released/Cargo.toml"
 grep -rlZ 'NEWEST.0 == FOLDED' "$old/released/src" | xargs -0 sed -i 's/NEWEST.0 == FOLDED/NEWEST.0 >= FOLDED/'
 cp tests/support/last-release/oracle.rs "$old/projections/tests"
 mkdir "$old/projections/tests/random_log"
-cp projections/tests/support/random_log.rs "$old/projections/tests/random_log/mod.rs"
+cp projections/tests/projections/random_log.rs "$old/projections/tests/random_log/mod.rs"
 
 # One message names the newest log format, which has risen since.
 sed -i 's/reads log formats up to [0-9]*/reads log formats up to 10/' "$old/log/tests/later_words.rs"
@@ -31,7 +31,7 @@ for crate in log projections follow; do
 done
 echo 'released = { path = "../released" }' >>"$old/projections/Cargo.toml"
 cp Cargo.lock "$old"
-sed '/^\[\[bench\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
+sed -E '/^\[\[(bench|bin)\]\]/,/^$/d' Cargo.toml >"$old/Cargo.toml"
 share_dependencies "$old/Cargo.toml" programs
 rm -r "$old/src" "$old/benches" "$old/examples/sqlite/tests" "$old/tests/tidy.rs" "$old"/tests/*/main.rs
 mkdir "$old/src"

@@ -1,9 +1,6 @@
 //! What holds for every commit, tested with random logs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "support/random_log.rs"]
-mod random_log;
-
 use std::collections::BTreeMap;
 
 use etcd_log::{Batch, ClusterId, Command, KeyRange, LeaseId, LogFormat, LogTime};
@@ -11,6 +8,8 @@ use etcd_projections::{
     Commit, Key, KeyChange, KeyState, KeyTree, State, StepResult, Success, TxnResult,
 };
 use proptest::prelude::*;
+
+use crate::random_log;
 
 fn keys(tree: &KeyTree) -> BTreeMap<Key, KeyState> {
     let all = tree.keys_in(&KeyRange::all()).map(|found| KeyState::from(&found));

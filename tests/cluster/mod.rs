@@ -25,8 +25,6 @@ mod production;
 mod protocol;
 mod quotas;
 mod replicas;
-#[path = "../support/mod.rs"]
-mod support;
 mod tls;
 mod upgrade;
 mod users;

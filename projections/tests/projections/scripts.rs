@@ -26,19 +26,14 @@
 //! Each script is a test. Its first lines state what its output shows.
 //!
 //! ```text
-//! cargo test -p etcd-projections --test scripts renew
-//! UPDATE_GOLDENFILES=1 cargo test -p etcd-projections --test scripts
+//! cargo test -p etcd-projections renew
+//! UPDATE_GOLDENFILES=1 cargo test -p etcd-projections scripts
 //! ```
 //!
 //! The second command updates the output of all scripts. Compare the changes with the statements in
 //! the scripts.
 
-#[path = "runner/accounts.rs"]
 mod accounts;
-#[path = "../../tests/support/scripts_are_tests.rs"]
-mod scripts_are_tests;
-#[path = "../../tests/support/timeout.rs"]
-mod timeout;
 
 use std::error::Error;
 use std::path::Path;
@@ -56,7 +51,10 @@ use etcd_projections::{
 };
 use test_each_file::test_each_path;
 
-test_each_path! { in "projections/tests/scripts" as scripts => run }
+use crate::scripts_are_tests;
+use crate::timeout;
+
+test_each_path! { in "projections/tests/scripts" as golden => run }
 
 fn run(script: &Path) {
     timeout::begin();
@@ -66,7 +64,11 @@ fn run(script: &Path) {
 
 #[test]
 fn all_scripts_are_tests() {
-    scripts_are_tests::check(Path::new(env!("CARGO_MANIFEST_DIR")), "tests/scripts", "scripts");
+    scripts_are_tests::check(
+        Path::new(env!("CARGO_MANIFEST_DIR")),
+        "tests/scripts",
+        "scripts::golden",
+    );
 }
 
 struct Runner {

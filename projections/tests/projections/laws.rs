@@ -5,9 +5,6 @@
     reason = "the laws hold for commits, and for the outcomes that are cut from them"
 )]
 
-#[path = "../../tests/support/timeout.rs"]
-mod timeout;
-
 use std::sync::Arc;
 
 use etcd_log::{
@@ -19,6 +16,8 @@ use etcd_projections::{
     TreeNode, of_commands,
 };
 use proptest::prelude::*;
+
+use crate::timeout;
 
 const RING: usize = 8;
 

@@ -24,18 +24,13 @@
 //! Each script is a test. Its first lines state what its output shows.
 //!
 //! ```text
-//! cargo test -p etcd-log --test scripts torn_tail
-//! UPDATE_GOLDENFILES=1 cargo test -p etcd-log --test scripts
+//! cargo test -p etcd-log torn_tail
+//! UPDATE_GOLDENFILES=1 cargo test -p etcd-log scripts
 //! ```
 //!
 //! The second command updates the output of all scripts. Compare the changes with the statements in
 //! the scripts.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "../../tests/support/scripts_are_tests.rs"]
-mod scripts_are_tests;
-#[path = "../../tests/support/timeout.rs"]
-mod timeout;
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -52,12 +47,15 @@ use etcd_log::{
 use tempfile::TempDir;
 use test_each_file::test_each_path;
 
+use crate::scripts_are_tests;
+use crate::support::timeout;
+
 /// The timeout for waiting: longer than any operation takes on a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 const NODE: NodeId = NodeId(0xa1);
 
-test_each_path! { in "log/tests/scripts" as scripts => run }
+test_each_path! { in "log/tests/scripts" as golden => run }
 
 fn run(script: &Path) {
     timeout::begin();
@@ -66,7 +64,11 @@ fn run(script: &Path) {
 
 #[test]
 fn all_scripts_are_tests() {
-    scripts_are_tests::check(Path::new(env!("CARGO_MANIFEST_DIR")), "tests/scripts", "scripts");
+    scripts_are_tests::check(
+        Path::new(env!("CARGO_MANIFEST_DIR")),
+        "tests/scripts",
+        "scripts::golden",
+    );
 }
 
 #[derive(Debug, goldenscript::Command)]

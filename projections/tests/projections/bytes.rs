@@ -1,9 +1,6 @@
 //! Keys and values of any bytes, beside a sorted map of the standard library.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "support/random_log.rs"]
-mod random_log;
-
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
@@ -14,6 +11,8 @@ use etcd_log::{
 use etcd_projections::{CheckpointItem, Commit, KeyTree, Refusal, State, is_reserved};
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use crate::random_log;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 

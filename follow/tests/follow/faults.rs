@@ -2,9 +2,6 @@
 //! correct one.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../../tests/support/timeout.rs"]
-mod timeout;
-
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -15,6 +12,8 @@ use std::time::Duration;
 use etcd_follow::{Events, Fault, FollowError, Follower, Start};
 use etcd_log::{EventNumber, KeyPath};
 use tokio_stream::StreamExt as _;
+
+use crate::timeout;
 
 /// The number of events.
 const LAST: u64 = 8;

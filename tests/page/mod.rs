@@ -9,8 +9,6 @@ mod browser;
 mod editor;
 mod points_in_time;
 mod reverts;
-#[path = "../support/mod.rs"]
-mod support;
 mod users;
 mod values;
 mod views;
@@ -18,9 +16,9 @@ mod views;
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::support::cluster::Cluster;
+use crate::support::{self, Server, etcd};
 use browser::Browser;
-use support::cluster::Cluster;
-use support::{Server, etcd};
 
 const WIDE: (u32, u32) = (1440, 900);
 

@@ -33,8 +33,6 @@ mod restricted_joins;
 mod served_data;
 mod snapshot_settings;
 mod snapshots;
-#[path = "../support/mod.rs"]
-mod support;
 mod take_over;
 mod tools;
 mod upgrade;

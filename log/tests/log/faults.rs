@@ -14,17 +14,13 @@
 //! Each script is a test. Its first lines state what its output shows.
 //!
 //! ```text
-//! cargo test -p etcd-log --test faults missing
-//! UPDATE_GOLDENFILES=1 cargo test -p etcd-log --test faults
+//! cargo test -p etcd-log missing
+//! UPDATE_GOLDENFILES=1 cargo test -p etcd-log faults
 //! ```
 //!
 //! The second command updates the output of all scripts. Compare the changes with the statements in
 //! the scripts.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "../../tests/support/scripts_are_tests.rs"]
-mod scripts_are_tests;
-mod support;
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -32,9 +28,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use etcd_log::{LogError, LogReader, LogStorage as _, RaftIndex, Record, Wal, WalOptions, Write};
-use support::{entry, eventually, open_to_read, options, timeout, write};
 use tempfile::TempDir;
 use test_each_file::test_each_path;
+
+use crate::scripts_are_tests;
+use crate::support::{entry, eventually, open_to_read, options, timeout, write};
 
 /// The number of entries in the log.
 const ENTRIES: u64 = 60;
@@ -42,7 +40,7 @@ const ENTRIES: u64 = 60;
 /// The last entry that may be sealed.
 const SETTLED: u64 = 29;
 
-test_each_path! { in "log/tests/faults" as faults => run }
+test_each_path! { in "log/tests/faults" as golden => run }
 
 fn run(script: &Path) {
     timeout::begin();
@@ -51,7 +49,11 @@ fn run(script: &Path) {
 
 #[test]
 fn all_scripts_are_tests() {
-    scripts_are_tests::check(Path::new(env!("CARGO_MANIFEST_DIR")), "tests/faults", "faults");
+    scripts_are_tests::check(
+        Path::new(env!("CARGO_MANIFEST_DIR")),
+        "tests/faults",
+        "faults::golden",
+    );
 }
 
 /// A closed log with three sealed files and three segments after them.

@@ -1,9 +1,6 @@
 //! Tests the requests of the client with servers that send prepared responses.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../../tests/support/timeout.rs"]
-mod timeout;
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
@@ -11,6 +8,8 @@ use std::time::Duration;
 
 use etcd_follow::{Client, ClientError, Fault, Lines, Method, Request};
 use etcd_log::{Index, KeyPath};
+
+use crate::timeout;
 
 const BUSY: &str = "503 Service Unavailable";
 

@@ -1,9 +1,6 @@
 //! Erasures in random logs: what redaction removes, and what it has to keep.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "support/random_log.rs"]
-mod random_log;
-
 use std::collections::BTreeSet;
 
 use etcd_log::{
@@ -13,6 +10,8 @@ use etcd_log::{
 use etcd_projections::{CheckpointItem, Commit, Position, Redaction, State, Survey, is_reserved};
 use proptest::prelude::*;
 use proptest::sample::{self, select};
+
+use crate::random_log;
 
 /// A log, and a checkpoint before each batch and after the last one.
 #[derive(Clone)]

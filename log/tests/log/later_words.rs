@@ -1,16 +1,16 @@
 //! Unknown words from a later version are reported as such, and not as damage.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "support/segments.rs"]
+#[path = "../support/segments.rs"]
 mod segments;
-mod support;
 
 use std::sync::Arc;
 
 use etcd_log::{Entry, History, HistoryError, LogError, LogStorage as _, RaftIndex, Wal, Write};
 use segments::replace_word;
-use support::{entry, open_to_read, options, write};
 use tempfile::TempDir;
+
+use crate::support::{entry, open_to_read, options, write};
 
 const EXPECTED: &str =
     "unknown word `put`, written by a later version; this program reads log formats up to 10";

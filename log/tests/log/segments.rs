@@ -1,8 +1,6 @@
 //! Tests of a log with several segments, one of which is damaged or incomplete.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod support;
-
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,9 +10,10 @@ use etcd_log::{
     Batch, Command, Entry, KeyPath, LogError, LogReader, LogStorage as _, LogTime, Payload,
     RaftIndex, Recovered, SetBytes, Value, Wal, WalOptions, Write,
 };
-use support::{options, timeout, write};
 use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
+
+use crate::support::{self, options, timeout, write};
 
 const ENTRIES: u64 = 44;
 

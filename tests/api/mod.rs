@@ -20,8 +20,6 @@ mod requests;
 mod selective_restores;
 mod streams;
 mod subtrees;
-#[path = "../support/mod.rs"]
-mod support;
 mod tls;
 mod transcript;
 mod users;

@@ -7,8 +7,6 @@
 //! were not written, or in a panic.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,8 +14,9 @@ use std::sync::Arc;
 use etcd_log::{
     Entry, LogError, LogReader, LogStorage as _, Record, Retain, Term, Vote, Wal, WalOptions, Write,
 };
-use support::{NODE, eventually, options, write};
 use tempfile::TempDir;
+
+use crate::support::{self, NODE, eventually, options, write};
 
 fn entry(index: u64) -> Arc<Entry> {
     support::entry(index, &format!("value {index}"))

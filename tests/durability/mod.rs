@@ -22,5 +22,3 @@ mod recorded;
 mod released;
 mod skipped_numbers;
 mod storage_suite;
-#[path = "../support/mod.rs"]
-mod support;

@@ -1,9 +1,6 @@
 //! Properties of permission checks, compared with a simple model that checks each key separately.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "../../tests/support/timeout.rs"]
-mod timeout;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_log::{
@@ -13,6 +10,8 @@ use etcd_log::{
 use etcd_projections::{CheckpointItem, Permission, Refusal, State};
 use proptest::prelude::*;
 use proptest::sample::select;
+
+use crate::timeout;
 
 const USERS: [&str; 3] = ["alice", "bob", "root"];
 const ROLES: [&str; 3] = ["dev", "ops", "root"];

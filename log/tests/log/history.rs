@@ -1,8 +1,6 @@
 //! Opening a log by path: the result for each kind of path, and concurrent changes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod support;
-
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
@@ -10,8 +8,9 @@ use etcd_log::{
     End, History, HistoryError, Index, LogError, LogStorage as _, LogTime, RaftIndex,
     RecordedBatch, RecordedEnd, Wal, WalOptions, Write,
 };
-use support::{entry, eventually, options, write};
 use tempfile::TempDir;
+
+use crate::support::{entry, eventually, options, write};
 
 const ENTRIES: u64 = 60;
 

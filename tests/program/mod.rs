@@ -34,8 +34,6 @@ mod setting_values;
 mod settings;
 mod startup;
 mod status;
-#[path = "../support/mod.rs"]
-mod support;
 mod timeout;
 mod values;
 mod watch;

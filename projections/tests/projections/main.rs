@@ -1,0 +1,17 @@
+//! Tests of the projections through the public API.
+
+mod bytes;
+mod commits;
+mod erasure;
+mod laws;
+mod members;
+mod partial;
+mod permissions;
+mod random_log;
+mod reverts;
+mod revisions;
+mod scripts;
+#[path = "../../../tests/support/scripts_are_tests.rs"]
+mod scripts_are_tests;
+#[path = "../../../tests/support/timeout.rs"]
+mod timeout;
