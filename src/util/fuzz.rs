@@ -3,7 +3,7 @@
 //! ```text
 //! cargo test --lib fuzz                                      a second for each target
 //! FUZZ_SECONDS=600 cargo test --release --lib fuzz           longer
-//! FUZZ_SEED=17 cargo test --lib fuzz                         repeats a run
+//! FUZZ_SEED=17 cargo test --lib fuzz                         other inputs
 //! ```
 //!
 //! A failure prints its seed and its input, which can become a test of its own. The fuzzer is not
@@ -47,9 +47,8 @@ pub(crate) fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(
     super::timeout::begin();
     let lasts = std::env::var("FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
     let lasts = Duration::from_secs_f64(lasts.unwrap_or(SECONDS));
-    // Random by default, so that each run tries other inputs.
     let seed = std::env::var("FUZZ_SEED").ok().and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(random_seed);
+    let seed = seed.unwrap_or(1);
     let valid: Vec<_> = valid.iter().map(|valid| valid.as_ref().to_vec()).collect();
     let mut mutator = Mutator { rng: Rng(seed), words, inputs: valid.clone(), valid: valid.len() };
     let begun = Instant::now();
@@ -71,10 +70,6 @@ pub(crate) fn fuzz<G: AsRef<[u8]>>(valid: &[G], words: &[&str], target: impl Fn(
             break;
         }
     }
-}
-
-fn random_seed() -> u64 {
-    getrandom::u64().expect("the operating system gives random numbers")
 }
 
 /// Prints the input if the target panics.

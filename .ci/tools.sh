@@ -1,0 +1,33 @@
+# shellcheck shell=bash
+# Installs the tools of the checks, unless they are there already. A tool that cannot be installed fails its step.
+
+command -v cargo >/dev/null || export PATH="$HOME/.cargo/bin:$PATH"
+
+target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+python="$target/python/bin"
+node_modules="$target/page/node_modules"
+
+# rust_component COMPONENT SUBCOMMAND
+rust_component() { cargo "$2" --version >/dev/null 2>&1 || rustup component add "$1"; }
+
+apt_get() { { timeout 120 apt-get update && timeout 600 apt-get "$@"; } >/dev/null; }
+
+# debian PROGRAM PACKAGE...
+debian() { command -v "$1" >/dev/null || apt_get install -y "${@:2}"; }
+
+# pypi PROGRAM PACKAGE...
+pypi() {
+  [ -x "$python/$1" ] || { python3 -m venv "$target/python" && timeout 300 "$python/pip" install --quiet "${@:2}"; }
+}
+
+page_tools() {
+  [ -x "$node_modules/.bin/tsc" ] || timeout 300 npm install --prefix "$target/page" typescript@7.1.2 axe-core@4.14.1
+}
+
+# Runs promtool. It is only taken out of its package, which would start a service.
+promtool() {
+  local place="$target/prometheus"
+  [ -x "$place/usr/bin/promtool" ] ||
+    (mkdir -p "$place" && cd "$place" && apt_get download prometheus && dpkg -x prometheus_*.deb .)
+  "$place/usr/bin/promtool" "$@"
+}
