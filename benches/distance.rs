@@ -14,8 +14,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use support::delay::start_proxy;
-use support::process::free_address;
-use support::{Machine, command, program};
+use support::kit::port::kept_address;
+use support::{Server, command, program};
 use tempfile::TempDir;
 
 fn main() {
@@ -24,7 +24,8 @@ fn main() {
     for round_trip in [40_u32, 80] {
         let dir = TempDir::new().unwrap();
         let machines = start_three(dir.path(), Duration::from_millis(round_trip.into()) / 2);
-        let leader = machines.iter().find(|machine| machine.leads()).unwrap();
+        let leader =
+            machines.iter().find(|it| it.get("/leader").body.trim_end() == it.peer_url).unwrap();
         for rate in ["100", "2000"] {
             let mut bench = command(program());
             bench.args(["bench", "put", "--json", "--connections", "512", "--rate", rate]);
@@ -39,17 +40,17 @@ fn main() {
 }
 
 /// Starts a cluster whose links have this delay in each direction.
-fn start_three(dir: &Path, delay: Duration) -> Vec<Machine> {
-    let mut machines: Vec<Machine> = Vec::new();
+fn start_three(dir: &Path, delay: Duration) -> Vec<Server> {
+    let mut machines: Vec<Server> = Vec::new();
     for name in ["node1", "node2", "node3"] {
-        let address = free_address();
+        let address = kept_address();
         let port = address.rsplit(':').next().unwrap().to_owned();
         let mut command = command(program());
         command.args(["-c", "0", "-s", &port, "--advertise-peer", &start_proxy(address, delay)]);
         if let Some(first) = machines.first() {
-            command.args(["-C", &first.peer]);
+            command.args(["-C", &first.peer_url]);
         }
-        machines.push(Machine::start_command(&mut command, &dir.join(name)));
+        machines.push(support::start_command(&mut command, &dir.join(name)));
     }
     machines
 }

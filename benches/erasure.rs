@@ -16,10 +16,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use support::process::wait_until;
+use support::kit::eventually;
 use support::sockets::Connections;
 use support::wrk::{self, Load, Sample};
-use support::{Machine, command, program};
+use support::{Server, command, program};
 use tempfile::TempDir;
 
 const HISTORY_BYTES: usize = 1 << 30;
@@ -57,8 +57,8 @@ fn writes_beside_an_erasure() {
     println!("| {} | **{:.2}** | {} |", rounds.len(), writes(0) / writes(1), wrk::cells(&rounds));
 }
 
-fn with_history(dir: &Path) -> Machine {
-    let machine = Machine::start(dir);
+fn with_history(dir: &Path) -> Server {
+    let machine = support::start(dir);
     write_random(&machine, (0..100).cycle().take(HISTORY_BYTES / VALUE_BYTES), VALUE_BYTES);
     wrk::fill(&machine);
     machine
@@ -67,20 +67,20 @@ fn with_history(dir: &Path) -> Machine {
 /// Each heartbeat has an entry of its own, which is the most expensive case.
 fn bytes_of_a_heartbeat() -> u64 {
     let dir = TempDir::new().unwrap();
-    let machine = Machine::start(dir.path());
+    let machine = support::start(dir.path());
     let url = |path: &str| format!("{}{path}", machine.url);
     ureq::put(url("/v1/retention?prefix=/old/&seconds=0")).send_empty().unwrap();
     write_random(&machine, (0..HEARTBEATS).map(|it| it * 7919 % NODES), HEARTBEAT_BYTES);
     ureq::delete(url("/v1/keys/old?recursive=true")).call().unwrap();
     let compaction = format!(r#"{{"revision":{}}}"#, HEARTBEATS + 2);
     ureq::post(url("/v3/kv/compaction")).send(compaction).unwrap();
-    wait_until(|| is_done(&machine));
+    eventually("the erasure is done", || is_done(&machine));
     let files = std::fs::read_dir(dir.path().join("archive")).unwrap();
     files.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() / HEARTBEATS
 }
 
 /// Sets some keys below `/old` to random values, one after the other.
-fn write_random(machine: &Machine, keys: impl Iterator<Item = u64>, bytes: usize) {
+fn write_random(machine: &Server, keys: impl Iterator<Item = u64>, bytes: usize) {
     let (mut connection, mut random) = (Connections::open(&machine.url, 1), vec![0; bytes / 4 * 3]);
     for key in keys {
         getrandom::fill(&mut random).unwrap();
@@ -90,14 +90,14 @@ fn write_random(machine: &Machine, keys: impl Iterator<Item = u64>, bytes: usize
 }
 
 /// Measures the machine that runs, and lets the other one run instead.
-fn run_and_switch(running: &Machine, suspended: &Machine) -> Sample {
+fn run_and_switch(running: &Server, suspended: &Server) -> Sample {
     let sample = LOAD.run(running);
     running.signal("-STOP");
     suspended.signal("-CONT");
     sample
 }
 
-fn is_done(machine: &Machine) -> bool {
+fn is_done(machine: &Server) -> bool {
     let status = command(program()).args(["status", "-u", &machine.url]).output().unwrap();
     let status = String::from_utf8(status.stdout).unwrap();
     assert!(!status.contains("cannot remove"), "{status}");

@@ -20,7 +20,7 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use cluster::{Cluster, Layout};
-use support::process::Process;
+use support::kit::KillOnDrop;
 use support::{program, runs_and_seconds, shown_median};
 use tempfile::TempDir;
 
@@ -101,7 +101,7 @@ struct Round {
 
 /// A cluster with the keys of a load, and the program that sends it.
 struct Loaded {
-    load: Process,
+    load: KillOnDrop,
     output: Lines<BufReader<ChildStdout>>,
     cluster: Cluster,
 }
@@ -110,7 +110,8 @@ impl Loaded {
     fn new(cluster: Cluster, program: &Path, name: &str, seconds: usize) -> Self {
         let mut load = Command::new(program);
         load.args([name, &seconds.to_string()]).args(&cluster.urls);
-        let mut load = Process(load.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        let mut load =
+            KillOnDrop(load.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         let mut output = BufReader::new(load.0.stdout.take().unwrap()).lines();
         assert_eq!(output.next().expect("the load starts").unwrap(), "ready");
         cluster.time_when_idle();

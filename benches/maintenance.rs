@@ -8,15 +8,14 @@
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 
-#[path = "../tests/support/mod.rs"]
 mod support;
 
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use support::cluster::Cluster;
-use support::writers::Writers;
+use support::kit::cluster::Cluster;
+use support::kit::writers::Writers;
 
 /// The number of clients, each with one write at a time.
 const CLIENTS: usize = 12;

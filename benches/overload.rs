@@ -12,15 +12,14 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
-#[path = "../tests/support/mod.rs"]
 mod support;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use support::cluster::Cluster;
-use support::{Server, WAIT_TIMEOUT, agent};
+use support::kit::cluster::Cluster;
+use support::kit::{Server, WAIT_TIMEOUT, agent};
 
 /// The bandwidth of each link, in bytes per second.
 const LINK_BANDWIDTH: u32 = 4 << 20;

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use client::{Request, Writers, time_get};
 use generated_log::{GeneratedLog, random};
-use support::{Machine, command, program};
+use support::{Server, command, program};
 use tempfile::TempDir;
 
 /// The number of concurrent watches.
@@ -59,7 +59,7 @@ fn main() {
     bench.read_key_history();
     bench.diff();
     let last = bench.last();
-    bench.machine.stop();
+    bench.machine.stop("-TERM");
     replay_and_verify(&data, last);
 }
 
@@ -79,7 +79,7 @@ fn median(mut times: Vec<Duration>) -> Duration {
 
 /// A running machine with a long history.
 struct HistoryBench {
-    machine: Machine,
+    machine: Server,
     address: SocketAddr,
     log: GeneratedLog,
 }
@@ -90,8 +90,9 @@ impl HistoryBench {
         let started = Instant::now();
         log.create(data);
         time_row("writing the log", started.elapsed());
-        let machine = Machine::start(data);
-        time_row("start without a checkpoint", machine.healthy_after);
+        let begun = Instant::now();
+        let machine = support::start(data);
+        time_row("start without a checkpoint", begun.elapsed());
         let (started, cpu_before) = (Instant::now(), machine.cpu_time());
         // This request fails as long as the event store lacks commands.
         let complete_history = format!("{}/v1/history/none?from=1", machine.url);

@@ -10,7 +10,7 @@
 mod support;
 
 use support::wrk::{self, Load, Sample};
-use support::{Machine, command, program, runs_and_seconds};
+use support::{Server, command, program, runs_and_seconds};
 use tempfile::TempDir;
 
 fn main() {
@@ -18,7 +18,7 @@ fn main() {
     let programs = [program()].into_iter().chain(std::env::var_os("ETCD_OTHER"));
     let start = |(number, program): (usize, _)| {
         let data = dir.path().join(number.to_string());
-        let machine = Machine::start_command(command(program).args(["-c", "0", "-s", "0"]), &data);
+        let machine = support::start_command(command(program).args(["-c", "0", "-s", "0"]), &data);
         wrk::fill(&machine);
         machine
     };
@@ -33,7 +33,7 @@ fn main() {
 }
 
 /// The machines take turns at being first.
-fn run_on_all(load: &Load, machines: &[Machine], round: usize) -> Vec<Sample> {
+fn run_on_all(load: &Load, machines: &[Server], round: usize) -> Vec<Sample> {
     let first = round % machines.len();
     let in_turn = machines[first..].iter().chain(&machines[..first]);
     let mut samples: Vec<_> = in_turn.map(|machine| load.run(machine)).collect();

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use etcd_follow::{Client, Method, Request};
-use support::Machine;
+use support::Server;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -52,11 +52,11 @@ fn main() {
         "", "KiB each", "idle CPU", "PUT/s", "CPU per PUT", "all received"
     );
     let dir = TempDir::new().unwrap();
-    let machine = Machine::start(&dir.path().join("none"));
+    let machine = support::start(&dir.path().join("none"));
     clients.measure_writes(&machine, WARM_UP);
     let (puts, cost) = clients.measure_writes(&machine, load);
     println!("{:<28} {:>12} {:>8} {puts:>12.0} {cost:>9.1} µs {:>12}", "none", "", "", "");
-    machine.stop();
+    machine.stop("-TERM");
     for (name, request) in [
         ("long poll", "GET /v1/watch/w HTTP/1.1\r\nHost: localhost\r\n\r\n"),
         ("stream of JSON lines", "GET /v1/watch/w?stream=true HTTP/1.1\r\nHost: localhost\r\n\r\n"),
@@ -69,13 +69,13 @@ fn main() {
             "GET /v1/keys/w/?recursive=true&stream=true HTTP/1.1\r\nHost: localhost\r\n\r\n",
         ),
     ] {
-        let machine = Machine::start(&dir.path().join(name));
+        let machine = support::start(&dir.path().join(name));
         clients.measure(name, &machine, request, watchers, load);
-        machine.stop();
+        machine.stop("-TERM");
     }
 }
 
-fn address(machine: &Machine) -> SocketAddr {
+fn address(machine: &Server) -> SocketAddr {
     machine.url.trim_start_matches("http://").parse().unwrap()
 }
 
@@ -89,7 +89,7 @@ impl Clients {
     fn measure(
         &self,
         name: &str,
-        machine: &Machine,
+        machine: &Server,
         request: &'static str,
         watchers: usize,
         load: Duration,
@@ -107,9 +107,9 @@ impl Clients {
             streams
         });
         // The machine is idle once it has accepted the last watcher.
-        while machine.cpu_time_during(Duration::from_millis(500)) > Duration::from_millis(20) {}
+        while cpu_time_during(machine, Duration::from_millis(500)) > Duration::from_millis(20) {}
         let kib = (machine.resident_kib() - kib_before) as f64 / watchers as f64;
-        let idle = machine.cpu_time_during(IDLE).as_secs_f64() / IDLE.as_secs_f64() * 100.0;
+        let idle = cpu_time_during(machine, IDLE).as_secs_f64() / IDLE.as_secs_f64() * 100.0;
         let (puts, cost) = self.measure_writes(machine, load);
         let mut times: Vec<_> = (0..EVENTS)
             .map(|_| {
@@ -158,7 +158,7 @@ impl Clients {
 
     /// Writes unwatched keys for this duration. Returns the answered writes per second, and the CPU
     /// time of the machine for each write in microseconds.
-    fn measure_writes(&self, machine: &Machine, load: Duration) -> (f64, f64) {
+    fn measure_writes(&self, machine: &Server, load: Duration) -> (f64, f64) {
         let cpu_before = machine.cpu_time();
         let written = f64::from(self.write(address(machine), load));
         let cpu_time = machine.cpu_time().saturating_sub(cpu_before);
@@ -203,4 +203,11 @@ async fn read_event(stream: &mut TcpStream) {
         assert!(length > 0, "the machine closed a connection");
         received.extend_from_slice(&buffer[..length]);
     }
+}
+
+/// Waits for a duration, and returns the processor time that a machine has used meanwhile.
+fn cpu_time_during(machine: &Server, duration: Duration) -> Duration {
+    let before = machine.cpu_time();
+    std::thread::sleep(duration);
+    machine.cpu_time().saturating_sub(before)
 }

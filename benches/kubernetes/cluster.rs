@@ -6,8 +6,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::support::delay::start_proxy;
-use crate::support::process::{Process, free_address, wait_until};
-use crate::support::{command, process_number};
+use crate::support::kit::eventually;
+use crate::support::kit::port::kept_address;
+use crate::support::kit::process::{KillOnDrop, command, cpu_time, process_number};
 
 /// A cluster is idle if it uses less than a twentieth of a core for this long.
 const IDLE: Duration = Duration::from_millis(200);
@@ -29,7 +30,7 @@ struct Addresses {
 
 /// The members of a cluster, which end with this value.
 pub(crate) struct Cluster {
-    members: Vec<Process>,
+    members: Vec<KillOnDrop>,
     /// Their URLs for clients.
     pub(crate) urls: Vec<String>,
 }
@@ -70,9 +71,9 @@ impl Cluster {
         flags: impl Fn(&Addresses, &[Addresses]) -> Vec<(&'static str, String)>,
     ) -> Self {
         let addresses = |_| {
-            let peer = free_address();
+            let peer = kept_address();
             let advertised = delay.map_or(peer.clone(), |delay| start_proxy(peer.clone(), delay));
-            Addresses { client: free_address(), peer, advertised }
+            Addresses { client: kept_address(), peer, advertised }
         };
         let all: Vec<_> = (0..members).map(addresses).collect();
         let start = |number: usize| {
@@ -81,12 +82,12 @@ impl Cluster {
             for (flag, value) in flags(&all[number], &all) {
                 command.args([flag, &value]);
             }
-            Process(command.stderr(Stdio::null()).spawn().unwrap())
+            KillOnDrop(command.stderr(Stdio::null()).spawn().unwrap())
         };
         let members = (0..members).map(start).collect();
         let urls: Vec<_> = all.iter().map(|it| url(&it.client)).collect();
         for url in &urls {
-            wait_until(|| ureq::get(format!("{url}/readyz")).call().is_ok());
+            eventually("the member is ready", || ureq::get(format!("{url}/readyz")).call().is_ok());
         }
         Self { members, urls }
     }
@@ -104,12 +105,12 @@ impl Cluster {
     }
 
     fn time(&self) -> Duration {
-        self.members.iter().map(|member| crate::support::cpu_time(member.pid())).sum()
+        self.members.iter().map(|member| cpu_time(member.0.id())).sum()
     }
 
     /// Returns the peak resident memory of the largest member, in MiB.
     pub(crate) fn peak_mib(&self) -> u64 {
-        let peak = |member: &Process| process_number(member.pid(), "status", "VmHWM:") >> 10;
+        let peak = |member: &KillOnDrop| process_number(member.0.id(), "status", "VmHWM:") >> 10;
         self.members.iter().map(peak).max().unwrap()
     }
 }

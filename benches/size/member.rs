@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use chrono::{DateTime, Utc};
 
 use crate::client::{Client, Query};
-use crate::support::process::{Process, free_address};
-use crate::support::{command, cpu_time, process_number, program, reset_peak};
+use crate::support::kit::etcd3::as_only_member;
+use crate::support::kit::port::kept_address;
+use crate::support::kit::process::{KillOnDrop, cpu_time, process_number, reset_peak};
+use crate::support::{command, program};
 
 /// The store to measure.
 #[derive(Clone)]
@@ -26,7 +28,7 @@ pub(crate) struct Member {
     peer: String,
     url: String,
     command: Command,
-    process: Process,
+    process: KillOnDrop,
     pub(crate) client: Client,
 }
 
@@ -44,7 +46,7 @@ impl Member {
     }
 
     async fn launch(kind: &Program, dir: &Path, flags: &[&str]) -> Self {
-        let (url, peer) = (format!("http://{}", free_address()), free_address());
+        let (url, peer) = (format!("http://{}", kept_address()), kept_address());
         let mut command = match kind {
             Program::This => {
                 let [url, peer] = [&url, &peer].map(|address| address.rsplit_once(':').unwrap().1);
@@ -52,7 +54,11 @@ impl Member {
                 command.args(["-c", url, "-s", peer]);
                 command
             }
-            Program::Etcd(program) => etcd(command(program), &url, &peer),
+            Program::Etcd(program) => {
+                let mut command = as_only_member(command(program), &url, &peer);
+                command.args(["--quota-backend-bytes", &(64_u64 << 30).to_string()]);
+                command
+            }
         };
         command.arg("--data-dir").arg(dir).args(flags).stderr(Stdio::null());
         let (program, (process, client)) = (kind.clone(), spawn(&mut command, &url).await);
@@ -106,7 +112,7 @@ impl Member {
     /// Waits until the process is idle. Returns its resident memory and the peak since the last call, in
     /// bytes.
     pub(crate) async fn memory(&self) -> [u64; 2] {
-        let pid = self.process.pid();
+        let pid = self.process.0.id();
         loop {
             let before = cpu_time(pid);
             tokio::time::sleep(Duration::from_secs(2)).await;
@@ -121,13 +127,13 @@ impl Member {
 
     /// Returns the bytes that the process has caused to be written to the disk.
     pub(crate) fn bytes_written(&self) -> u64 {
-        process_number(self.process.pid(), "io", "write_bytes:")
+        process_number(self.process.0.id(), "io", "write_bytes:")
     }
 }
 
 /// Starts a process, and connects to it.
-async fn spawn(command: &mut Command, url: &str) -> (Process, Client) {
-    let mut process = Process(command.spawn().unwrap());
+async fn spawn(command: &mut Command, url: &str) -> (KillOnDrop, Client) {
+    let mut process = KillOnDrop(command.spawn().unwrap());
     loop {
         if let Some(client) = Client::connect(url).await {
             return (process, client);
@@ -135,14 +141,4 @@ async fn spawn(command: &mut Command, url: &str) -> (Process, Client) {
         assert_eq!(process.0.try_wait().unwrap(), None, "{command:?} has ended");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-}
-
-/// Adds the flags of etcd.
-fn etcd(mut command: Command, url: &str, peer: &str) -> Command {
-    let peer_url = format!("http://{peer}");
-    command.args(["--name", "only", "--quota-backend-bytes", &(64_u64 << 30).to_string()]);
-    command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
-    command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
-    command.args(["--initial-cluster", &format!("only={peer_url}")]);
-    command
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::sockets::Connections;
-use super::{Machine, command, program};
+use super::{Server, command, program};
 
 /// Leaves timers out as far as possible. They run more often per request where callgrind is slower.
 const FEW_TIMERS: [&str; 4] = ["--heartbeat", "10000", "--election", "30000-60000"];
@@ -35,7 +35,7 @@ pub enum Request {
 /// A machine under callgrind.
 pub struct CountedMachine {
     /// The process.
-    pub machine: Machine,
+    pub machine: Server,
     /// The file of callgrind. It writes each count into another one, with a number as extension.
     profile: PathBuf,
     counts: usize,
@@ -59,7 +59,7 @@ impl CountedMachine {
         valgrind.arg(format!("--log-file={}", dir.with_extension("valgrind").display()));
         valgrind.arg(pipes(&profile));
         valgrind.arg(program()).args(["-c", "0", "-s", "0"]).args(FEW_TIMERS);
-        let machine = Machine::start_command(&mut valgrind, dir);
+        let machine = super::start_command(&mut valgrind, dir);
         let counted = Self { machine, profile, counts: 0 };
         counted.control(&["instrumentation", "on"]);
         counted

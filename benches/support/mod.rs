@@ -2,150 +2,39 @@
 //!
 //! The environment variable `ETCD_BIN` names another program to measure, for example to compare two
 //! builds.
-#![allow(dead_code, reason = "each benchmark uses only a part")]
+#![allow(dead_code, unused_imports, reason = "each benchmark uses only a part")]
 #![allow(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 #![allow(unreachable_pub, reason = "several benchmarks share this")]
 
 pub mod callgrind;
 pub mod delay;
-pub mod process;
+#[path = "../../tests/support/mod.rs"]
+pub mod kit;
 pub mod sockets;
 pub mod wrk;
 
-use std::ffi::{OsStr, OsString};
-use std::io::{BufRead as _, BufReader};
+use std::ffi::OsString;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+
+pub use kit::Server;
+pub use kit::process::command;
 
 /// Returns the program to measure.
 pub fn program() -> OsString {
     std::env::var_os("ETCD_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_etcd").into())
 }
 
-/// Returns a command with a clean environment: variables that begin with `ETCD_` are flags.
-pub fn command(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(program);
-    let variables = std::env::vars_os().map(|(name, _)| name);
-    for name in variables.filter(|name| name.as_encoded_bytes().starts_with(b"ETCD_")) {
-        command.env_remove(name);
-    }
-    command
+/// Starts that program on a data directory.
+pub fn start(dir: &Path) -> Server {
+    start_command(command(program()).args(["-c", "0", "-s", "0"]), dir)
 }
 
-/// Returns the CPU time that a process has used since its start.
-pub fn cpu_time(pid: u32) -> Duration {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    let (_, fields) = stat.rsplit_once(") ").unwrap();
-    let times = fields.split(' ').skip(11).take(2);
-    let ticks: u64 = times.map(|time| time.parse::<u64>().unwrap()).sum();
-    // Linux reports 100 ticks per second on all platforms.
-    Duration::from_millis(10 * ticks)
-}
-
-/// Returns a number of a process from a file like `status` or `io`.
-pub fn process_number(pid: u32, file: &str, name: &str) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
-    let line = text.lines().find(|line| line.starts_with(name)).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse().unwrap()
-}
-
-/// Resets the peak resident memory of a process.
-pub fn reset_peak(pid: u32) {
-    std::fs::write(format!("/proc/{pid}/clear_refs"), "5").unwrap();
-}
-
-/// A server process.
-pub struct Machine {
-    child: Child,
-    /// The URL for clients.
-    pub url: String,
-    /// The address for other machines: `host:port`.
-    pub peer: String,
-    /// The time from the start until the machine was healthy.
-    pub healthy_after: Duration,
-}
-
-impl Machine {
-    /// Starts on a data directory.
-    pub fn start(dir: &Path) -> Self {
-        Self::start_command(command(program()).args(["-c", "0", "-s", "0"]), dir)
-    }
-
-    /// Starts a command that runs the program, with the flags for its ports, on a data directory.
-    pub fn start_command(command: &mut Command, dir: &Path) -> Self {
-        let started = Instant::now();
-        let mut child = command.arg("-d").arg(dir).stderr(Stdio::piped()).spawn().unwrap();
-        let (mut url, mut peer) = (String::new(), String::new());
-        for line in BufReader::new(child.stderr.take().unwrap()).lines() {
-            let line = line.unwrap();
-            if let Some((_, rest)) = line.split_once("INFO clients: ") {
-                let (clients, peers) = rest.split_once("  peers: http://").unwrap();
-                (url, peer) = (clients.to_owned(), peers.to_owned());
-            }
-            if line.contains(" ready in ") {
-                break;
-            }
-            assert!(!line.starts_with("etcd:"), "{line}");
-        }
-        while ureq::get(format!("{url}/health")).call().is_err() {
-            let exited = child.try_wait().unwrap();
-            assert!(exited.is_none(), "the machine exited during startup: {exited:?}");
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        Self { child, url, peer, healthy_after: started.elapsed() }
-    }
-
-    /// The id of the process.
-    pub fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// The resident memory of the process, in KiB.
-    pub fn resident_kib(&self) -> u64 {
-        process_number(self.pid(), "status", "VmRSS:")
-    }
-
-    /// Waits for this duration, and returns the CPU time that the process used meanwhile.
-    pub fn cpu_time_during(&self, duration: Duration) -> Duration {
-        let before = self.cpu_time();
-        std::thread::sleep(duration);
-        self.cpu_time().saturating_sub(before)
-    }
-
-    /// The CPU time that the process has used since its start.
-    pub fn cpu_time(&self) -> Duration {
-        cpu_time(self.pid())
-    }
-
-    /// Returns whether the machine is the leader.
-    pub fn leads(&self) -> bool {
-        // The request fails while there is no leader.
-        ureq::get(format!("{}/leader", self.url)).call().is_ok_and(|mut leader| {
-            let leader = leader.body_mut().read_to_string().unwrap();
-            leader.trim_end() == format!("http://{}", self.peer)
-        })
-    }
-
-    /// Sends a signal, like `-STOP`.
-    pub fn signal(&self, signal: &str) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
-    }
-
-    /// Stops the process and waits until it has ended.
-    pub fn stop(mut self) {
-        self.signal("-TERM");
-        self.child.wait().unwrap();
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        // It may have been stopped before.
-        let _killed = self.child.kill();
-        let _reaped = self.child.wait();
-    }
+/// Starts a command with the flags for its ports on a data directory, and waits until it is healthy.
+pub fn start_command(command: &mut Command, dir: &Path) -> Server {
+    let server = Server::start_command(command.arg("-d").arg(dir));
+    kit::eventually("the machine is healthy", || server.get("/health").status == 200);
+    server
 }
 
 /// Returns the number of runs and the seconds of each run from the command line. Both default to 5.

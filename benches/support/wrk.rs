@@ -5,7 +5,7 @@ use std::time::Instant;
 use tempfile::NamedTempFile;
 
 use super::sockets::Connections;
-use super::{Machine, command, shown_median};
+use super::{Server, command, shown_median};
 
 const KEYS: usize = 10_000;
 
@@ -29,7 +29,7 @@ end
 "#;
 
 /// Creates the keys.
-pub fn fill(machine: &Machine) {
+pub fn fill(machine: &Server) {
     let paths = (0..KEYS).map(|key| format!("/v1/keys/bench/key-{key}"));
     Connections::open(&machine.url, 64).send(paths, Some(&"v".repeat(256)));
 }
@@ -60,7 +60,7 @@ pub struct Load {
 }
 
 impl Load {
-    pub fn run(&self, machine: &Machine) -> Sample {
+    pub fn run(&self, machine: &Server) -> Sample {
         let script = NamedTempFile::new().unwrap();
         std::fs::write(&script, SCRIPT).unwrap();
         let mut wrk = command("wrk");

@@ -11,7 +11,8 @@ use tempfile::TempDir;
 use crate::clients::caller::{Caller, bytes, list, number};
 use crate::support::cluster::Cluster;
 use crate::support::metrics::Metrics;
-use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually, last_release};
+use crate::support::require::{RELEASE_0_5, require};
+use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually};
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const MIB: u64 = 1 << 20;
@@ -188,7 +189,7 @@ fn follower_with_little_memory_limits_the_cluster() {
 #[test]
 #[ignore = "builds release 0.5.4 first"]
 fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
-    let Some(released) = last_release::program_of_0_5() else { return };
+    let Some(released) = require(&RELEASE_0_5) else { return };
     let mut cluster = Cluster::start_programs(&[None], &[]);
     cluster.kill(0);
     // The format must stay one that this release reads.

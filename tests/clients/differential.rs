@@ -9,8 +9,8 @@ use tempfile::TempDir;
 use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::clients::choices::Choices;
 use crate::clients::take_over::restore;
-use crate::clients::tools::Etcd;
 use crate::support::Server;
+use crate::support::etcd3::Etcd;
 
 /// The number of requests, unless the environment variable names another one.
 const REQUESTS: u64 = 1500;

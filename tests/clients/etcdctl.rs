@@ -8,8 +8,9 @@ use std::process::Command;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 
-use crate::clients::tools::{self, Etcd};
 use crate::support::certs::{Ca, CertSpec};
+use crate::support::etcd3::Etcd;
+use crate::support::require::{ETCD_3_4, require};
 use crate::support::users::enable_auth;
 use crate::support::{KillOnDrop, Server, etcd, eventually, program};
 
@@ -18,7 +19,7 @@ pub(crate) struct Etcdctl(pub(crate) String);
 
 impl Etcdctl {
     pub(crate) fn command(&self, args: &[&str]) -> Command {
-        let mut command = program(&tools::folder().unwrap().join("etcdctl"), args);
+        let mut command = program(&require(&ETCD_3_4).unwrap().join("etcdctl"), args);
         command.env("ETCDCTL_API", "3").env("ETCDCTL_ENDPOINTS", &self.0);
         command.env("ETCDCTL_DIAL_TIMEOUT", "1m").env("ETCDCTL_COMMAND_TIMEOUT", "1m");
         command
@@ -35,9 +36,7 @@ impl Etcdctl {
 
 #[test]
 fn commands_have_the_output_of_etcd() {
-    if tools::folder().is_none() {
-        return;
-    }
+    let Some(_) = require(&ETCD_3_4) else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let etcdctl = Etcdctl(server.url.clone());
@@ -71,9 +70,7 @@ fn commands_have_the_output_of_etcd() {
 /// HTTP/2 and HTTP/1.1 share a port with TLS, too.
 #[test]
 fn connections_can_have_tls() {
-    if tools::folder().is_none() {
-        return;
-    }
+    let Some(_) = require(&ETCD_3_4) else { return };
     let dir = TempDir::new().unwrap();
     let mut server = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--auto-tls"]);
     let authority = dir.path().join("tls/ca.crt");
@@ -87,9 +84,7 @@ fn connections_can_have_tls() {
 
 #[test]
 fn client_certificate_has_the_permissions_of_its_user() {
-    if tools::folder().is_none() {
-        return;
-    }
+    let Some(_) = require(&ETCD_3_4) else { return };
     let (ca, dir) = (Ca::new(), TempDir::new().unwrap());
     let own = ca.sign("own", &CertSpec::default());
     let alice = CertSpec { name: "alice", usages: &[ClientAuth], ..CertSpec::default() };
@@ -133,9 +128,7 @@ fn keys_are_mirrored_from_etcd_and_back() {
 
 #[test]
 fn users_and_roles_are_those_of_the_v1_api() {
-    if tools::folder().is_none() {
-        return;
-    }
+    let Some(_) = require(&ETCD_3_4) else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let etcdctl = Etcdctl(server.url.clone());

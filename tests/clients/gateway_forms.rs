@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, text};
 use crate::clients::link::slow_link;
-use crate::clients::tools::Etcd;
+use crate::support::etcd3::Etcd;
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually};
 
 /// Returns the status of a POST, and its last line.

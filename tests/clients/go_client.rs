@@ -9,8 +9,14 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, number};
 use crate::clients::link::slow_link;
-use crate::clients::tools::{Etcd, go_client};
+use crate::support::etcd3::Etcd;
+use crate::support::require::{ETCD_3_7, require};
 use crate::support::{KillOnDrop, Server};
+
+/// Returns a command of `reference/client`.
+fn go_client() -> Option<Command> {
+    Some(Command::new(require(&ETCD_3_7)?.join("client")))
+}
 
 /// Runs the client, which must succeed.
 fn run(mut client: Command, args: &[&str]) {

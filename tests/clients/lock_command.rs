@@ -11,9 +11,9 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::etcdctl::Etcdctl;
-use crate::clients::tools;
+use crate::support::require::{ETCD_3_4, releases, require};
 use crate::support::users::{ROOT, enable_auth};
-use crate::support::{KillOnDrop, Server, etcd, eventually, last_release, program};
+use crate::support::{KillOnDrop, Server, etcd, eventually, program};
 
 /// Makes the command with which a program locks a name. The command to run is added to it.
 type Locker<'a> = &'a dyn Fn(&Server, &str) -> Command;
@@ -54,9 +54,7 @@ fn check_exclusion(name: &str, first: Locker<'_>, second: Locker<'_>) {
 
 #[test]
 fn lock_and_etcdctl_exclude_each_other() {
-    if tools::folder().is_none() {
-        return;
-    }
+    let Some(_) = require(&ETCD_3_4) else { return };
     for name in ["/x", "/x/", "jobs/report"] {
         check_exclusion(name, &this_version, &etcdctl);
         check_exclusion(name, &etcdctl, &this_version);
@@ -66,7 +64,7 @@ fn lock_and_etcdctl_exclude_each_other() {
 #[test]
 #[ignore = "builds the last release first"]
 fn lock_and_that_of_the_last_release_exclude_each_other() {
-    last_release::programs().for_each(check_exclusion_with);
+    releases().for_each(check_exclusion_with);
 }
 
 fn check_exclusion_with(released: &Path) {

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, list, revision};
-use crate::clients::tools::Etcd;
 use crate::support::cluster::Cluster;
+use crate::support::etcd3::Etcd;
 use crate::support::port::kept_port;
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 

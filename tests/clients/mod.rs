@@ -34,6 +34,5 @@ mod served_data;
 mod snapshot_settings;
 mod snapshots;
 mod take_over;
-mod tools;
 mod upgrade;
 mod watches;

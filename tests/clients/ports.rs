@@ -4,22 +4,25 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use tempfile::TempDir;
 
+use crate::support::require::{Tool, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent};
 
-/// Returns a loopback address that no other test uses, so that the default ports are free on it;
-/// `None` if another server listens on one of them on all addresses. In CI, that is an error.
-#[expect(clippy::print_stderr, reason = "a skipped test says so")]
-fn own_address(test: u8) -> Option<String> {
+/// Tried at an address of no test: a process that starts meanwhile holds a copy of the listener briefly.
+static DEFAULT_PORTS: Tool<()> =
+    Tool::new("that no server has port 2379 or 4001 of all addresses", || {
+        [2379, 4001]
+            .into_iter()
+            .try_for_each(|port| TcpListener::bind((address(100), port)).ok().map(drop))
+    });
+
+fn address(test: u8) -> Ipv4Addr {
     let [.., high, low] = std::process::id().to_be_bytes();
-    let address = |test| Ipv4Addr::new(127, test, high, low);
-    // Another address: a process that a test starts meanwhile holds a copy of the listener briefly.
-    let is_taken = |port: &u16| TcpListener::bind((address(100 + test), *port)).is_err();
-    if let Some(port) = [2379, 4001].into_iter().find(is_taken) {
-        assert!(std::env::var_os("CI").is_none(), "another server listens on port {port}");
-        eprintln!("skipped: another server listens on port {port}");
-        return None;
-    }
-    Some(address(test).to_string())
+    Ipv4Addr::new(127, test, high, low)
+}
+
+/// Returns a loopback address that no other test uses, so that the default ports are free on it.
+fn own_address(test: u8) -> Option<String> {
+    require(&DEFAULT_PORTS).map(|()| address(test).to_string())
 }
 
 #[test]

@@ -19,8 +19,8 @@ use tokio_rustls::TlsConnector;
 
 use crate::clients::etcdctl::Etcdctl;
 use crate::clients::http2::{KEY, RANGE, connect, framed, request, status};
-use crate::clients::tools;
 use crate::support::port::kept_port;
+use crate::support::require::{ETCD_3_4, Tool, provide, require};
 use crate::support::{KillOnDrop, Server, timeout};
 
 fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
@@ -28,9 +28,12 @@ fn http(method: Method, url: &str, body: &str) -> Request<Full<Bytes>> {
 }
 
 /// nginx names its `upstream` as the host.
+static NGINX: Tool =
+    Tool::new("nginx from Debian's packages", || provide("tests/clients/nginx.sh"));
+
 #[test]
 fn etcdctl_works_through_nginx_and_without_a_host() {
-    let (Some(nginx), Some(_)) = (tools::nginx(), tools::folder()) else { return };
+    let (Some(nginx), Some(_)) = (require(&NGINX), require(&ETCD_3_4)) else { return };
     let (dir, port) = (TempDir::new().unwrap(), kept_port());
     let server = Server::start(&dir.path().join("data"));
     let address = server.url.trim_start_matches("http://");

@@ -10,8 +10,8 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, number, revision};
 use crate::clients::take_over::restore;
-use crate::clients::tools::folder;
 use crate::support::port::kept_port;
+use crate::support::require::{ETCD_3_4, require};
 use crate::support::{Server, etcd};
 
 /// A stopped machine in `first` with the key `/kept`, its snapshot `keys.db`, and its backup in `backups`.
@@ -97,7 +97,7 @@ fn etcd_exits_on_every_directory_of_this_store() {
     }
     for dir in ["first", "copy", "forked", "a", "b"].map(|name| home.path(name)) {
         assert!(dir.join("member").is_file(), "{}", dir.display());
-        let Some(folder) = folder() else { continue };
+        let Some(folder) = require(&ETCD_3_4) else { continue };
         let [url, peers] = [(); 2].map(|()| format!("http://127.0.0.1:{}", kept_port()));
         let mut command = Command::new(folder.join("etcd"));
         command.env_clear().args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);

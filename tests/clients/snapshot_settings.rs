@@ -9,7 +9,8 @@ use tempfile::TempDir;
 use crate::clients::caller::{Caller, bytes};
 use crate::clients::etcdctl::Etcdctl;
 use crate::clients::take_over::restore;
-use crate::clients::tools::{self, Etcd};
+use crate::support::etcd3::Etcd;
+use crate::support::require::{ETCD_3_4, require};
 use crate::support::{Credentials, Server, etcd, eventually};
 
 const OF_ETCD: [&str; 4] = ["-c", "0", "--listen-peer-urls", "http://127.0.0.1:0"];
@@ -63,9 +64,7 @@ fn own_restore_keeps_accounts_tokens_quotas_and_retention() {
 
 #[test]
 fn passwords_work_in_etcd_and_its_changes_count_on_the_way_back() {
-    if tools::folder().is_none() {
-        return;
-    }
+    let Some(_) = require(&ETCD_3_4) else { return };
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
     let first = Server::start_with(&path("first"), &OF_ETCD);

@@ -5,7 +5,8 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::clients::etcdctl::Etcdctl;
-use crate::clients::tools::{self, Etcd};
+use crate::support::etcd3::Etcd;
+use crate::support::require::{ETCD_3_4, require};
 use crate::support::{Server, etcd};
 
 fn keys(caller: &Caller) -> Value {
@@ -28,9 +29,7 @@ fn fill(caller: &Caller) {
 
 #[test]
 fn etcd_restores_a_snapshot_and_its_own_is_imported() {
-    if tools::folder().is_none() {
-        return;
-    }
+    let Some(_) = require(&ETCD_3_4) else { return };
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
     let server = Server::start(path("first").as_ref());

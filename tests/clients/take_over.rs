@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::clients::etcdctl::Etcdctl;
-use crate::clients::tools::Etcd;
+use crate::support::etcd3::Etcd;
 use crate::support::port::kept_port;
 use crate::support::{Server, etcd};
 

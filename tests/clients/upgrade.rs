@@ -14,12 +14,13 @@ use serde_json::{Value, json};
 use crate::clients::caller::{bytes, number};
 use crate::clients::failover::Failover;
 use crate::support::cluster::Cluster;
-use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually, last_release};
+use crate::support::require::releases;
+use crate::support::{StopOnDrop, WAIT_TIMEOUT, agent, eventually};
 
 #[test]
 #[ignore = "builds the last release first"]
 fn clients_lose_nothing_during_an_upgrade_from_the_last_release() {
-    for released in last_release::programs() {
+    for released in releases() {
         upgrade(Cluster::start_programs(&[Some(released); 3], &[]));
     }
 }

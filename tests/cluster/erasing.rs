@@ -8,7 +8,8 @@ use memchr::memmem;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually, last_release};
+use crate::support::require::releases;
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 const MARKER: &str = "hunter2-hunter2";
 
@@ -363,7 +364,7 @@ fn erasure_needs_root_and_a_clear_request() {
 #[test]
 #[ignore = "builds the last release first"]
 fn history_of_the_last_release_is_erased() {
-    last_release::programs().for_each(erase_history_of);
+    releases().for_each(erase_history_of);
 }
 
 fn erase_history_of(released: &Path) {

@@ -14,10 +14,9 @@ use etcd_follow::Follower;
 use crate::cluster::following::Received;
 use crate::cluster::upgrade::{NEWEST, format, write};
 use crate::support::cluster::Cluster;
+use crate::support::require::{RELEASE_0_5, releases, require};
 use crate::support::writers::Writers;
-use crate::support::{
-    Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, etcd, eventually, last_release, program,
-};
+use crate::support::{Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, etcd, eventually, program};
 
 /// More writes than there are between two state digests in the log.
 const WRITES: usize = 1100;
@@ -63,7 +62,7 @@ fn write_binary(urls: &[String], ends: &AtomicBool) -> Vec<(String, String)> {
 #[test]
 #[ignore = "builds the last release first"]
 fn rolling_upgrade_from_the_last_release_under_load() {
-    last_release::programs().for_each(upgrade_under_load);
+    releases().for_each(upgrade_under_load);
 }
 
 fn upgrade_under_load(released: &Path) {
@@ -113,7 +112,7 @@ fn upgrade_under_load(released: &Path) {
 #[test]
 #[ignore = "builds release 0.5.4 first"]
 fn unfinished_upgrade_from_0_5_hands_over_where_it_can_and_is_undone() {
-    let Some(released) = last_release::program_of_0_5() else { return };
+    let Some(released) = require(&RELEASE_0_5).map(Path::new) else { return };
     let mut cluster = Cluster::start_programs(&[Some(released); 3], &[]);
     let old = cluster.leader();
     let [one, other] = [1, 2].map(|after| (old + after) % 3);
@@ -161,7 +160,7 @@ fn check_members_wait_for_the_upgrade(cluster: &Cluster, at: usize) {
 #[test]
 #[ignore = "builds the last release first"]
 fn last_release_reads_the_data_of_this_version() {
-    last_release::programs().for_each(check_way_back);
+    releases().for_each(check_way_back);
 }
 
 fn check_way_back(released: &Path) {
@@ -212,7 +211,7 @@ fn without_ttl(text: &str) -> String {
 #[test]
 #[ignore = "builds the last release first"]
 fn last_release_and_this_version_work_in_one_cluster() {
-    last_release::programs().for_each(check_mixed_cluster);
+    releases().for_each(check_mixed_cluster);
 }
 
 fn check_mixed_cluster(released: &Path) {

@@ -1,17 +1,17 @@
 //! Lasting faults: while a disk hangs, a link is slow or a leader receives nothing, the healthy
 //! majority must continue to accept writes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::support::cluster::Cluster;
+use crate::support::require::{Tool, probe, require};
 use crate::support::{
-    Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, time_waiting_for_cpu,
+    KillOnDrop, Reply, Server, StopOnDrop, WAIT_TIMEOUT, agent, eventually, time_waiting_for_cpu,
 };
 
 /// How long a healthy majority may take to acknowledge a write.
@@ -191,47 +191,26 @@ fn writes_beyond_the_capacity_are_refused_at_once() {
     assert_eq!(term(server), before, "there was no election");
 }
 
-/// A strace process that delays system calls of a machine.
-struct SlowDisk(Child);
+/// Many systems let a process trace only its children.
+static ATTACH: Tool<()> =
+    Tool::new("strace, and the permission to attach", || probe("sleep 5 & strace -p $!"));
 
-impl SlowDisk {
-    /// Delays each sync of a machine by this many microseconds. Returns `None` if strace is missing
-    /// or not permitted; in CI, that is an error.
-    fn delay_syncs(server: &Server, micros: u64) -> Option<Self> {
-        let slow_disk = Self::try_delay_syncs(server, micros);
-        if slow_disk.is_none() {
-            let is_optional = std::env::var_os("CI").is_none();
-            assert!(is_optional, "strace is missing or not permitted");
-            eprintln!("skipped: strace is missing or not permitted");
-        }
-        slow_disk
-    }
-
-    fn try_delay_syncs(server: &Server, micros: u64) -> Option<Self> {
-        let mut strace = Command::new("strace");
-        strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync,fsync"]);
-        strace.arg("-e").arg(format!("inject=fdatasync,fsync:delay_enter={micros}"));
-        strace.arg("-p").arg(server.pid().to_string());
-        strace.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut strace = strace.spawn().ok()?;
-        let status = format!("/proc/{}/status", server.pid());
-        let is_traced = || {
-            let status = std::fs::read_to_string(&status).unwrap();
-            status.lines().any(|line| line.starts_with("TracerPid:") && !line.ends_with("\t0"))
-        };
-        let mut may_trace = true;
-        eventually("strace is attached", || {
-            may_trace = strace.try_wait().unwrap().is_none();
-            !may_trace || is_traced()
-        });
-        may_trace.then_some(Self(strace))
-    }
-}
-
-impl Drop for SlowDisk {
-    fn drop(&mut self) {
-        let _ended = (self.0.kill(), self.0.wait());
-    }
+/// Delays each sync of a machine by this many microseconds, as long as the returned process runs.
+fn delay_syncs(server: &Server, micros: u64) -> Option<KillOnDrop> {
+    require(&ATTACH)?;
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync,fsync"]);
+    strace.arg("-e").arg(format!("inject=fdatasync,fsync:delay_enter={micros}"));
+    strace.arg("-p").arg(server.pid().to_string());
+    strace.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    let strace = KillOnDrop(strace.spawn().unwrap());
+    let status = format!("/proc/{}/status", server.pid());
+    let is_traced = || {
+        let status = std::fs::read_to_string(&status).unwrap();
+        status.lines().any(|line| line.starts_with("TracerPid:") && !line.ends_with("\t0"))
+    };
+    eventually("strace is attached", is_traced);
+    Some(strace)
 }
 
 /// The other two machines.
@@ -243,7 +222,7 @@ fn others(cluster: &Cluster, at: usize) -> [&Server; 2] {
 fn leader_with_a_hanging_disk_is_replaced() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
-    let Some(_slow_disk) = SlowDisk::delay_syncs(cluster.server(leader), 120_000_000) else {
+    let Some(_slow_disk) = delay_syncs(cluster.server(leader), 120_000_000) else {
         return;
     };
     write_for(Duration::from_secs(10), &others(&cluster, leader));
@@ -256,7 +235,7 @@ fn leader_with_a_hanging_disk_is_replaced() {
 fn leader_with_a_slow_disk_is_replaced() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
-    let Some(_slow_disk) = SlowDisk::delay_syncs(cluster.server(leader), 600_000) else { return };
+    let Some(_slow_disk) = delay_syncs(cluster.server(leader), 600_000) else { return };
     let others = others(&cluster, leader);
     eventually("another machine leads", || {
         write_somewhere(&others);
@@ -271,7 +250,7 @@ fn follower_with_a_hanging_disk_does_not_delay_writes() {
     let leader = cluster.leader();
     let before = term(cluster.server(leader));
     let follower = (leader + 1) % 3;
-    let Some(_slow_disk) = SlowDisk::delay_syncs(cluster.server(follower), 120_000_000) else {
+    let Some(_slow_disk) = delay_syncs(cluster.server(follower), 120_000_000) else {
         return;
     };
     write_for(Duration::from_secs(5), &others(&cluster, follower));

@@ -1,6 +1,5 @@
 //! Backups of real processes: continuous ones, ones on demand, and machines restored from them.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -13,8 +12,10 @@ use std::time::Duration;
 use etcd_log::NodeId;
 use tempfile::TempDir;
 
-use crate::durability::disk_faults::can_inject;
+use crate::support::require::{STRACE, Tool, probe, require};
 use crate::support::{Server, etcd, eventually};
+
+static ROOT: Tool<()> = Tool::new("root, for its last part", || probe("test $(id -u) = 0"));
 
 const ANY_PORTS: [&str; 4] = ["-c", "0", "-s", "0"];
 
@@ -120,7 +121,8 @@ fn lost_machine_is_restored_with_its_history() {
     // Restored files belong to the owner of the directory.
     let owned = dir.path().join("owned");
     fs::create_dir(&owned).unwrap();
-    if chown(&owned, Some(12345), Some(12345)).is_ok() {
+    if require(&ROOT).is_some() {
+        chown(&owned, Some(12345), Some(12345)).unwrap();
         assert!(run(&["restore", text(&machine), "-d", text(&owned)]).0);
         let files = entries(&owned.join("archive"));
         assert!(!files.is_empty(), "no file was restored");
@@ -372,10 +374,7 @@ fn killed_process_leaves_a_valid_backup() {
 /// and the next run completes it.
 #[test]
 fn backup_killed_at_any_system_call_is_valid() {
-    if !can_inject() {
-        eprintln!("skipped: strace is missing or not permitted");
-        return;
-    }
+    let Some(()) = require(&STRACE) else { return };
     let dir = TempDir::new().unwrap();
     let path = |name: &str| dir.path().join(name);
     let (data, before, target) = (path("node"), path("before"), path("place"));

@@ -8,7 +8,8 @@ use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
 
-use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually, last_release};
+use crate::support::require::{LAST_RELEASE, require};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
 /// If `/lock` is `token`, this sets `/balance` to 200.
 const TXN: &str = r#"{"compare":[{"key":"L2xvY2s=","target":"VALUE","value":"dG9rZW4="}],
@@ -151,7 +152,7 @@ fn every_tool_stops_in_a_mixture() {
 #[test]
 #[ignore = "builds the last release"]
 fn cluster_that_the_last_release_restored_from_a_mixture_keeps_working() {
-    let Some(released) = last_release::program() else { return };
+    let Some(released) = require(&LAST_RELEASE) else { return };
     let backup = Backup::with(&["--plays-format", "9"]);
     backup.put_mixture();
     let home = backup.home.path();

@@ -1,28 +1,20 @@
 //! Failing disks: the process exits with the cause in its last log line, and has all acknowledged
 //! writes after a restart.
 //!
-//! strace injects the faults. Where it is missing or not permitted, the tests are skipped.
+//! strace injects the faults.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::support::require::{STRACE, require};
 use crate::support::{Server, etcd};
 
 /// Small segments and frequent checkpoints, so that many files are sealed.
 const ARGS: [&str; 8] =
     ["-c", "0", "-s", "0", "--segment-bytes", "65536", "--checkpoint-bytes", "20000"];
-
-/// Whether strace is available and permitted.
-pub(crate) fn can_inject() -> bool {
-    let mut strace = Command::new("strace");
-    strace.args(["-f", "-o", "/dev/null", "-e", "inject=fdatasync:error=EIO", "true"]);
-    let works = strace.stdout(Stdio::null()).stderr(Stdio::null()).status();
-    works.is_ok_and(|status| status.success())
-}
 
 /// A fault to inject.
 struct Fault {
@@ -70,10 +62,7 @@ fn write_until_exit(server: &Server) -> usize {
 /// Injects a fault while the process serves, and checks its last log line and the state after a
 /// restart.
 fn assert_fault_stops_the_process_without_loss(fault: &Fault, expected: &str) {
-    if !can_inject() {
-        eprintln!("skipped: strace is missing or not permitted");
-        return;
-    }
+    let Some(()) = require(&STRACE) else { return };
     let dir = TempDir::new().unwrap();
     let mut server = start_with_fault(dir.path(), fault);
     let acknowledged = write_until_exit(&server);
@@ -130,11 +119,7 @@ fn process_exits_when_fsync_of_the_archive_fails() {
 /// A file whose directory is not synced can be gone after a power loss.
 #[test]
 fn keys_and_revocations_are_not_reported_as_written_unless_their_directory_is_synced() {
-    if !can_inject() {
-        assert!(std::env::var_os("CI").is_none(), "strace cannot inject faults");
-        eprintln!("skipped: strace cannot inject faults");
-        return;
-    }
+    let Some(()) = require(&STRACE) else { return };
     let dir = TempDir::new().unwrap();
     for args in [&["cert", "init"][..], &["cert", "client", "alice"]] {
         assert!(etcd(args).current_dir(dir.path()).output().unwrap().status.success());

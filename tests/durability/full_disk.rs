@@ -1,8 +1,5 @@
 //! A full disk: a small file system in a file, mounted through a loop device.
-//!
-//! This needs root. Without the permission, the tests are skipped.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -11,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::support::require::{Tool, require};
 use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
 
 const ARGS: [&str; 16] = [
@@ -42,6 +40,13 @@ struct SmallDisk {
 
 impl SmallDisk {
     fn mount() -> Option<Self> {
+        static MOUNT: Tool<()> = Tool::new("mkfs.ext4, and the permission to mount", || {
+            SmallDisk::try_mount().map(drop)
+        });
+        require(&MOUNT).map(|()| Self::try_mount().unwrap())
+    }
+
+    fn try_mount() -> Option<Self> {
         let disk = Self { dir: TempDir::new().unwrap() };
         let image = disk.dir.path().join("image");
         File::create(&image).unwrap().set_len(SIZE).unwrap();
@@ -49,9 +54,6 @@ impl SmallDisk {
         let made = run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image));
         let mounted =
             made && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path()));
-        if !mounted {
-            eprintln!("skipped: mounting a file system is not permitted");
-        }
         mounted.then_some(disk)
     }
 

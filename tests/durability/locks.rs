@@ -1,22 +1,18 @@
 //! Tools that read the directory of a stopped machine on file systems whose locks are special.
-#![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
 use std::fs;
 use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::disk_faults::can_inject;
 use crate::support::Server;
+use crate::support::require::{STRACE, require};
 
 /// NFS grants a shared lock on a file that is open for reading, as it can be in a directory that may not be
 /// written. Some file systems lock no file.
 #[test]
 fn log_is_read_on_file_systems_with_unusual_locks() {
-    if !can_inject() {
-        eprintln!("skipped: strace is missing or not permitted");
-        return;
-    }
+    let Some(()) = require(&STRACE) else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     server.post("/v1/keys/a", &[("value", "x")]);

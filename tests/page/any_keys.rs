@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::page::browser::{self, Browser};
+use crate::page::browser::{Browser, Window};
 use crate::page::{DETAIL, WIDE, value};
 use crate::support::users::{ALICE, ROOT, enable_auth};
 use crate::support::{Server, WAIT_TIMEOUT};
@@ -27,98 +27,92 @@ fn with_keys(dir: &TempDir) -> Server {
     server
 }
 
-fn shows(browser: &Browser, selector: &str, text: &str) {
-    browser.until(&format!("document.querySelector('{selector}').textContent.includes('{text}')"));
+fn shows(window: &Window<'_>, selector: &str, text: &str) {
+    window.until(&format!("document.querySelector('{selector}').textContent.includes('{text}')"));
 }
 
 #[test]
 fn page_without_a_key_follows_compares_and_restores_all_keys() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = with_keys(&dir);
-    let browser = Browser::open(&server.url, WIDE);
+    let window = browser.open(&server.url, WIDE);
     let listed = "[...document.querySelectorAll('#children button')].map((it) => it.textContent)";
-    browser.until(&format!("{listed}.join(' ') === '/a/ /foo /routes/ foo/ service/'"));
-    browser.until("document.querySelectorAll('#children time').length === 5");
-    browser.until("document.querySelector('#time output').textContent === 'Now, after #8'");
+    window.until(&format!("{listed}.join(' ') === '/a/ /foo /routes/ foo/ service/'"));
+    window.until("document.querySelectorAll('#children time').length === 5");
+    window.until("document.querySelector('#time output').textContent === 'Now, after #8'");
     put(&server, "service/web/1", "new");
     put(&server, "fresh", "new");
     for part in ["#tree", "#children", "#events"] {
-        shows(&browser, part, "fresh");
+        shows(&window, part, "fresh");
     }
-    browser.write("#search", "web/");
-    shows(&browser, "#tree", "service/web/1");
-    browser.go(&format!("{}/?at=8&from=10", server.url));
-    shows(&browser, "#changed", "service/web/1");
-    browser.click("#restore");
-    browser.write("#confirm", "all keys");
-    browser.click("Change 1 key and delete 1 key");
-    shows(&browser, "#message", "Restored.");
+    window.write("#search", "web/");
+    shows(&window, "#tree", "service/web/1");
+    window.go(&format!("{}/?at=8&from=10", server.url));
+    shows(&window, "#changed", "service/web/1");
+    window.click("#restore");
+    window.write("#confirm", "all keys");
+    window.click("Change 1 key and delete 1 key");
+    shows(&window, "#message", "Restored.");
     assert_eq!(["?exact=service/web/1", "?exact=fresh"].map(|it| value(&server, it)), ["old", ""]);
-    browser.click("#undo");
-    shows(&browser, "#message", "Undone.");
+    window.click("#undo");
+    shows(&window, "#message", "Undone.");
     assert_eq!(value(&server, "?exact=fresh"), "new");
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    assert_eq!(window.errors(), Vec::<String>::new());
 }
 
 #[test]
 fn any_key_is_edited_deleted_and_restored() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = with_keys(&dir);
-    let browser = Browser::open(&server.url, WIDE);
+    let window = browser.open(&server.url, WIDE);
     for key in &KEYS[..4] {
         let stored = || value(&server, &format!("?exact={key}"));
-        browser.go(&format!("{}/?key={key}", server.url));
-        browser.until(&format!("document.querySelector('#detail h1').textContent === '{key}'"));
-        shows(&browser, "#tree [aria-selected=true]", "old");
-        browser.write("#value", "er");
-        browser.click("#save");
-        shows(&browser, "#changes", "older");
+        window.go(&format!("{}/?key={key}", server.url));
+        window.until(&format!("document.querySelector('#detail h1').textContent === '{key}'"));
+        shows(&window, "#tree [aria-selected=true]", "old");
+        window.write("#value", "er");
+        window.click("#save");
+        shows(&window, "#changes", "older");
         assert_eq!(stored(), "older");
-        browser.click("#delete");
-        browser.click("dialog .main");
-        shows(&browser, "#message", "Deleted");
+        window.click("#delete");
+        window.click("dialog .main");
+        shows(&window, "#message", "Deleted");
         assert_eq!(stored(), "");
-        browser.go(&format!("{}/?key={key}&at=8", server.url));
-        browser.click("#restore");
-        browser.click("Change 1 key");
-        shows(&browser, "#message", "Restored.");
+        window.go(&format!("{}/?key={key}&at=8", server.url));
+        window.click("#restore");
+        window.click("Change 1 key");
+        shows(&window, "#message", "Restored.");
         assert_eq!(stored(), "old");
     }
     // `foo` has a value and a key below it.
-    shows(&browser, "#children", "bar");
-    browser.click("New key here");
-    browser.run("document.querySelector('#new-key').value += 'made'");
-    browser.write("#new-value", "x");
-    browser.click("Create");
-    browser.until(&format!("{DETAIL}.startsWith('foo/made')"));
+    shows(&window, "#children", "bar");
+    window.click("New key here");
+    window.run("document.querySelector('#new-key').value += 'made'");
+    window.write("#new-value", "x");
+    window.click("Create");
+    window.until(&format!("{DETAIL}.startsWith('foo/made')"));
     assert_eq!(["?exact=foo/made", "foo"].map(|it| value(&server, it)), ["x", "old"]);
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    assert_eq!(window.errors(), Vec::<String>::new());
 }
 
 #[test]
 fn user_who_may_read_only_the_root_sees_its_keys() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = with_keys(&dir);
     enable_auth(&server);
     let root = server.client_as("root", ROOT);
     root.ask("PUT", "/v1/auth/roles/dev/grants", &[("right", "read"), ("key", "/")]);
-    let browser = Browser::open(&server.url, WIDE);
-    browser.write("dialog [autocomplete=username]", "alice");
-    browser.write("dialog [type=password]", ALICE);
-    browser.click("dialog .main");
-    shows(&browser, "#events", "/routes/");
+    let window = browser.open(&server.url, WIDE);
+    window.write("dialog [autocomplete=username]", "alice");
+    window.write("dialog [type=password]", ALICE);
+    window.click("dialog .main");
+    shows(&window, "#events", "/routes/");
     assert_eq!(root.set("/later", "x").status, 200);
     for part in ["#tree", "#children", "#events"] {
-        shows(&browser, part, "later");
+        shows(&window, part, "later");
     }
-    browser.until("!document.body.textContent.includes('service')");
+    window.until("!document.body.textContent.includes('service')");
 }

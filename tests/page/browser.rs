@@ -1,86 +1,109 @@
 //! A real browser, controlled through `WebDriver` (W3C Recommendation of 2018): JSON over HTTP.
+//!
+//! Its start takes longer than most tests, so they take turns with one, each in new windows.
 
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::cell::RefCell;
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::support::port::kept_port;
+use crate::support::require::{Tool, probe, require};
 use crate::support::{WAIT_TIMEOUT, agent, eventually};
 
 /// The key of an element's id in responses.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
-/// A browser with one window. It is closed on drop.
+/// Runs the driver until the tests end and thereby close its input. Then it ends its process group, and
+/// removes the files of the browser.
+const DRIVER: &str = r#"dir=$(mktemp -d); TMPDIR=$dir chromedriver --port="$0" &
+    read -r _; trap '' TERM; kill 0; sleep 1; rm -rf "$dir""#;
+
+static BROWSER: Tool<Mutex<Browser>> = Tool::new("chromium and chromium-driver", || {
+    probe("chromium --version && chromedriver --version").map(|()| Mutex::new(Browser::start()))
+});
+
+/// Chromium and its driver.
 pub(crate) struct Browser {
-    driver: Child,
+    _driver: Child,
     session: String,
-    _profile: TempDir,
+    /// The window that keeps the browser open between tests.
+    first: Value,
+    /// The window that gets the commands.
+    current: RefCell<Value>,
 }
 
-/// Whether Chromium and its driver are installed.
-pub(crate) fn is_installed() -> bool {
-    let finds = |program: &str| Command::new(program).arg("--version").output().is_ok();
-    let is_installed = finds("chromium") && finds("chromedriver");
-    if !is_installed {
-        let written =
-            writeln!(io::stderr(), "skipped: chromium and chromium-driver are not installed");
-        written.unwrap();
-    }
-    is_installed
-}
-
-/// Starts a driver, and returns it with its port once it listens.
-fn start_driver() -> (Child, u16) {
-    // With port 0, it takes one that is free for IPv6, and exits if that is in use for IPv4.
-    let port = kept_port();
-    let mut driver = Command::new("chromedriver")
-        .arg(format!("--port={port}"))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let mut output = BufReader::new(driver.stdout.as_mut().unwrap());
-    let mut printed = String::new();
-    while !printed.contains("started successfully") {
-        assert!(output.read_line(&mut printed).unwrap() > 0, "the driver has ended: {printed}");
-    }
-    (driver, port)
+/// A window with a storage of its own. It is closed on drop.
+pub(crate) struct Window<'b> {
+    browser: &'b Browser,
+    handle: Value,
 }
 
 impl Browser {
-    /// Opens a page in a window of this size.
-    pub(crate) fn open(url: &str, (width, height): (u32, u32)) -> Self {
-        let (driver, port) = start_driver();
-        let profile = TempDir::new().unwrap();
+    /// Requires the browser, and waits until no other test uses it.
+    pub(crate) fn take() -> Option<MutexGuard<'static, Self>> {
+        Some(require(&BROWSER)?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn start() -> Self {
+        // With port 0, it takes one that is free for IPv6, and exits if that is in use for IPv4.
+        let port = kept_port().to_string();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", DRIVER, &port]).process_group(0).stdin(Stdio::piped());
+        let driver = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let url = format!("http://127.0.0.1:{port}");
+        eventually("the driver listens", || {
+            agent(WAIT_TIMEOUT).get(format!("{url}/status")).call().is_ok()
+        });
         let mut args = vec![
-            "--headless".to_owned(),
-            "--disable-quic".to_owned(),
-            "--disable-background-networking".to_owned(),
-            "--disable-component-update".to_owned(),
-            "--no-first-run".to_owned(),
-            format!("--user-data-dir={}", profile.path().display()),
-            format!("--window-size={width},{height}"),
+            "--headless",
+            "--disable-gpu",
+            "--disable-quic",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--no-first-run",
         ];
         // Chromium refuses to start as root with its sandbox.
         if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
-            args.push("--no-sandbox".to_owned());
+            args.push("--no-sandbox");
         }
         let expected = json!({ "capabilities": { "alwaysMatch": {
             "goog:chromeOptions": { "args": args },
             "goog:loggingPrefs": { "browser": "ALL" },
         } } });
-        let address = format!("http://127.0.0.1:{port}/session");
-        let made = post(&address, &expected);
-        let session = format!("{address}/{}", made["sessionId"].as_str().expect("a session"));
-        let browser = Self { driver, session, _profile: profile };
-        browser.go(url);
-        browser
+        let made = post(&format!("{url}/session"), &expected);
+        let session = format!("{url}/session/{}", made["sessionId"].as_str().expect("a session"));
+        let first = get(&format!("{session}/window"));
+        Self { _driver: driver, session, current: RefCell::new(first.clone()), first }
+    }
+
+    /// Opens a page in a new window of this size.
+    pub(crate) fn open(&self, url: &str, size: (u32, u32)) -> Window<'_> {
+        let made = post(&self.url_in(&self.first, "window/new"), &json!({ "type": "tab" }));
+        let window = Window { browser: self, handle: made["handle"].clone() };
+        let _of_earlier_tests = window.errors();
+        window.resize(size);
+        window.go(url);
+        window
+    }
+
+    /// Switches to a window, and returns the URL of a command.
+    fn url_in(&self, handle: &Value, command: &str) -> String {
+        if self.current.replace(handle.clone()) != *handle {
+            post(&format!("{}/window", self.session), &json!({ "handle": handle }));
+        }
+        format!("{}/{command}", self.session)
+    }
+}
+
+impl Window<'_> {
+    fn url(&self, command: &str) -> String {
+        self.browser.url_in(&self.handle, command)
     }
 
     /// Opens another page.
@@ -113,7 +136,7 @@ impl Browser {
 
     /// Sends a `WebDriver` command.
     pub(crate) fn ask(&self, what: &str, with: &Value) -> Value {
-        post(&format!("{}/{what}", self.session), with)
+        post(&self.url(what), with)
     }
 
     /// Runs a script in the page and returns its result.
@@ -141,7 +164,7 @@ impl Browser {
     fn act(&self, what: &str, action: &str, with: &Value) {
         eventually(what, || {
             let element = self.find(what);
-            let done = try_post(&format!("{}/element/{element}/{action}", self.session), with);
+            let done = try_post(&self.url(&format!("element/{element}/{action}")), with);
             let is_stale = done["error"] == "stale element reference";
             assert!(is_stale || done["error"].is_null(), "{what}: {}", done["message"]);
             !is_stale
@@ -150,11 +173,7 @@ impl Browser {
 
     /// A screenshot of the window as PNG.
     pub(crate) fn picture(&self) -> Vec<u8> {
-        let mut response =
-            agent(WAIT_TIMEOUT).get(format!("{}/screenshot", self.session)).call().unwrap();
-        let body = response.body_mut().with_config().limit(64 << 20).read_to_string().unwrap();
-        let response: Value = serde_json::from_str(&body).unwrap();
-        STANDARD.decode(response["value"].as_str().unwrap()).unwrap()
+        STANDARD.decode(get(&self.url("screenshot")).as_str().unwrap()).unwrap()
     }
 
     fn find(&self, what: &str) -> String {
@@ -191,18 +210,26 @@ fn post(url: &str, with: &Value) -> Value {
 }
 
 fn try_post(url: &str, with: &Value) -> Value {
-    let response =
-        agent(WAIT_TIMEOUT).post(url).content_type("application/json").send(with.to_string());
-    let text = response.unwrap().body_mut().read_to_string().unwrap();
-    let response: Value = serde_json::from_str(&text).unwrap();
-    response["value"].clone()
+    value_of(
+        agent(WAIT_TIMEOUT)
+            .post(url)
+            .content_type("application/json")
+            .send(with.to_string())
+            .unwrap(),
+    )
 }
 
-impl Drop for Browser {
+fn get(url: &str) -> Value {
+    value_of(agent(WAIT_TIMEOUT).get(url).call().unwrap())
+}
+
+fn value_of(response: ureq::http::Response<ureq::Body>) -> Value {
+    serde_json::from_slice::<Value>(&response.into_body().read_to_vec().unwrap()).unwrap()["value"]
+        .take()
+}
+
+impl Drop for Window<'_> {
     fn drop(&mut self) {
-        // Deleting the session closes the browser.
-        let _ended = agent(Duration::from_secs(5)).delete(&self.session).call();
-        let _killed = self.driver.kill();
-        let _status = self.driver.wait();
+        let _closed = agent(WAIT_TIMEOUT).delete(self.url("window")).call();
     }
 }

@@ -5,32 +5,30 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::page::browser::{self, Browser};
+use crate::page::browser::{Browser, Window};
 use crate::page::users::log_in;
 use crate::page::{WIDE, value};
 use crate::support::users::{ALICE, enable_auth};
 use crate::support::{Server, WAIT_TIMEOUT};
 
 /// Clicks a button, and waits for the message about its result.
-fn press(browser: &Browser, button: &str, message: &str) {
-    browser.click(button);
-    browser.until(&format!(
+fn press(window: &Window<'_>, button: &str, message: &str) {
+    window.click(button);
+    window.until(&format!(
         "document.querySelector('#message span').textContent.startsWith('{message}')"
     ));
 }
 
 #[test]
 fn format_changes_only_whitespace() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let dense = r#"{"id":1234567890123456789,"2":[1.0,-0,1E400,{ }],"2":"\u00e4 \"{,:\\"}"#;
     server.put("/v1/keys/a", &[("value", dense)]);
-    let browser = Browser::open(&format!("{}/?key=/a", server.url), WIDE);
-    browser.click("Format");
-    press(&browser, "#save", "Saved");
+    let window = browser.open(&format!("{}/?key=/a", server.url), WIDE);
+    window.click("Format");
+    press(&window, "#save", "Saved");
     let indented = r#"{
   "id": 1234567890123456789,
   "2": [
@@ -46,18 +44,16 @@ fn format_changes_only_whitespace() {
 
 #[test]
 fn carriage_returns_and_the_deadline_stay() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
-    let browser = Browser::open(&server.url, WIDE);
+    let window = browser.open(&server.url, WIDE);
     let json = |text: String| serde_json::from_str::<Value>(&text).unwrap();
     for (before, added) in [("a\r\nb", "\r\nz"), ("a\r\nb\nc\rd", "\nz"), ("↵\rb", "\nz")] {
         let set = json(server.put("/v1/keys/a", &[("value", before), ("ttl", "900")]).body);
-        browser.go(&format!("{}/?key=/a", server.url));
-        browser.write("#value", "\nz");
-        press(&browser, "#save", "Saved");
+        window.go(&format!("{}/?key=/a", server.url));
+        window.write("#value", "\nz");
+        press(&window, "#save", "Saved");
         let saved = json(server.get("/v1/keys/a").body);
         assert_eq!(saved["value"], format!("{before}{added}"));
         assert_eq!(saved["expiration"], set["expiration"]);
@@ -67,9 +63,7 @@ fn carriage_returns_and_the_deadline_stay() {
 /// A user other than root cannot revert, so the page undoes changes in another way.
 #[test]
 fn lease_stays_until_a_ttl_is_entered() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     for has_users in [false, true] {
         let dir = TempDir::new().unwrap();
         let server = Server::start(dir.path());
@@ -86,30 +80,30 @@ fn lease_stays_until_a_ttl_is_entered() {
         let key = STANDARD.encode(b"/app/\xc3\xa4\xff");
         call("lease/grant", json!({"ID": i64::MAX, "TTL": 900}));
         call("kv/put", json!({"key": key, "value": STANDARD.encode("a"), "lease": i64::MAX}));
-        let browser = Browser::open(&format!("{}/?key=/app/ä␛FF", server.url), WIDE);
+        let window = browser.open(&format!("{}/?key=/app/ä␛FF", server.url), WIDE);
         if has_users {
-            log_in(&browser, "alice", ALICE);
+            log_in(&window, "alice", ALICE);
         }
         let assert_stored = |value: &str, has_lease: bool| {
             let found = &call("kv/range", json!({"key": key}))["kvs"][0];
             assert_eq!(found["value"], STANDARD.encode(value));
             assert_eq!(found["lease"], json!(has_lease.then(|| i64::MAX.to_string())));
             let shown = if has_lease { "its lease" } else { "no expiry" };
-            browser.until(&format!("document.querySelector('#ttl').placeholder === '{shown}'"));
-            browser.until(&format!("document.querySelector('#value').value === '{value}'"));
+            window.until(&format!("document.querySelector('#ttl').placeholder === '{shown}'"));
+            window.until(&format!("document.querySelector('#value').value === '{value}'"));
         };
         for (field, typed, value, has_lease) in
             [("#value", "b", "ab", true), ("#ttl", "0", "a", false)]
         {
-            browser.write(field, typed);
-            press(&browser, "#save", "Saved");
+            window.write(field, typed);
+            press(&window, "#save", "Saved");
             assert_stored(value, has_lease);
-            press(&browser, "#undo", "Undone");
+            press(&window, "#undo", "Undone");
             assert_stored("a", true);
         }
-        browser.click("#delete");
-        press(&browser, "dialog .main", "Deleted");
-        press(&browser, "#undo", "Undone");
+        window.click("#delete");
+        press(&window, "dialog .main", "Deleted");
+        press(&window, "#undo", "Undone");
         assert_stored("a", true);
     }
 }

@@ -1,7 +1,4 @@
 //! The web page in a real browser: current keys, past states and restores.
-//!
-//! The tests need Debian's `chromium` and `chromium-driver`. Where these are missing, they are
-//! skipped.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod any_keys;
@@ -17,8 +14,9 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
+use crate::support::require::{Tool, named_by, require};
 use crate::support::{self, Server, etcd};
-use browser::Browser;
+use browser::{Browser, Window};
 
 const WIDE: (u32, u32) = (1440, 900);
 
@@ -48,16 +46,14 @@ const DETAIL: &str = "document.querySelector('#detail').textContent";
 
 #[test]
 fn key_can_be_changed_and_restored_and_other_windows_follow() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
-    let (one, other) = (Browser::open(&server.url, WIDE), Browser::open(&server.url, WIDE));
-    for browser in [&one, &other] {
-        browser.click("app");
-        browser.click("port");
-        browser.until("document.querySelector('#value')?.value === '443'");
+    let (one, other) = (browser.open(&server.url, WIDE), browser.open(&server.url, WIDE));
+    for window in [&one, &other] {
+        window.click("app");
+        window.click("port");
+        window.until("document.querySelector('#value')?.value === '443'");
     }
     one.run("document.querySelector('#value').value = ''");
     one.write("#value", "8443");
@@ -88,60 +84,54 @@ fn key_can_be_changed_and_restored_and_other_windows_follow() {
 
 #[test]
 fn states_can_be_compared_and_a_directory_restored() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
-    let browser = Browser::open(&format!("{}/?key=/app&at=4&from=6", server.url), WIDE);
-    browser.until("document.querySelector('#changed')?.textContent.includes('/app/config')");
-    browser.click("Restore this state…");
-    browser.until("document.querySelector('dialog .main')?.disabled");
-    browser.write("#confirm", "/app");
-    browser.click("dialog .main");
-    browser.until("document.querySelector('#message').textContent.includes('Restored.')");
+    let window = browser.open(&format!("{}/?key=/app&at=4&from=6", server.url), WIDE);
+    window.until("document.querySelector('#changed')?.textContent.includes('/app/config')");
+    window.click("Restore this state…");
+    window.until("document.querySelector('dialog .main')?.disabled");
+    window.write("#confirm", "/app");
+    window.click("dialog .main");
+    window.until("document.querySelector('#message').textContent.includes('Restored.')");
     assert_eq!(server.get("/v1/keys/app/config").status, 404);
     // Compares two versions of a key by their JSON structure.
-    browser.go(&format!("{}/?key=/app/config", server.url));
-    browser.click("Show the last value");
-    browser.until("document.querySelector('#detail pre')?.textContent.includes('443')");
-    browser.click("[aria-label='Compare #6']");
-    browser.click("[aria-label='With #7']");
-    browser.until("document.querySelector('#difference').textContent.includes('+ port: 443')");
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    window.go(&format!("{}/?key=/app/config", server.url));
+    window.click("Show the last value");
+    window.until("document.querySelector('#detail pre')?.textContent.includes('443')");
+    window.click("[aria-label='Compare #6']");
+    window.click("[aria-label='With #7']");
+    window.until("document.querySelector('#difference').textContent.includes('+ port: 443')");
+    assert_eq!(window.errors(), Vec::<String>::new());
 }
 
 /// Saving does not overwrite a value that changed since it was shown.
 #[test]
 fn concurrent_change_is_shown_before_overwriting() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
-    let browser = Browser::open(&format!("{}/?key=/app/name", server.url), WIDE);
-    browser.write("#value", "s");
+    let window = browser.open(&format!("{}/?key=/app/name", server.url), WIDE);
+    window.write("#value", "s");
     assert_eq!(server.put("/v1/keys/app/name", &[("value", "theirs")]).status, 200);
     // The change is shown, and the edited text stays.
-    browser.until("document.querySelector('#changes').textContent.includes('theirs')");
-    browser.click("#save");
-    browser.until("document.querySelector('dialog')?.textContent.includes('theirs')");
-    browser.click("Cancel");
-    browser.until("document.querySelector('#value').value === 'shops'");
-    browser.click("#save");
-    browser.until("document.querySelector('dialog')?.textContent.includes('theirs')");
+    window.until("document.querySelector('#changes').textContent.includes('theirs')");
+    window.click("#save");
+    window.until("document.querySelector('dialog')?.textContent.includes('theirs')");
+    window.click("Cancel");
+    window.until("document.querySelector('#value').value === 'shops'");
+    window.click("#save");
+    window.until("document.querySelector('dialog')?.textContent.includes('theirs')");
     assert_eq!(value(&server, "app/name"), "theirs");
-    browser.click("Overwrite");
-    browser.until("document.querySelector('#message').textContent.includes('Saved.')");
+    window.click("Overwrite");
+    window.until("document.querySelector('#message').textContent.includes('Saved.')");
     assert_eq!(value(&server, "app/name"), "shops");
 }
 
 /// Markup, bidirectional controls and invisible characters are shown as plain text.
 #[test]
 fn markup_in_keys_and_values_is_shown_as_text() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let evil = "<img src=x onerror=document.title='owned'><script>document.title='owned'</script>";
@@ -150,41 +140,37 @@ fn markup_in_keys_and_values_is_shown_as_text() {
     assert_eq!(server.put("/v1/keys/long", &[("value", &"\u{1}".repeat(300_000))]).status, 200);
     let deep = "/v1/keys".to_owned() + &"/d".repeat(127);
     assert_eq!(server.put(&deep, &[("value", "x")]).status, 200);
-    let browser = Browser::open(&server.url, WIDE);
-    browser.until("document.querySelector('#tree').textContent.includes('U+202E')");
-    browser.click("[role=treeitem][aria-level='1']");
-    browser.click("long");
-    browser.until("document.querySelector('#value')?.value.length === 300000");
-    browser.go(&format!("{}/?key={}", server.url, &deep["/v1/keys".len()..]));
-    browser.until("document.querySelector('#value')?.value === 'x'");
-    assert_eq!(browser.run("return document.images.length"), json!(1), "only the icon is an image");
-    assert!(browser.run("return document.title").as_str().unwrap().ends_with("etcd"));
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    let window = browser.open(&server.url, WIDE);
+    window.until("document.querySelector('#tree').textContent.includes('U+202E')");
+    window.click("[role=treeitem][aria-level='1']");
+    window.click("long");
+    window.until("document.querySelector('#value')?.value.length === 300000");
+    window.go(&format!("{}/?key={}", server.url, &deep["/v1/keys".len()..]));
+    window.until("document.querySelector('#value')?.value === 'x'");
+    assert_eq!(window.run("return document.images.length"), json!(1), "only the icon is an image");
+    assert!(window.run("return document.title").as_str().unwrap().ends_with("etcd"));
+    assert_eq!(window.errors(), Vec::<String>::new());
 }
 
 #[test]
 fn page_works_after_the_leader_is_killed() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let other = (leader + 1) % 3;
-    let browser = Browser::open(&cluster.server(other).url, WIDE);
-    browser.until("document.querySelectorAll('#machines li').length === 3");
+    let window = browser.open(&cluster.server(other).url, WIDE);
+    window.until("document.querySelectorAll('#machines li').length === 3");
     cluster.kill(leader);
-    browser.until("document.querySelector('#machines .unreachable')");
-    browser.until("document.querySelector('#machines .leader')");
+    window.until("document.querySelector('#machines .unreachable')");
+    window.until("document.querySelector('#machines .leader')");
     let made = || cluster.server(other).put("/v1/keys/after", &[("value", "x")]).status == 200;
     support::eventually("another machine leads", made);
-    browser.until("document.querySelector('#tree').textContent.includes('after')");
+    window.until("document.querySelector('#tree').textContent.includes('after')");
 }
 
 #[test]
 fn user_can_log_in() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let password = dir.path().join("password");
@@ -195,31 +181,34 @@ fn user_can_log_in() {
     };
     run(&["user", "add", "root", "--new-password-file", password.to_str().unwrap()]);
     run(&["auth", "enable"]);
-    let browser = Browser::open(&server.url, WIDE);
-    browser.write("dialog [autocomplete=username]", "root");
-    browser.write("dialog [type=password]", "secret");
-    browser.click("dialog .main");
-    browser.until("document.querySelector('#tree').textContent.includes('app')");
+    let window = browser.open(&server.url, WIDE);
+    window.write("dialog [autocomplete=username]", "root");
+    window.write("dialog [type=password]", "secret");
+    window.click("dialog .main");
+    window.until("document.querySelector('#tree').textContent.includes('app')");
     // The page does not store the password, and the next page does not ask for it.
-    let stored = browser.run("return sessionStorage.getItem('etcd-authorization')");
+    let stored = window.run("return sessionStorage.getItem('etcd-authorization')");
     assert!(stored.as_str().unwrap().starts_with("Bearer "), "{stored}");
-    browser.go(&format!("{}/?key=/app/name", server.url));
-    browser.until("document.querySelector('#value')?.value === 'shop'");
+    window.go(&format!("{}/?key=/app/name", server.url));
+    window.until("document.querySelector('#value')?.value === 'shop'");
     // The history and the directory name the user who made a change.
-    browser.write("#value", "s");
-    browser.click("#save");
-    browser.until("document.querySelector('#changes').textContent.includes('by root')");
-    browser.go(&format!("{}/?key=/app", server.url));
-    browser.until("document.querySelector('#children').textContent.includes('by root')");
+    window.write("#value", "s");
+    window.click("#save");
+    window.until("document.querySelector('#changes').textContent.includes('by root')");
+    window.go(&format!("{}/?key=/app", server.url));
+    window.until("document.querySelector('#children').textContent.includes('by root')");
 }
 
-/// Checks the WCAG rules of axe-core, if `AXE_CORE` is the path of its `axe.min.js`.
-fn assert_accessible(browser: &Browser, view: &str) {
-    let Some(axe) = std::env::var_os("AXE_CORE") else { return };
-    browser.run(&std::fs::read_to_string(axe).unwrap());
+static AXE: Tool =
+    Tool::new("AXE_CORE, the path of axe.min.js, to check accessibility", || named_by("AXE_CORE"));
+
+/// Checks the WCAG rules of axe-core.
+fn assert_accessible(window: &Window<'_>, view: &str) {
+    let Some(axe) = require(&AXE) else { return };
+    window.run(&std::fs::read_to_string(axe).unwrap());
     for colours in ["dark", "light"] {
-        browser.prefer(colours);
-        let broken = browser.run(
+        window.prefer(colours);
+        let broken = window.run(
             "return axe.run().then(({ violations }) => violations.map(({ help, nodes }) => \
              `${help}: ${nodes.map((node) => node.failureSummary + node.html).join(' ')}`))",
         );
@@ -229,12 +218,10 @@ fn assert_accessible(browser: &Browser, view: &str) {
 
 #[test]
 fn page_is_accessible() {
-    if std::env::var_os("AXE_CORE").is_none() || !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
-    let browser = Browser::open(&server.url, WIDE);
+    let window = browser.open(&server.url, WIDE);
     for (page, opened) in [
         ("/", ""),
         ("/?key=/app/config", ""),
@@ -243,41 +230,39 @@ fn page_is_accessible() {
         ("/?key=/none", "new"),
         ("/?key=/app&match=4", "help"),
     ] {
-        browser.go(&format!("{}{page}", server.url));
-        browser.until("document.querySelectorAll('#machines li').length === 1");
-        browser
+        window.go(&format!("{}{page}", server.url));
+        window.until("document.querySelectorAll('#machines li').length === 1");
+        window
             .until("document.querySelector('#detail h1') && document.querySelector('#events li')");
         match opened {
             "" => {}
-            "restore" => browser.click("Restore this state…"),
-            button => browser.click(&format!("#{button}")),
+            "restore" => window.click("Restore this state…"),
+            button => window.click(&format!("#{button}")),
         }
-        assert_accessible(&browser, page);
+        assert_accessible(&window, page);
     }
 }
 
 /// `UPDATE_GOLDENFILES=1` takes the screenshots of docs/history.md again.
 #[test]
 fn page_fits_windows_of_all_sizes() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     let sizes = [(1280, 800), (1440, 900), (768, 1024), (390, 844)];
     let pages = [("now", "/"), ("key", "/?key=/app/config"), ("then", "/?key=/app&at=6&from=3")];
-    let browser = Browser::open(&server.url, sizes[0]);
+    let window = browser.open(&server.url, sizes[0]);
     for (size, (name, page)) in sizes.iter().flat_map(|size| pages.map(|page| (size, page))) {
-        browser.resize(*size);
-        browser.go(&format!("{}{page}", server.url));
-        browser.until("document.querySelector('#children time, #changes')");
-        browser.until("document.querySelectorAll('#machines li').length === 1");
-        browser.until("document.querySelector('#rate svg')");
+        window.resize(*size);
+        window.go(&format!("{}{page}", server.url));
+        window.until("document.querySelector('#children time, #changes')");
+        window.until("document.querySelectorAll('#machines li').length === 1");
+        window.until("document.querySelector('#rate svg')");
         let wide = "return document.documentElement.scrollWidth - innerWidth";
-        let over = browser.run(wide).as_i64().unwrap();
+        let over = window.run(wide).as_i64().unwrap();
         assert!(over <= 0, "{name} at {size:?} is {over} pixels too wide");
         if *size == sizes[0] && name != "key" && std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-            std::fs::write(format!("tests/page/{name}.png"), browser.picture()).unwrap();
+            std::fs::write(format!("tests/page/{name}.png"), window.picture()).unwrap();
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::page::browser::{self, Browser};
+use crate::page::browser::Browser;
 use crate::page::users::{errors, log_in};
 use crate::page::{WIDE, assert_accessible};
 use crate::support::users::{ALICE, ROOT, enable_auth};
@@ -13,9 +13,7 @@ use crate::support::{Server, etcd};
 
 #[test]
 fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     enable_auth(&server);
@@ -28,37 +26,37 @@ fn changes_of_a_user_and_deleted_keys_are_previewed_and_reverted() {
     root.set("/app/port", "fixed");
     root.delete("/v1/keys/old?recursive=true");
     let value = |key: &str| root.get(&format!("/v1/keys{key}?raw=true"));
-    let browser = Browser::open(&server.url, WIDE);
+    let window = browser.open(&server.url, WIDE);
     let shows = |what: &str, text: &str| {
-        browser.until(&format!("document.querySelector('{what}').textContent.includes('{text}')"));
+        window.until(&format!("document.querySelector('{what}').textContent.includes('{text}')"));
     };
-    log_in(&browser, "root", ROOT);
-    browser.click("#revert");
-    browser.write("[name=by]", "alice");
-    browser.click("Preview");
+    log_in(&window, "root", ROOT);
+    window.click("#revert");
+    window.write("[name=by]", "alice");
+    window.click("Preview");
     shows("#found", "/app/<b> will change");
     shows("#found", "/app/port will be left alone: changed by root");
-    browser.click("#found summary");
+    window.click("#found summary");
     shows("#found .add", "first");
-    assert_accessible(&browser, "revert");
+    assert_accessible(&window, "revert");
     root.set("/unrelated", "1");
-    browser.click("Revert 1 key");
+    window.click("Revert 1 key");
     shows("#message", "Reverted 1 key, 1 left alone");
     assert_eq!([value("/app/%3Cb%3E").body, value("/app/port").body], ["first", "fixed"]);
-    browser.click("#undo");
+    window.click("#undo");
     shows("#message", "Reverted 1 key, 0 left alone");
     assert_eq!(value("/app/%3Cb%3E").body, "wrong");
 
-    browser.click("#revert");
-    browser.write("[name=keys]", "/*/**");
-    browser.click("[name=deleted]");
-    browser.click("Preview");
+    window.click("#revert");
+    window.write("[name=keys]", "/*/**");
+    window.click("[name=deleted]");
+    window.click("Preview");
     shows("#found", "2 keys to revert");
-    browser.click("#found [value='/old/b']");
-    browser.click("Revert 1 key");
+    window.click("#found [value='/old/b']");
+    window.click("Revert 1 key");
     shows("#message", "Reverted 1 key");
     assert_eq!((&*value("/old/*").body, value("/old/b").status), ("first", 404));
-    assert_eq!(errors(&browser), Vec::<String>::new());
+    assert_eq!(errors(&window), Vec::<String>::new());
 }
 
 /// Starts a machine with the history of an etcd, which has set `/a` and `/b`, and deleted `/gone`.
@@ -93,30 +91,28 @@ fn span_of_time_brings_back_no_key_that_was_deleted_before_the_takeover() {
 
 #[test]
 fn default_span_leaves_the_takeover_alone_and_the_button_counts_deletions() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = taken_over(&dir);
     for key in ["/v1/keys/a", "/v1/keys/new"] {
         server.put(key, &[("value", "new")]);
     }
-    let browser = Browser::open(&server.url, WIDE);
+    let window = browser.open(&server.url, WIDE);
     let preview = || {
-        browser.click("Preview");
-        browser.until("document.querySelector('#found').textContent");
-        browser.run("return [...document.querySelectorAll('#found li, dialog .main')].map((it) => it.textContent)")
+        window.click("Preview");
+        window.until("document.querySelector('#found').textContent");
+        window.run("return [...document.querySelectorAll('#found li, dialog .main')].map((it) => it.textContent)")
     };
-    browser.click("#revert");
+    window.click("#revert");
     let since = json!(["/a will change", "/new will be deleted", "Revert 1 key and delete 1 key"]);
     assert_eq!(preview(), since);
-    assert_accessible(&browser, "revert that deletes");
-    browser.run("document.querySelector('[name=from]').value = '1'");
+    assert_accessible(&window, "revert that deletes");
+    window.run("document.querySelector('[name=from]').value = '1'");
     assert_eq!(preview()[3], "Revert: delete 3 keys");
-    browser.run("document.querySelector('[name=from]').value = 'yesterday'");
+    window.run("document.querySelector('[name=from]').value = 'yesterday'");
     assert_eq!(preview(), since);
-    browser.click("#found [value='/a']");
-    browser.click("Revert: delete 1 key");
-    browser.until("document.querySelector('#undo')");
+    window.click("#found [value='/a']");
+    window.click("Revert: delete 1 key");
+    window.until("document.querySelector('#undo')");
     assert_eq!(["a", "b", "new"].map(|key| crate::page::value(&server, key)), ["new", "old", ""]);
 }

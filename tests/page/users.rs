@@ -3,7 +3,7 @@
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::page::browser::{self, Browser};
+use crate::page::browser::{Browser, Window};
 use crate::page::{DETAIL, WIDE, assert_accessible};
 use crate::support::users::{ALICE, ROOT, change, enable_auth};
 use crate::support::{Credentials, Server};
@@ -30,135 +30,127 @@ fn shop(dir: &TempDir) -> Server {
     server
 }
 
-fn send_login(browser: &Browser, user: &str, password: &str) {
-    browser.write("dialog [autocomplete=username]", user);
-    browser.write("dialog [type=password]", password);
-    browser.click("dialog .main");
+fn send_login(window: &Window<'_>, user: &str, password: &str) {
+    window.write("dialog [autocomplete=username]", user);
+    window.write("dialog [type=password]", password);
+    window.click("dialog .main");
 }
 
-pub(crate) fn log_in(browser: &Browser, user: &str, password: &str) {
-    send_login(browser, user, password);
-    browser.until(&format!("document.querySelector('#user b').textContent === '{user}'"));
+pub(crate) fn log_in(window: &Window<'_>, user: &str, password: &str) {
+    send_login(window, user, password);
+    window.until(&format!("document.querySelector('#user b').textContent === '{user}'"));
 }
 
 /// The errors of the page, but for the responses that make it ask for a password.
-pub(crate) fn errors(browser: &Browser) -> Vec<String> {
-    browser.errors().into_iter().filter(|error| !error.ends_with("401 (Unauthorized)")).collect()
+pub(crate) fn errors(window: &Window<'_>) -> Vec<String> {
+    window.errors().into_iter().filter(|error| !error.ends_with("401 (Unauthorized)")).collect()
 }
 
 #[test]
 fn page_opens_at_the_directory_that_the_user_may_read() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
-    let browser = Browser::open(&server.url, WIDE);
-    log_in(&browser, "bob", "bob");
-    browser.until("document.querySelector('#detail h1').textContent === '/shop'");
-    browser.until("document.querySelector('#children').textContent.includes('price')");
-    browser.until(&format!("{TREE}.includes('/shop') && {TREE}.includes('price')"));
-    browser.until(&format!("{EVENTS}.includes('/shop/price')"));
+    let window = browser.open(&server.url, WIDE);
+    log_in(&window, "bob", "bob");
+    window.until("document.querySelector('#detail h1').textContent === '/shop'");
+    window.until("document.querySelector('#children').textContent.includes('price')");
+    window.until(&format!("{TREE}.includes('/shop') && {TREE}.includes('price')"));
+    window.until(&format!("{EVENTS}.includes('/shop/price')"));
     let stock = server.client_as("root", ROOT).set("/shop/stock", "7").number("x-etcd-index");
-    browser.until(&format!("{TREE}.includes('stock') && {EVENTS}.includes('/shop/stock')"));
-    assert_accessible(&browser, "a limited user");
+    window.until(&format!("{TREE}.includes('stock') && {EVENTS}.includes('/shop/stock')"));
+    assert_accessible(&window, "a limited user");
     // Nothing is offered that the user may not do.
     let buttons = "return [...document.querySelectorAll('#new, #detail .actions button, h1 button')] \
                    .filter((button) => button.checkVisibility()).length";
-    assert_eq!(browser.run(buttons), json!(0));
-    browser.write("#search", "price");
-    browser.until(&format!("{TREE}.includes('/shop/price') && !{TREE}.includes('stock')"));
-    browser.click("Go to…");
-    browser.write("#moment", &(stock - 1).to_string());
-    browser.click("dialog .main");
-    browser.until(&format!("{DETAIL}.includes('State after') && !{DETAIL}.includes('stock')"));
-    assert_eq!(browser.run("return document.querySelectorAll('.bad, #restore').length"), json!(0));
-    assert_eq!(errors(&browser), Vec::<String>::new());
-    browser.resize((390, 844));
+    assert_eq!(window.run(buttons), json!(0));
+    window.write("#search", "price");
+    window.until(&format!("{TREE}.includes('/shop/price') && !{TREE}.includes('stock')"));
+    window.click("Go to…");
+    window.write("#moment", &(stock - 1).to_string());
+    window.click("dialog .main");
+    window.until(&format!("{DETAIL}.includes('State after') && !{DETAIL}.includes('stock')"));
+    assert_eq!(window.run("return document.querySelectorAll('.bad, #restore').length"), json!(0));
+    assert_eq!(errors(&window), Vec::<String>::new());
+    window.resize((390, 844));
     assert_eq!(
-        browser.run("return document.documentElement.scrollWidth > innerWidth"),
+        window.run("return document.documentElement.scrollWidth > innerWidth"),
         json!(false)
     );
     // A link to another key gives one error.
-    browser.go(&format!("{}/?key=/secret/price", server.url));
-    browser.until(&format!("{DETAIL}.includes('bob May Not Read') && {EVENTS}.includes('/shop')"));
-    assert_eq!(browser.run("return document.querySelectorAll('.bad').length"), json!(1));
+    window.go(&format!("{}/?key=/secret/price", server.url));
+    window.until(&format!("{DETAIL}.includes('bob May Not Read') && {EVENTS}.includes('/shop')"));
+    assert_eq!(window.run("return document.querySelectorAll('.bad').length"), json!(1));
 }
 
 #[test]
 fn user_with_two_directories_sees_both() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
-    let browser = Browser::open(&server.url, WIDE);
-    log_in(&browser, "alice", ALICE);
-    browser.click("port");
-    browser.write("#value", "0");
-    browser.click("#save");
-    browser.until(&format!("{EVENTS}.includes('by alice')"));
+    let window = browser.open(&server.url, WIDE);
+    log_in(&window, "alice", ALICE);
+    window.click("port");
+    window.write("#value", "0");
+    window.click("#save");
+    window.until(&format!("{EVENTS}.includes('by alice')"));
     // A narrow window has the tree too, since nothing else leads to the other directory.
-    browser.resize((390, 844));
-    browser.click("/read");
-    browser.until(&format!("{EVENTS}.includes('/read/me')"));
+    window.resize((390, 844));
+    window.click("/read");
+    window.until(&format!("{EVENTS}.includes('/read/me')"));
     server.client_as("root", ROOT).set("/read/later", "1");
-    browser.until(&format!("{TREE}.includes('later') && {DETAIL}.includes('later')"));
-    assert_eq!(errors(&browser), Vec::<String>::new());
+    window.until(&format!("{TREE}.includes('later') && {DETAIL}.includes('later')"));
+    assert_eq!(errors(&window), Vec::<String>::new());
 }
 
 #[test]
 fn logging_out_revokes_the_token_and_removes_the_keys() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
-    let browser = Browser::open(&server.url, WIDE);
-    send_login(&browser, "bob", "wrong");
-    browser.until("document.querySelector('dialog [role=alert]').textContent.includes('Wrong')");
+    let window = browser.open(&server.url, WIDE);
+    send_login(&window, "bob", "wrong");
+    window.until("document.querySelector('dialog [role=alert]').textContent.includes('Wrong')");
     // The dialog keeps the name.
-    send_login(&browser, "", "bob");
-    browser.until(&format!("{TREE}.includes('price')"));
-    let stored = browser.run("return sessionStorage.getItem('etcd-authorization')");
+    send_login(&window, "", "bob");
+    window.until(&format!("{TREE}.includes('price')"));
+    let stored = window.run("return sessionStorage.getItem('etcd-authorization')");
     let token = server.client_with(&Credentials(stored.as_str().unwrap().to_owned()));
     assert_eq!(token.get("/v1/keys/shop/price").status, 200);
-    browser.click("Log out");
-    browser.until("document.querySelector('dialog') && !document.querySelector('#user')");
+    window.click("Log out");
+    window.until("document.querySelector('dialog') && !document.querySelector('#user')");
     assert_eq!(token.get("/v1/keys/shop/price").status, 401);
     let left = "return [sessionStorage.length, document.body.textContent.includes('price')]";
-    assert_eq!(browser.run(left), json!([0, false]));
-    browser.click("Cancel");
-    browser.until("document.querySelector('main').innerText.includes('Not logged in')");
-    assert_accessible(&browser, "without a user");
-    browser.click("#log-in");
-    log_in(&browser, "root", ROOT);
-    browser.until(&format!("{TREE}.includes('secret')"));
+    assert_eq!(window.run(left), json!([0, false]));
+    window.click("Cancel");
+    window.until("document.querySelector('main').innerText.includes('Not logged in')");
+    assert_accessible(&window, "without a user");
+    window.click("#log-in");
+    log_in(&window, "root", ROOT);
+    window.until(&format!("{TREE}.includes('secret')"));
 }
 
 #[test]
 fn page_follows_the_permissions_of_a_user_and_of_guests() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = shop(&dir);
     let root = server.client_as("root", ROOT);
     assert_eq!(root.ask("POST", "/v1/auth/users/guest", &[]).status, 200);
     assert_eq!(root.ask("PUT", "/v1/auth/users/guest/roles/shop", &[]).status, 200);
-    let browser = Browser::open(&server.url, WIDE);
-    browser.until(&format!("{TREE}.includes('price')"));
-    browser.click("#log-in");
-    log_in(&browser, "eve", "eve");
-    browser.until("document.querySelector('main').innerText.includes('eve may not read any')");
-    assert_eq!(browser.run("return document.body.innerText.includes('price')"), json!(false));
+    let window = browser.open(&server.url, WIDE);
+    window.until(&format!("{TREE}.includes('price')"));
+    window.click("#log-in");
+    log_in(&window, "eve", "eve");
+    window.until("document.querySelector('main').innerText.includes('eve may not read any')");
+    assert_eq!(window.run("return document.body.innerText.includes('price')"), json!(false));
     // The key of a link needs no directory.
     let grant = [("right", "read"), ("range", "/secret/,/secret0")];
     assert_eq!(root.ask("POST", "/v1/auth/roles/prefix", &[]).status, 200);
     assert_eq!(root.ask("PUT", "/v1/auth/roles/prefix/grants", &grant).status, 200);
     assert_eq!(root.ask("PUT", "/v1/auth/users/eve/roles/prefix", &[]).status, 200);
-    browser.go(&format!("{}/?key=/secret/price", server.url));
-    browser.until("document.querySelector('#then').checkVisibility()");
+    window.go(&format!("{}/?key=/secret/price", server.url));
+    window.until("document.querySelector('#then').checkVisibility()");
     assert_eq!(root.ask("PUT", "/v1/auth/users/eve/roles/dev", &[]).status, 200);
-    browser.until("document.querySelector('#detail h1').innerText === '/app'");
+    window.until("document.querySelector('#detail h1').innerText === '/app'");
 }

@@ -4,15 +4,13 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::page::WIDE;
-use crate::page::browser::{self, Browser};
+use crate::page::browser::Browser;
 use crate::support::Server;
 use crate::support::kubernetes_values::stored;
 
 #[test]
 fn objects_are_decoded_and_secrets_masked_until_asked_for() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let set = |key: &str, value: &str| {
@@ -22,9 +20,9 @@ fn objects_are_decoded_and_secrets_masked_until_asked_for() {
         set(name.trim_end_matches("-changed"), stored(name));
     }
     set("manifest", r#"{"stringData":{"<img src=x>":"hunter2"},"kind":"Secret"}"#);
-    let browser = Browser::open(&format!("{}/?key=/pod", server.url), WIDE);
+    let window = browser.open(&format!("{}/?key=/pod", server.url), WIDE);
     let shows = |element: &str, text: &str| {
-        browser
+        window
             .until(&format!("document.querySelector('{element}')?.textContent.includes('{text}')"));
     };
     let reveals = "return /hunter|aHVudGVy|base64/.test(document.body.textContent) \
@@ -32,21 +30,21 @@ fn objects_are_decoded_and_secrets_masked_until_asked_for() {
     shows("#decoded", "memory: 128Mi");
     shows("#difference", "+ spec.containers[name=web].image: shop:2");
 
-    browser.click("secret");
+    window.click("secret");
     shows("#decoded", "password: (masked)");
     shows("#difference", "+ data.password: (masked)");
-    assert_eq!(browser.run(reveals), json!(false));
-    browser.click("#difference button");
+    assert_eq!(window.run(reveals), json!(false));
+    window.click("#difference button");
     shows("#difference", "+ data.password: aHVudGVyMw==");
 
-    browser.click("manifest");
+    window.click("manifest");
     shows("#decoded", r#""<img src=x>": "(masked)""#);
-    assert_eq!(browser.run(reveals), json!(false));
-    browser.click("Edit");
-    browser.until("document.querySelector('#value')?.value.includes('hunter2')");
+    assert_eq!(window.run(reveals), json!(false));
+    window.click("Edit");
+    window.until("document.querySelector('#value')?.value.includes('hunter2')");
 
-    browser.go(&format!("{}/?key=/&from=3", server.url));
+    window.go(&format!("{}/?key=/&from=3", server.url));
     shows("#changed", "+ spec.containers[name=web].image: shop:2");
-    assert_eq!(browser.run(reveals), json!(false));
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    assert_eq!(window.run(reveals), json!(false));
+    assert_eq!(window.errors(), Vec::<String>::new());
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::page::browser::{self, Browser};
+use crate::page::browser::Browser;
 use crate::page::{DETAIL, WIDE, server, value};
 use crate::support::cluster::Cluster;
 use crate::support::{Server, eventually};
@@ -14,121 +14,110 @@ const EVENTS: &str = "document.querySelector('#events').textContent";
 /// A new machine shows how to set a key. After that, it lists the key, but not those of the system.
 #[test]
 fn new_machine_shows_how_to_set_first_key() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
-    let browser = Browser::open(&server.url, WIDE);
+    let window = browser.open(&server.url, WIDE);
     let command = format!("curl {}/v1/keys/message --data-urlencode", server.url);
-    browser
+    window
         .until(&format!("document.querySelector('#first pre')?.textContent.includes('{command}')"));
-    browser.run("document.querySelector('#first-value').value = ''");
-    browser.write("#first-value", "1 + 1 & more");
-    browser.click("Set key");
-    browser.until("document.querySelector('#value')?.value === '1 + 1 & more'");
+    window.run("document.querySelector('#first-value').value = ''");
+    window.write("#first-value", "1 + 1 & more");
+    window.click("Set key");
+    window.until("document.querySelector('#value')?.value === '1 + 1 & more'");
     assert_eq!(value(&server, "message"), "1 + 1 & more");
-    browser.go(&server.url);
-    browser.until("document.querySelector('#children')?.textContent.includes('message')");
+    window.go(&server.url);
+    window.until("document.querySelector('#children')?.textContent.includes('message')");
     let listed = "return [...document.querySelectorAll('#children tbody tr')].length";
-    assert_eq!(browser.run(listed), json!(1), "system keys are not listed");
-    browser.until("document.querySelector('#tree [role=treeitem]:last-child .name').textContent === 'System keys'");
-    browser.until(&format!("{EVENTS}.includes('/message') && !{EVENTS}.includes('/_etcd')"));
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    assert_eq!(window.run(listed), json!(1), "system keys are not listed");
+    window.until("document.querySelector('#tree [role=treeitem]:last-child .name').textContent === 'System keys'");
+    window.until(&format!("{EVENTS}.includes('/message') && !{EVENTS}.includes('/_etcd')"));
+    assert_eq!(window.errors(), Vec::<String>::new());
 }
 
 #[test]
 fn cluster_is_shown_with_roles_sizes_and_latest_changes() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let cluster = Cluster::start(3, &[]);
     assert_eq!(cluster.server(1).put("/v1/keys/app/port", &[("value", "80")]).status, 200);
-    let browser = Browser::open(&cluster.server(0).url, WIDE);
+    let window = browser.open(&cluster.server(0).url, WIDE);
     for role in ["leader", "follower"] {
-        browser.until(&format!("document.querySelector('#cluster .role.{role}')"));
-        browser.until(&format!(
+        window.until(&format!("document.querySelector('#cluster .role.{role}')"));
+        window.until(&format!(
             "document.querySelector('#machines .{role}').textContent.includes('{role}')"
         ));
     }
-    browser.until("document.querySelectorAll('#cluster tbody tr').length === 3");
-    browser.until("document.querySelector('#cluster .facts').textContent.match(/Data\\d+ B/)");
-    browser.until("document.querySelector('#children tbody tr time')");
-    browser.until(&format!("{EVENTS}.includes('/app/port')"));
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    window.until("document.querySelectorAll('#cluster tbody tr').length === 3");
+    window.until("document.querySelector('#cluster .facts').textContent.match(/Data\\d+ B/)");
+    window.until("document.querySelector('#children tbody tr time')");
+    window.until(&format!("{EVENTS}.includes('/app/port')"));
+    assert_eq!(window.errors(), Vec::<String>::new());
 }
 
 /// Children are listed in parts, so that a directory may have any number of them.
 #[test]
 fn large_directory_is_listed_in_parts() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     for number in 0..450 {
         let key = format!("/v1/keys/many/{number:03}");
         assert_eq!(server.put(&key, &[("value", "x")]).status, 200);
     }
-    let browser = Browser::open(&format!("{}/?key=/many", server.url), WIDE);
-    browser.until("document.querySelectorAll('#children tbody tr').length === 100");
+    let window = browser.open(&format!("{}/?key=/many", server.url), WIDE);
+    window.until("document.querySelectorAll('#children tbody tr').length === 100");
     // Its last change is older than those that are read for the whole directory.
-    browser.until("document.querySelector('#children tbody tr time')");
-    browser.click("#more");
-    browser.until("document.querySelectorAll('#children tbody tr').length === 450");
-    browser.until("!document.querySelector('#more')");
+    window.until("document.querySelector('#children tbody tr time')");
+    window.click("#more");
+    window.until("document.querySelectorAll('#children tbody tr').length === 450");
+    window.until("!document.querySelector('#more')");
 }
 
 /// At #3, everything shows #3: the value, its history, the difference, the activity, the timeline.
 #[test]
 fn past_is_shown_consistently() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = server(&dir);
     assert_eq!(server.put("/v1/keys/app/port", &[("value", "8443")]).status, 200);
-    let browser = Browser::open(&format!("{}/?key=/app/port&at=4", server.url), WIDE);
-    browser.until(&format!("{DETAIL}.includes('State after #4')"));
-    browser.until("document.querySelector('#changes .current').textContent.includes('#4')");
-    browser.until("document.querySelector('[aria-label=\"With #4\"]').checked");
-    browser
+    let window = browser.open(&format!("{}/?key=/app/port&at=4", server.url), WIDE);
+    window.until(&format!("{DETAIL}.includes('State after #4')"));
+    window.until("document.querySelector('#changes .current').textContent.includes('#4')");
+    window.until("document.querySelector('[aria-label=\"With #4\"]').checked");
+    window
         .until("document.querySelector('#difference').textContent.includes('Compare #3 with #4')");
-    browser.until("document.querySelector('#span').textContent === 'up to #4'");
-    browser.until(&format!("{EVENTS}.includes('#4') && !{EVENTS}.includes('#5')"));
-    browser.until("document.querySelector('#tree').textContent.includes('443') && !document.querySelector('#tree').textContent.includes('8443')");
+    window.until("document.querySelector('#span').textContent === 'up to #4'");
+    window.until(&format!("{EVENTS}.includes('#4') && !{EVENTS}.includes('#5')"));
+    window.until("document.querySelector('#tree').textContent.includes('443') && !document.querySelector('#tree').textContent.includes('8443')");
     let year = "new Date().toLocaleDateString(undefined, { day: 'numeric', month: 'short' })";
-    browser
-        .until(&format!("document.querySelector('#time li div').textContent.startsWith({year})"));
+    window.until(&format!("document.querySelector('#time li div').textContent.startsWith({year})"));
     // Both handles of a comparison are on one line, below their names.
-    browser.click("Compare");
-    browser.until("[...document.querySelectorAll('.track .name')].map((name) => name.textContent).join() === 'from #3,to #4'");
+    window.click("Compare");
+    window.until("[...document.querySelectorAll('.track .name')].map((name) => name.textContent).join() === 'from #3,to #4'");
     let tops = "return new Set([...document.querySelectorAll('#time input')].map((one) => one.getBoundingClientRect().top)).size";
-    assert_eq!(browser.run(tops), json!(1));
-    browser.until("document.querySelector('#span').textContent === '#3 to #4'");
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    assert_eq!(window.run(tops), json!(1));
+    window.until("document.querySelector('#span').textContent === '#3 to #4'");
+    assert_eq!(window.errors(), Vec::<String>::new());
 }
 
 /// The message that confirms a deletion brings the key back, with its time to live.
 #[test]
 fn deletion_can_be_undone() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let form = [("value", "alice"), ("ttl", "600")];
     assert_eq!(server.put("/v1/keys/session", &form).status, 200);
-    let browser = Browser::open(&format!("{}/?key=/session", server.url), WIDE);
-    browser.click("#delete");
+    let window = browser.open(&format!("{}/?key=/session", server.url), WIDE);
+    window.click("#delete");
     let red = "const [red, green, blue] = getComputedStyle(document.querySelector('dialog .main')).backgroundColor.match(/\\d+/g); \
                return Number(red) > 2 * Math.max(green, blue)";
-    assert_eq!(browser.run(red), json!(true), "the button that deletes is red");
-    browser.click("dialog .main");
-    browser.until("document.querySelector('#message').textContent.includes('Deleted /session.')");
+    assert_eq!(window.run(red), json!(true), "the button that deletes is red");
+    window.click("dialog .main");
+    window.until("document.querySelector('#message').textContent.includes('Deleted /session.')");
     assert_eq!(server.get("/v1/keys/session").status, 404);
-    browser.click("#undo");
-    browser.until("document.querySelector('#value')?.value === 'alice'");
+    window.click("#undo");
+    window.until("document.querySelector('#value')?.value === 'alice'");
     let found = server.get("/v1/keys/session").body;
     assert!(found.contains(r#""value":"alice""#) && found.contains(r#""ttl":5"#), "{found}");
 }
@@ -136,46 +125,44 @@ fn deletion_can_be_undone() {
 /// Data from other stores has empty and binary values, which a form cannot contain.
 #[test]
 fn empty_and_binary_values_can_be_changed_and_deleted() {
-    if !browser::is_installed() {
-        return;
-    }
+    let Some(browser) = Browser::take() else { return };
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path());
     let binary = "data:;base64,AP8=";
     assert_eq!(server.put("/v1/keys/a", &[("value", binary)]).status, 200);
     let has =
         |value: &str| server.get("/v1/keys/a").body.contains(&format!("\"value\":\"{value}\","));
-    let browser = Browser::open(&format!("{}/?key=/a", server.url), WIDE);
+    let window = browser.open(&format!("{}/?key=/a", server.url), WIDE);
     let save = |value: &str| {
-        browser.until("document.querySelector('#value')");
-        browser.run(&format!("document.querySelector('#value').value = '{value}'"));
-        browser.click("#save");
-        browser.until("document.querySelector('#message').textContent.includes('Saved.')");
+        window.until("document.querySelector('#value')");
+        window.run(&format!("document.querySelector('#value').value = '{value}'"));
+        window.click("#save");
+        window.until("document.querySelector('#message').textContent.includes('Saved.')");
         assert!(has(value), "{value:?} is saved");
-        browser.go(&format!("{}/?key=/a", server.url));
+        window.go(&format!("{}/?key=/a", server.url));
     };
     let choose = |bytes: &str| {
-        browser.until("document.querySelector('#binary a[download=a]')?.search === '?raw=true'");
-        assert_eq!(browser.run("return document.querySelector('#value')"), json!(null));
-        browser.run(&format!(
+        window.until("document.querySelector('#binary a[download=a]')?.search === '?raw=true'");
+        assert_eq!(window.run("return document.querySelector('#value')"), json!(null));
+        window.run(&format!(
             "const files = new DataTransfer(); files.items.add(new File([{bytes}], 'a')); \
              const input = document.querySelector('#file'); input.files = files.files; \
              input.dispatchEvent(new Event('change'))"
         ));
-        browser.click("#save");
-        browser.until("document.querySelector('#message').textContent.includes('Saved.')");
-        browser.go(&format!("{}/?key=/a", server.url));
+        window.click("#save");
+        window.until("document.querySelector('#message').textContent.includes('Saved.')");
+        window.go(&format!("{}/?key=/a", server.url));
     };
     choose("new Uint8Array([1, 255])");
     assert!(has("data:;base64,Af8="), "the file is saved");
     choose("'text'");
     save("");
-    browser.click("#delete");
-    browser.click("dialog .main");
-    browser.until("document.querySelector('#message').textContent.includes('Deleted /a.')");
-    browser.click("#undo");
+    window.click("#delete");
+    window.click("dialog .main");
+    window.until("document.querySelector('#message').textContent.includes('Deleted /a.')");
+    window.click("#undo");
     eventually("the empty value is there again", || has(""));
-    browser.go(&format!("{}/?key=/a", server.url));
+    window.go(&format!("{}/?key=/a", server.url));
     save(binary);
-    assert_eq!(browser.errors(), Vec::<String>::new());
+    assert_eq!(window.errors(), Vec::<String>::new());
 }

@@ -2,19 +2,19 @@
 //!
 //! With `ETCD_SERVER=PROGRAM`, the program of etcd 3.4, its APIs are tested too.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stderr, reason = "a skipped test says so")]
 
 use std::fs::File;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Output};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::port::kept_port;
+use crate::support::etcd3::Etcd;
+use crate::support::require::{ETCD_3_4, require};
 use crate::support::users::{ALICE, ROOT, enable_auth};
-use crate::support::{KillOnDrop, Server, WAIT_TIMEOUT, agent, etcd, eventually, signal, timeout};
+use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually, signal};
 
 /// Each workload, and what it measures.
 const WORKLOADS: [(&str, &[&str]); 5] = [
@@ -297,29 +297,10 @@ fn other_api_is_named() {
 
 #[test]
 fn etcd_2_and_3_are_measured() {
-    timeout::begin();
-    let Some(program) = std::env::var_os("ETCD_SERVER") else {
-        eprintln!("skipped: ETCD_SERVER does not name the program of etcd 3.4");
-        return;
-    };
+    let Some(folder) = require(&ETCD_3_4) else { return };
     let dir = TempDir::new().unwrap();
-    let any = "http://127.0.0.1:0";
-    // It cannot report a free port of its own choice to its gateway.
-    let url = format!("http://127.0.0.1:{}", kept_port());
-    let mut server = Command::new(program);
-    server.arg("--enable-v2").arg("--data-dir").arg(dir.path());
-    server.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
-    server.args(["--listen-peer-urls", any, "--initial-advertise-peer-urls", any]);
-    server.args(["--initial-cluster", &format!("default={any}")]);
-    let server = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let server = KillOnDrop(server);
-    let health = format!("{url}/health");
-    eventually("etcd is healthy", || {
-        let response = agent(Duration::from_secs(1)).get(&health).call();
-        response.is_ok_and(|response| response.status() == 200)
-    });
+    let etcd = Etcd::start_with(folder, dir.path(), &["--enable-v2"]);
     for api in ["v2", "v3"] {
-        run_all(&url, &["--api", api, "--clean"]);
+        run_all(&etcd.url, &["--api", api, "--clean"]);
     }
-    drop(server);
 }

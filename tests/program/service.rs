@@ -1,6 +1,5 @@
 //! A machine as a service: signals, and the systemd unit.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -9,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::support::require::{Tool, probe, require};
 use crate::support::{Server, etcd, eventually};
 
 const UNIT: &str = include_str!("../../ops/etcd.service");
@@ -135,13 +135,12 @@ fn image_and_package_have_ca_certificates() {
 /// Checked by systemd itself. Older versions do not know the newest settings.
 #[test]
 fn systemd_accepts_the_unit() {
+    static SYSTEMD: Tool<()> = Tool::new("systemd-analyze", || probe("systemd-analyze --version"));
+    let Some(()) = require(&SYSTEMD) else { return };
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("etcd.service");
     fs::write(&path, UNIT.replace("/usr/bin/etcd", env!("CARGO_BIN_EXE_etcd"))).unwrap();
-    let Ok(output) = Command::new("systemd-analyze").arg("verify").arg(&path).output() else {
-        eprintln!("skipped: systemd-analyze is missing");
-        return;
-    };
+    let output = Command::new("systemd-analyze").arg("verify").arg(&path).output().unwrap();
     let printed = String::from_utf8(output.stderr).unwrap();
     let is_known = |line: &&str| {
         let is_of_unit = line.contains(path.file_name().and_then(|name| name.to_str()).unwrap());

@@ -7,8 +7,9 @@ use tempfile::TempDir;
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::cluster::Cluster;
 use crate::support::proxy::Cut;
+use crate::support::require::{RELEASE_0_5, require};
 use crate::support::users::ALICE;
-use crate::support::{Server, etcd, eventually, last_release};
+use crate::support::{Server, etcd, eventually};
 
 /// Runs the command until it has an exit status, and returns its output. On a busy computer, a
 /// machine may be late once.
@@ -123,7 +124,7 @@ fn expiring_certificate_and_full_disk_are_problems() {
 #[test]
 #[ignore = "builds release 0.5.4 first"]
 fn machine_of_release_0_5_is_listed() {
-    let Some(released) = last_release::program_of_0_5() else { return };
+    let Some(released) = require(&RELEASE_0_5) else { return };
     let cluster = Cluster::start_programs(&[Some(released), None], &[]);
     for (at, authentication) in [(0, Value::Null), (1, json!(false))] {
         let status = json(&["-u", &cluster.server(at).url], 0);

@@ -1,5 +1,5 @@
-//! A real server process on free ports, and requests to it.
-#![allow(dead_code, reason = "each test program uses only a part")]
+//! The kit with which tests and benchmarks start real machines on free ports, and send requests to them.
+#![allow(dead_code, reason = "tests and benchmarks each use only a part")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stderr, reason = "a failing test prints the logs of its machines")]
 #![allow(unreachable_pub, reason = "several test programs share this")]
@@ -7,13 +7,15 @@
 pub mod advised;
 pub mod certs;
 pub mod cluster;
+pub mod etcd3;
 pub mod http;
 pub mod kubernetes_values;
-pub mod last_release;
 pub mod metrics;
 pub mod pages;
 pub mod port;
+pub mod process;
 pub mod proxy;
+pub mod require;
 pub mod scripts_are_tests;
 pub mod timeout;
 pub mod users;
@@ -29,6 +31,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 pub use http::{Lines, Reply, agent, agent_of};
+pub use process::{KillOnDrop, signal, time_waiting_for_cpu};
 pub use users::Credentials;
 
 /// The longest time to wait for anything. It is far longer than needed on a busy machine.
@@ -40,16 +43,6 @@ pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-/// A process that does not end by itself, and is killed when this is dropped.
-pub struct KillOnDrop(pub Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ended = self.0.kill();
-        let _reaped = self.0.wait();
     }
 }
 
@@ -70,12 +63,6 @@ pub struct Server {
     pub startup_log: Vec<String>,
 }
 
-/// Sends a signal to a process that this test has started.
-pub fn signal(process: u32, signal: &str) {
-    let process = process.to_string();
-    assert!(Command::new("kill").args([signal, &process]).status().unwrap().success());
-}
-
 /// The current program with these arguments.
 pub fn etcd(args: &[&str]) -> Command {
     program(Path::new(env!("CARGO_BIN_EXE_etcd")), args)
@@ -83,14 +70,18 @@ pub fn etcd(args: &[&str]) -> Command {
 
 /// The current program with these arguments, and so many MiB for its data (`ulimit -d`).
 pub fn etcd_with_memory(mebibytes: u64, args: &[&str]) -> Command {
-    let script = format!(r#"ulimit -d {} && exec "$0" "$@""#, mebibytes << 10);
+    etcd_with_limit(&format!("-d {}", mebibytes << 10), args)
+}
+
+fn etcd_with_limit(limit: &str, args: &[&str]) -> Command {
+    let script = format!(r#"ulimit {limit} && exec "$0" "$@""#);
     program(Path::new("sh"), &[&["-c", &script, env!("CARGO_BIN_EXE_etcd")], args].concat())
 }
 
 /// Another program with these arguments.
 pub fn program(program: &Path, args: &[&str]) -> Command {
     timeout::begin();
-    let mut command = Command::new(program);
+    let mut command = process::command(program);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -133,12 +124,9 @@ impl Server {
 
     /// Starts on a data directory with a limit of open files.
     pub fn start_limited(dir: &Path, files: u32) -> Self {
-        let program = env!("CARGO_BIN_EXE_etcd");
-        let script =
-            format!("ulimit -n {files} && exec {program:?} -c 0 -s 0 -d {}", dir.display());
-        let mut command = Command::new("sh");
-        command.arg("-c").arg(script).stdin(Stdio::null()).stderr(Stdio::piped());
-        Self::start_command(&mut command)
+        Self::start_command(
+            etcd_with_limit(&format!("-n {files}"), &["-c", "0", "-s", "0", "-d"]).arg(dir),
+        )
     }
 
     /// Starts a command and waits until the server is ready.
@@ -154,9 +142,7 @@ impl Server {
     ///
     /// If it ends before.
     pub fn wait_until_ready(&mut self) {
-        while !self.startup_log.last().is_some_and(|line| line.contains(" ready in ")) {
-            self.read_log_line();
-        }
+        self.wait_for_log(" ready in ");
     }
 
     /// Waits for a log line with this text and returns it.
@@ -165,8 +151,10 @@ impl Server {
     ///
     /// If the process ends before.
     pub fn wait_for_log(&mut self, what: &str) -> String {
+        // A benchmark may replay gigabytes.
+        let deadline = Instant::now() + WAIT_TIMEOUT * if timeout::is_benchmark() { 60 } else { 2 };
         while !self.startup_log.last().is_some_and(|line| line.contains(what)) {
-            self.read_log_line();
+            self.read_log_line(deadline);
         }
         self.startup_log.last().unwrap().clone()
     }
@@ -174,7 +162,11 @@ impl Server {
     /// Starts a command without waiting for the server.
     pub fn launch(command: &mut Command) -> Self {
         timeout::begin();
-        let mut child = command.process_group(0).spawn().unwrap();
+        // Ctrl-C ends a benchmark with its machines.
+        if !timeout::is_benchmark() {
+            command.process_group(0);
+        }
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let stderr = BufReader::new(child.stderr.take().unwrap());
         let (sender, lines) = mpsc::channel();
         std::thread::spawn(move || {
@@ -202,8 +194,12 @@ impl Server {
     }
 
     /// Reads one log line of the start.
-    fn read_log_line(&mut self) {
-        let line = self.lines.lock().unwrap().recv_timeout(WAIT_TIMEOUT);
+    fn read_log_line(&mut self, deadline: Instant) {
+        let line = self
+            .lines
+            .lock()
+            .unwrap()
+            .recv_timeout(deadline.saturating_duration_since(Instant::now()));
         let line = line.unwrap_or_else(|_| panic!("not ready: {:#?}", self.startup_log));
         if let Some((_, urls)) = line.split_once("INFO clients: ") {
             let (clients, peers) = urls.split_once("  peers: ").unwrap();
@@ -312,6 +308,11 @@ impl Server {
         Reply::read(self.agent(timeout).post(&url).send_form(form.iter().copied())).ok()
     }
 
+    /// The processor time that the process has used since its start.
+    pub fn cpu_time(&self) -> Duration {
+        process::cpu_time(self.pid())
+    }
+
     /// The resident memory of the process, in KiB.
     pub fn resident_kib(&self) -> u64 {
         self.memory_kib("VmRSS:")
@@ -328,9 +329,7 @@ impl Server {
     }
 
     fn memory_kib(&self, name: &str) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
-        let line = status.lines().find(|line| line.starts_with(name)).unwrap();
-        line.split_whitespace().nth(1).unwrap().parse().unwrap()
+        process::process_number(self.pid(), "status", name)
     }
 
     /// The open file descriptors of the process: paths, or `socket:` with a number.
@@ -349,8 +348,7 @@ impl Server {
 
     /// Stops the process with a signal, and returns its status and remaining log lines.
     pub fn stop(mut self, signal: &str) -> (ExitStatus, Vec<String>) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+        self.signal(signal);
         let status = self.wait();
         (status, self.remaining_log())
     }
@@ -389,22 +387,12 @@ impl Drop for Server {
         let group = format!("-{}", self.child.id());
         let _ended =
             Command::new("kill").args(["-KILL", "--", &group]).stderr(Stdio::null()).status();
+        let _killed = self.child.kill();
         let _reaped = self.child.wait();
         if std::thread::panicking() {
             eprintln!("{} logged:\n{}", self.url, self.remaining_log().join("\n"));
         }
     }
-}
-
-/// The total time that the threads of a process have waited for a core.
-pub fn time_waiting_for_cpu(pid: u32) -> Duration {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    // A thread may have ended meanwhile.
-    let waited = threads.filter_map(|thread| {
-        let times = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
-        times.split_whitespace().nth(1)?.parse::<u64>().ok()
-    });
-    Duration::from_nanos(waited.sum())
 }
 
 /// The error of a command that fails with status 1.

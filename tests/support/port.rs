@@ -51,6 +51,11 @@ pub fn kept_port() -> u16 {
     ManuallyDrop::new(Port::keep()).0
 }
 
+/// Returns a loopback address with such a port.
+pub fn kept_address() -> String {
+    ManuallyDrop::new(Port::keep()).address()
+}
+
 /// The port range of outgoing connections. It is ignored if the system does not report it or if it
 /// covers all of `PORTS`.
 fn ephemeral_ports() -> RangeInclusive<u16> {

@@ -31,6 +31,9 @@ thread_local! {
 /// Starts the timeout of the test in this thread. Where one thread runs several tests, each call
 /// restarts it.
 pub fn begin() {
+    if is_benchmark() {
+        return;
+    }
     let test = thread::current().name().unwrap_or("a thread of a test").to_owned();
     let seconds = env::var(TIMEOUT_VARIABLE).map(|seconds| seconds.parse().unwrap());
     let timeout = seconds.map_or(TIMEOUT, Duration::from_secs);
@@ -41,6 +44,11 @@ pub fn begin() {
             end(&test, timeout);
         }
     });
+}
+
+/// Returns whether `cargo bench` runs this program, which then has no timeout.
+pub fn is_benchmark() -> bool {
+    env::args().any(|argument| argument == "--bench")
 }
 
 fn end(test: &str, timeout: Duration) {

@@ -1,5 +1,6 @@
 //! Random logs with every kind of command that clients send, on few keys, users and leases, so that
 //! they often meet.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

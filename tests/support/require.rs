@@ -1,0 +1,86 @@
+//! What some tests need besides Rust. Without it, such a test fails in CI, and is visibly skipped elsewhere.
+
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+use std::{env, thread};
+
+use super::build_command;
+
+/// The exit status of a script that lacks what it needs on this computer.
+const MISSING: i32 = 3;
+
+/// A program or a permission. It is searched, fetched or built once.
+pub struct Tool<T = PathBuf> {
+    name: &'static str,
+    found: LazyLock<Option<T>>,
+}
+
+impl<T> Tool<T> {
+    pub const fn new(name: &'static str, find: fn() -> Option<T>) -> Self {
+        Self { name, found: LazyLock::new(find) }
+    }
+}
+
+/// The folder with `etcd` and `etcdctl`.
+pub static ETCD_3_4: Tool =
+    Tool::new("etcd 3.4 from Debian's packages", || provide("tests/clients/etcd.sh"));
+
+/// The folder with `etcd`, and with `client`, which uses its Go client.
+pub static ETCD_3_7: Tool =
+    Tool::new("Go 1.26, to build etcd 3.7", || provide("tests/clients/reference/build.sh"));
+
+pub static LAST_RELEASE: Tool = Tool::new("the Git history, or ETCD_LAST_RELEASE", || {
+    named_by("ETCD_LAST_RELEASE").or_else(|| provide("tests/support/last-release/build.sh"))
+});
+
+/// Release 0.5.4, which has no handover, data limit or details.
+pub static RELEASE_0_5: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_5", || {
+    named_by("ETCD_RELEASE_0_5").or_else(|| provide("tests/support/last-release/build.sh 7094f630"))
+});
+
+pub static STRACE: Tool<()> = Tool::new("strace, and the permission to trace", || {
+    probe("strace -f -o /dev/null -e inject=fdatasync:error=EIO true")
+});
+
+/// Returns a tool. Without it, this reports the test as skipped.
+///
+/// # Panics
+///
+/// If the tool is missing, and the variable `CI` is set.
+pub fn require<T>(tool: &'static Tool<T>) -> Option<&'static T> {
+    if tool.found.is_none() {
+        let text = format!("{} needs {}", thread::current().name().unwrap_or("a test"), tool.name);
+        assert!(env::var_os("CI").is_none(), "{text}");
+        // `eprintln!` would be captured, and only shown for tests that fail.
+        let _written = writeln!(io::stderr(), "skipped: {text}");
+    }
+    tool.found.as_ref()
+}
+
+/// Requires the programs of both releases.
+pub fn releases() -> impl Iterator<Item = &'static Path> {
+    [&LAST_RELEASE, &RELEASE_0_5].into_iter().filter_map(require).map(PathBuf::as_path)
+}
+
+/// Returns the path in an environment variable.
+pub fn named_by(variable: &str) -> Option<PathBuf> {
+    env::var_os(variable).map(PathBuf::from)
+}
+
+/// Returns `None` if a shell command fails.
+pub fn probe(line: &str) -> Option<()> {
+    Command::new("sh").args(["-c", line]).output().unwrap().status.success().then_some(())
+}
+
+/// Runs a script of this repository, and returns the path that it prints.
+pub fn provide(line: &str) -> Option<PathBuf> {
+    let mut shell = build_command("sh");
+    let output = shell.args(["-c", line]).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    if output.status.code() == Some(MISSING) {
+        return None;
+    }
+    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    Some(PathBuf::from(String::from_utf8(output.stdout).unwrap().trim_end()))
+}
