@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use etcd_log::LogFormat;
 use tempfile::TempDir;
 
 use crate::support::require::{LAST_RELEASE, require};
@@ -148,6 +149,16 @@ fn every_tool_stops_in_a_mixture() {
     }
 }
 
+#[test]
+fn restore_to_a_redacted_command_keeps_the_log_format() {
+    let backup = Backup::new();
+    let run = |line| printed(&command(&backup.home, line).output().unwrap());
+    run("restore place -d new --at 11");
+    let log = run("log export -d new");
+    let founding = log.lines().rfind(|line| line.contains(r#""sync""#)).expect(&log);
+    assert!(founding.contains(&format!(r#""format":{}"#, LogFormat::NEWEST.0)), "{founding}");
+}
+
 /// Its clients have seen what the mixture resulted in, so that is its history.
 #[test]
 #[ignore = "builds the last release"]
@@ -165,13 +176,13 @@ fn cluster_that_the_last_release_restored_from_a_mixture_keeps_working() {
         String::from_utf8(output.stdout).unwrap()
     };
 
+    run("log verify -d wrong");
     let _server = Server::start(&home.join("wrong"));
     assert_eq!(run("get /balance -d wrong"), "100\n");
     run("set /balance 200 -d wrong");
     run("backup make later -d wrong");
     run("restore later -d new");
     backup.assert_restored();
-    run("log verify -d new");
     fs::write(home.join("log.jsonl"), run("log export -d new")).unwrap();
     run("log verify -d log.jsonl");
     run("log import log.jsonl -d imported");

@@ -1,6 +1,7 @@
 """Counts the results of a suite, and compares them with its known failures."""
 
 import contextlib
+import os
 import textwrap
 
 from .settings import SUITES
@@ -42,7 +43,7 @@ class Report:
         """Prints the summary, and returns whether the suite succeeded."""
         if self.skipped:
             print(f"{self.suite}: skipped: {self.skipped}")
-            return True
+            return "CI" not in os.environ
         known = len(self.failed & self.known)
         note = f" ({known} known)" if known else ""
         print(f"{self.suite}: {len(self.passed)} passed, {len(self.failed)} failed{note}")
