@@ -2,7 +2,7 @@
 //!
 //! To fold a log into a read model of your own, see [`ReadModel`](crate::ReadModel).
 
-use etcd_log::{Digest, End, Index, IndexedBatch, LogTime};
+use etcd_log::{Batch, Digest, End, Entry, Index, IndexedBatch, LogTime, RaftIndex};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "programs import them from here")]
@@ -10,6 +10,7 @@ pub use crate::compat::replay::{Resuming, replay, replay_with};
 use crate::keys::tree::KeyTree;
 use crate::model::commit::Commit;
 use crate::model::position::Position;
+use crate::state::partial::{PartialState, ValueStore};
 use crate::state::{ComparedPlaceholder, Diverged, State};
 
 /// The error of a replay.
@@ -76,6 +77,18 @@ impl State {
         Ok(commits)
     }
 
+    /// As [`State::commit_next`], for a reader that gets every entry of a log.
+    ///
+    /// # Errors
+    ///
+    /// If the entry compares an erased value, or the state of its proposer was different.
+    pub fn replay_entry(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
+        let mut commits = Vec::new();
+        let batch = entry.batch().map(|batch| &**batch);
+        self.commit_checked(Some(entry.id.index), batch, |commit, _| commits.push(commit))?;
+        Ok(commits)
+    }
+
     pub(crate) fn commit_next_each(
         &mut self,
         next: &IndexedBatch,
@@ -88,9 +101,22 @@ impl State {
         }
         if let Some(check) = &batch.check {
             self.note_passed(check.entry.filter(|named| Some(*named) < entry));
+        }
+        self.commit_checked(entry, Some(batch), sink)
+    }
+
+    /// The step of every replay.
+    fn commit_checked(
+        &mut self,
+        entry: Option<RaftIndex>,
+        batch: Option<&Batch>,
+        sink: impl FnMut(Commit, Option<KeyTree>),
+    ) -> Result<(), ReplayError> {
+        if let Some(check) = batch.and_then(|batch| batch.check.as_ref()) {
+            let index = self.position().index.next();
             self.compare(check).map_err(|source| ReplayError::Diverged { index, source })?;
         }
-        self.commit_each(entry, Some(batch), sink);
+        self.commit_each(entry, batch, sink);
         Ok(self.check_placeholders()?)
     }
 
@@ -110,5 +136,21 @@ impl State {
             }
             _ => Ok(()),
         }
+    }
+}
+
+impl<S: ValueStore> PartialState<S> {
+    /// Applies the next entry, as [`State::replay_entry`], whose error is the inner one.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails. The entry is not applied then.
+    pub fn replay_entry(
+        &mut self,
+        entry: &Entry,
+    ) -> Result<Result<Vec<Commit>, ReplayError>, S::Error> {
+        let replayed = self.state_for(entry.batch().map(|batch| &**batch))?.replay_entry(entry);
+        self.note_values(replayed.as_deref().unwrap_or_default());
+        Ok(replayed)
     }
 }

@@ -8,7 +8,7 @@ mod pass;
 mod progress;
 
 use etcd_log::{IoError, LogError, RaftIndex};
-use etcd_projections::ComparedPlaceholder;
+use etcd_projections::ReplayError;
 
 use crate::storage::checkpoint::CheckpointError;
 
@@ -29,12 +29,12 @@ pub enum EraseError {
     /// Another file operation failed.
     #[error(transparent)]
     Io(#[from] IoError),
-    /// The replay contradicts the log or the machine, so it cannot tell what has to stay.
+    /// The replay contradicts a later state, so it cannot tell what has to stay.
     #[error("replaying the log gives another state at entry {0}")]
     Diverged(RaftIndex),
-    /// The log mixes redacted commands with later original ones.
-    #[error(transparent)]
-    Placeholder(#[from] ComparedPlaceholder),
+    /// The log contradicts itself. The cause is left out: its digests cover erased values.
+    #[error("{0}")]
+    Replay(ReplayError),
     /// The log lacks its oldest entries, and no checkpoint replaces them.
     #[error("no checkpoint covers the history before entry {0}")]
     NoStart(RaftIndex),

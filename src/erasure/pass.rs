@@ -99,7 +99,7 @@ impl<L: LogStorage> Pass<'_, L> {
             let first = first_after(span.checkpoint.as_ref());
             redaction.enter(span.survey);
             self.rewrite(&redaction, first..end)?;
-            // Those within the span were of no use for it.
+            // The replay has failed from each checkpoint within the span, so these cannot be redacted.
             self.checkpoints.remove(|it| {
                 it.index < last && first <= it.raft_index && it.raft_index.next() < end
             })?;
@@ -131,7 +131,7 @@ impl<L: LogStorage> Pass<'_, L> {
                 Err(
                     error @ (EraseError::Checkpoint(_)
                     | EraseError::Diverged(_)
-                    | EraseError::Placeholder(_)),
+                    | EraseError::Replay(_)),
                 ) => {
                     failure = Some(error);
                 }
@@ -197,13 +197,7 @@ impl<L: LogStorage> Pass<'_, L> {
         mut visit: impl FnMut(&Entry, &[Commit]),
     ) -> Result<(), EraseError> {
         self.read(entries, |entry| {
-            let (index, batch) = (entry.id.index, entry.batch().map(|batch| &**batch));
-            if let Some(check) = batch.and_then(|batch| batch.check.as_ref()) {
-                state.state().compare(check).map_err(|_| EraseError::Diverged(index))?;
-            }
-            let commits = state.commit_entry(index, batch)?;
-            state.state().check_placeholders()?;
-            visit(entry, &commits);
+            visit(entry, &state.replay_entry(entry)?.map_err(EraseError::Replay)?);
             Ok(ControlFlow::Continue(()))
         })
     }

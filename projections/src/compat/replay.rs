@@ -1,6 +1,6 @@
 //! Replays of a recorded log as outcomes.
 
-use etcd_log::Recording;
+use etcd_log::{IndexedBatch, Recording};
 
 use super::outcome::{Outcome, Projection};
 use crate::keys::watch_ring::WatchRing;
@@ -42,12 +42,8 @@ pub fn replay_with(
     let mut state = State::new(WatchRing::DEFAULT_CAPACITY);
     for batch in &recording.batches {
         let index = state.position().index.next();
-        if let Some(check) = &batch.check {
-            state.compare(check).map_err(|source| ReplayError::Diverged { index, source })?;
-        }
-        let outcomes = state.apply(batch);
-        state.check_placeholders()?;
-        outcomes.iter().for_each(&mut fold);
+        let next = IndexedBatch { index, entry: None, batch: batch.clone().into() };
+        state.replay(&next)?.iter().for_each(&mut fold);
     }
     recording.end.map_or(Ok(()), |end| state.compare_end(&end))?;
     Ok(state)

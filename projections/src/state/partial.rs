@@ -158,13 +158,24 @@ impl<S: ValueStore> PartialState<S> {
         entry: RaftIndex,
         batch: Option<&Batch>,
     ) -> Result<Vec<Commit>, S::Error> {
+        let commits = self.state_for(batch)?.commit_entry(entry, batch);
+        self.note_values(&commits);
+        Ok(commits)
+    }
+
+    /// Returns the state, with the values that a batch needs. [`Self::note_values`] must follow.
+    pub(crate) fn state_for(&mut self, batch: Option<&Batch>) -> Result<&mut State, S::Error> {
         if self.values.is_over_limit() {
             self.evict_all()?;
         }
         if let Some(batch) = batch.filter(|_| self.values.evicted.len() > 0) {
             self.load_for(batch)?;
         }
-        let commits = self.state.commit_entry(entry, batch);
+        Ok(&mut self.state)
+    }
+
+    /// Records which long values the commits of that batch have written or removed.
+    pub(crate) fn note_values(&mut self, commits: &[Commit]) {
         self.state.quotas.evicted = None;
         for change in commits.iter().flat_map(|commit| &commit.changes) {
             let key = &change.event().key;
@@ -173,7 +184,6 @@ impl<S: ValueStore> PartialState<S> {
                 self.values.note(key, self.state.tree.value(key));
             }
         }
-        Ok(commits)
     }
 
     /// Shares the memory of a key's value with other keys, if it is equal there.
