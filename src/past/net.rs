@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use etcd_log::{KeyPath, LogId, LogTime, Value};
-use etcd_projections::{Position, TreeChange, TreeEvent, unknown_variant};
+use etcd_projections::{Position, TreeChange, TreeEvent};
 
 use super::budget::Budget;
 use super::deadline::Deadline;
@@ -36,6 +36,21 @@ pub struct NetChange {
     pub from: Option<Value>,
     /// The last value; `None` if the key does not exist.
     pub to: Option<Value>,
+}
+
+impl NetChange {
+    /// Returns whether a diff shows a key that was written. Two erased values may differ although their
+    /// placeholders are equal.
+    pub(crate) fn differs(&self) -> bool {
+        self.from != self.to || self.to.as_ref().is_some_and(Value::is_erased)
+    }
+
+    /// Returns the diff of the keys that were written, in the order of their bytes.
+    pub(crate) fn diff(written: impl Iterator<Item = Self>) -> Vec<Self> {
+        let mut changes: Vec<_> = written.filter(Self::differs).collect();
+        changes.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
+        changes
+    }
 }
 
 /// The changes between two points in time.
@@ -112,13 +127,7 @@ pub(super) fn net(
         note(&mut values, &mut bytes, event);
         budget.check(bytes)
     })?;
-    let changes = values
-        .into_iter()
-        .filter(|(_, (from, to))| from != to || to.as_ref().is_some_and(Value::is_erased));
-    let mut changes: Vec<_> =
-        changes.map(|(key, (from, to))| NetChange { key, from, to }).collect();
-    changes.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
-    Ok(changes)
+    Ok(NetChange::diff(values.into_iter().map(|(key, (from, to))| NetChange { key, from, to })))
 }
 
 /// Returns every key at or below a key that was set, refreshed, deleted or expired between two
@@ -169,14 +178,11 @@ type FromTo = (Option<Value>, Option<Value>);
 
 /// Adds an event, and updates the approximate size of all changes.
 fn note(changes: &mut HashMap<KeyPath, FromTo>, bytes: &mut usize, event: &TreeEvent) {
-    let (from, to) = match &event.change {
-        TreeChange::Set { value, prev, .. } => (prev.clone(), Some(value.clone())),
-        TreeChange::Delete { prev, .. } | TreeChange::Expire { prev, .. } => {
-            (Some(prev.clone()), None)
-        }
-        TreeChange::DeleteDir | TreeChange::Refresh { .. } => return,
-        change => unknown_variant(change),
-    };
+    let from = event.change.prev().cloned();
+    let to = event.change.value().cloned();
+    if from.is_none() && to.is_none() {
+        return;
+    }
     if let Some((_, last)) = changes.get_mut(&event.key) {
         *bytes = (*bytes + length(to.as_ref())).saturating_sub(length(last.as_ref()));
         *last = to;

@@ -9,12 +9,11 @@
 //!     + port: 443
 //! ```
 
-use std::cmp::Ordering;
 use std::collections::HashSet;
 use std::io::Write;
 
-use etcd_log::{KeyPath, Value};
-use etcd_projections::{KeyChange, KeyTree};
+use etcd_log::KeyPath;
+use etcd_projections::{KeyChange, TreeChange};
 
 use super::ToolError;
 use super::progress::Progress;
@@ -25,6 +24,7 @@ use super::text::write_lines;
 use super::value_change::ValueChange;
 use super::walk::Walk;
 use crate::api::v1::json;
+use crate::past::NetChange;
 use crate::util::point_in_time::{Bound, PointInTime};
 use crate::util::printable::Printable;
 
@@ -58,19 +58,27 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
     walk.check_end(Some(query.from), Some(from))?;
     check_order(&walk, query, to)?;
     let then = walk.state().tree().clone();
-    let mut rewritten = HashSet::new();
+    let mut written = HashSet::new();
     while let Some(entry) = walk.next(to)? {
         let events = entry.commits.iter().flat_map(|it| &it.changes).map(KeyChange::event);
-        let erased = events.filter(|it| then.value(&it.key).is_some_and(Value::is_erased));
-        rewritten.extend(erased.map(|event| event.key.clone()));
+        for event in
+            events.filter(|it| it.change != TreeChange::DeleteDir && query.key.covers(&it.key))
+        {
+            if event.change.value().or(then.value(&event.key)).is_some() {
+                written.insert(event.key.clone());
+            } else {
+                // A long log may have more short-lived keys than fit in memory.
+                written.remove(&event.key);
+            }
+        }
     }
     walk.check_end(query.to, to)?;
-    let changes = ChangedKeys {
-        then: files(&then, &query.key),
-        now: files(walk.state().tree(), &query.key),
-        rewritten,
-    };
-    changes.write(query, out)
+    let changes = written.into_iter().map(|key| NetChange {
+        from: then.value(&key).cloned(),
+        to: walk.state().tree().value(&key).cloned(),
+        key,
+    });
+    NetChange::diff(changes).iter().try_for_each(|change| write_change(change, query, out))
 }
 
 fn check_order(walk: &Walk, query: &DiffQuery, to: Option<Bound>) -> Result<(), ToolError> {
@@ -88,65 +96,21 @@ fn check_order(walk: &Walk, query: &DiffQuery, to: Option<Bound>) -> Result<(), 
     }
 }
 
-/// A key and its value.
-type File<'a> = (&'a KeyPath, &'a Value);
-
-/// Returns the keys of a subtree with their values, in lexical order.
-fn files<'a>(tree: &'a KeyTree, key: &'a KeyPath) -> Vec<File<'a>> {
-    let at = tree.entry(key).map(|node| (key, node)).into_iter();
-    let all = at.chain(tree.files_below(key));
-    all.filter_map(|(key, entry)| Some((key, entry.value()?))).collect()
-}
-
-/// The keys at both points in time.
-struct ChangedKeys<'a> {
-    then: Vec<File<'a>>,
-    now: Vec<File<'a>>,
-    /// The keys whose erased value was replaced in between. Placeholders of one length are equal.
-    rewritten: HashSet<KeyPath>,
-}
-
-impl ChangedKeys<'_> {
-    fn write(&self, query: &DiffQuery, out: &mut dyn Write) -> Result<(), ToolError> {
-        let (mut then, mut now) = (self.then.iter().peekable(), self.now.iter().peekable());
-        loop {
-            let order = match (then.peek(), now.peek()) {
-                (None, None) => return Ok(()),
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (Some((left, _)), Some((right, _))) => left.as_bytes().cmp(right.as_bytes()),
-            };
-            let from = if order.is_le() { then.next() } else { None };
-            let to = if order.is_ge() { now.next() } else { None };
-            if let Some((key, _)) =
-                from.or(to).filter(|(key, _)| from != to || self.rewritten.contains(*key))
-            {
-                let [from, to] = [from, to].map(|file| file.map(|(_, value)| *value));
-                write_change(key, (from, to), query, out)?;
-            }
-        }
-    }
-}
-
-/// Writes the change of a key, if its value differs.
+/// Writes the change of a key.
 pub(super) fn write_change(
-    key: &KeyPath,
-    (from, to): (Option<&Value>, Option<&Value>),
+    NetChange { key, from, to }: &NetChange,
     query: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), ToolError> {
-    if from == to && !to.is_some_and(Value::is_erased) {
-        return Ok(());
-    }
     if query.json {
-        return write_lines(out, &json::net_change(key, from, to));
+        return write_lines(out, &json::net_change(key, from.as_ref(), to.as_ref()));
     }
     let (sign, style) = match (from, to) {
         (None, _) => ('+', query.style.added()),
         (_, None) => ('-', query.style.removed()),
         _ => ('~', query.style.changed()),
     };
-    let change = ValueChange::new(from, to, query.style);
+    let change = ValueChange::new(from.as_ref(), to.as_ref(), query.style);
     let (new, old) = (change.new_text(), change.old_text());
     writeln!(out, "{style}{sign} {}{new}{old}{style:#}", Printable(key))?;
     Ok(change.write_details(4, *key == query.key, out)?)

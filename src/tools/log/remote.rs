@@ -23,6 +23,7 @@ use super::action::Action;
 use super::diff::{DiffQuery, write_change};
 use super::history::HistoryQuery;
 use super::show::Selection;
+use crate::past::NetChange;
 use crate::storage::events::Origin;
 use crate::tools::client::{SERVER_TIMEOUT_SECONDS, follower, lines};
 
@@ -178,7 +179,8 @@ pub(in crate::tools) fn write_net_change(
     let DiffLine { key, mut from, mut to } =
         serde_json::from_slice(line).map_err(|_| broken(line))?;
     mark_erased(line, from.as_mut(), to.as_mut())?;
-    write_change(&key, (from.as_ref(), to.as_ref()), query, out)
+    let change = NetChange { key, from, to };
+    if change.differs() { write_change(&change, query, out) } else { Ok(()) }
 }
 
 /// Returns a query for the events that a selection may show.
