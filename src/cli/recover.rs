@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::output::is_closed_pipe;
-use crate::tools::force_new_cluster::{self, RecoverError};
+use crate::tools::force_new_cluster;
+use crate::tools::log::ToolError;
 
 /// What to recover from.
 #[derive(Debug, Args)]
@@ -42,7 +43,7 @@ impl RecoverArgs {
         // Required by clap.
         assert!(self.force_new_cluster, "clap requires the flag");
         match force_new_cluster::run(&self.dir.path, &mut io::stdout()) {
-            Err(RecoverError::Output(error)) if is_closed_pipe(&error) => Ok(()),
+            Err(ToolError::Output(error)) if is_closed_pipe(&error) => Ok(()),
             done => Ok(done?),
         }
     }

@@ -120,7 +120,7 @@ impl RestoreArgs {
                 };
                 let into = into.ok_or_else(missing)?;
                 let what = Restore { from, at, into, name, identities: identity.read()? };
-                wait(async |out| restore::restore(&what, out).await)
+                wait(async |out| restore::restore(&what, out))
             }
         }
     }

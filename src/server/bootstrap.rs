@@ -17,14 +17,15 @@ use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, Identity};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::recovery::RecoveryError;
-use crate::storage::restored_file::Restored;
+use crate::storage::restored_file::RestoredFile;
 use crate::storage::unstarted::{self, is_unstarted};
 
 /// Makes a machine that `etcd restore` has prepared join the members that were named there. Refuses
 /// to start one that was restored alone among others, which would each be a cluster.
 pub(super) fn follow_restore(data_dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
-    let restored = Restored::read(data_dir.path()).map_err(DataDirError::from)?;
-    let Some(Restored { origin, others, .. }) = restored.filter(|_| !options.start_empty) else {
+    let restored = RestoredFile::read(data_dir.path()).map_err(DataDirError::from)?;
+    let Some(RestoredFile { origin, others, .. }) = restored.filter(|_| !options.start_empty)
+    else {
         return Ok(());
     };
     if others.is_empty() && options.join.len() > usize::from(options.may_found) {
@@ -47,7 +48,7 @@ pub(super) fn name_restored(
     if !options.is_named || *known.name == *options.name || !is_unstarted(dir) {
         return Ok(known);
     }
-    let has_others = Restored::read(dir)?.is_some_and(|restored| !restored.others.is_empty());
+    let has_others = RestoredFile::read(dir)?.is_some_and(|restored| !restored.others.is_empty());
     if has_others || options.join.len() > usize::from(options.may_found) {
         return Err(DataDirError::RestoredForOther(dir.to_owned(), known.name.to_string()));
     }

@@ -14,7 +14,7 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use etcd_log::{IoError, write_durably};
 
@@ -51,7 +51,7 @@ pub(super) fn was_written(dir: &Path) -> bool {
     dir.join(GUARDED).exists()
 }
 
-/// Returns whether a path is one of the files.
-pub(crate) fn is_guard(path: &Path) -> bool {
-    FILES.iter().any(|(name, _)| path.ends_with(name)) && path.is_file()
+/// Returns the paths of the files in a directory.
+pub(crate) fn paths(dir: &Path) -> [PathBuf; 2] {
+    FILES.map(|(name, _)| dir.join(name))
 }

@@ -48,7 +48,7 @@ fn lower_half(number: u64) -> u32 {
 
 /// The contents of `restored.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restored {
+pub struct RestoredFile {
     format: u32,
     /// The origin of its cluster.
     pub origin: RestoreOrigin,
@@ -56,7 +56,7 @@ pub struct Restored {
     pub others: Vec<String>,
 }
 
-impl Restored {
+impl RestoredFile {
     /// Describes a restored machine.
     pub fn new(origin: RestoreOrigin, others: Vec<String>) -> Self {
         Self { format: FORMAT, origin, others }

@@ -14,21 +14,19 @@ use std::fs;
 use std::io::{self, Write};
 use std::iter::successors;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use etcd_log::{Index, IoError, LogError, Wal, WalOptions};
-use etcd_projections::Position;
+use etcd_log::{Index, IoError, LogError};
+use etcd_projections::{Position, State};
 
 use super::backup::{BackupCommandError, BackupSeries, found};
-use super::force_new_cluster::{RecoverError, SurvivingLog, append, replay};
+use super::force_new_cluster::replay;
 use super::log::{Fork, LogPath, ToolError, fork_into};
-use super::new_cluster::Founding;
+use super::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
 use super::previous_tls::PreviousTls;
 use crate::backup::{
     BackupError, BackupStore, BackupUrl, FetchAttempts, Identities, Purpose, Series, fetch,
 };
-use crate::storage::data_dir::{DataDir, DataDirError, Identity};
-use crate::storage::etcd_guard::is_guard;
+use crate::storage::data_dir::{DataDirError, Identity};
 use crate::storage::unstarted;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
@@ -80,16 +78,24 @@ pub enum RestoreError {
         "--at requires a backup with all history, and this one begins with command {0}; restore it without --at, start the machine, and restore the keys there (POST /v1/restore/KEY with at=)"
     )]
     Late(Index),
+    /// The snapshot cannot be read, or has what this store cannot hold.
+    #[error("cannot restore {}", path.display())]
+    Snapshot {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The machine is not in the list of its cluster.
+    #[error("--initial-cluster has no member {0}; set --name to that of this member")]
+    Unlisted(String),
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The fetched log is damaged or cannot be written.
+    /// The fetched log is damaged.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The fetched log cannot be replayed.
-    #[error(transparent)]
-    Recover(#[from] RecoverError),
-    /// The fetched log cannot be forked at the point in time.
+    /// The fetched log cannot be replayed, or the new one cannot be written.
     #[error(transparent)]
     Tool(#[from] ToolError),
     /// A file operation failed.
@@ -101,7 +107,7 @@ pub enum RestoreError {
 }
 
 /// A machine that was restored.
-struct Restored {
+struct RestoredMachine {
     identity: Identity,
     /// The end of the history that it has.
     position: Position,
@@ -114,20 +120,17 @@ struct Restored {
 ///
 /// If there is no intact backup, or if the directory is in use or not empty. The directory is then
 /// left unchanged.
-pub async fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreError> {
+pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreError> {
     let destination = restore.from.open()?;
     let all = found(&*destination, &restore.from)?;
     let newest = all.iter().map(|found| found.last).max().unwrap_or_default();
     let all = best_first(all, restore)?;
-    if !is_free(&restore.into) {
-        return Err(DataDirError::NotEmpty(restore.into.clone()).into());
-    }
-    let data_dir = DataDir::open(&restore.into)?;
+    unstarted::check_not_above_data(&restore.into)?;
     let mut skipped = Vec::new();
     for found in &all {
         let mut attempts = FetchAttempts::begin(&*destination, &found.folder);
         let restored = loop {
-            match restore_from(&*destination, (found, newest), &data_dir, restore).await {
+            match restore_from(&*destination, found, newest, restore) {
                 Err(error) if is_of_backup(&error) && attempts.retry() => {}
                 restored => break restored,
             }
@@ -141,13 +144,9 @@ pub async fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), Rest
                 return Ok(report(&restored, &restore.into, out)?);
             }
             Err(error) if is_of_backup(&error) => skipped.push((&found.folder, error)),
-            Err(error) => {
-                data_dir.remove_created();
-                return Err(error);
-            }
+            Err(error) => return Err(error),
         }
     }
-    data_dir.remove_created();
     Err(skipped.swap_remove(0).1)
 }
 
@@ -158,8 +157,7 @@ fn is_of_backup(error: &RestoreError) -> bool {
         error,
         RestoreError::Log(_)
             | RestoreError::Backup(BackupError::Log(_) | BackupError::Io(_))
-            | RestoreError::Recover(_)
-            | RestoreError::Tool(ToolError::Log(_) | ToolError::Replay(_) | ToolError::History(_))
+            | RestoreError::Tool(ToolError::Log(_) | ToolError::Replay(_) | ToolError::Recovery(_))
     );
     let is_of_kind = is_of_kind || matches!(error, RestoreError::Backup(it) if it.is_missing());
     let causes = successors(Some(error as &dyn Error), |&error| error.source());
@@ -169,40 +167,29 @@ fn is_of_backup(error: &RestoreError) -> bool {
 
 /// Creates a machine from one backup. `newest` is the last command in any of the backups.
 /// Removes all files if that fails.
-async fn restore_from(
+fn restore_from(
     destination: &dyn BackupStore,
-    (found, newest): (&BackupSeries, Index),
-    data_dir: &DataDir,
+    found: &BackupSeries,
+    newest: Index,
     restore: &Restore,
-) -> Result<Restored, RestoreError> {
-    let (fetched, founding) = (data_dir.drafts(), Founding::Replacement { reached: newest });
-    let restored = async {
-        fetch(destination, &found.folder, &fetched, Purpose::Keep, &restore.identities)?;
-        unstarted::mark(data_dir.path())?;
-        match restore.at {
-            Some(at) => {
-                restore_to((at, found.last < newest), data_dir, &fetched, restore, founding)
-            }
-            None => restore_all(data_dir, &fetched, found, restore, founding).await,
-        }
+) -> Result<RestoredMachine, RestoreError> {
+    let machine = NewMachine::create(&restore.into, "restored")?;
+    let fetched = machine.dir.drafts();
+    fetch(destination, &found.folder, &fetched, Purpose::Keep, &restore.identities)?;
+    unstarted::mark(machine.dir.path())?;
+    let cluster = NewCluster::Replacement { reached: newest };
+    let Some(at) = restore.at else { return restore_all(machine, found, restore, cluster) };
+    let tls = PreviousTls::at_end_of_log(&fetched)?;
+    tls.keep_in(&machine.dir)?;
+    let fork = Fork {
+        from: LogPath { path: fetched, without_end: false },
+        at,
+        into: restore.into.clone(),
+        name: restore.name.clone(),
+        is_outdated: found.last < newest,
     };
-    let restored = restored.await;
-    let _removed = fs::remove_dir_all(&fetched);
-    if restored.is_err() {
-        for half in [data_dir.wal(), data_dir.archive(), data_dir.checkpoints()] {
-            let _removed = fs::remove_dir_all(half);
-        }
-        let _removed = fs::remove_file(data_dir.tls_required());
-        let _removed = unstarted::clear(data_dir.path());
-    }
-    restored
-}
-
-/// Returns whether a directory is missing or empty, except for files that any directory may
-/// contain.
-pub(super) fn is_free(dir: &Path) -> bool {
-    let mut paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.all(|path| path.ends_with("LOCK") || path.ends_with("lost+found") || is_guard(&path))
+    let (identity, position) = fork_into(machine, &fork, cluster)?;
+    Ok(RestoredMachine { identity, position, tls })
 }
 
 /// Returns the backups of the only cluster, those with the latest commands first. For a point in
@@ -238,68 +225,41 @@ fn best_first(
 }
 
 /// Restores everything that was fetched.
-async fn restore_all(
-    data_dir: &DataDir,
-    fetched: &Path,
+fn restore_all(
+    mut machine: NewMachine,
     found: &BackupSeries,
     restore: &Restore,
-    founding: Founding,
-) -> Result<Restored, RestoreError> {
-    for (from, to) in [("archive", data_dir.archive()), ("checkpoints", data_dir.checkpoints())] {
-        fs::rename(fetched.join(from), &to).map_err(IoError::at("create", &to))?;
+    cluster: NewCluster,
+) -> Result<RestoredMachine, RestoreError> {
+    let dir = &machine.dir;
+    for (from, to) in [("archive", dir.archive()), ("checkpoints", dir.checkpoints())] {
+        fs::rename(dir.drafts().join(from), &to).map_err(IoError::at("create", &to))?;
     }
-    let founder = Identity::founder("restored");
-    let on_fatal = Arc::new(|error| crate::server::end_process(&error));
-    let options = WalOptions::new(data_dir.wal(), data_dir.archive(), founder.node, on_fatal);
-    let (wal, _) = Wal::open(&options)?;
-    wal.reader().verify_archive()?;
-    let survived = replay(data_dir, &wal).await?;
-    let name =
-        restore.name.as_deref().map(Arc::from).or_else(|| name_of(&survived, &found.machine));
-    let identity = Identity { name: name.unwrap_or_else(|| Arc::clone(&founder.name)), ..founder };
-    let position = survived.state.position();
-    append(&wal, &survived, &identity, founding)?;
-    wal.close()?;
-    let tls = PreviousTls::of(survived.state.machines().iter());
-    tls.keep_in(data_dir)?;
-    // Write the identity last: it marks the directory as complete.
-    data_dir.claim(&identity, founding.format(&survived.state))?;
-    Ok(Restored { identity, position, tls })
-}
-
-/// Restores the state at a point in time.
-fn restore_to(
-    (at, is_outdated): (PointInTime, bool),
-    data_dir: &DataDir,
-    fetched: &Path,
-    restore: &Restore,
-    founding: Founding,
-) -> Result<Restored, RestoreError> {
-    let from = LogPath { path: fetched.to_owned(), without_end: false };
-    let (into, name) = (restore.into.clone(), restore.name.clone());
-    let tls = PreviousTls::at_end_of_log(fetched)?;
-    tls.keep_in(data_dir)?;
-    let fork = Fork { from, at, into, name, is_outdated };
-    let (identity, position) = fork_into(data_dir, &fork, founding)?;
-    Ok(Restored { identity, position, tls })
+    let mut log = LogWriter::open(dir, machine.identity.node)?;
+    log.wal.reader().verify_archive()?;
+    let state = replay(dir, &log.wal)?.state;
+    if let Some(name) = restore.name.as_deref().or_else(|| name_of(&state, &found.machine)) {
+        machine.identity.name = name.into();
+    }
+    log.begin(None)?;
+    log.close(cluster.batches(&state, &machine.identity))?;
+    let tls = PreviousTls::of(state.machines().iter());
+    tls.keep_in(dir)?;
+    let identity = machine.finish(cluster.format(&state))?;
+    Ok(RestoredMachine { identity, position: state.position(), tls })
 }
 
 /// Returns the name of the machine that the backup was made of.
-fn name_of(survived: &SurvivingLog, machine: &str) -> Option<Arc<str>> {
+fn name_of<'s>(state: &'s State, machine: &str) -> Option<&'s str> {
     let Series { node, .. } = Series::parse(machine)?;
-    let mut machines = survived.state.machines().iter();
-    machines.find(|machine| machine.node == node).map(|machine| Arc::clone(&machine.name))
+    state.machines().iter().find(|machine| machine.node == node).map(|machine| &*machine.name)
 }
 
-fn report(restored: &Restored, into: &Path, out: &mut impl Write) -> io::Result<()> {
-    let Restored { identity, position, tls } = restored;
+fn report(restored: &RestoredMachine, into: &Path, out: &mut impl Write) -> io::Result<()> {
+    let RestoredMachine { identity, position, tls } = restored;
     let Position { index, time, .. } = position;
-    let (name, cluster) = (Printable(&identity.name), identity.cluster);
     writeln!(out, "restored up to index {index}, at {time}; later writes are not included")?;
-    writeln!(
-        out,
-        "machine {name} is the first machine of new cluster {cluster}, which others can join"
-    )?;
+    report_founder(identity, out)?;
     writeln!(
         out,
         "start it with the flags of the previous machine: etcd -d {}",

@@ -1,6 +1,7 @@
 //! After a restore or a change of programs, a directory serves the data that its operator expects, or none.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -47,6 +48,40 @@ impl Home {
         let output = self.command(line).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Runs a tool that must fail, and returns its error.
+    fn error(&self, line: &str) -> String {
+        let output = self.command(line).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Returns the commands that create a machine, and writes the export that one of them needs.
+    fn creating_tools(&self) -> [&'static str; 5] {
+        let export = self.command("log export -d first").output().unwrap();
+        fs::write(self.path("log.jsonl"), export.stdout).unwrap();
+        [
+            "restore backups",
+            "restore backups --at -0s",
+            "restore keys.db",
+            "log fork first --at -0s",
+            "log import log.jsonl",
+        ]
+    }
+
+    /// Creates a file, and its directories.
+    fn put(&self, name: &str) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), "{}").unwrap();
+    }
+
+    /// Lists a directory.
+    fn names_in(&self, dir: &str) -> Vec<OsString> {
+        let entries = fs::read_dir(self.path(dir)).unwrap();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+        names.sort();
+        names
     }
 
     /// Starts a machine, which must have the key.
@@ -223,4 +258,49 @@ fn restore_warns_of_what_clients_may_miss() {
     let server = Server::start(&home.path("empty"));
     let warnings = home.run(&format!("import db -u {}", server.url));
     assert_eq!(warnings.matches(lost).count(), 1, "{warnings}");
+}
+
+#[test]
+fn new_machine_is_created_beside_other_files() {
+    let home = Home::new();
+    for tool in home.creating_tools() {
+        for file in ["settings.yml", "joining.json", "events/certain", "replaced-1/node.json"] {
+            home.put(&format!("new/{file}"));
+        }
+        fs::create_dir(home.path("new/checkpoints")).unwrap();
+        home.run(&format!("{tool} -d new"));
+        assert!(home.path("new/settings.yml").exists() && !home.path("new/drafts").exists());
+        home.serve("-d new").stop("-TERM");
+        fs::remove_dir_all(home.path("new")).unwrap();
+    }
+}
+
+#[test]
+fn new_machine_is_not_created_beside_remains_of_another() {
+    let home = Home::new();
+    for tool in home.creating_tools() {
+        let remains = ["checkpoints/a", "node.json", "wal/a", "restored.json", "member/a"];
+        let below = ["default/node.json", "default/member/a"];
+        for file in remains.iter().chain(below.iter().filter(|_| tool.starts_with("restore"))) {
+            home.put(&format!("new/{file}"));
+            let error = home.error(&format!("{tool} -d new"));
+            assert!(error.contains("data of "), "{tool}, {file}: {error}");
+            assert!(home.path("new").join(file).exists() && home.names_in("new").len() == 1);
+            fs::remove_dir_all(home.path("new")).unwrap();
+        }
+    }
+}
+
+#[test]
+fn new_machine_that_fails_at_its_last_step_leaves_no_data() {
+    let home = Home::new();
+    // The identity is written last, under this name first.
+    home.put("new/node.json.tmp/obstacle");
+    fs::create_dir(home.path("new/checkpoints")).unwrap();
+    for tool in home.creating_tools().iter().rev() {
+        let error = home.error(&format!("{tool} -d new"));
+        assert!(error.contains("new/node.json"), "{tool}: {error}");
+        assert_eq!(home.names_in("new"), ["checkpoints", "node.json.tmp"], "{tool}");
+        assert!(home.names_in("new/checkpoints").is_empty(), "{tool}");
+    }
 }

@@ -14,15 +14,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd_projections::{Position, Skipped, State};
+use etcd_projections::Position;
 
 use super::ToolError;
-use super::new_log::write_log;
-use super::recorded::Recorded;
-use crate::storage::data_dir::{DataDir, DataDirError, Identity};
-use crate::tools::new_cluster::Founding;
+use super::fork::copy;
+use super::recorded::walk_to_import;
+use crate::tools::new_cluster::{NewCluster, NewMachine, report_founder};
 use crate::util::point_in_time::PointInTime;
-use crate::util::printable::Printable;
 
 /// The arguments of an import.
 #[derive(Clone, Debug)]
@@ -44,46 +42,22 @@ pub struct Import {
 /// If the log cannot be read, has no end marker or contradicts itself, or if the directory is in
 /// use or not empty. The directory is then left unchanged.
 pub fn import(import: &Import, dir: &Path, out: &mut dyn Write) -> Result<(), ToolError> {
-    let data_dir = DataDir::open(dir)?;
-    match import_into(&data_dir, import) {
-        Ok((identity, state)) => {
-            let Position { index, time, .. } = state.position();
-            let commands = index.0 - Skipped::of(state.tree()).unused_numbers();
-            let Identity { name, cluster, .. } = identity;
-            writeln!(out, "imported {commands} commands; the last is {index} at {time}")?;
-            let what = "is the first machine of new cluster";
-            let name = Printable(name);
-            Ok(writeln!(out, "machine {name} {what} {cluster}, which others can join")?)
-        }
-        Err(error) => {
-            data_dir.remove_created();
-            Err(error)
-        }
+    let mut machine = NewMachine::create(dir, "imported")?;
+    let (mut walk, bound) = walk_to_import(import)?;
+    let mut log = machine.begin_log()?;
+    let first_name = copy(&mut walk, bound, &mut log).map_err(|error| match error {
+        ToolError::Replay(source) => ToolError::Inconsistent { path: import.file.clone(), source },
+        error => error,
+    })?;
+    // Only the end marker proves that the file is complete.
+    walk.skip_rest()?;
+    walk.check_end(import.to, bound)?;
+    if let Some(name) = import.name.as_deref().map(Arc::from).or(first_name) {
+        machine.identity.name = name;
     }
-}
-
-/// Imports into a locked directory. Returns the new identity, and the state at which the import
-/// ended.
-fn import_into(data_dir: &DataDir, import: &Import) -> Result<(Identity, State), ToolError> {
-    if data_dir.identity()?.is_some() || data_dir.wal().exists() || data_dir.archive().exists() {
-        return Err(DataDirError::NotEmpty(data_dir.path().to_owned()).into());
-    }
-    data_dir.check_other_etcd()?;
-    let mut recorded = Recorded::open(import)?;
-    let founder = Identity::founder("imported");
-    let mut is_over = false;
-    let batches = std::iter::from_fn(|| {
-        if is_over {
-            return None;
-        }
-        let next = recorded.next().transpose();
-        is_over = !matches!(next, Some(Ok(_)));
-        next.or_else(|| Some(Ok(Founding::Copy.last_batch(recorded.state(), &founder))))
-    });
-    write_log(data_dir, founder.node, batches)?;
-    let name = import.name.as_deref().map(Arc::from).or_else(|| recorded.first_name());
-    let identity = Identity { name: name.unwrap_or_else(|| Arc::clone(&founder.name)), ..founder };
-    // Write the identity last: it marks the directory as complete.
-    data_dir.claim(&identity, Founding::Copy.format(recorded.state()))?;
-    Ok((identity, recorded.state().clone()))
+    log.close(NewCluster::Copy.batches(walk.state(), &machine.identity))?;
+    let identity = machine.finish(NewCluster::Copy.format(walk.state()))?;
+    let Position { index, time, .. } = walk.position();
+    writeln!(out, "imported {} commands; the last is {index} at {time}", walk.commands())?;
+    Ok(report_founder(&identity, out)?)
 }

@@ -18,7 +18,6 @@ mod fork;
 mod history;
 mod import;
 mod lookup;
-mod new_log;
 mod opened;
 mod progress;
 mod proposers;
@@ -41,11 +40,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use etcd_log::{HistoryError, Index, IoError, LogError, RecordingError};
-use etcd_projections::Diverged;
+use etcd_log::{Index, IoError, LogError, RecordingError};
 
 use crate::storage::checkpoint::CheckpointError;
 use crate::storage::data_dir::DataDirError;
+use crate::storage::recovery::RecoveryError;
 use crate::tools::{RequestError, TrustError};
 use crate::util::point_in_time::PointInTime;
 
@@ -59,7 +58,6 @@ pub use fork::{Fork, fork};
 pub use history::{HistoryQuery, history};
 pub use import::{Import, import};
 pub use lookup::{key_to_read, never_existed};
-pub(super) use new_log::write_log;
 pub(super) use opened::Opened;
 pub use remote::Following;
 pub(super) use remote::write_net_change;
@@ -72,7 +70,7 @@ pub use style::OutputStyle;
 pub(super) use text::write_lines as write_json_lines;
 pub use verify::verify;
 
-/// The reason why a log command fails.
+/// The reason why a command that reads or writes a log fails.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ToolError {
@@ -82,15 +80,21 @@ pub enum ToolError {
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The log cannot be read or written.
+    /// The log cannot be opened or read.
     #[error(transparent)]
     Log(#[from] LogError),
     /// A running machine uses the directory.
     #[error("{} is in use by a running machine", .0.display())]
     InUse(PathBuf),
-    /// The log cannot be opened.
+    /// The log of a new cluster cannot be written.
     #[error(transparent)]
-    History(HistoryError),
+    Write(LogError),
+    /// There is no machine to recover.
+    #[error("{} holds no data of a machine", .0.display())]
+    NoMachine(PathBuf),
+    /// There is no valid state to start from.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
     /// The log contradicts itself.
     #[error(transparent)]
     Replay(#[from] etcd_projections::ReplayError),
@@ -237,15 +241,7 @@ pub enum ToolError {
         /// Its last command.
         last: Index,
     },
-    /// An exported log leads to another state than the one that its machine recorded.
-    #[error("{}", path.display())]
-    Elsewhere {
-        /// The file.
-        path: PathBuf,
-        /// The position, and both digests.
-        source: Diverged,
-    },
-    /// An exported log leads to another state than the one that it records at its end.
+    /// An exported log leads to another state than the one that it records.
     #[error("{}", path.display())]
     Inconsistent {
         /// The file.
@@ -259,15 +255,4 @@ pub enum ToolError {
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
-}
-
-impl From<HistoryError> for ToolError {
-    fn from(error: HistoryError) -> Self {
-        match error {
-            // `ToolError` has an error text of its own, which names the flag that accepts such a
-            // log.
-            HistoryError::NoEnd { path, last } => Self::NoEnd { path, last },
-            error => Self::History(error),
-        }
-    }
 }

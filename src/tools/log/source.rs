@@ -13,11 +13,12 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use etcd_log::{History, Index, IndexedBatch, LogTime, Payload, RaftIndex, RecordedEnd};
+use etcd_log::{Index, IoError, LogTime, Payload, RaftIndex, RecordedEnd};
 use etcd_projections::State;
 
 use super::ToolError;
 use super::opened::Opened;
+use super::recorded;
 use super::revision::bound_of;
 use super::walk::{Read, Reads, Walk};
 use crate::storage::checkpoint::{Checkpoint, CheckpointFile, leads_into};
@@ -153,24 +154,8 @@ impl Source {
     /// Reads an exported log.
     fn reads(&self) -> Result<Reads, ToolError> {
         let Self::Exported(from) = self else { unreachable!("a directory has entries") };
-        let history = History::open(&from.path)?;
-        let history = if from.without_end { history.without_end() } else { history };
-        let mut batches = history.into_iter();
-        let mut is_over = false;
-        Ok(Box::new(std::iter::from_fn(move || {
-            if is_over {
-                return None;
-            }
-            let read = batches.next();
-            is_over = !matches!(read, Some(Ok(_)));
-            match read {
-                Some(Ok(IndexedBatch { batch, .. })) => {
-                    Some(Ok(Read::Entry { id: None, payload: Payload::Batch(batch) }))
-                }
-                Some(Err(error)) => Some(Err(error.into())),
-                None => batches.end().map(|end| Ok(Read::End(end))),
-            }
-        })))
+        let file = File::open(&from.path).map_err(IoError::at("open", &from.path))?;
+        Ok(recorded::read(file, from.clone(), false))
     }
 }
 

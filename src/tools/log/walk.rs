@@ -93,6 +93,11 @@ impl Walk {
         Ok(())
     }
 
+    /// Reads the rest of the log without applying it.
+    pub(super) fn skip_rest(&mut self) -> Result<(), ToolError> {
+        self.reads.try_for_each(|read| read.map(drop))
+    }
+
     /// Applies the next entry, or the part of it before the bound. Returns `None` at the bound or
     /// at the end.
     pub(super) fn next(&mut self, bound: Option<Bound>) -> Result<Option<AppliedEntry>, ToolError> {

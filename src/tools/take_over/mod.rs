@@ -16,14 +16,14 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
-use etcd_log::{IoError, LogFormat};
+use etcd_log::LogFormat;
 
-use super::log::{ToolError, write_log};
-use super::restore::is_free;
-use crate::storage::data_dir::{DataDir, DataDirError, Identity};
+use super::new_cluster::NewMachine;
+use super::restore::RestoreError;
 use crate::storage::etcd_snapshot::{SnapshotReader, is_snapshot};
 use crate::storage::founding_file::{Founding, FoundingFile};
-use crate::storage::restored_file::{RestoreOrigin, Restored};
+use crate::storage::restored_file::{RestoreOrigin, RestoredFile};
+use crate::storage::unstarted;
 use crate::util::printable::Printable;
 use history::{Summary, Survey, convert};
 
@@ -46,35 +46,6 @@ pub struct SnapshotRestore {
     pub members: Vec<(String, String)>,
 }
 
-/// The reason why a snapshot is not restored.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum SnapshotRestoreError {
-    /// The snapshot cannot be read, or has what this store cannot hold.
-    #[error("cannot restore {}", path.display())]
-    Snapshot {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
-    /// The machine is not in the list of its cluster.
-    #[error("--initial-cluster has no member {0}; set --name to that of this member")]
-    Unlisted(String),
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    /// The log cannot be written.
-    #[error(transparent)]
-    Tool(#[from] ToolError),
-    /// A file operation failed.
-    #[error(transparent)]
-    Io(#[from] IoError),
-    /// The output cannot be written.
-    #[error("cannot write the output")]
-    Output(#[from] io::Error),
-}
-
 impl SnapshotRestore {
     /// Creates the data directory of one member.
     ///
@@ -82,19 +53,14 @@ impl SnapshotRestore {
     ///
     /// If the snapshot is damaged or cannot be taken over exactly, or if the directory is in use or not
     /// empty. The directory is then left unchanged.
-    pub fn run(&self, out: &mut impl Write) -> Result<(), SnapshotRestoreError> {
+    pub fn run(&self, out: &mut impl Write) -> Result<(), RestoreError> {
         let first = self.members.first().map_or(&self.name, |(name, _)| name);
         if *first != self.name && !self.members.iter().any(|(name, _)| *name == self.name) {
-            return Err(SnapshotRestoreError::Unlisted(self.name.clone()));
+            return Err(RestoreError::Unlisted(self.name.clone()));
         }
         let snapshot = open(&self.file, self.without_hash).map_err(|it| self.invalid(it))?;
-        if !is_free(&self.into) {
-            return Err(DataDirError::NotEmpty(self.into.clone()).into());
-        }
-        let data_dir = DataDir::open(&self.into)?;
-        let created = self.create(snapshot, &data_dir, *first == self.name);
         let Summary { keys, revision, compacted, leases, users } =
-            created.inspect_err(|_| data_dir.remove_created())?;
+            self.create(snapshot, *first == self.name)?;
         writeln!(out, "restored {revision}, with the history from {compacted} on")?;
         writeln!(out, "keys: {keys}, leases: {leases}, users: {users}")?;
         let (name, dir) = (Printable(&self.name), Printable(self.into.display()));
@@ -111,63 +77,49 @@ impl SnapshotRestore {
         Ok(writeln!(out, "start {name} with the settings of etcd, and the data directory {dir}")?)
     }
 
-    fn create(
-        &self,
-        mut snapshot: Snapshot,
-        data_dir: &DataDir,
-        is_first: bool,
-    ) -> Result<Summary, SnapshotRestoreError> {
+    fn create(&self, mut snapshot: Snapshot, is_first: bool) -> Result<Summary, RestoreError> {
+        unstarted::check_not_above_data(&self.into)?;
+        let mut machine = NewMachine::create(&self.into, &self.name)?;
         let survey = Survey::of(&mut snapshot).map_err(|it| self.invalid(it))?;
         let survey = survey.bumped_by(self.revision_bump);
         let all: Vec<_> = self.members.iter().map(|(_, address)| address.clone()).collect();
         let others = self.members.iter().filter(|(name, _)| *name != self.name);
         let others = others.map(|(_, address)| address.clone()).collect();
-        let restored = Restored::new(RestoreOrigin::of(survey.last, &all), others);
+        let restored = RestoredFile::new(RestoreOrigin::of(survey.last, &all), others);
         let cluster = restored.origin.new_cluster();
         if !is_first {
             // Without a log, but so that a restore fails on all members if it fails on one.
             let converted = convert(&mut snapshot, survey, cluster, &mut |_| Ok(()));
             let summary = converted.map_err(|it| self.invalid(it))?;
-            data_dir.keep_etcd_out()?;
-            restored.write(data_dir.path())?;
-            data_dir.restore_ownership();
+            restored.write(&self.into)?;
+            machine.finish_for_join()?;
             return Ok(summary);
         }
-        let identity = Identity { cluster, ..Identity::founder(&self.name) };
-        let summary = self.write_log(snapshot, survey, data_dir, &identity)?;
-        restored.write(data_dir.path())?;
+        machine.identity.cluster = cluster;
+        let mut log = machine.begin_log()?;
+        let summary = thread::scope(|scope| {
+            // The conversion continues during each fsync.
+            let (sender, batches) = sync_channel(2);
+            let writer = scope.spawn(move || {
+                batches.into_iter().try_for_each(|batch| log.append(batch))?;
+                log.close(Vec::new())
+            });
+            let mut send = |batch| sender.send(batch).map_err(|_| io::ErrorKind::BrokenPipe.into());
+            let converted = convert(&mut snapshot, survey, cluster, &mut send);
+            drop(sender);
+            writer.join().expect("the writer does not panic")?;
+            converted.map_err(|it| self.invalid(it))
+        })?;
+        restored.write(&self.into)?;
         if all.len() > 1 {
-            FoundingFile::of(data_dir.path()).write(&Founding::new(cluster, all.len(), all))?;
+            FoundingFile::of(&self.into).write(&Founding::new(cluster, all.len(), all))?;
         }
-        // Write the identity last: it marks the directory as complete.
-        data_dir.claim(&identity, LogFormat::NEWEST)?;
+        machine.finish(LogFormat::NEWEST)?;
         Ok(summary)
     }
 
-    fn write_log(
-        &self,
-        mut snapshot: Snapshot,
-        survey: Survey,
-        data_dir: &DataDir,
-        identity: &Identity,
-    ) -> Result<Summary, SnapshotRestoreError> {
-        thread::scope(|scope| {
-            let (sender, batches) = sync_channel(2);
-            let converter = scope.spawn(move || {
-                let mut send =
-                    |batch| sender.send(Ok(batch)).map_err(|_| io::ErrorKind::BrokenPipe.into());
-                let converted = convert(&mut snapshot, survey, identity.cluster, &mut send);
-                // The writer removes the log if it gets an error, and has its own if it has ended.
-                converted.map_err(|error| sender.send(Err(self.invalid(error)))).ok()
-            });
-            write_log(data_dir, identity.node, batches.into_iter())?;
-            let summary = converter.join().ok().flatten();
-            summary.ok_or_else(|| self.invalid(io::ErrorKind::Interrupted.into()))
-        })
-    }
-
-    fn invalid(&self, source: io::Error) -> SnapshotRestoreError {
-        SnapshotRestoreError::Snapshot { path: self.file.clone(), source }
+    fn invalid(&self, source: io::Error) -> RestoreError {
+        RestoreError::Snapshot { path: self.file.clone(), source }
     }
 }
 

@@ -24,7 +24,7 @@ const KEYS_AT_ONCE: usize = 500;
 
 /// How a new cluster relates to the one whose history it has.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Founding {
+pub(crate) enum NewCluster {
     /// It has clients of its own, so its numbers simply continue.
     Copy,
     /// It gets the clients of a lost cluster, which must never see a number a second time.
@@ -34,9 +34,9 @@ pub(super) enum Founding {
     },
 }
 
-impl Founding {
+impl NewCluster {
     /// Returns the log format of the new cluster.
-    pub(super) fn format(self, state: &State) -> LogFormat {
+    pub(crate) fn format(self, state: &State) -> LogFormat {
         match self {
             // Redacted commands need that format.
             _ if state.digest() == Digest::ERASED => state.format().max(LogFormat::BYTES),
@@ -46,7 +46,7 @@ impl Founding {
     }
 
     /// Returns all batches that follow the history up to a state.
-    pub(super) fn batches(self, state: &State, founder: &Identity) -> Vec<Arc<Batch>> {
+    pub(crate) fn batches(self, state: &State, founder: &Identity) -> Vec<Arc<Batch>> {
         let position = state.position();
         let alone = |command| Arc::new(Batch::new(position.time, vec![command]));
         let mut batches = Vec::new();
@@ -68,7 +68,7 @@ impl Founding {
     }
 
     /// Returns the batch that gives the cluster its identity, and removes all other members.
-    pub(super) fn last_batch(self, state: &State, founder: &Identity) -> Arc<Batch> {
+    fn last_batch(self, state: &State, founder: &Identity) -> Arc<Batch> {
         let sync = Command::Sync { cluster: founder.cluster, format: self.format(state) };
         let machines = state.machines();
         let others = machines.iter().filter(|machine| machine.node != founder.node);

@@ -1,0 +1,91 @@
+//! The data directory of a new machine, until it is complete.
+//!
+//! A directory is *empty* if it has no data of a machine or of another etcd. Other files, such as settings or
+//! the input itself, may be there, and are never removed.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use etcd_log::LogFormat;
+
+use super::log_writer::LogWriter;
+use crate::storage::data_dir::{DataDir, DataDirError, Identity};
+use crate::storage::etcd_guard;
+use crate::tools::log::ToolError;
+use crate::util::files::paths_in;
+use crate::util::printable::Printable;
+
+/// A locked directory that was empty. Dropping it before it is finished removes what was written.
+pub(crate) struct NewMachine {
+    pub(crate) dir: DataDir,
+    pub(crate) identity: Identity,
+    /// The empty subdirectories that were there, which may be links to other disks.
+    prepared: Vec<PathBuf>,
+    /// The files and subdirectories of a machine that were not there.
+    missing: Vec<PathBuf>,
+    is_finished: bool,
+}
+
+impl NewMachine {
+    /// Locks an empty directory, and creates it if it does not exist.
+    pub(crate) fn create(path: &Path, name: &str) -> Result<Self, DataDirError> {
+        let dir = DataDir::open(path)?;
+        let prepared: Vec<_> = dir.data_paths().filter(|path| path.exists()).collect();
+        if !prepared.iter().all(|path| paths_in(path).is_ok_and(|files| files.is_empty())) {
+            dir.remove_created();
+            return Err(DataDirError::NotEmpty(path.to_owned()));
+        }
+        dir.check_other_etcd().inspect_err(|_| dir.remove_created())?;
+        let own = dir.data_paths().chain(etcd_guard::paths(path));
+        let missing = own.filter(|path| path.symlink_metadata().is_err()).collect();
+        Ok(Self { dir, identity: Identity::founder(name), prepared, missing, is_finished: false })
+    }
+
+    /// Begins a log without earlier entries.
+    pub(crate) fn begin_log(&self) -> Result<LogWriter, ToolError> {
+        let mut log = LogWriter::open(&self.dir, self.identity.node)?;
+        log.begin(None)?;
+        Ok(log)
+    }
+
+    /// Writes the identity, which marks the directory as complete. The log must be closed.
+    pub(crate) fn finish(mut self, format: LogFormat) -> Result<Identity, DataDirError> {
+        let _removed = fs::remove_dir_all(self.dir.drafts());
+        self.dir.claim(&self.identity, format)?;
+        self.is_finished = true;
+        Ok(self.identity.clone())
+    }
+
+    /// Keeps the directory for a machine that gets its log and its identity when it joins.
+    pub(crate) fn finish_for_join(mut self) -> Result<(), DataDirError> {
+        self.dir.keep_etcd_out()?;
+        self.dir.clear_pending_join()?;
+        self.dir.restore_ownership();
+        self.is_finished = true;
+        Ok(())
+    }
+}
+
+impl Drop for NewMachine {
+    fn drop(&mut self) {
+        if self.is_finished {
+            return;
+        }
+        let added = self.prepared.iter().flat_map(|path| paths_in(path).unwrap_or_default());
+        for path in self.missing.drain(..).chain(added) {
+            let _removed = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
+        }
+        self.dir.remove_created();
+    }
+}
+
+/// Prints the name and the cluster of a new machine.
+pub(crate) fn report_founder(identity: &Identity, out: &mut dyn Write) -> io::Result<()> {
+    writeln!(
+        out,
+        "machine {} is the first machine of new cluster {}, which others can join",
+        Printable(&identity.name),
+        identity.cluster
+    )
+}
