@@ -20,7 +20,7 @@ use super::fill::{ReplayStart, next_entry};
 use super::handle::Past;
 use crate::replica::Permit;
 use crate::state::recent_commits::Ticket;
-use crate::state::replay::{Replay, ReplayError, Replayed as _};
+use crate::state::replay::{Replay, ReplayError};
 use crate::util::blocking::{blocking, spawn_busy};
 
 /// How long a replay waits for its client. Then it makes room for another one, and starts again when

@@ -17,11 +17,12 @@ use std::time::Duration;
 
 use etcd_log::{Digest, LogId, RaftIndex};
 use etcd_projections::Position;
+use etcd_projections::ReplayError::Diverged;
 use tokio::time::Instant;
 
 use super::fill::ReplayThrottle;
 use super::handle::Past;
-use crate::state::replay::{Replay, ReplayError, Replayed as _, SecondState};
+use crate::state::replay::{Replay, ReplayError, SecondState};
 
 /// How long a wrong checkpoint is ignored. Then it is tried again, as the state of this machine may
 /// have been wrong instead.
@@ -92,7 +93,7 @@ impl Past {
                 Ok(Some(step)) => step,
                 Ok(None) if next < end => break,
                 Ok(None) if replay.state().digest() == digest => return Ok(Confirmed::Upto(end)),
-                Ok(None) | Err(ReplayError::Diverged { .. }) => {
+                Ok(None) | Err(ReplayError::Check(Diverged { .. })) => {
                     return Ok(confirmed.map_or(Confirmed::Wrong, Confirmed::Upto));
                 }
                 // What precedes an unreadable entry is right nevertheless.

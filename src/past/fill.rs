@@ -17,7 +17,7 @@ use super::confirm::Confirmed;
 use super::gaps::{self, Gaps, MissingPart, Unfillable};
 use super::handle::Past;
 use crate::replica::Shutdown;
-use crate::state::replay::{Replay, ReplayError, Replayed as _, SecondState};
+use crate::state::replay::{Replay, ReplayError, SecondState};
 use crate::storage::checkpoint::{self, CheckpointFile};
 use crate::storage::events::{EventFiller, EventStore, Record};
 use crate::util::blocking::{blocking, spawn_busy};

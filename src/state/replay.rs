@@ -1,17 +1,11 @@
-//! Replay: applies a stream of committed entries to a state, and returns the commits.
+//! A replay beside the live state: applies a stream of committed entries, and returns the commits.
 //!
-//! Watches older than the ring and recovery use this. The live machine calls the same
-//! [`State::commit_entry`] from Raft's apply path.
-//!
-//! A replay beside the live state uses a [`SecondState`], which holds no second copy of the values.
+//! It uses a [`SecondState`], which holds no second copy of the values.
 
 use std::sync::Arc;
 
-use etcd_log::{Batch, Entry, IoError, LogError, RaftIndex};
-use etcd_projections::{
-    Commit, ComparedPlaceholder, Diverged, KeyChange, PartialState, RestoreError, State,
-    ValueStore as _,
-};
+use etcd_log::{Entry, IoError, LogError};
+use etcd_projections::{Commit, KeyChange, PartialState, RestoreError, State, ValueStore as _};
 use tokio_stream::{Stream, StreamExt as _};
 
 use super::published::StateReader;
@@ -19,33 +13,9 @@ use crate::storage::checkpoint::Contents;
 use crate::storage::value_file::ValueFile;
 
 /// A state, and the entries that are still to be applied to it.
-#[derive(Debug)]
-pub struct Replay<T, S> {
-    state: T,
+pub struct Replay<S> {
+    state: SecondState,
     entries: S,
-}
-
-/// A state that entries can be applied to.
-pub trait Replayed {
-    /// Returns the state. It may lack values.
-    fn state(&self) -> &State;
-
-    /// Applies the next entry.
-    ///
-    /// # Errors
-    ///
-    /// If the values that it needs are in a file that fails.
-    fn apply(&mut self, entry: RaftIndex, batch: Option<&Batch>) -> Result<Vec<Commit>, IoError>;
-}
-
-impl Replayed for State {
-    fn state(&self) -> &State {
-        self
-    }
-
-    fn apply(&mut self, entry: RaftIndex, batch: Option<&Batch>) -> Result<Vec<Commit>, IoError> {
-        Ok(self.commit_entry(entry, batch))
-    }
 }
 
 /// An earlier state beside the live one. Its long values are in a temporary file, and short ones are shared
@@ -80,15 +50,14 @@ impl SecondState {
             live: live.clone(),
         }))
     }
-}
 
-impl Replayed for SecondState {
-    fn state(&self) -> &State {
+    /// Returns the state. It may lack values.
+    pub fn state(&self) -> &State {
         self.partial.state()
     }
 
-    fn apply(&mut self, entry: RaftIndex, batch: Option<&Batch>) -> Result<Vec<Commit>, IoError> {
-        let commits = self.partial.commit_entry(entry, batch)?;
+    fn apply(&mut self, entry: &Entry) -> Result<Vec<Commit>, ReplayError> {
+        let commits = self.partial.replay_entry(entry)??;
         let live = self.live.now();
         for event in commits.iter().flat_map(|commit| &commit.changes).map(KeyChange::event) {
             if event.change.value().is_some_and(|value| value.len() < ValueFile::LONG_BYTES) {
@@ -109,17 +78,9 @@ pub enum ReplayError {
     /// The temporary file for the values of the state fails.
     #[error(transparent)]
     Values(#[from] IoError),
-    /// The replayed state differs from the check in an entry.
-    #[error("replaying the log gives another state at entry {raft_index}")]
-    Diverged {
-        /// The entry with the check.
-        raft_index: RaftIndex,
-        /// The position, and the two digests.
-        source: Diverged,
-    },
-    /// The log mixes redacted commands with later original ones.
+    /// The log contradicts itself, or the state at the start.
     #[error(transparent)]
-    Placeholder(#[from] ComparedPlaceholder),
+    Check(#[from] etcd_projections::ReplayError),
 }
 
 /// A replayed entry.
@@ -131,9 +92,9 @@ pub struct ReplayedEntry {
     pub commits: Vec<Commit>,
 }
 
-impl<T: Replayed, S: Stream<Item = Result<Arc<Entry>, LogError>> + Unpin> Replay<T, S> {
+impl<S: Stream<Item = Result<Arc<Entry>, LogError>> + Unpin> Replay<S> {
     /// Replays entries on top of a state, which must be the one before the first of them.
-    pub fn new(state: T, entries: S) -> Self {
+    pub fn new(state: SecondState, entries: S) -> Self {
         Self { state, entries }
     }
 
@@ -144,19 +105,12 @@ impl<T: Replayed, S: Stream<Item = Result<Arc<Entry>, LogError>> + Unpin> Replay
     /// If the log cannot be read or compares an erased value, or the state differs from a check in it.
     pub async fn next(&mut self) -> Result<Option<ReplayedEntry>, ReplayError> {
         let Some(entry) = self.entries.next().await.transpose()? else { return Ok(None) };
-        let raft_index = entry.id.index;
-        if let Some(check) = entry.batch().and_then(|batch| batch.check.as_ref()) {
-            let compared = self.state().compare(check);
-            compared.map_err(|source| ReplayError::Diverged { raft_index, source })?;
-        }
-        let batch = entry.batch().map(|batch| &**batch);
-        let commits = self.state.apply(raft_index, batch)?;
-        self.state().check_placeholders()?;
+        let commits = self.state.apply(&entry)?;
         Ok(Some(ReplayedEntry { entry, commits }))
     }
 
     /// Returns the current state.
-    pub fn into_state(self) -> T {
+    pub fn into_state(self) -> SecondState {
         self.state
     }
 
