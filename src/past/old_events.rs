@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use etcd_log::{Index, KeyPath, KeyRange};
+use etcd_log::{Index, KeyPath};
 use etcd_projections::{KeyChange, Position, TreeEvent};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -178,6 +178,16 @@ impl Past {
     }
 }
 
+/// What a watch reads. Other machines serve only events.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Events,
+    /// Also refreshes: after a position, or from the cursor on.
+    Refreshes(Option<Position>),
+    /// Complete changes, instead of events.
+    Changes(Interest),
+}
+
 /// Reads old events below a prefix, from a position on.
 #[derive(Debug)]
 pub(super) struct EventSource {
@@ -189,37 +199,12 @@ pub(super) struct EventSource {
     reached: Option<Position>,
     /// When the throttle permits the next read.
     free_at: Option<Instant>,
-    /// Whether refreshes are wanted too. Only this machine's own store has them.
-    has_refreshes: bool,
-    /// The range whose complete changes are wanted instead of events. Only this machine's own store has
-    /// them.
-    range: Option<KeyRange>,
-    /// Whether those changes need their previous values.
-    needs_previous: bool,
+    wanted: Wanted,
 }
 
 impl EventSource {
-    pub(super) fn new(past: Past, prefix: KeyPath, from: Index) -> Self {
-        Self {
-            past,
-            prefix,
-            from,
-            reached: None,
-            free_at: None,
-            has_refreshes: false,
-            range: None,
-            needs_previous: true,
-        }
-    }
-
-    /// Returns the complete changes of a range below the prefix instead of events.
-    pub(super) fn of_changes(self, range: KeyRange, needs_previous: bool) -> Self {
-        Self { range: Some(range), needs_previous, ..self }
-    }
-
-    /// Also returns refreshes, and starts after a position, or at the cursor without one.
-    pub(super) fn with_refreshes(self, reached: Option<Position>) -> Self {
-        Self { reached, has_refreshes: true, ..self }
+    pub(super) fn new(past: Past, prefix: KeyPath, from: Index, wanted: Wanted) -> Self {
+        Self { past, prefix, from, reached: None, free_at: None, wanted }
     }
 
     /// Returns the next part from the cursor on, waiting for it if necessary.
@@ -232,10 +217,7 @@ impl EventSource {
                 return Err(WatchError::Gone { cursor, oldest });
             }
             // Another machine may not know of an erasure yet.
-            if self.has_refreshes
-                || self.range.is_some()
-                || self.past.has_erased(&self.prefix, cursor)
-            {
+            if self.wanted != Wanted::Events || self.past.has_erased(&self.prefix, cursor) {
                 self.until_stored_here(cursor).await?;
                 continue;
             }
@@ -270,17 +252,6 @@ impl EventSource {
         Ok(())
     }
 
-    fn interest(&self) -> Interest {
-        match self.range.clone() {
-            Some(range) => Interest::Range {
-                range,
-                directory: self.prefix.clone(),
-                needs_previous: self.needs_previous,
-            },
-            None => Interest::below(&self.prefix),
-        }
-    }
-
     /// Returns the next part from this machine's store; `None` if it is not there.
     pub(super) async fn next_stored(&mut self, cursor: Cursor) -> Option<Part> {
         let (past, events) = (&self.past, self.past.events.clone()?);
@@ -292,11 +263,18 @@ impl EventSource {
         // Events before the oldest kept entry are gone, even if a file still has them. An entry that
         // is missing may only not be here yet.
         let is_all_kept = past.log.missing().is_some();
-        // A cursor does not tell which refreshes were read.
-        let after = if self.has_refreshes { self.reached } else { self.reached.take() };
+        let after = match self.wanted {
+            // A cursor does not tell which refreshes were read.
+            Wanted::Refreshes(start) => self.reached.or(start),
+            Wanted::Events | Wanted::Changes(_) => self.reached.take(),
+        };
+        let interest = match &self.wanted {
+            Wanted::Changes(interest) => interest.clone(),
+            Wanted::Events | Wanted::Refreshes(_) => Interest::below(&self.prefix),
+        };
+        let is_range = matches!(self.wanted, Wanted::Changes(_));
         let oldest = past.log.oldest().1;
-        let (interest, begun) = (self.interest(), Instant::now());
-        let is_range = self.range.is_some();
+        let begun = Instant::now();
         let reading = move || {
             let after = after.or_else(|| position_before(&events, cursor));
             let after = after.filter(|after| is_all_kept || after.index >= oldest)?;
@@ -318,9 +296,9 @@ impl EventSource {
         let (mut events, mut changes) = (Vec::new(), Vec::new());
         for record in chunk.stored {
             match record.kind {
-                RecordKind::Change(change) if self.range.is_some() => changes.push(change),
+                RecordKind::Change(change) if is_range => changes.push(change),
                 RecordKind::Change(change) => events.push(Arc::clone(change.event())),
-                RecordKind::Refresh(it) if self.has_refreshes => {
+                RecordKind::Refresh(it) if matches!(self.wanted, Wanted::Refreshes(_)) => {
                     events.push(Arc::clone(it.event()));
                 }
                 RecordKind::Refresh(_) | RecordKind::Command | RecordKind::Tick => {}

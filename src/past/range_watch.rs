@@ -18,9 +18,10 @@ use super::cursor::{Cursor, WatchError};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::{Past, Present};
-use super::old_events::{EventSource, OldEvents, WaitingBytes};
+use super::old_events::{EventSource, OldEvents, WaitingBytes, Wanted};
 use crate::replica::Permit;
 use crate::state::watch_hub::Listener;
+use crate::storage::events::Interest;
 
 /// The number of changes after which no further commit is added to those that are returned together.
 const MANY_CHANGES: usize = 1000;
@@ -220,7 +221,7 @@ impl RangeWatch {
     /// Reads the ring to its end, or until the changes are many. Returns the revision at its end; `None`
     /// if it does not reach back far enough.
     fn read_ring(&mut self) -> Option<Revision> {
-        // First: it is at most one more than the last event of the state.
+        // Ask the listener before reading the state, so that the state has all events before `next`.
         let next = self.listener.next_from(self.cursor?);
         if self.old_events.is_none() {
             // Also if that event has left the ring. The last one may be hours older.
@@ -267,8 +268,13 @@ impl RangeWatch {
         // The ring begins after skipped numbers, so each watch from before them gets here.
         cursor.check_after(Skipped::of(self.past.published.now().state.tree()))?;
         let old_events = self.old_events.get_or_insert_with(|| {
-            let source = EventSource::new(self.past.clone(), self.directory.clone(), Index(0));
-            Box::new(OldEvents::new(source.of_changes(self.range.clone(), self.needs_previous)))
+            let wanted = Wanted::Changes(Interest::Range {
+                range: self.range.clone(),
+                directory: self.directory.clone(),
+                needs_previous: self.needs_previous,
+            });
+            let prefix = self.directory.clone();
+            Box::new(OldEvents::new(EventSource::new(self.past.clone(), prefix, Index(0), wanted)))
         });
         let part = old_events.next(cursor).await?;
         for change in &part.changes {

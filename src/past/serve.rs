@@ -12,7 +12,7 @@ use tokio_stream::StreamExt as _;
 
 use super::cursor::Cursor;
 use super::handle::Past;
-use super::old_events::EventSource;
+use super::old_events::{EventSource, Wanted};
 use crate::peers::{HistoryRequest, Incoming, PeerRefusal, Response, encode_entries};
 use crate::replica::is_confirmed;
 use crate::util::error_chain::ErrorChain;
@@ -40,7 +40,7 @@ impl Past {
             return Err(PeerRefusal::NotReady);
         }
         let mut cursor = number.map_or(Cursor::Index(index), Cursor::Number);
-        let mut source = EventSource::new(self.clone(), prefix, index);
+        let mut source = EventSource::new(self.clone(), prefix, index, Wanted::Events);
         let mut sent_at = Instant::now();
         loop {
             // The throttle may delay it.

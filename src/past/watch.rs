@@ -26,7 +26,7 @@ use tokio::sync::futures::Notified;
 
 use super::cursor::{Cursor, WatchError};
 use super::handle::Past;
-use super::old_events::{EventSource, OldEvents, Part};
+use super::old_events::{EventSource, OldEvents, Part, Wanted};
 use crate::replica::{Permit, Shutdown};
 use crate::state::filter::Filter;
 use crate::state::watch_hub::Listener;
@@ -89,16 +89,6 @@ impl Behind {
         Box::new(Self { old_events, waiting, part: None, read_upto })
     }
 
-    /// Makes the state of a watch that asks for refreshes. `now` is the current position.
-    fn with_refreshes(source: EventSource, cursor: Cursor, now: Position) -> Box<Self> {
-        let is_past = match cursor {
-            Cursor::Number(number) => number <= now.event,
-            Cursor::Index(index) => index <= now.index,
-        };
-        let from = (!is_past).then_some(now);
-        Self::new(source.with_refreshes(from), Some(from.unwrap_or_default()))
-    }
-
     /// Returns whether a watch that asks for refreshes has something to read; `None` for all others.
     fn has_more(&self, now: Position) -> Option<bool> {
         Some(!self.waiting.is_empty() || self.read_upto? < now)
@@ -130,8 +120,14 @@ impl Watch {
         };
         let (has_begun, shutdown) = (from_index == Index(0), past.shutdown.clone());
         let behind = filter.actions.refresh.then(|| {
-            let source = EventSource::new(past.clone(), filter.prefix.clone(), from_index);
-            Behind::with_refreshes(source, cursor, now)
+            let is_past = match cursor {
+                Cursor::Number(number) => number <= now.event,
+                Cursor::Index(index) => index <= now.index,
+            };
+            let after = (!is_past).then_some(now);
+            let wanted = Wanted::Refreshes(after);
+            let source = EventSource::new(past.clone(), filter.prefix.clone(), from_index, wanted);
+            Behind::new(source, Some(after.unwrap_or_default()))
         });
         Self {
             past,
@@ -250,7 +246,8 @@ impl Watch {
         let now = self.past.published.position();
         let behind = self.behind.get_or_insert_with(|| {
             let prefix = self.filter.prefix.clone();
-            let source = EventSource::new(self.past.clone(), prefix, self.from_index);
+            let source =
+                EventSource::new(self.past.clone(), prefix, self.from_index, Wanted::Events);
             Behind::new(source, None)
         });
         let cursor = self.cursor;
