@@ -136,7 +136,7 @@ impl SeriesEraser<'_> {
 
 /// Carries out the erasures after `done` in a fetched series. Returns the newest one.
 fn redact_directory(dir: &Path, done: Index, pace: &mut Pace) -> Result<Index, EraseError> {
-    // The call that a failure of the log concerns returns an error.
+    // The log needs no handler for fatal errors: a failed rewrite returns its error to the pass.
     let options =
         WalOptions::new(dir.join("wal"), dir.join("archive"), NodeId::random(), Arc::new(drop));
     let (log, _) = Wal::open(&WalOptions { retain: Retain::Forever, segment_bytes: 0, ..options })?;

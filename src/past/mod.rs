@@ -11,9 +11,9 @@
 //!                     └─▶ restore   the difference from now to then, as one command
 //! ```
 //!
-//! The event store is a projection of the log. Nothing here replays the log for a request: the cost
-//! depends on the number of events at the requested keys, not on the size of the tree or of the
-//! log, and blocks without such events are skipped.
+//! The event store is a projection of the log. The cost of a read depends on the number of events at the
+//! requested keys, not on the size of the tree or of the log: blocks without such events are skipped.
+//! The stream of commits needs more than events, so it replays the log from a checkpoint (`commits`).
 //!
 //! The store has gaps after an upgrade, after damage, and on a new machine. They are filled in the
 //! background, the part that a request waits for first (`gaps`, `fill`). Meanwhile, watches read

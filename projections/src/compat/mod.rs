@@ -1,5 +1,7 @@
-//! What programs of version 0.5.4 and earlier use, on top of commits. All of it is deprecated, and the
-//! fold does not depend on it.
+//! What programs of version 0.5.4 and earlier use, on top of commits. Its public items are deprecated.
+//!
+//! The state still depends on it: checkpoints store requests in its form, and the tree, the ring and the
+//! records of requests cache what deprecated methods lend out.
 #![expect(deprecated, reason = "this module defines the deprecated items")]
 
 pub(crate) mod functions;
