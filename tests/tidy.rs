@@ -51,6 +51,9 @@ const FOLDERS: Order<'_> = &[
     &["main", "lib"],
 ];
 
+/// Scripted machines join a cluster as a server does.
+const UPWARDS: &[(&str, &str)] = &[("node/scripts/host.rs", "server/join.rs")];
+
 /// The folders and files of `log/src/`.
 const FOLDERS_OF_THE_LOG: Order<'_> = &[
     &["types"],
@@ -202,7 +205,7 @@ fn imports_point_downwards_without_cycles() {
         let errors: Vec<_> = errors.iter().map(|error| format!("{below}/{error}")).collect();
         assert!(errors.is_empty(), "{}", errors.join("\n"));
     };
-    check("src", FOLDERS, &[]);
+    check("src", FOLDERS, UPWARDS);
     check("log/src", FOLDERS_OF_THE_LOG, UPWARDS_IN_THE_LOG);
     check("projections/src", FOLDERS_OF_PROJECTIONS, UPWARDS_IN_PROJECTIONS);
     check("follow/src", FILES_OF_FOLLOW, &[]);

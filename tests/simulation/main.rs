@@ -59,7 +59,6 @@ mod past;
 mod probe;
 mod reads;
 mod real_log;
-mod scripts;
 #[path = "../support/timeout.rs"]
 mod timeout;
 mod users;

@@ -1,6 +1,7 @@
-//! The log of a scripted machine: in memory, with a disk that can hang, and a history that can be
-//! truncated.
+//! The disk of a scripted machine, in memory. Its syncs can hang, its history can be truncated, and
+//! unsynced writes are lost when the process is killed.
 
+use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,72 +10,149 @@ use etcd_log::{
     Done, Entry, Index, LogError, LogId, LogState, LogStorage, MemoryLog, RaftIndex, Write,
 };
 use futures_util::FutureExt as _;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{advance, sleep};
 
 use crate::util::lock::lock;
 
-/// A log in memory, which survives a restart of its machine. Clones share it.
-#[derive(Clone, Debug)]
+/// A disk. Clones share it.
+#[derive(Clone, Default)]
 pub(super) struct Disk {
-    memory: MemoryLog,
-    state: Arc<Mutex<State>>,
+    contents: Arc<Mutex<Contents>>,
+    /// While the disk hangs, the number of writes after which it does.
+    hangs_after: watch::Sender<Option<usize>>,
 }
 
 #[derive(Default)]
-struct State {
-    /// The callbacks of writes that are not durable yet, while the disk hangs.
-    waiting: Option<Vec<Done>>,
+struct Contents {
+    /// The writes, each with the last entry that was known to be committed at that time.
+    written: Vec<(Write, Option<LogId>)>,
+    committed: Option<LogId>,
+    synced: usize,
+    /// How many times the machine was killed. Writes of earlier processes are ignored.
+    kills: u32,
     /// The first entry that is kept as history.
     first: RaftIndex,
+    /// The first entry that the script has not shown yet.
+    unshown: RaftIndex,
 }
 
-impl std::fmt::Debug for State {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("State").field("first", &self.first).finish_non_exhaustive()
+impl Contents {
+    fn replay(&self) -> MemoryLog {
+        let memory = MemoryLog::new();
+        for (write, committed) in &self.written {
+            memory.write(write.clone(), Box::new(drop));
+            if let Some(upto) = committed {
+                memory.note_committed(*upto);
+            }
+        }
+        memory
     }
 }
 
 impl Disk {
-    /// Makes a log with these entries.
-    pub(super) fn with(entries: Vec<Arc<Entry>>) -> Self {
-        let disk = Self { memory: MemoryLog::new(), state: Arc::default() };
-        disk.memory.write(Write::Append(entries), Box::new(drop));
-        disk
+    /// Makes a disk whose log has this entry.
+    pub(super) fn with(entry: Entry) -> Self {
+        let written = vec![(Write::Append(vec![Arc::new(entry)]), None)];
+        let contents = Contents { written, synced: 1, ..Contents::default() };
+        Self { contents: Arc::new(Mutex::new(contents)), ..Self::default() }
     }
 
-    /// Makes the disk hang: no write becomes durable.
-    pub(super) fn pause(&self) {
-        lock(&self.state).waiting.get_or_insert_default();
+    pub(super) fn hang(&self) {
+        self.hangs_after.send_replace(Some(0));
     }
 
-    /// Completes all writes since then.
-    pub(super) fn resume(&self) {
-        let waiting = lock(&self.state).waiting.take();
-        for done in waiting.into_iter().flatten() {
-            sync(done);
-        }
+    /// Completes the writes so far, and hangs again.
+    pub(super) fn step(&self) {
+        self.hangs_after.send_replace(Some(lock(&self.contents).written.len()));
+    }
+
+    pub(super) fn wake(&self) {
+        self.hangs_after.send_replace(None);
     }
 
     /// Drops the history before an entry.
     pub(super) fn keep_from(&self, first: RaftIndex) {
-        lock(&self.state).first = first;
+        lock(&self.contents).first = first;
     }
 
-    /// Returns the available entries from one on.
-    pub(super) fn since(&self, first: RaftIndex) -> Vec<Arc<Entry>> {
-        let first = first.max(LogStorage::first(&self.memory));
-        self.memory.entries(first..RaftIndex(u64::MAX), usize::MAX).unwrap()
+    /// Loses the unsynced writes.
+    pub(super) fn kill(&self) {
+        let contents = &mut *lock(&self.contents);
+        contents.kills += 1;
+        contents.written.truncate(contents.synced);
+        contents.committed = contents.written.last().and_then(|(_, committed)| *committed);
+    }
+
+    /// Returns the entries after those of the last call.
+    pub(super) fn new_entries(&self) -> Vec<Arc<Entry>> {
+        let mut contents = lock(&self.contents);
+        let memory = contents.replay();
+        let first = contents.unshown.max(LogStorage::first(&memory));
+        let entries = memory.entries(first..RaftIndex(u64::MAX), usize::MAX).unwrap();
+        contents.unshown = entries.last().map_or(first, |last| last.id.index.next());
+        entries
+    }
+
+    /// Opens the log for a new process.
+    pub(super) fn open(&self, sync_time: Duration) -> ScriptLog {
+        let contents = lock(&self.contents);
+        let (unsynced, callbacks) = mpsc::unbounded_channel();
+        let memory = contents.replay();
+        let log = ScriptLog { memory, disk: self.clone(), kills: contents.kills, unsynced };
+        tokio::spawn(log.clone().sync(callbacks, sync_time));
+        log
     }
 }
 
-/// Completes a write. That takes a microsecond: openraft would wait for its timer after two at one instant.
-fn sync(done: Done) {
-    let _yielded = tokio::time::advance(Duration::from_micros(1)).now_or_never();
-    done(Ok(()));
+/// The log of a machine while its process runs.
+#[derive(Clone)]
+pub(super) struct ScriptLog {
+    memory: MemoryLog,
+    disk: Disk,
+    kills: u32,
+    unsynced: mpsc::UnboundedSender<Done>,
 }
 
-impl LogStorage for Disk {
+impl ScriptLog {
+    /// Syncs everything written before the sync began, and then acknowledges it.
+    async fn sync(self, mut callbacks: mpsc::UnboundedReceiver<Done>, time: Duration) {
+        let mut hangs_after = self.disk.hangs_after.subscribe();
+        while let Some(first) = callbacks.recv().await {
+            let mut waiting = vec![first];
+            waiting.extend(from_fn(|| callbacks.try_recv().ok()));
+            let written = lock(&self.disk.contents).written.len();
+            if !time.is_zero() {
+                sleep(time).await;
+            }
+            hangs_after.wait_for(|max| max.is_none_or(|max| written <= max)).await.unwrap();
+            if !self.unless_killed(|contents| contents.synced = written) {
+                return;
+            }
+            if time.is_zero() {
+                // openraft would wait for its timer after two syncs at one instant.
+                let _yielded = advance(Duration::from_micros(1)).now_or_never();
+            }
+            for done in waiting {
+                done(Ok(()));
+            }
+        }
+    }
+
+    /// Changes the disk if this process still runs, and returns whether it does.
+    fn unless_killed(&self, change: impl FnOnce(&mut Contents)) -> bool {
+        let mut contents = lock(&self.disk.contents);
+        let runs = contents.kills == self.kills;
+        if runs {
+            change(&mut contents);
+        }
+        runs
+    }
+}
+
+impl LogStorage for ScriptLog {
     fn state(&self) -> LogState {
-        let first = LogStorage::first(self);
+        let first = self.first();
         let state = self.memory.state();
         let Ok(before) = self.memory.entries(RaftIndex(0)..first, usize::MAX) else {
             return state;
@@ -88,7 +166,7 @@ impl LogStorage for Disk {
         range: Range<RaftIndex>,
         max_bytes: usize,
     ) -> Result<Vec<Arc<Entry>>, LogError> {
-        let first = LogStorage::first(self);
+        let first = self.first();
         if range.start < first {
             return Err(LogError::NoLongerKept { wanted: range.start, first });
         }
@@ -96,15 +174,14 @@ impl LogStorage for Disk {
     }
 
     fn write(&self, write: Write, done: Done) {
-        self.memory.write(write, Box::new(drop));
-        if let Some(waiting) = &mut lock(&self.state).waiting {
-            return waiting.push(done);
-        }
-        sync(done);
+        self.memory.write(write.clone(), Box::new(drop));
+        self.unless_killed(|contents| contents.written.push((write, contents.committed)));
+        // The receiver is gone after a kill.
+        let _sent = self.unsynced.send(done);
     }
 
     fn first(&self) -> RaftIndex {
-        let first = lock(&self.state).first;
+        let first = lock(&self.disk.contents).first;
         // After a received checkpoint, the history before it is missing.
         self.memory.state().missing.map_or(first, |missing| first.max(missing.index.next()))
     }
@@ -115,5 +192,6 @@ impl LogStorage for Disk {
 
     fn note_committed(&self, upto: LogId) {
         self.memory.note_committed(upto);
+        self.unless_killed(|contents| contents.committed = Some(upto));
     }
 }

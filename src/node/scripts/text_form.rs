@@ -1,10 +1,17 @@
-//! The text form of messages, roles and memberships.
+//! The text form of messages, roles, memberships, log entries, events and keys.
 
-use etcd::consensus::{Consensus, Role};
-use etcd::peers::{
+use etcd_log::{
+    Command, Entry, KeyPath, LogId, LogTime, MemberChange, Membership, NodeId, Payload, Vote,
+};
+use etcd_projections::{State, TreeChange, TreeEntry, TreeEvent};
+
+use crate::consensus::{Consensus, Role};
+use crate::peers::{
     Appended, LeaderHint, MemberAction, PeerRefusal, Request, Response, decode_entries,
 };
-use etcd_log::{LogId, MemberChange, Membership, NodeId, Vote};
+
+/// A batch with more commands than this is summarized.
+const MAX_NAMED: usize = 6;
 
 /// Formats a request; `None` if it is irrelevant to the scripts.
 pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
@@ -51,7 +58,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
     })
 }
 
-pub(super) fn action(action: &MemberAction) -> &'static str {
+fn action(action: &MemberAction) -> &'static str {
     match action {
         MemberAction::Lead => "hand over to",
         MemberAction::Change(MemberChange::Add { .. }) => "add",
@@ -122,4 +129,63 @@ pub(super) fn group(membership: &Membership) -> String {
     let learners = names(&mut membership.nodes.keys().filter(is_learner));
     let learners = if learners.is_empty() { learners } else { format!(" learners {learners}") };
     format!("voters {voters}{learners}")
+}
+
+pub(super) fn entry(entry: &Entry) -> String {
+    let what = match &entry.payload {
+        Payload::Blank => "blank".to_owned(),
+        Payload::Membership(_) => "members".to_owned(),
+        Payload::Batch(batch) => {
+            let time = seconds(batch.time);
+            let commands: Vec<_> = batch.commands.iter().map(command).collect();
+            match &commands[..] {
+                [] => format!("tick at {time}"),
+                [first, .., last] if commands.len() > MAX_NAMED => {
+                    format!("at {time}: {} commands, {first} to {last}", commands.len())
+                }
+                _ => format!("at {time}: {}", commands.join(", ")),
+            }
+        }
+    };
+    format!("{} of {} {what}", entry.id.index, entry.id.term)
+}
+
+fn command(logged: &Command) -> String {
+    match logged {
+        Command::Set { key, ttl: None, .. } => format!("set {key}"),
+        Command::Set { key, ttl: Some(ttl), .. } => format!("set {key} ttl={}", ttl.get()),
+        Command::Delete { key } => format!("delete {key}"),
+        Command::As(once) => format!("{} as {}", command(&once.command), once.id),
+        Command::By(authored) => format!("{} by {}", command(&authored.command), authored.user),
+        // Every client has an address.
+        Command::From(addressed) => command(&addressed.command),
+        Command::Sync { .. } => "sync".to_owned(),
+        Command::Join(machine) => format!("join {}", machine.name),
+        Command::Lease { id, .. } => format!("lease {id}"),
+        Command::ShiftLeases(_) => "shift leases".to_owned(),
+        other => format!("{other:?}"),
+    }
+}
+
+pub(super) fn event(event: &TreeEvent) -> String {
+    let TreeEvent { number, index, key, change, .. } = event;
+    let change = match change {
+        TreeChange::Set { value, .. } => format!("set {key}={value}"),
+        TreeChange::Delete { .. } => format!("delete {key}"),
+        TreeChange::Expire { .. } => format!("expire {key}"),
+        other => format!("{other:?} {key}"),
+    };
+    format!("{number} {index} {change}")
+}
+
+pub(super) fn key(state: &State, key: &KeyPath) -> String {
+    match state.tree().entry(key) {
+        Some(TreeEntry::File { value, .. }) => format!("{key}={value}"),
+        Some(TreeEntry::Directory) => format!("{key} is a directory"),
+        None => format!("{key} does not exist"),
+    }
+}
+
+pub(super) fn seconds(time: LogTime) -> String {
+    format!("{}.{:03}s", time.0 / 1_000_000_000, time.0 / 1_000_000 % 1000)
 }
