@@ -13,7 +13,7 @@ use super::clients::Clients;
 use super::transport::connection_state::ConnectionState;
 use super::transport::grpc::{self, Code, Failure, GrpcBody};
 use super::transport::grpc_request::GrpcRequest;
-use super::v3::{self, Call, Metadata, Protobuf, StreamSettings};
+use super::v3::{self, Call, Metadata, Protobuf, Stream, StreamSettings};
 use crate::metrics::CountedCall;
 
 const CROSS_SITE: Failure = Failure(
@@ -58,7 +58,8 @@ async fn call(
     let timeout = metadata.timeout().unwrap_or_default();
     let (uri, body) = GrpcRequest::split(request);
     let method = uri.path();
-    let body = match v3::route_stream(&client, method, body, &connection, settings, counted) {
+    let stream = Stream { client: &client, connection: &connection, settings, counted };
+    let body = match v3::route_stream(method, stream, body) {
         Ok(response) => return Ok(response),
         Err(body) => body,
     };

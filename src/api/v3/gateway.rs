@@ -13,8 +13,8 @@ use hyper::{Method, header};
 use serde_json::json;
 
 use super::form::{GatewayError, Json, check, line};
-use super::streams::{StreamSettings, route_stream, until_late};
-use super::{Call, ETCD_VERSION, Metadata, error, may_wait, methods, route};
+use super::streams::{Stream, StreamSettings, until_late};
+use super::{Call, ETCD_VERSION, Metadata, error, may_wait, methods, route, route_stream};
 use crate::api::transport::body::BodyError;
 use crate::api::transport::response::Response;
 use crate::api::v1::api_request::ApiRequest;
@@ -73,7 +73,8 @@ pub(in crate::api) async fn gateway(
     metadata.check_leader(client)?;
     let (timeout, requires_leader) = (metadata.timeout()?, metadata.requires_leader());
     let settings = StreamSettings { notify_interval, requires_leader, timeout };
-    let body = match route_stream(client, method, body, &connection, settings, counted) {
+    let stream = Stream { client, connection: &connection, settings, counted };
+    let body = match route_stream(method, stream, body) {
         Ok(response) => return response,
         Err(body) => body,
     };

@@ -19,9 +19,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use super::error;
 use super::form::{GatewayError, in_snake_case, last_line, line};
-use super::watch::watch;
-use super::{election, error, lease, range_stream, snapshot};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Failure, GrpcBody};
 use crate::api::transport::grpc_request::{GrpcRequest, Requests};
@@ -45,42 +44,17 @@ pub(in crate::api) struct StreamSettings {
     pub(in crate::api) timeout: Option<Duration>,
 }
 
-/// Responds to a call of such a method; a stream that begins takes over `counted`. Returns the body if it
-/// is another method.
-pub(in crate::api) fn route_stream<B: StreamBody>(
-    client: &Client,
-    method: &str,
-    body: B,
-    connection: &Arc<ConnectionState>,
-    settings: StreamSettings,
-    counted: &mut CountedCall,
-) -> Result<B::Response, B> {
-    let stream = Stream { client, connection, settings, counted };
-    Ok(match method {
-        "/etcdserverpb.Watch/Watch" => {
-            let interval = settings.notify_interval;
-            serve(stream, body, |client, requests, responses| {
-                watch(client, requests, responses, interval)
-            })
-        }
-        "/etcdserverpb.KV/RangeStream" => serve(stream, body, range_stream::range_stream),
-        "/etcdserverpb.Lease/LeaseKeepAlive" => serve(stream, body, lease::keep_alive),
-        "/etcdserverpb.Maintenance/Snapshot" => serve(stream, body, snapshot::snapshot),
-        "/v3electionpb.Election/Observe" => serve(stream, body, election::observe),
-        _ => return Err(body),
-    })
-}
-
 /// What all streams have in common.
-struct Stream<'c> {
-    client: &'c Client,
-    connection: &'c Arc<ConnectionState>,
-    settings: StreamSettings,
-    counted: &'c mut CountedCall,
+pub(in crate::api) struct Stream<'c> {
+    pub(in crate::api) client: &'c Client,
+    pub(in crate::api) connection: &'c Arc<ConnectionState>,
+    pub(in crate::api) settings: StreamSettings,
+    /// A stream that begins takes this over.
+    pub(in crate::api) counted: &'c mut CountedCall,
 }
 
 /// Serves a stream with a method until it ends, its time is over, the machine shuts down, or a required leader is missing.
-fn serve<B, Q, A, F>(
+pub(super) fn serve<B, Q, A, F>(
     Stream { client, connection, settings, counted }: Stream<'_>,
     body: B,
     method: impl FnOnce(Client, Requests<Q>, ResponseSender<A>) -> F,
