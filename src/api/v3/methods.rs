@@ -50,6 +50,19 @@ macro_rules! methods {
                 _ => Err(body),
             }
         }
+
+        /// Returns the codecs of each method's request and response, in the order of `METHODS`.
+        #[cfg(test)]
+        pub(super) fn codecs(settings: super::StreamSettings) -> Vec<super::descriptors::Codecs> {
+            use super::descriptors::Codecs;
+            vec![
+                $(Codecs::of_unary($f_handler),)*
+                $(Codecs::of_unary($u_handler),)*
+                $(Codecs::of_stream(|client, requests, responses| {
+                    $s_handler(client, requests, responses $(, settings.$setting)?)
+                }),)*
+            ]
+        }
     };
 }
 

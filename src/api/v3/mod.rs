@@ -9,6 +9,8 @@
 
 mod auth;
 mod cluster;
+#[cfg(test)]
+mod descriptors;
 mod due_watches;
 mod election;
 mod error;

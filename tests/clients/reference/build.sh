@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds the etcd that go.mod names, and a program with its Go client, unless they are built already. Prints
-# the folder with both. Exits with status 3 if Go is missing or too old, or cannot fetch the modules.
+# Builds the etcd that go.mod names, a program with its Go client, and one with its descriptors, unless they are built
+# already. Prints their folder. Exits with status 3 if Go is missing or too old, or cannot fetch the modules.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 module=tests/clients/reference
 
 # Other sources give another folder.
-sources=$(cat "$module/go.sum" "$module/client/main.go" | cksum | cut -d' ' -f1)
+sources=$(cat "$module/go.sum" "$module"/*/main.go | cksum | cut -d' ' -f1)
 place="$(realpath -m "${CARGO_TARGET_DIR:-target}")/clients/reference-$sources"
 
 build() {
@@ -19,6 +19,7 @@ if [ ! -x "$place/client" ]; then
   go -C "$module" mod download >&2 || exit 3
   mkdir -p "$place"
   build etcd go.etcd.io/etcd/server/v3
+  build samples ./samples
   build client ./client
 fi
 echo "$place"
