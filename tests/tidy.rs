@@ -225,6 +225,29 @@ fn tests_that_may_hang_have_a_timeout() {
     assert!(found > 20, "{found} tests of tokio or of a script");
 }
 
+/// Such an arm aborts the process. With the lint, clippy reports one that covers an existing variant.
+#[test]
+fn functions_with_an_unknown_variant_arm_deny_wildcards() {
+    const LINT: &str = "#[deny(clippy::wildcard_enum_match_arm)]";
+    let mut unchecked = Vec::new();
+    for path in files("src") {
+        let text = fs::read_to_string(&path).unwrap();
+        let lines: Vec<_> = text.lines().collect();
+        let mut has_lint = false;
+        for pair in tokens::tokens(&text).windows(2) {
+            let line = pair[0].line;
+            match pair[0].text {
+                "fn" if pair[1].is_word() => has_lint = lines[line - 2].trim() == LINT,
+                "unknown_variant" if pair[1].text == "(" && !has_lint => {
+                    unchecked.push(format!("{}:{line}", path.display()));
+                }
+                _ => {}
+            }
+        }
+    }
+    assert!(unchecked.is_empty(), "put {LINT} directly above the function of {unchecked:#?}");
+}
+
 #[test]
 fn scripts_begin_with_their_claim_and_are_short() {
     for below in

@@ -3,16 +3,18 @@
 
 use std::sync::{Arc, LazyLock};
 
-use etcd_log::{Command, KeyPath, SetBytes, TestAndSet};
+use etcd_log::{Command, KeyPath, SetBytes, TestAndSet, Tested};
 use etcd_projections::{
     Commit, KeyChange, RecordedResult, Refusal, TreeChange, TreeEvent, Value, unknown_variant,
 };
 
 /// Returns the key whose previous value the result of a command contains.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
     match command.inner() {
         Command::Set { key, .. }
         | Command::TestAndSet(TestAndSet { key, .. })
+        | Command::Tested(Tested { key, .. })
         | Command::SetBytes(SetBytes { key, .. })
         | Command::Delete { key }
         | Command::DeleteTree { key }
@@ -24,7 +26,9 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::Txn(_)
         | Command::Compact { .. }
         | Command::Alarm { .. }
-| Command::Erase(_) | Command::Retain { .. }
+        | Command::Erase(_)
+        | Command::Retain { .. }
+        | Command::Refused {}
         | Command::Skip {}
         | Command::Lease { .. }
         | Command::ExtendLeases { .. }
@@ -76,6 +80,7 @@ fn redact_refusal(refusal: &mut Refusal) {
 }
 
 /// Removes the previous value from an event.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn redacted_event(event: &TreeEvent) -> Arc<TreeEvent> {
     let change = match event.change.clone() {
         TreeChange::Set { value, prev, deadline } => {
@@ -83,7 +88,7 @@ pub(super) fn redacted_event(event: &TreeEvent) -> Arc<TreeEvent> {
         }
         TreeChange::Delete { deadline, .. } => TreeChange::Delete { prev: nothing(), deadline },
         TreeChange::Expire { deadline, .. } => TreeChange::Expire { prev: nothing(), deadline },
-        change @ (TreeChange::DeleteDir | TreeChange::Refresh { .. }) => change,
+        TreeChange::DeleteDir | TreeChange::Refresh { .. } => event.change.clone(),
         change => unknown_variant(&change),
     };
     Arc::new(TreeEvent { change, ..event.clone() })
@@ -103,7 +108,7 @@ pub(crate) fn is_removed(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use etcd_log::{Batch, LogTime, TestAndSet, Ttl};
+    use etcd_log::{Batch, LogTime, TestAndSet, TestedChange, Ttl};
     use etcd_projections::State;
 
     use super::*;
@@ -139,6 +144,14 @@ mod tests {
             redact(&mut commit);
             assert!(!format!("{commit:?}").contains("canary"), "{command:?}");
         }
+    }
+
+    #[test]
+    fn commands_of_an_erasure_are_known() {
+        let key = KeyPath::clean("/a").unwrap();
+        let tested = Tested { key: key.clone(), missed: None, then: TestedChange::Delete };
+        assert_eq!(key_with_previous(&Command::Tested(tested)), Some(&key));
+        assert_eq!(key_with_previous(&Command::Refused {}), None);
     }
 
     #[test]

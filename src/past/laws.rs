@@ -216,6 +216,7 @@ proptest! {
 
     /// Applying the events of a history leads to the state. Read backwards, it has the same events.
     #[test]
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn history_leads_to_the_state(
         log in log(),
         restores in restores(),
@@ -234,7 +235,7 @@ proptest! {
             match &event.change {
                 TreeChange::Set { value, .. } => drop(held.insert(event.key.clone(), value.clone())),
                 TreeChange::Delete { .. } | TreeChange::Expire { .. } => drop(held.remove(&event.key)),
-                TreeChange::DeleteDir => {}
+                TreeChange::DeleteDir | TreeChange::Refresh { .. } => {}
                 change => unknown_variant(change),
             }
         }

@@ -171,6 +171,7 @@ pub fn is_valid_join_token(access: &Access, id: TokenId, secret: &str) -> bool {
 }
 
 /// Returns the user of a valid token.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn token_user(access: &Access, id: TokenId, secret: &str) -> Option<Principal> {
     let token = access.token(id).filter(|token| verify_token(secret, &token.secret))?;
     match &token.of {

@@ -65,6 +65,7 @@ impl Actions {
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn include(self, change: &TreeChange) -> bool {
         match change {
             TreeChange::Set { .. } => self.set,

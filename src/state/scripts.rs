@@ -351,6 +351,7 @@ fn stand(published: &Published) -> String {
     format!("{index} {event}, applied {applied}")
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn commit_shown(commit: &Commit) -> String {
     let event = match (&commit.result, commit.events().next()) {
         (Err(why), _) => return format!("{} refused: {why}", commit.position.index),

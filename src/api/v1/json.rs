@@ -106,6 +106,7 @@ fn streamed_line(event: &TreeEvent) -> EventLine<'_> {
     line
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn event_line(event: &TreeEvent, written: fn(LogTime) -> String) -> EventLine<'_> {
     let expiration = event.change.deadline().map(written);
     match &event.change {

@@ -256,6 +256,7 @@ fn start_of(cursor: Cursor) -> (&'static str, u64) {
 }
 
 /// Describes which permission is missing.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(in crate::api) fn not_permitted(denied: &Denied) -> String {
     let Denied { by, wanted: permission } = denied;
     let Some(user) = by else { return "User Or Token Required".to_owned() };
@@ -297,6 +298,7 @@ impl From<BodyError> for Problem {
 }
 
 impl From<Refusal> for Problem {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(refusal: Refusal) -> Self {
         let conflict = ErrorCode::Conflict;
         let (code, text) = match refusal {
@@ -320,6 +322,7 @@ impl From<Refusal> for Problem {
             }
             Refusal::LeaseFull(id) => (conflict, format!("Too Many Keys Have The Lease {id}")),
             Refusal::NothingToDo => (conflict, "Nothing To Do".to_owned()),
+            Refusal::Erased => (conflict, "Refused: The Reason Was Erased".to_owned()),
             Refusal::Repeated(first) => {
                 let index = first.index.0;
                 (conflict, format!("Duplicate Request: Refused At Index {index}, Reason Expired"))
@@ -430,6 +433,11 @@ impl From<WriteError> for Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refusal_with_an_erased_reason_is_a_conflict() {
+        assert_eq!(Problem::from(Refusal::Erased).code, ErrorCode::Conflict);
+    }
 
     #[test]
     fn name_of_a_field_is_cut_between_characters() {

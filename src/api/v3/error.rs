@@ -1,6 +1,6 @@
 //! Errors: etcd's gRPC codes and texts, which clients compare.
 
-use etcd_projections::{Denied, Refusal};
+use etcd_projections::{Denied, Refusal, unknown_variant};
 
 use crate::api::transport::grpc::Code::{
     DeadlineExceeded, FailedPrecondition, InvalidArgument, NotFound, OutOfRange, PermissionDenied,
@@ -64,6 +64,8 @@ const NO_SPACE: Failure = Failure(ResourceExhausted, "etcdserver: mvcc: database
 pub(in crate::api) const TOO_MANY_REQUESTS: Failure =
     Failure(ResourceExhausted, "etcdserver: too many requests");
 pub(super) const NO_LEADER: Failure = Failure(IsUnavailable, "etcdserver: no leader");
+/// etcd has no error for the reason.
+const REFUSED: Failure = Failure(FailedPrecondition, "etcdserver: request was refused");
 const NOT_CAPABLE: Failure = Failure(FailedPrecondition, "etcdserver: not capable");
 const NOT_STORED: Failure =
     Failure(IsUnavailable, "etcdserver: history is still being read from the log");
@@ -154,6 +156,7 @@ impl From<TxnError> for Failure {
 }
 
 impl From<Refusal> for Failure {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::KeyNotFound => KEY_NOT_FOUND,
@@ -166,7 +169,25 @@ impl From<Refusal> for Failure {
             Refusal::OverQuota { .. } => NO_SPACE,
             Refusal::TreeTooLarge(_) => TOO_MANY_OPERATIONS,
             Refusal::LeaseFull(_) | Refusal::TooManyLeases => TOO_MANY_LEASES,
-            _ => INVALID_KEY,
+            Refusal::NotAFile(_) => INVALID_KEY,
+            Refusal::RequestForgotten => OUTCOME_UNKNOWN,
+            Refusal::Erased
+            // The methods that can get these have their own errors for them.
+            | Refusal::KeyExists(_)
+            | Refusal::AccountNotFound(_)
+            | Refusal::RootNeeded
+            | Refusal::NothingToDo
+            | Refusal::InvalidMachine(_)
+            // Only the v1 API sends these commands.
+            | Refusal::TestFailed { .. }
+            | Refusal::NotADirectory(_)
+            | Refusal::NotEmpty(_)
+            | Refusal::Overtaken { .. }
+            | Refusal::NotStaged(_)
+            | Refusal::Repeated(_)
+            | Refusal::RequestIdUsed
+            | Refusal::TooManyTokens(_) => REFUSED,
+            _ => unknown_variant(&refusal),
         }
     }
 }
@@ -188,6 +209,12 @@ impl From<PastError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_refused_key_is_an_invalid_key() {
+        assert_eq!(Failure::from(Refusal::NotAFile(etcd_log::KeyPath::root())), INVALID_KEY);
+        assert_eq!(Failure::from(Refusal::Erased), REFUSED);
+    }
 
     #[test]
     fn too_many_changes_are_no_timeout_and_no_gap() {

@@ -153,6 +153,7 @@ pub(super) async fn alarm(
 }
 
 /// Describes an alarm as etcd does in its status.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn alarm_text(Alarm { machine, kind }: Alarm) -> String {
     let name = match kind {
         AlarmKind::NoSpace => "NOSPACE",
@@ -162,6 +163,7 @@ fn alarm_text(Alarm { machine, kind }: Alarm) -> String {
     format!("memberID:{} alarm:{name}", machine.0)
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn alarm_member(Alarm { machine, kind }: Alarm) -> AlarmMember {
     let alarm = match kind {
         AlarmKind::NoSpace => AlarmType::NoSpace,

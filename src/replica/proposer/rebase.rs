@@ -49,6 +49,7 @@ pub(crate) fn concerns(changed: &KeyPath, restored: &KeyPath) -> bool {
 }
 
 /// Returns whether a command may affect a restore of this key.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn touches(command: &Command, key: &KeyPath) -> bool {
     match command {
         Command::Set { key: changed, .. }
@@ -97,6 +98,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
 }
 
 /// Returns whether a transaction may affect a restore of this key.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn touches_by_txn(txn: &Txn, key: &KeyPath) -> bool {
     txn.steps().any(|step| match step {
         TxnStep::Put { key: changed, .. } | TxnStep::PutBytes { key: changed, .. } => {

@@ -79,6 +79,7 @@ pub(super) const HAS_DEADLINE: u8 = 64;
 pub(super) const HAD_DEADLINE: u8 = 128;
 
 /// Returns an upper estimate of the length of an encoded record, without origin and revisions.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn weight(record: &Record) -> usize {
     let Some(event) = record.event() else { return 8 };
     let values = match &event.change {
@@ -173,6 +174,7 @@ fn bytes(out: &mut Vec<u8>, part: u8, bytes: &[u8]) {
 }
 
 /// Returns the tag: the kind of a record, and which optional parts it has.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn tag(record: &Record, undo: Undo) -> u8 {
     let Some(event) = record.event() else {
         return if record.kind == RecordKind::Tick { TICK } else { COMMAND };
@@ -191,6 +193,7 @@ fn tag(record: &Record, undo: Undo) -> u8 {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn change(out: &mut Vec<u8>, change: &TreeChange, time: LogTime, omits_prev: bool) {
     let previous =
         |out: &mut Vec<u8>, prev: &Value| raw(out, if omits_prev { &[] } else { prev.as_bytes() });

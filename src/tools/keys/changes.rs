@@ -47,12 +47,13 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Adds an event.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn add_event(&mut self, event: &Event) {
         let (action, value) = match &event.change {
             Change::Set { value, .. } => ("SET", Some(Arc::clone(value))),
             Change::Delete { .. } => ("DELETE", None),
             Change::Expire { .. } => ("EXPIRE", None),
-            Change::DeleteDir => return,
+            Change::DeleteDir | Change::Refresh { .. } => return,
             change => unknown_variant(change),
         };
         let change = KeyChange { key: event.key.clone(), action, value, index: event.index };

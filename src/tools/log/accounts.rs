@@ -17,11 +17,12 @@ pub(super) struct RoleText<'a>(pub(super) &'a RoleName, pub(super) &'a RoleChang
 pub(super) struct TokenText<'a>(pub(super) TokenId, pub(super) &'a TokenChange);
 
 impl fmt::Display for UserText<'_> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(user, change) = self;
         match change {
             UserChange::Add { password: Some(_) } => write!(f, "add user {user}"),
-            UserChange::Add { password: None } => write!(f, "add user {user} without a password"),
+            UserChange::Add { .. } => write!(f, "add user {user} without a password"),
             UserChange::Password(_) => write!(f, "change the password of user {user}"),
             UserChange::Grant(role) => write!(f, "grant role {role} to user {user}"),
             UserChange::Revoke(role) => write!(f, "revoke role {role} from user {user}"),
@@ -32,6 +33,7 @@ impl fmt::Display for UserText<'_> {
 }
 
 impl fmt::Display for RoleText<'_> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(role, change) = self;
         let ranges = |ranges: &[KeyRange]| {
@@ -58,6 +60,7 @@ impl fmt::Display for RoleText<'_> {
 }
 
 impl fmt::Display for TokenText<'_> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(id, change) = self;
         match change {

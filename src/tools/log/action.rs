@@ -81,6 +81,7 @@ const NAMES: [(Action, &str); 32] = [
 
 impl Action {
     /// Returns the action of a command.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn of_command(command: &Command) -> Self {
         match command {
             Command::Set { .. } => Self::Set,
@@ -131,6 +132,7 @@ impl Action {
     }
 
     /// Returns the action of an event whose command is unknown: set, delete or expire.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn of_event(event: &TreeEvent) -> Self {
         match &event.change {
             TreeChange::Set { .. } => Self::Set,

@@ -203,6 +203,7 @@ impl<'a> ConditionState<'a> {
     }
 
     /// Updates the value with the next event.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn follow(&mut self, event: &TreeEvent) {
         let is_at = |key: &KeyPath| event.key == *key;
         match (self.condition, &event.change) {

@@ -284,6 +284,7 @@ impl<'a> EntryLine<'a> {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn key_of_command(command: &Command) -> Option<KeyPath> {
     match command {
         Command::Set { key, .. }

@@ -46,6 +46,7 @@ pub(super) struct CommandText<'a>(pub(super) &'a Command);
 
 impl fmt::Display for CommandText<'_> {
     #[expect(clippy::too_many_lines, reason = "one short arm for each command")]
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ttl = |f: &mut fmt::Formatter<'_>, ttl: &Option<Ttl>| match ttl {
             Some(ttl) => write!(f, " for {ttl} s"),
@@ -111,14 +112,14 @@ impl fmt::Display for CommandText<'_> {
             Command::Retain { range, seconds: Some(seconds) } => {
                 write!(f, "retain {} for {seconds} s", keys_text(range))
             }
-            Command::Retain { range, seconds: None } => {
+            Command::Retain { range, .. } => {
                 write!(f, "retain {} forever", keys_text(range))
             }
             Command::SetBytes(set) => CommandText(&set.to_text()).fmt(f),
             Command::Txn(_) => f.write_str("transaction"),
             Command::TakeOver(taken) => write!(f, "take over {}", taken.revision),
             Command::Alarm { alarm, raised: true } => write!(f, "raise alarm {alarm}"),
-            Command::Alarm { alarm, raised: false } => write!(f, "clear alarm {alarm}"),
+            Command::Alarm { alarm, .. } => write!(f, "clear alarm {alarm}"),
             Command::Skip {} => write!(f, "skip {} numbers", Command::SKIPPED),
             Command::Compact { revision } => write!(f, "compact up to {revision}"),
             Command::Lease { id, change, .. } => LeaseText(*id, *change).fmt(f),
@@ -162,11 +163,11 @@ impl fmt::Display for CommandText<'_> {
             Command::Quota { prefix, bytes: Some(bytes) } => {
                 write!(f, "quota of {bytes} bytes under {}", Printable(prefix))
             }
-            Command::Quota { prefix, bytes: None } => {
+            Command::Quota { prefix, .. } => {
                 write!(f, "no quota under {}", Printable(prefix))
             }
             Command::Auth { enabled: true } => f.write_str("auth enable"),
-            Command::Auth { enabled: false } => f.write_str("auth disable"),
+            Command::Auth { .. } => f.write_str("auth disable"),
             command => unknown_variant(command),
         }
     }
@@ -181,6 +182,7 @@ fn keys_text(range: &KeyRange) -> String {
 struct LeaseText(LeaseId, LeaseChange);
 
 impl fmt::Display for LeaseText {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(id, change) = self;
         match change {
@@ -196,6 +198,7 @@ impl fmt::Display for LeaseText {
 struct MemberText<'a>(NodeId, &'a MemberChange);
 
 impl fmt::Display for MemberText<'_> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(node, change) = self;
         let urls = Printable(change.peer_urls().join(", "));
@@ -213,6 +216,7 @@ impl fmt::Display for MemberText<'_> {
 pub(super) struct EventText<'a>(pub(super) &'a TreeEvent);
 
 impl fmt::Display for EventText<'_> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = Printable(&self.0.key);
         match &self.0.change {
@@ -247,13 +251,14 @@ impl fmt::Display for ResultText<'_> {
 pub(super) struct PreviousText<'a>(pub(super) &'a TreeEvent);
 
 impl fmt::Display for PreviousText<'_> {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.change {
-            TreeChange::Set { prev: None, .. } => f.write_str(", new"),
             TreeChange::DeleteDir | TreeChange::Refresh { .. } => Ok(()),
             TreeChange::Set { prev: Some(prev), .. }
             | TreeChange::Delete { prev, .. }
             | TreeChange::Expire { prev, .. } => write!(f, ", was {prev:?}"),
+            TreeChange::Set { .. } => f.write_str(", new"),
             change => unknown_variant(change),
         }
     }
