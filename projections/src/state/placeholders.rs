@@ -33,7 +33,7 @@ pub struct ComparedPlaceholder {
 pub(super) struct Placeholders {
     /// Their number. It is 0 in a state that serves clients, whose commands thus need no inspection.
     count: usize,
-    /// The first command that has compared one.
+    /// The last command that has compared one.
     compared: Option<ComparedPlaceholder>,
     /// Erasures before this command are those of a cluster that has been restored since.
     inherited_before: Index,
@@ -62,7 +62,7 @@ impl Placeholders {
 
     /// Notes whether the command after `last` compares one of them.
     pub(super) fn inspect(&mut self, tree: &KeyTree, command: &Command, last: Index) {
-        if self.count > 0 && self.compared.is_none() && self.compares(tree, command.inner()) {
+        if self.count > 0 && self.compares(tree, command.inner()) {
             self.compared = Some(ComparedPlaceholder { index: last.next() });
         }
     }

@@ -88,7 +88,7 @@ impl Queued {
         }
     }
 
-    /// Returns whether the request extends a lease. A leader accepts these when its disk is nearly full.
+    /// Returns whether the request extends a lease or a TTL. A leader accepts these when its disk is nearly full.
     pub(super) fn is_renewal(&self) -> bool {
         matches!(self, Self::Command { is_renewal: true, .. })
     }
