@@ -261,11 +261,9 @@ impl DataDir {
         &self.path
     }
 
-    /// Returns where a machine has data, its identity first. A pending join and the event store do not
-    /// count: a new machine discards those of another.
+    /// Returns where a machine has data, its identity first.
     pub(crate) fn data_paths(&self) -> impl Iterator<Item = PathBuf> {
-        let names = CONTENTS.into_iter().filter(|name| !matches!(*name, "joining.json" | "events"));
-        names.chain([Self::DRAFTS]).map(|name| self.path.join(name))
+        CONTENTS.into_iter().chain([Self::DRAFTS]).map(|name| self.path.join(name))
     }
 
     /// Returns the path of the log's segments.

@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 
 use etcd_log::{IoError, sync_dir, write_durably};
 
-use super::data_dir::{ASIDE_PREFIX, DataDirError};
-use super::other_etcd::OtherEtcd;
+use super::data_dir::ASIDE_PREFIX;
 use super::restored_file::RestoredFile;
 use crate::util::files::{if_found, paths_in};
 
@@ -39,23 +38,12 @@ pub(crate) fn is_unstarted(dir: &Path) -> bool {
     RestoredFile::exists(dir) || (dir.join(UNSTARTED).is_file() && !dir.join("events").exists())
 }
 
-/// Returns such a directory directly above or inside this one.
+/// Returns such a directory directly above or inside this one. Data that was moved aside does not count.
 pub(crate) fn next_to(dir: &Path) -> Option<PathBuf> {
     let dir = dir.canonicalize().ok()?;
-    dir.parent().map(Path::to_owned).into_iter().chain(inside(&dir)).find(|it| is_unstarted(it))
-}
-
-/// Refuses a restore directly above a data directory, which the machine would continue to serve.
-pub(crate) fn check_not_above_data(dir: &Path) -> Result<(), DataDirError> {
-    if inside(dir).any(|it| it.join("node.json").exists() || OtherEtcd::find(&it).is_some()) {
-        return Err(DataDirError::NotEmpty(dir.to_owned()));
-    }
-    Ok(())
-}
-
-/// Lists a directory, without data that was moved aside.
-fn inside(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    paths_in(dir).unwrap_or_default().into_iter().filter(|it| {
+    let mut inside = paths_in(&dir).unwrap_or_default();
+    inside.retain(|it| {
         !it.file_name().unwrap_or_default().to_string_lossy().starts_with(ASIDE_PREFIX)
-    })
+    });
+    dir.parent().map(Path::to_owned).into_iter().chain(inside).find(|it| is_unstarted(it))
 }

@@ -125,7 +125,7 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
     let all = found(&*destination, &restore.from)?;
     let newest = all.iter().map(|found| found.last).max().unwrap_or_default();
     let all = best_first(all, restore)?;
-    unstarted::check_not_above_data(&restore.into)?;
+    NewMachine::check_unused(&restore.into)?;
     let mut skipped = Vec::new();
     for found in &all {
         let mut attempts = FetchAttempts::begin(&*destination, &found.folder);

@@ -261,16 +261,23 @@ fn restore_warns_of_what_clients_may_miss() {
 }
 
 #[test]
-fn new_machine_is_created_beside_other_files() {
+fn only_import_and_fork_create_a_machine_beside_other_files() {
     let home = Home::new();
     for tool in home.creating_tools() {
-        for file in ["settings.yml", "joining.json", "events/certain", "replaced-1/node.json"] {
+        for file in ["settings.yml", "joining.json", "checkpoints/lost+found/a"] {
             home.put(&format!("new/{file}"));
         }
-        fs::create_dir(home.path("new/checkpoints")).unwrap();
-        home.run(&format!("{tool} -d new"));
-        assert!(home.path("new/settings.yml").exists() && !home.path("new/drafts").exists());
-        home.serve("-d new").stop("-TERM");
+        if tool.starts_with("restore") {
+            let permissions = || home.path("new").metadata().unwrap().permissions();
+            let before = permissions();
+            home.error(&format!("{tool} -d new"));
+            assert_eq!(permissions(), before);
+            home.error(&format!("{tool} -d backups"));
+        } else {
+            home.run(&format!("{tool} -d new"));
+            home.serve("-d new").stop("-TERM");
+        }
+        assert!(home.path("new/settings.yml").exists());
         fs::remove_dir_all(home.path("new")).unwrap();
     }
 }
@@ -279,7 +286,7 @@ fn new_machine_is_created_beside_other_files() {
 fn new_machine_is_not_created_beside_remains_of_another() {
     let home = Home::new();
     for tool in home.creating_tools() {
-        let remains = ["checkpoints/a", "node.json", "wal/a", "restored.json", "member/a"];
+        let remains = ["archive/a", "wal/a", "member/a"];
         let below = ["default/node.json", "default/member/a"];
         for file in remains.iter().chain(below.iter().filter(|_| tool.starts_with("restore"))) {
             home.put(&format!("new/{file}"));
@@ -297,7 +304,7 @@ fn new_machine_that_fails_at_its_last_step_leaves_no_data() {
     // The identity is written last, under this name first.
     home.put("new/node.json.tmp/obstacle");
     fs::create_dir(home.path("new/checkpoints")).unwrap();
-    for tool in home.creating_tools().iter().rev() {
+    for tool in home.creating_tools().iter().filter(|tool| tool.starts_with("log")) {
         let error = home.error(&format!("{tool} -d new"));
         assert!(error.contains("new/node.json"), "{tool}: {error}");
         assert_eq!(home.names_in("new"), ["checkpoints", "node.json.tmp"], "{tool}");

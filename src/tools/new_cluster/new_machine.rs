@@ -1,6 +1,6 @@
 //! The data directory of a new machine, until it is complete.
 //!
-//! A directory is *empty* if it has no data of a machine or of another etcd. Other files, such as settings or
+//! A directory is *empty* if it has no identity, no log, and no data of etcd. Other files, such as settings or
 //! the input itself, may be there, and are never removed.
 
 use std::fs;
@@ -20,8 +20,6 @@ use crate::util::printable::Printable;
 pub(crate) struct NewMachine {
     pub(crate) dir: DataDir,
     pub(crate) identity: Identity,
-    /// The empty subdirectories that were there, which may be links to other disks.
-    prepared: Vec<PathBuf>,
     /// The files and subdirectories of a machine that were not there.
     missing: Vec<PathBuf>,
     is_finished: bool,
@@ -31,15 +29,25 @@ impl NewMachine {
     /// Locks an empty directory, and creates it if it does not exist.
     pub(crate) fn create(path: &Path, name: &str) -> Result<Self, DataDirError> {
         let dir = DataDir::open(path)?;
-        let prepared: Vec<_> = dir.data_paths().filter(|path| path.exists()).collect();
-        if !prepared.iter().all(|path| paths_in(path).is_ok_and(|files| files.is_empty())) {
+        if dir.identity()?.is_some() || dir.wal().exists() || dir.archive().exists() {
             dir.remove_created();
             return Err(DataDirError::NotEmpty(path.to_owned()));
         }
         dir.check_other_etcd().inspect_err(|_| dir.remove_created())?;
         let own = dir.data_paths().chain(etcd_guard::paths(path));
         let missing = own.filter(|path| path.symlink_metadata().is_err()).collect();
-        Ok(Self { dir, identity: Identity::founder(name), prepared, missing, is_finished: false })
+        Ok(Self { dir, identity: Identity::founder(name), missing, is_finished: false })
+    }
+
+    /// Refuses a directory with other files, for a restore. It could be that of the backups, which a new
+    /// archive would hide, or one above the directory that the machine serves.
+    pub(crate) fn check_unused(path: &Path) -> Result<(), DataDirError> {
+        let is_guard = |it: &PathBuf| etcd_guard::paths(path).contains(it) && it.is_file();
+        let mut found = paths_in(path).unwrap_or_default().into_iter();
+        if found.all(|it| it.ends_with("LOCK") || it.ends_with("lost+found") || is_guard(&it)) {
+            return Ok(());
+        }
+        Err(DataDirError::NotEmpty(path.to_owned()))
     }
 
     /// Begins a log without earlier entries.
@@ -72,8 +80,7 @@ impl Drop for NewMachine {
         if self.is_finished {
             return;
         }
-        let added = self.prepared.iter().flat_map(|path| paths_in(path).unwrap_or_default());
-        for path in self.missing.drain(..).chain(added) {
+        for path in self.missing.drain(..) {
             let _removed = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
         }
         self.dir.remove_created();

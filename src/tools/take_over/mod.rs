@@ -23,7 +23,6 @@ use super::restore::RestoreError;
 use crate::storage::etcd_snapshot::{SnapshotReader, is_snapshot};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::restored_file::{RestoreOrigin, RestoredFile};
-use crate::storage::unstarted;
 use crate::util::printable::Printable;
 use history::{Summary, Survey, convert};
 
@@ -78,7 +77,7 @@ impl SnapshotRestore {
     }
 
     fn create(&self, mut snapshot: Snapshot, is_first: bool) -> Result<Summary, RestoreError> {
-        unstarted::check_not_above_data(&self.into)?;
+        NewMachine::check_unused(&self.into)?;
         let mut machine = NewMachine::create(&self.into, &self.name)?;
         let survey = Survey::of(&mut snapshot).map_err(|it| self.invalid(it))?;
         let survey = survey.bumped_by(self.revision_bump);
