@@ -108,7 +108,7 @@ fn methods_and_messages_are_those_of_etcd() {
         StreamSettings { notify_interval: Duration::ZERO, requires_leader: false, timeout: None };
     let mut different = BTreeSet::new();
     for ((path, kind, _), codecs) in METHODS.iter().zip(codecs(settings)) {
-        let method = theirs.remove(*path).unwrap_or_else(|| panic!("etcd has no method {path}"));
+        let method = theirs.remove(*path).unwrap_or_else(|| panic!("{path} has no descriptor"));
         let streams = match kind {
             MethodKind::Unary | MethodKind::Waiting => [false, false],
             MethodKind::ServerStream => [false, true],
