@@ -1,6 +1,4 @@
 //! `etcd bench`: its results, and what it reports if machines fail.
-//!
-//! With `ETCD_SERVER=PROGRAM`, the program of etcd 3.4, its APIs are tested too.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;

@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use goldenscript::{Command, Context};
 use test_each_file::test_each_path;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, RngSeed, Runtime};
 
 use crate::util::{scripts_are_tests, timeout};
 use args::Args;
@@ -64,7 +64,10 @@ test_each_path! { in "tests/scripts/watch" as watch => run }
 
 fn run(script: &Path) {
     timeout::begin();
-    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let mut builder = Builder::new_current_thread();
+    // Otherwise `select!` chooses among ready branches by chance.
+    builder.rng_seed(RngSeed::from_bytes(b"scripts"));
+    let runtime = builder.enable_time().start_paused(true).build().unwrap();
     let _entered = runtime.enter();
     let mut runner = Runner {
         runtime: &runtime,
