@@ -82,11 +82,13 @@ impl Consensus {
     /// instead: to Raft, its silence was a partition.
     async fn campaign(&self) {
         if self.elected_by().is_some() {
+            tracing::debug!("resuming the leadership in the same term");
             return self.liveness.resume();
         }
         // openraft refuses a candidate with a shorter log without entering its term. This machine
         // skips that term, where it could lose to the candidate's vote for itself.
         if self.liveness.refused_in() > self.term() {
+            tracing::debug!("skipping the term of a refused candidate");
             let _skipped = self.raft.trigger().elect(false).await;
         }
         let _campaigned = self.raft.trigger().elect(false).await;

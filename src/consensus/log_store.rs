@@ -235,6 +235,7 @@ impl<L: LogStorage> RaftLogStorage<TypeConfig> for LogStore<L> {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
+        tracing::debug!("truncating the log at entry {}", last.next_index());
         self.write(Write::Truncate { since: RaftIndex(last.next_index()) }).await
     }
 

@@ -121,6 +121,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         let (append, in_flight) = (self.connection.encode(request), self.sizes.iter().sum());
         self.sizes.push_back(append.entries.len());
         self.responses.push_back(if is_behind {
+            tracing::debug!("ending the appends to a machine that needs a checkpoint");
             // openraft purges nothing that a stream needs, so a slow machine would hold up retention.
             future::err(NetworkError::from_string("the machine needs a checkpoint").into()).boxed()
         } else {

@@ -44,6 +44,7 @@ impl StartupGate {
             let begun = Instant::now();
             while barrier.confirm(TRY).await.is_err() {
                 if begun.elapsed() >= TIMEOUT && !consensus.is_alone() {
+                    tracing::debug!("serving stale reads: no leader has confirmed the state");
                     break;
                 }
             }

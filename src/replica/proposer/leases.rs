@@ -227,6 +227,7 @@ impl LeaseGuard {
         (self.term, self.took) = (Some(term), took);
         self.is_repeated = took > STALL && !self.is_repeated;
         if self.is_repeated {
+            tracing::debug!("extending the leases again, as that took {took:?}");
             // Short leases may be over again. Once more is enough: a disk that stays slow must not stop all
             // other commands.
             return self.interrupt();

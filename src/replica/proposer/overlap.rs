@@ -74,6 +74,7 @@ impl Task {
             }
         }
         if has_failed {
+            tracing::debug!("an overlapping batch has failed");
             sleep(RETRY).await;
         }
     }
