@@ -24,11 +24,6 @@ const TRIES: usize = 3;
 /// How long a watch waits for a machine to serve reads: longer than that ever takes.
 const LONG: Duration = Duration::from_mins(10);
 
-/// The pause between requests, in milliseconds. It is longer during a lasting fault: otherwise most
-/// requests of a run would fall into it.
-const OFTEN: (u64, u64) = (1, 60);
-const SELDOM: (u64, u64) = (50, 600);
-
 /// The TTL of a key that has to outlive the simulation, in seconds.
 const TEN_MINUTES: u64 = 600;
 
@@ -39,8 +34,7 @@ pub(crate) const KEYS: [&str; 6] = ["/a", "/b", "/c", "/d/e", "/d/f", "/g"];
 pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
     let dice = world.dice();
     while !world.is_quiet() {
-        let (min, max) = if world.is_long() { SELDOM } else { OFTEN };
-        tokio::time::sleep(dice.millis(min, max)).await;
+        tokio::time::sleep(world.client_pause()).await;
         if let Some(name) = world.take_removal_request() {
             let left = node.leave(&Arc::from(name.clone()), TIMEOUT).await;
             world.note(format_args!("{name} leaves: {left:?}"));
@@ -58,7 +52,7 @@ pub(crate) async fn run(world: World, name: Arc<str>, node: Client) {
             continue;
         }
         let key = *dice.pick(&KEYS);
-        let value = world.unique();
+        let value = world.unique() + &"x".repeat(dice.below(world.config().max_value_bytes));
         let call = match dice.below(13) {
             0..=3 => Call::Get,
             4..=6 => Call::Set(value),

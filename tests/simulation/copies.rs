@@ -15,7 +15,7 @@ use super::machine::{self, MachineStorage};
 pub(crate) struct MachineCopy {
     of: String,
     /// The host name at which it runs.
-    pub(crate) host: String,
+    host: String,
     stored: Arc<MachineStorage>,
     /// Whether it may still run.
     pub(crate) runs: bool,
@@ -29,13 +29,10 @@ impl Simulation {
         let (world, of) = (self.world.clone(), name.to_owned());
         let copy = MachineCopy { of, host, stored, runs: true };
         let (of, host, stored) = (copy.of.clone(), copy.host.clone(), Arc::clone(&copy.stored));
-        self.sim.host(&*copy.host, move || {
+        self.sim.host(&copy.host, move || {
             machine::run_copy(world.clone(), of.clone(), host.clone(), Arc::clone(&stored))
         });
         self.copies.push(copy);
-        for (_, fault) in self.faults.clone() {
-            self.apply(&fault);
-        }
     }
 
     /// Stops the second process. If the machine stopped because of it, the machine continues with
@@ -45,7 +42,7 @@ impl Simulation {
         let Some(copy) = running else { return };
         copy.runs = false;
         let (host, stored) = (copy.host.clone(), Arc::clone(&copy.stored));
-        self.sim.crash(&*host);
+        self.sim.crash(&host);
         if self.world.take_over_storage(name, &stored) {
             stored.disk().lose_tail(&self.world.dice());
             self.restart(name);

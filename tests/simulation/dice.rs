@@ -36,6 +36,12 @@ impl Dice {
         Duration::from_millis(min + self.number() % (max - min))
     }
 
+    /// Returns the index of a weight, with a probability in proportion to it; `None` if all are 0.
+    pub(crate) fn weighted(&self, weights: &[usize]) -> Option<usize> {
+        let mut lots = (0..).zip(weights).flat_map(|(at, weight)| std::iter::repeat_n(at, *weight));
+        lots.nth(self.below(weights.iter().sum::<usize>().max(1)))
+    }
+
     pub(crate) fn pick<'t, T>(&self, among: &'t [T]) -> &'t T {
         &among[self.below(among.len())]
     }

@@ -1,4 +1,4 @@
-//! Erasures and retention among the actions, if `SIM_ERASE` is set. At the end, every machine has carried them
+//! Erasures and retention among the actions. At the end, every machine has carried them
 //! out, and its redacted log still leads to its state.
 
 use std::time::Duration;
@@ -10,14 +10,7 @@ use etcd_projections::{State, TreeChange, TreeEvent};
 
 use crate::world::World;
 
-/// The environment variable that enables them.
-pub(crate) const ERASE: &str = "SIM_ERASE";
-
 const TIMEOUT: Duration = Duration::from_secs(2);
-
-pub(crate) fn is_enabled() -> bool {
-    std::env::var_os(ERASE).is_some()
-}
 
 fn key(name: &str) -> KeyPath {
     KeyPath::clean(&format!("/secret/{name}")).unwrap()
@@ -90,11 +83,4 @@ pub(crate) fn check_logs(world: &World) -> usize {
         );
     }
     count
-}
-
-#[test]
-fn erasures_and_retention_among_the_faults() {
-    crate::with_each_seed(crate::number("SIM_SEEDS").unwrap_or(1), |seed| {
-        crate::stderr_of("one_seed", seed, crate::process("one_seed", seed).env(ERASE, "1"));
-    });
 }

@@ -1,36 +1,25 @@
-//! Faults: which ones there are, when they begin and end, and how they are injected.
+//! Faults: which ones there are, and how they are injected.
 
 use std::time::Duration;
 
 use etcd_log::Vote;
 
-use super::Simulation;
+use super::health::WAIT_TIMEOUT;
 use super::links::Lost;
 use super::world::Forgery;
+use super::{Simulation, forger};
 
-/// How many faults are drawn when one is due, until one may begin.
-const DRAWS: u32 = 3;
-
-/// How long most faults last, in milliseconds.
-const SHORT: (u64, u64) = (100, 3000);
-
-/// How long a lasting fault lasts, in milliseconds.
-const LONG: (u64, u64) = (10_000, 30_000);
-
-/// The longest sync of a slow disk, and of one with a lasting fault, which is hardly usable.
-const SLOW: Duration = Duration::from_millis(400);
+/// The longest sync of a disk that is hardly usable.
 pub(crate) const VERY_SLOW: Duration = Duration::from_secs(3);
 
-/// The bandwidth of a narrow link, in bytes per second.
-const NARROW: (u64, u64) = (1_000_000, 10_000_000);
-
-const MINUTE: i64 = 60;
-pub(crate) const YEAR: i64 = 365 * 24 * 60 * MINUTE;
+pub(crate) const YEAR: i64 = 365 * 24 * 60 * 60;
 
 /// A fault that lasts for some time.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Fault {
     Crash(Vec<String>),
+    /// A machine crashes, and a file of its event store is damaged.
+    DamagesEvents(String),
     /// A machine stops and starts again at another address.
     Move(String),
     Cut(String, String),
@@ -42,17 +31,20 @@ pub(crate) enum Fault {
     ReceivesNothing(String),
     /// Requests of a machine, or the responses to them, are lost on open connections.
     Loses(Lost, String),
+    /// The commands that a machine forwards arrive this much later.
+    LateProposals(String, Duration),
     /// The bandwidth of all links, in bytes per second.
     NarrowLinks(u32),
     /// The longest sync of a disk.
     SlowDisk(String, Duration),
     DiskHangs(String),
+    DiskFull(String),
     /// A wall clock is this many seconds ahead, or behind if negative.
     ClockJumps(String, i64),
-    /// A machine neither sends nor receives, and its disk hangs. Afterwards all held messages
-    /// arrive at once.
+    /// No task of a machine runs.
     Pause(String),
-    LoseMessages,
+    /// At one in so many packets, its connection is reset or becomes silent.
+    LoseMessages(usize),
     /// A host outside the cluster sends forged messages to all machines.
     Forger,
     /// The leader with this vote is down, and all forged messages are sent in its name.
@@ -64,40 +56,24 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Whether the simulated network injects it on the links between machines.
-    fn is_of_links(&self) -> bool {
-        matches!(
-            self,
-            Self::Cut(..)
-                | Self::CutOneWay(..)
-                | Self::Isolate(_)
-                | Self::SendsNothing(_)
-                | Self::ReceivesNothing(_)
-                | Self::Pause(_)
-        )
-    }
-
-    /// Whether it keeps messages of one machine from another.
-    pub(crate) fn blocks(&self, from: &str, to: &str) -> bool {
+    /// Whether it cuts the link from one host to another.
+    pub(crate) fn cuts(&self, from: &str, to: &str) -> bool {
         match self {
             Self::Cut(one, other) => (one == from && other == to) || (one == to && other == from),
             Self::CutOneWay(one, other) => one == from && other == to,
-            Self::Isolate(name) | Self::Pause(name) | Self::Loses(_, name) => {
-                name == from || name == to
-            }
+            Self::Isolate(name) => name == from || name == to,
             Self::SendsNothing(name) => name == from,
             Self::ReceivesNothing(name) => name == to,
-            Self::LoseMessages => true,
-            Self::Crash(_)
-            | Self::Move(_)
-            | Self::NarrowLinks(_)
-            | Self::SlowDisk(..)
-            | Self::DiskHangs(_)
-            | Self::ClockJumps(..)
-            | Self::Forger
-            | Self::ForgedLeader(..)
-            | Self::LosesKey(_)
-            | Self::MachineCopy(_) => false,
+            _ => false,
+        }
+    }
+
+    /// Whether it keeps any messages of one machine from another.
+    pub(crate) fn blocks(&self, from: &str, to: &str) -> bool {
+        match self {
+            Self::Loses(_, name) => name == from || name == to,
+            Self::LoseMessages(_) => true,
+            _ => self.cuts(from, to),
         }
     }
 
@@ -106,6 +82,7 @@ impl Fault {
         match self {
             Self::SlowDisk(name, _)
             | Self::DiskHangs(name)
+            | Self::DiskFull(name)
             | Self::Pause(name)
             | Self::MachineCopy(name) => name == machine,
             _ => false,
@@ -114,146 +91,6 @@ impl Fault {
 }
 
 impl Simulation {
-    /// Ends the faults whose time is over, and begins another one when it is due.
-    pub(crate) fn update_faults(&mut self) {
-        let now = self.sim.elapsed();
-        let (over, faults): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.faults).into_iter().partition(|(until, _)| *until <= now);
-        self.faults = faults;
-        for (_, fault) in over {
-            self.end(&fault);
-        }
-        let dice = self.world.dice();
-        if self.lasting_from.is_some_and(|from| from <= now) {
-            let fault = self.choose_lasting();
-            if self.may_begin(&fault) {
-                self.lasting_from = None;
-                let (min, max) = LONG;
-                let until = now + dice.millis(min, max);
-                self.faults_until = until.max(self.faults_until);
-                self.next = until;
-                self.begin(fault, until);
-            }
-        } else if self.next <= now {
-            self.next = now + dice.millis(200, 1500);
-            if dice.one_in(6) {
-                return self.change_members();
-            }
-            // If a fault may not begin now, another one is drawn.
-            let fault = (0..DRAWS).map(|_| self.choose()).find(|fault| self.may_begin(fault));
-            let (min, max) = SHORT;
-            let until = now + dice.millis(min, max);
-            if let Some(fault) = fault {
-                self.begin(fault, until);
-            }
-        }
-    }
-
-    /// Whether a fault may begin beside the current ones. The simulated network cannot hold
-    /// messages on a link that is also cut.
-    fn may_begin(&self, fault: &Fault) -> bool {
-        let mut links = self.faults.iter().filter(|(_, fault)| fault.is_of_links());
-        if self.copies.iter().any(|copy| copy.runs) {
-            return false;
-        }
-        if self.world.is_any_machine_damaged() && self.lets_fall_behind(fault) {
-            // The damaged machine may lead, and a machine that falls behind would install its
-            // checkpoint.
-            return false;
-        }
-        match fault {
-            Fault::LosesKey(name) => {
-                self.faults.is_empty() && self.world.compares_states() && !self.is_any_behind(name)
-            }
-            // If a machine is replaced by an older copy, acknowledged entries are lost. So the
-            // original must be up as long as the copy runs.
-            Fault::MachineCopy(name) => self.faults.is_empty() && self.world.is_ready(name),
-            Fault::Pause(_) => links.next().is_none(),
-            fault if fault.is_of_links() => {
-                !links.any(|(_, other)| matches!(other, Fault::Pause(_)))
-            }
-            _ => true,
-        }
-    }
-
-    /// Whether a machine lacks entries of another one's newest checkpoint, and might install it.
-    fn is_any_behind(&self, name: &str) -> bool {
-        let (newest, up) = (self.world.stored(name).newest_checkpoint(), self.world.machines_up());
-        up.iter().any(|(_, node, _)| node.now().applied.map(|id| id.index) < newest)
-    }
-
-    /// Whether a machine other than the damaged one may fall so far behind that it needs a
-    /// checkpoint.
-    fn lets_fall_behind(&self, fault: &Fault) -> bool {
-        match fault {
-            Fault::Crash(names) if *names == self.names => false,
-            Fault::Crash(names) => names.iter().any(|name| !self.world.is_damaged(name)),
-            Fault::Move(name)
-            | Fault::Isolate(name)
-            | Fault::SlowDisk(name, _)
-            | Fault::Pause(name) => !self.world.is_damaged(name),
-            Fault::ClockJumps(..) | Fault::Forger | Fault::LoseMessages => false,
-            _ => true,
-        }
-    }
-
-    fn choose(&self) -> Fault {
-        let dice = self.world.dice();
-        let name = || dice.pick(&self.names).clone();
-        match dice.below(19) {
-            0..=3 => Fault::Crash(vec![name()]),
-            4 => Fault::Crash(self.names.clone()),
-            5 | 6 => Fault::Cut(name(), name()),
-            7 => Fault::CutOneWay(name(), name()),
-            8 | 9 => Fault::Isolate(name()),
-            10 => Fault::SlowDisk(name(), SLOW),
-            11 | 12 => Fault::Pause(name()),
-            13 => Fault::Move(name()),
-            14 => {
-                let by = *dice.pick(&[MINUTE, 5 * MINUTE, YEAR]);
-                Fault::ClockJumps(name(), if dice.one_in(2) { by } else { -by })
-            }
-            15 => Fault::Forger,
-            17 => Fault::MachineCopy(name()),
-            // A machine that was removed never detects the loss.
-            16 if self.world.can_lose_a_machine() => {
-                let live: Vec<_> = self.live_machines().cloned().collect();
-                Fault::LosesKey(dice.pick(&live).clone())
-            }
-            _ => Fault::LoseMessages,
-        }
-    }
-
-    /// Draws a lasting fault that a majority has to tolerate. Half of the time it hits the leader.
-    fn choose_lasting(&self) -> Fault {
-        let dice = self.world.dice();
-        let live: Vec<_> = self.live_machines().cloned().collect();
-        let leader = self.world.leader().filter(|_| dice.one_in(2));
-        let name = leader.unwrap_or_else(|| dice.pick(&live).clone());
-        match dice.below(11) {
-            0 => Fault::DiskHangs(name),
-            1 => Fault::SlowDisk(name, VERY_SLOW),
-            2 => {
-                let others: Vec<_> = live.into_iter().filter(|other| *other != name).collect();
-                Fault::CutOneWay(name, dice.pick(&others).clone())
-            }
-            3 => Fault::SendsNothing(name),
-            4 => Fault::ReceivesNothing(name),
-            5 => Fault::Loses(Lost::ResponseSender, name),
-            6 => Fault::Loses(Lost::Requests, name),
-            7 => Fault::Forger,
-            8 => match self.world.vote_of(&name) {
-                Some(vote) => Fault::ForgedLeader(name, vote),
-                None => Fault::Forger,
-            },
-            _ => {
-                let (min, max) = NARROW;
-                let bandwidth = min + dice.number() % (max - min);
-                Fault::NarrowLinks(u32::try_from(bandwidth).unwrap())
-            }
-        }
-    }
-
     /// Begins a fault. A machine only moves if all others know its current address; otherwise it
     /// crashes.
     pub(crate) fn begin(&mut self, fault: Fault, until: Duration) {
@@ -266,16 +103,20 @@ impl Simulation {
         let time = until.saturating_sub(self.sim.elapsed());
         self.world.note(format_args!("{fault:?} for {time:?}"));
         self.world.probes().disturbed();
-        self.world.set_long(time > Duration::from_millis(SHORT.1));
+        self.world.set_long(time > WAIT_TIMEOUT);
         match &fault {
             Fault::Crash(names) => names.iter().for_each(|name| self.crash(name)),
             Fault::Move(name) | Fault::ForgedLeader(name, _) => self.crash(name),
+            Fault::DamagesEvents(name) => {
+                self.crash(name);
+                self.world.stored(name).damage_events(&self.world.dice());
+            }
             Fault::LosesKey(name) => self.lose_key(name),
             Fault::MachineCopy(name) => self.start_copy(name),
-            fault => self.apply(fault),
+            _ => {}
         }
         self.faults.push((until, fault));
-        self.update_forger();
+        self.inject();
     }
 
     /// Stops a machine and removes a key from its state, if it has one.
@@ -288,7 +129,7 @@ impl Simulation {
     }
 
     /// Sets whether forged messages are sent, and in whose name.
-    fn update_forger(&self) {
+    fn update_forger(&mut self) {
         let is_forged = |(_, fault): &(Duration, Fault)| {
             matches!(fault, Fault::Forger | Fault::ForgedLeader(..))
         };
@@ -299,7 +140,13 @@ impl Simulation {
         let forgery = forged_leader.unwrap_or_else(|| {
             if self.faults.iter().all(is_forged) { Forgery::NoFaults } else { Forgery::WithFaults }
         });
-        self.world.set_forgery(self.faults.iter().any(is_forged).then_some(forgery));
+        if self.faults.iter().any(is_forged) {
+            self.world.set_forgery(Some(forgery));
+            let world = self.world.clone();
+            self.sim.host(forger::NAME, move || forger::run(world.clone()));
+        } else {
+            self.world.set_forgery(None);
+        }
     }
 
     /// Stops a machine at once. Writes that were not synced may be lost.
@@ -310,42 +157,31 @@ impl Simulation {
         }
     }
 
-    /// Injects a fault. Idempotent.
-    pub(crate) fn apply(&mut self, fault: &Fault) {
+    /// Injects the current faults. Idempotent.
+    fn inject(&mut self) {
+        for (_, fault) in &self.faults {
+            self.switch(fault, true);
+        }
+        self.world.links().set_faults(self.faults.iter().map(|(_, fault)| fault.clone()).collect());
+        self.update_forger();
+    }
+
+    /// Switches a fault of a disk or a clock on or off.
+    fn switch(&self, fault: &Fault, is_on: bool) {
+        let stored = |name: &str| self.world.stored(name);
         match fault {
-            Fault::LoseMessages => self.sim.set_fail_rate(0.02),
-            Fault::NarrowLinks(bandwidth) => self.world.links().set_bandwidth(Some(*bandwidth)),
-            Fault::Loses(lost, name) => self.world.links().lose(*lost, name),
-            Fault::SlowDisk(name, max) => self.world.stored(name).disk().slowest = *max,
-            Fault::DiskHangs(name) => self.world.stored(name).disk().hangs = true,
-            Fault::ClockJumps(name, seconds) => self.world.stored(name).jump(*seconds),
-            Fault::Pause(name) => {
-                self.to_others(name, |sim, name, other| sim.hold(name, other));
-                self.world.stored(name).disk().hangs = true;
+            Fault::SlowDisk(name, max) => {
+                stored(name).disk().slowest =
+                    if is_on { *max } else { self.world.config().max_sync };
             }
-            Fault::Cut(from, to) if from != to => self.sim.partition(&**from, &**to),
-            Fault::CutOneWay(from, to) if from != to => self.sim.partition_oneway(&**from, &**to),
-            Fault::Crash(_)
-            | Fault::Move(_)
-            | Fault::Cut(..)
-            | Fault::CutOneWay(..)
-            | Fault::Forger
-            | Fault::ForgedLeader(..)
-            | Fault::LosesKey(_)
-            | Fault::MachineCopy(_) => {}
-            Fault::Isolate(name) => {
-                self.to_others(name, |sim, name, other| sim.partition(name, other));
-            }
-            Fault::SendsNothing(name) => {
-                self.to_others(name, |sim, name, other| sim.partition_oneway(name, other));
-            }
-            Fault::ReceivesNothing(name) => {
-                self.to_others(name, |sim, name, other| sim.partition_oneway(other, name));
-            }
+            Fault::DiskHangs(name) => stored(name).disk().hangs = is_on,
+            Fault::DiskFull(name) => stored(name).disk().space.simulate_full(is_on),
+            Fault::ClockJumps(name, seconds) => stored(name).jump(if is_on { *seconds } else { 0 }),
+            _ => {}
         }
     }
 
-    /// Ends a fault. Others on the same link or disk are injected again.
+    /// Ends a fault that is no longer in the list.
     pub(crate) fn end(&mut self, fault: &Fault) {
         self.world.probes().disturbed();
         match fault {
@@ -354,48 +190,19 @@ impl Simulation {
                 self.world.stored(name).move_away();
                 self.restart(name);
             }
-            Fault::LosesKey(name) | Fault::ForgedLeader(name, _) => self.restart(name),
+            Fault::DamagesEvents(name) | Fault::LosesKey(name) | Fault::ForgedLeader(name, _) => {
+                self.restart(name)
+            }
             Fault::MachineCopy(name) => self.stop_copy(name),
-            Fault::LoseMessages => self.sim.set_fail_rate(0.0),
-            Fault::NarrowLinks(_) => self.world.links().set_bandwidth(None),
-            Fault::Loses(lost, name) => self.world.links().stop_losing(*lost, name),
-            Fault::SlowDisk(name, _) => self.world.stored(name).disk().slowest = super::log::FAST,
-            Fault::DiskHangs(name) => self.world.stored(name).disk().hangs = false,
-            Fault::ClockJumps(name, _) => self.world.stored(name).jump(0),
-            Fault::Pause(name) => {
-                self.to_others(name, |sim, name, other| sim.release(name, other));
-                self.world.stored(name).disk().hangs = false;
-            }
-            Fault::Cut(from, to) if from != to => self.sim.repair(&**from, &**to),
-            Fault::CutOneWay(from, to) if from != to => self.sim.repair_oneway(&**from, &**to),
-            Fault::Cut(..) | Fault::CutOneWay(..) | Fault::Forger => {}
-            Fault::Isolate(name) => {
-                self.to_others(name, |sim, name, other| sim.repair(name, other));
-            }
-            Fault::SendsNothing(name) => {
-                self.to_others(name, |sim, name, other| sim.repair_oneway(name, other));
-            }
-            Fault::ReceivesNothing(name) => {
-                self.to_others(name, |sim, name, other| sim.repair_oneway(other, name));
-            }
+            fault => self.switch(fault, false),
         }
-        for (_, other) in self.faults.clone() {
-            self.apply(&other);
-        }
-        self.update_forger();
-    }
-
-    fn to_others(&self, name: &str, each: impl Fn(&turmoil::Sim<'_>, &str, &str)) {
-        let copies = self.copies.iter().map(|copy| &copy.host);
-        for other in self.names.iter().chain(copies).filter(|other| *other != name) {
-            each(&self.sim, name, other);
-        }
+        self.inject();
     }
 
     /// Starts a machine again, unless it runs or was removed.
     pub(crate) fn restart(&mut self, name: &str) {
-        if !self.world.is_gone(name) && !self.sim.is_host_running(name) {
-            self.sim.bounce(name);
+        if !self.world.is_gone(name) {
+            self.sim.start(name);
         }
     }
 

@@ -24,8 +24,8 @@ use etcd_log::{
 };
 
 use super::dice::Dice;
-use super::links::Network;
 use super::machine::CLUSTER;
+use super::processes::Failure;
 use super::world::World;
 
 /// The host name of the forger.
@@ -44,13 +44,16 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const IMPLAUSIBLE: [Term; 3] = [Term(u64::MAX), Term(1 << 62), Term(1 << 40)];
 
 /// Sends forged messages while the world wants them.
-pub(crate) async fn run(world: World) -> turmoil::Result {
+pub(crate) async fn run(world: World) -> Result<(), Failure> {
     let dice = world.dice();
     loop {
         let (min, max) = PAUSE;
         tokio::time::sleep(dice.millis(min, max)).await;
         let up = world.machines_up();
-        if !world.is_forging() || up.is_empty() {
+        if !world.is_forging() {
+            return Ok(());
+        }
+        if up.is_empty() {
             continue;
         }
         let (name, node, consensus) = dice.pick(&up);
@@ -63,7 +66,7 @@ pub(crate) async fn run(world: World) -> turmoil::Result {
             None => as_member,
         };
         let (request, entries) = Forger { from, ..forger }.message();
-        let peers = Peers::new(from, CLUSTER, Arc::new(Network::of(&world, NAME)));
+        let peers = Peers::new(from, CLUSTER, world.links().of(NAME));
         peers.learn(consensus.me(), &world.stored(name).address(name));
         let payload = encode_entries(&entries);
         let response = peers.ask(consensus.me(), &request, &payload, TIMEOUT).await;
@@ -75,7 +78,7 @@ pub(crate) async fn run(world: World) -> turmoil::Result {
         if let Err(CallError::Refused { .. }) | Ok(Response::Appended(Appended::NewerVote(_))) =
             response
         {
-            world.count_refused_forgery();
+            world.count("refused forgeries", 1);
         }
     }
 }

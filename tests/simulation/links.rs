@@ -1,272 +1,319 @@
-//! The network between the machines: turmoil's, with limited bandwidth and lost messages.
+//! The network between the hosts: connections with latency, limited bandwidth and lost packets.
 //!
 //! ```text
-//! request ─▶ lost? ─▶ one chunk at a time, at the link's bandwidth ─▶ turmoil ─▶ answer …
+//! write ─▶ one packet at a time, at the link's bandwidth ─▶ in flight ─▶ lost? ─▶ read
 //! ```
 //!
-//! A link leads from one machine to another. All connections between the two share it chunk by
-//! chunk, so a short message waits for at most one chunk of each other connection.
+//! A link leads from one host to another. All connections between the two share it packet by
+//! packet, so a short message waits for at most one packet of each other connection.
 //!
-//! Bytes lost on a connection arrive after the fault, as they do when TCP retransmits them.
+//! A lost packet is retransmitted after the fault, or its direction of the connection stays silent.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future as _;
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use etcd::consensus::Timing;
+use bytes::Bytes;
 use etcd::peers::{Connect, Connecting, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Sleep, sleep};
-use turmoil::net::TcpStream;
 
-use super::world::World;
+use super::config::Config;
+use super::dice::Dice;
+use super::faults::Fault;
 
-/// The size of a chunk on a link with limited bandwidth.
-const PIECE_BYTES: usize = 16 << 10;
+/// The size of a packet on a link with limited bandwidth.
+const PACKET_BYTES: usize = 16 << 10;
 
-/// How many lost bytes a connection buffers before writes block.
-const LOST_BYTES: usize = 64 << 10;
-
-/// How often a connection checks whether the fault is over.
-const LOOK: Duration = Duration::from_millis(10);
+/// The interval at which an attempt to connect is retransmitted.
+const RETRY: Duration = Duration::from_millis(50);
 
 /// How much unused time a link may catch up on: more than a tick of the simulation, because links
 /// only advance at ticks.
 const BURST: Duration = Duration::from_millis(3);
 
 /// Which messages between a machine and all others are lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lost {
     /// The requests of the machine.
     Requests,
     /// The responses to the machine's requests.
-    ResponseSender,
+    Responses,
 }
 
 /// All links. Clones share their state.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Links(Arc<Mutex<Inner>>);
+#[derive(Clone, Debug)]
+pub(crate) struct Links {
+    config: Arc<Config>,
+    dice: Dice,
+    inner: Arc<Mutex<Inner>>,
+}
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Bytes per second of each link; unlimited if `None`.
-    bandwidth: Option<u32>,
+    now: Duration,
+    faults: Vec<Fault>,
+    listeners: BTreeMap<String, UnboundedSender<Box<dyn Stream>>>,
+    /// The packets by the time of their arrival. An empty one ends its stream.
+    in_flight: BTreeMap<Duration, Vec<(Arc<Route>, Bytes)>>,
+    /// The packets to retransmit when the faults change.
+    lost: Vec<(Arc<Route>, Bytes)>,
     /// Until when each link is busy with the bytes it was given.
-    busy: BTreeMap<(Arc<str>, Arc<str>), Duration>,
-    lost: BTreeSet<(Lost, String)>,
+    busy: BTreeMap<(String, String), Duration>,
     /// What a new connection takes in addition, as for TLS.
     handshake: Duration,
-    /// The settings that machines start with, which have to suit the links.
-    timing: Timing,
-    /// A machine whose forwarded commands arrive late, and by how much.
-    late_proposals: Option<(String, Duration)>,
+}
+
+/// One direction of a connection.
+#[derive(Debug)]
+struct Route {
+    from: String,
+    to: String,
+    has_requests: bool,
+    reader: UnboundedSender<Bytes>,
+    is_silent: AtomicBool,
 }
 
 impl Links {
+    pub(crate) fn new(config: Arc<Config>, dice: Dice) -> Self {
+        Self { config, dice, inner: Arc::default() }
+    }
+
+    /// Returns the network as a host sees it.
+    pub(crate) fn of(&self, host: &str) -> Arc<dyn Connect> {
+        Arc::new(Network { links: self.clone(), host: host.to_owned() })
+    }
+
+    /// Returns the connections to an address.
+    pub(crate) fn listen(&self, address: String) -> UnboundedReceiver<Box<dyn Stream>> {
+        let (sender, accepted) = unbounded_channel();
+        self.lock().listeners.insert(address, sender);
+        accepted
+    }
+
     pub(crate) fn set_handshake(&self, handshake: Duration) {
         self.lock().handshake = handshake;
     }
 
-    pub(crate) fn set_timing(&self, timing: Timing) {
-        self.lock().timing = timing;
+    pub(crate) fn set_faults(&self, faults: Vec<Fault>) {
+        let inner = &mut *self.lock();
+        inner.faults = faults;
+        inner.in_flight.entry(Duration::ZERO).or_default().append(&mut inner.lost);
     }
 
-    pub(crate) fn timing(&self) -> Timing {
-        self.lock().timing
-    }
-
-    pub(crate) fn delay_proposals(&self, from: &str, delay: Duration) {
-        self.lock().late_proposals = Some((from.to_owned(), delay));
-    }
-
-    /// Returns the delay of a frame, if it has forwarded commands that are to arrive late.
-    fn delay_of(&self, from: &str, frame: &[u8]) -> Option<Duration> {
-        const MARK: &[u8] = b"propose";
-        let (name, delay) = self.lock().late_proposals.clone()?;
-        (name == from && frame.windows(MARK.len()).any(|it| it == MARK)).then_some(delay)
-    }
-
-    pub(crate) fn set_bandwidth(&self, bandwidth: Option<u32>) {
-        self.lock().bandwidth = bandwidth;
-    }
-
+    /// Bytes per second of each link; unlimited if `None`.
     pub(crate) fn bandwidth(&self) -> Option<u32> {
-        self.lock().bandwidth
+        self.lock().faults.iter().find_map(|fault| match fault {
+            Fault::NarrowLinks(bandwidth) => Some(*bandwidth),
+            _ => None,
+        })
     }
 
-    pub(crate) fn lose(&self, lost: Lost, name: &str) {
-        self.lock().lost.insert((lost, name.to_owned()));
+    /// Delivers the packets that have arrived.
+    pub(crate) fn deliver(&self, now: Duration) {
+        let inner = &mut *self.lock();
+        inner.now = now;
+        while let Some(arrived) = inner.in_flight.first_entry().filter(|it| *it.key() <= now) {
+            for (route, packet) in arrived.remove() {
+                let is_cut = inner.is_cut(&route.from, &route.to);
+                let is_unlucky = inner
+                    .faults
+                    .iter()
+                    .any(|it| matches!(it, Fault::LoseMessages(n) if self.dice.one_in(*n)));
+                if is_unlucky && self.dice.one_in(2) {
+                    // The connection is reset.
+                    let _closed = route.reader.send(Bytes::new());
+                } else if is_unlucky || (is_cut && !self.config.retransmits) {
+                    route.is_silent.store(true, Ordering::Relaxed);
+                } else if is_cut || inner.loses(&route) {
+                    inner.lost.push((route, packet));
+                } else if !route.is_silent.load(Ordering::Relaxed) {
+                    let _closed = route.reader.send(packet);
+                }
+            }
+        }
     }
 
-    pub(crate) fn stop_losing(&self, lost: Lost, name: &str) {
-        self.lock().lost.remove(&(lost, name.to_owned()));
+    /// Draws the latency of a packet. Most are near the minimum.
+    fn latency(&self) -> Duration {
+        let (min, max) = self.config.latency_ms;
+        self.dice.millis(min, if self.dice.one_in(4) { max + 1 } else { min + 1 })
     }
 
-    fn loses(&self, lost: Lost, name: &str) -> bool {
-        let inner = self.lock();
-        !inner.lost.is_empty() && inner.lost.contains(&(lost, name.to_owned()))
-    }
-
-    /// Reserves a link for a chunk and returns how long the chunk has to wait.
-    fn turn(&self, from: &Arc<str>, to: &Arc<str>, bytes: usize) -> Duration {
-        let mut inner = self.lock();
-        let Some(bandwidth) = inner.bandwidth else { return Duration::ZERO };
-        let now = turmoil::sim_elapsed().expect("called on a simulated host");
-        let busy = inner.busy.entry((Arc::clone(from), Arc::clone(to))).or_default();
+    /// Reserves a link for a packet, and returns how long the packet has to wait.
+    fn turn(&self, route: &Route, takes: Duration) -> Duration {
+        let Inner { now, busy, .. } = &mut *self.lock();
+        let busy = busy.entry((route.from.clone(), route.to.clone())).or_default();
         let turn = now.saturating_sub(BURST).max(*busy);
-        *busy = turn + time_for(bytes, bandwidth);
-        turn.saturating_sub(now)
+        *busy = turn + takes;
+        turn.saturating_sub(*now)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap()
+        self.inner.lock().unwrap()
+    }
+}
+
+impl Inner {
+    fn is_cut(&self, from: &str, to: &str) -> bool {
+        self.faults.iter().any(|fault| fault.cuts(from, to))
+    }
+
+    fn loses(&self, route: &Route) -> bool {
+        self.faults.iter().any(|fault| match fault {
+            Fault::Loses(Lost::Requests, name) => route.has_requests && route.from == *name,
+            Fault::Loses(Lost::Responses, name) => !route.has_requests && route.to == *name,
+            _ => false,
+        })
+    }
+
+    /// Returns the delay of a packet, if it has forwarded commands that are to arrive late.
+    fn delay_of(&self, route: &Route, packet: &[u8]) -> Option<Duration> {
+        const MARK: &[u8] = b"propose";
+        self.faults.iter().find_map(|fault| match fault {
+            Fault::LateProposals(name, delay) if *name == route.from => {
+                packet.windows(MARK.len()).take(100).any(|it| it == MARK).then_some(*delay)
+            }
+            _ => None,
+        })
     }
 }
 
 /// The transfer time of this many bytes.
 pub(crate) fn time_for(bytes: usize, bandwidth: u32) -> Duration {
-    Duration::from_secs_f64(f64::from(u32::try_from(bytes).unwrap()) / f64::from(bandwidth))
+    Duration::from_secs(bytes as u64) / bandwidth
 }
 
-/// The network as one machine sees it.
 #[derive(Debug)]
-pub(crate) struct Network {
+struct Network {
     links: Links,
-    me: Arc<str>,
+    host: String,
 }
 
 impl Connect for Network {
     fn connect<'a>(&'a self, address: &'a str, _name: Option<&'a str>) -> Connecting<'a> {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            let handshake = self.links.lock().handshake;
-            if !handshake.is_zero() {
-                sleep(handshake).await;
+            sleep(self.links.latency()).await;
+            loop {
+                if let Some(socket) = self.open(address) {
+                    let handshake = self.links.lock().handshake;
+                    sleep(handshake).await;
+                    return Ok(socket);
+                }
+                if !self.links.config.retransmits {
+                    return Err(io::ErrorKind::ConnectionRefused.into());
+                }
+                sleep(RETRY).await;
             }
-            let to = address.split(':').next().unwrap_or_default();
-            Ok(Box::new(self.link(stream, to, true)) as Box<dyn Stream>)
         })
     }
 }
 
 impl Network {
-    /// Returns the network as the host `me` sees it.
-    pub(crate) fn of(world: &World, me: &str) -> Self {
-        Self { links: world.links().clone(), me: Arc::from(me) }
-    }
-
-    /// Wraps a connection that another machine opened to this one.
-    pub(crate) fn accepted(&self, stream: TcpStream) -> Box<dyn Stream> {
-        let from = stream.peer_addr().ok().and_then(|from| turmoil::reverse_lookup(from.ip()));
-        Box::new(self.link(stream, &from.unwrap_or_default(), false))
-    }
-
-    fn link(&self, stream: TcpStream, to: &str, asks: bool) -> Link {
-        let (links, from) = (self.links.clone(), Arc::clone(&self.me));
-        let (to, look) = (Arc::from(to), None);
-        Link { stream, links, from, to, asks, turn: None, lost: Vec::new(), look }
+    /// Opens a connection, if the address can be reached and a process listens there.
+    fn open(&self, address: &str) -> Option<Box<dyn Stream>> {
+        let (other, _port) = address.split_once(':')?;
+        let listener = self.links.lock().listeners.get(address)?.clone();
+        if self.links.lock().is_cut(&self.host, other) {
+            return None;
+        }
+        let socket = |from: &str, to: &str, has_requests, reader, packets| {
+            let is_silent = AtomicBool::new(false);
+            let route = Route { from: from.into(), to: to.into(), has_requests, reader, is_silent };
+            Box::new(Socket {
+                links: self.links.clone(),
+                route: Arc::new(route),
+                last_arrival: Duration::ZERO,
+                turn: None,
+                packets,
+                unread: Bytes::new(),
+                is_at_end: false,
+            })
+        };
+        let (to_server, requests) = unbounded_channel();
+        let (to_client, responses) = unbounded_channel();
+        listener.send(socket(other, &self.host, false, to_client, requests)).ok()?;
+        Some(socket(&self.host, other, true, to_server, responses))
     }
 }
 
-/// A connection over a link.
-struct Link {
-    stream: TcpStream,
+/// One end of a connection.
+struct Socket {
     links: Links,
-    from: Arc<str>,
-    to: Arc<str>,
-    /// Whether this side opened the connection and sends the requests.
-    asks: bool,
-    /// Wakes when the next chunk may be sent.
+    route: Arc<Route>,
+    last_arrival: Duration,
+    /// Wakes when the next packet may be sent.
     turn: Option<Pin<Box<Sleep>>>,
-    /// Lost bytes that are sent after the fault.
-    lost: Vec<u8>,
-    /// Wakes to check again whether the fault is over.
-    look: Option<Pin<Box<Sleep>>>,
+    packets: UnboundedReceiver<Bytes>,
+    unread: Bytes,
+    is_at_end: bool,
 }
 
-impl Link {
-    fn loses(&self, lost: Lost) -> bool {
-        self.asks && self.links.loses(lost, &self.from)
-    }
-
-    /// Schedules the next check.
-    fn wait(&mut self, cx: &mut Context<'_>) {
-        let look = self.look.get_or_insert_with(|| Box::pin(sleep(LOOK)));
-        while look.as_mut().poll(cx).is_ready() {
-            look.set(sleep(LOOK));
-        }
-    }
-
-    /// Sends the lost bytes.
-    fn send_again(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.lost.is_empty() {
-            let sent = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.lost))?;
-            self.lost.drain(..sent);
-        }
-        Poll::Ready(Ok(()))
+impl Socket {
+    fn send(&mut self, packet: &[u8], latency: Duration) {
+        let mut inner = self.links.lock();
+        let delay = inner.delay_of(&self.route, packet).unwrap_or_default();
+        self.last_arrival = self.last_arrival.max(inner.now + latency + delay);
+        let packet = (Arc::clone(&self.route), Bytes::copy_from_slice(packet));
+        inner.in_flight.entry(self.last_arrival).or_default().push(packet);
     }
 }
 
-impl AsyncRead for Link {
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.send(&[], Duration::from_millis(self.links.config.latency_ms.0));
+    }
+}
+
+impl AsyncRead for Socket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.loses(Lost::ResponseSender) || self.loses(Lost::Requests) {
-            self.wait(cx);
+        if self.unread.is_empty() && !self.is_at_end {
+            // A sender that is gone without its last packet looks like a silent one.
+            let Some(packet) = ready!(self.packets.poll_recv(cx)) else { return Poll::Pending };
+            self.is_at_end = packet.is_empty();
+            self.unread = packet;
         }
-        if self.loses(Lost::ResponseSender) {
-            return Poll::Pending;
-        }
-        if !self.loses(Lost::Requests) {
-            // A client that waits for a response only polls for reading, so the lost request is
-            // sent here.
-            ready!(self.send_again(cx))?;
-        }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let count = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(&self.unread.split_to(count));
+        Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Link {
+impl AsyncWrite for Socket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        bytes: &[u8],
+        mut bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.loses(Lost::Requests) {
-            let space = bytes.len().min(LOST_BYTES.saturating_sub(self.lost.len()));
-            self.lost.extend_from_slice(&bytes[..space]);
-            self.wait(cx);
-            return if space == 0 { Poll::Pending } else { Poll::Ready(Ok(space)) };
+        let Self { links, route, turn, .. } = &mut *self;
+        if let Some(bandwidth) = links.bandwidth() {
+            bytes = &bytes[..bytes.len().min(PACKET_BYTES)];
+            let reserve = || Box::pin(sleep(links.turn(route, time_for(bytes.len(), bandwidth))));
+            ready!(turn.get_or_insert_with(reserve).as_mut().poll(cx));
         }
-        ready!(self.send_again(cx))?;
-        let delay = self.links.delay_of(&self.from, bytes);
-        if self.links.bandwidth().is_none() && delay.is_none() {
-            return Pin::new(&mut self.stream).poll_write(cx, bytes);
+        *turn = None;
+        if !bytes.is_empty() {
+            let latency = links.latency();
+            self.send(bytes, latency);
         }
-        let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
-        if self.turn.is_none() {
-            let turn = self.links.turn(&self.from, &self.to, piece.len());
-            self.turn = Some(Box::pin(sleep(turn + delay.unwrap_or_default())));
-        }
-        if let Some(turn) = &mut self.turn {
-            ready!(turn.as_mut().poll(cx));
-        }
-        let sent = ready!(Pin::new(&mut self.stream).poll_write(cx, piece));
-        self.turn = None;
-        Poll::Ready(sent)
+        Poll::Ready(Ok(bytes.len()))
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.send(&[], Duration::ZERO);
+        Poll::Ready(Ok(()))
     }
 }

@@ -13,11 +13,9 @@ use etcd_log::{
 };
 use tokio::sync::Notify;
 
+use super::config::Config;
 use super::dice::Dice;
 use super::real_log::RealDisk;
-
-/// The longest sync of a healthy disk.
-pub(crate) const FAST: Duration = Duration::from_millis(4);
 
 /// The contents of a machine's disk, across crashes: all writes in order, and how many of them are
 /// synced.
@@ -42,26 +40,34 @@ pub(crate) struct Disk {
     pub(crate) real: Option<RealDisk>,
 }
 
-impl Default for Disk {
-    fn default() -> Self {
-        let (written, archive) = (Vec::new(), BTreeMap::new());
-        let (hangs, holds_backfill) = (false, false);
+impl Disk {
+    pub(crate) fn new(config: &Config) -> Self {
         Self {
-            written,
+            written: Vec::new(),
             synced: 0,
-            archive,
+            archive: BTreeMap::new(),
             redacted: BTreeMap::new(),
             space: DiskSpace::simulated(1 << 20),
             latency: Duration::from_micros(100),
-            slowest: FAST,
-            hangs,
-            holds_backfill,
-            real: None,
+            slowest: config.max_sync,
+            hangs: false,
+            holds_backfill: false,
+            real: config.segment_bytes.map(RealDisk::new),
         }
     }
-}
 
-impl Disk {
+    /// Whether a crash could lose a write of the log in memory.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.synced < self.written.len()
+    }
+
+    /// Whether a crash could lose this entry of it.
+    pub(crate) fn may_lose(&self, id: LogId) -> bool {
+        self.written[self.synced..].iter().any(
+            |write| matches!(write, Write::Append(entries) if entries.iter().any(|it| it.id == id)),
+        )
+    }
+
     /// Simulates a power failure: synced writes stay, and a random part of the unsynced ones.
     pub(crate) fn lose_tail(&mut self, dice: &Dice) {
         if let Some(real) = &mut self.real {
@@ -137,7 +143,7 @@ impl SimLog {
             let max = u64::try_from(slowest.as_millis()).unwrap();
             tokio::time::sleep(dice.millis(0, max) + latency).await;
             while self.disk.lock().unwrap().hangs {
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
             self.disk.lock().unwrap().synced = written;
             for done in callbacks {
@@ -171,7 +177,7 @@ impl Disk {
     }
 
     /// Copies the contents; `None` for the real log.
-    pub(crate) fn copy(&self) -> Option<Self> {
+    pub(crate) fn copy(&self, config: &Config) -> Option<Self> {
         let (written, archive) = (self.written.clone(), self.archive.clone());
         let synced = written.len();
         self.real.is_none().then(|| Self {
@@ -179,7 +185,7 @@ impl Disk {
             synced,
             archive,
             redacted: self.redacted.clone(),
-            ..Self::default()
+            ..Self::new(config)
         })
     }
 

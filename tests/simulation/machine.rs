@@ -4,7 +4,6 @@
     reason = "these items also lose the revisions, so that the next write diverges"
 )]
 
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,7 +12,7 @@ use etcd::consensus::{Consensus, Environment, NodeIdentity, Timing};
 use etcd::metrics::Metrics;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
-use etcd::peers;
+use etcd::peers::{self, Connect};
 use etcd::security::Principal;
 use etcd::server::join::{Accepted, Applicant, JoinRefused, join};
 use etcd::storage::backfill::BackfillSource;
@@ -27,14 +26,14 @@ use etcd_log::{
 };
 use etcd_projections::{SnapshotItem, State, TreeEntry};
 use tempfile::TempDir;
-use turmoil::net::TcpListener;
+use tokio::time::Instant;
 
 use super::client::KEYS;
+use super::config::Config;
 use super::dice::Dice;
-use super::links::Network;
 use super::log::{Disk, SimLog};
 use super::members::is_replica;
-use super::real_log::RealDisk;
+use super::processes::Failure;
 use super::world::World;
 use super::{client, operator, past, probe, reads, users};
 
@@ -44,15 +43,13 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(1);
 /// The port of a machine before it first moves.
 const PORT: u16 = 7001;
 
-/// The capacity of the event ring: so small that watches have to replay the log.
-const RING: usize = 20;
-
-/// The size of the batches after which a checkpoint is written: small, so that there are many.
-const CHECKPOINT_BYTES: u64 = 20_000;
+/// The start of every simulation, since 1970.
+const EPOCH: Duration = Duration::from_secs(1_373_500_000);
 
 /// Everything a machine has on disk, and its clock.
 #[derive(Debug)]
 pub(crate) struct MachineStorage {
+    config: Arc<Config>,
     pub(crate) identity: Mutex<Option<Identity>>,
     /// The id that the cluster has given it, if it was added before its start.
     added_as: Mutex<Option<NodeId>>,
@@ -82,13 +79,12 @@ pub(crate) struct Identity {
 
 impl MachineStorage {
     /// Creates the storage of a machine that was never started, with a clock this far ahead.
-    pub(crate) fn new(ahead: Duration, has_real_log: bool) -> Self {
-        let mut disk = Disk::default();
-        disk.real = has_real_log.then(RealDisk::new);
+    pub(crate) fn new(ahead: Duration, config: &Arc<Config>) -> Self {
         Self {
+            config: Arc::clone(config),
             identity: Mutex::default(),
             added_as: Mutex::default(),
-            disk: Arc::new(Mutex::new(disk)),
+            disk: Arc::new(Mutex::new(Disk::new(config))),
             checkpoints: memory_dir(),
             ahead,
             jumped: Arc::default(),
@@ -133,15 +129,10 @@ impl MachineStorage {
     pub(crate) fn copy(&self) -> Option<Self> {
         let copy = Self {
             identity: Mutex::new(*self.identity.lock().unwrap()),
-            added_as: Mutex::default(),
-            disk: Arc::new(Mutex::new(self.disk().copy()?)),
-            checkpoints: memory_dir(),
-            ahead: self.ahead,
+            disk: Arc::new(Mutex::new(self.disk().copy(&self.config)?)),
             jumped: Arc::clone(&self.jumped),
             port: AtomicU16::new(self.port.load(Ordering::Relaxed)),
-            events: memory_dir(),
-            clock: memory_dir(),
-            is_old: AtomicBool::new(false),
+            ..Self::new(self.ahead, &self.config)
         };
         for file in std::fs::read_dir(self.checkpoints.path()).unwrap() {
             let file = file.unwrap();
@@ -150,12 +141,8 @@ impl MachineStorage {
         Some(copy)
     }
 
-    /// Starts to accept connections of other machines.
-    async fn listen(&self, network: Arc<Network>, node: &Node) -> io::Result<()> {
-        let port = self.port.load(Ordering::Relaxed);
-        let listener = TcpListener::bind(("0.0.0.0", port)).await?;
-        tokio::spawn(listen(listener, network, node.clone()));
-        Ok(())
+    fn checkpoint_store(&self) -> CheckpointStore {
+        CheckpointStore::new(self.checkpoints.path().to_owned(), self.config.ring)
     }
 
     pub(crate) fn has_checkpoint(&self) -> bool {
@@ -164,14 +151,13 @@ impl MachineStorage {
 
     /// The last entry in the newest checkpoint.
     pub(crate) fn newest_checkpoint(&self) -> Option<RaftIndex> {
-        let store = CheckpointStore::new(self.checkpoints.path().to_owned(), RING);
-        store.newest(|_| true).unwrap().map(|(_, file)| file.raft_index)
+        self.checkpoint_store().newest(|_| true).unwrap().map(|(_, file)| file.raft_index)
     }
 
     /// Removes a key from the newest checkpoint, as a memory error would. Returns the key, if there
     /// was one.
     pub(crate) fn lose_key(&self, dice: &Dice) -> Option<KeyPath> {
-        let store = CheckpointStore::new(self.checkpoints.path().to_owned(), RING);
+        let store = self.checkpoint_store();
         let (checkpoint, _) = store.newest(|_| true).unwrap()?;
         let Checkpoint { applied, membership, state } = checkpoint;
         let keys = KEYS.map(|key| KeyPath::clean(key).unwrap());
@@ -186,15 +172,32 @@ impl MachineStorage {
         let pieces: Vec<_> = state.snapshot_items().filter(|item| !is_lost(item)).collect();
         let mut summary = state.snapshot_header();
         summary.nodes -= 1;
-        let state = State::from_snapshot(&summary, pieces, RING).unwrap();
+        let state = State::from_snapshot(&summary, pieces, self.config.ring).unwrap();
         store.write(&Checkpoint { applied, membership, state }).unwrap();
         Some(lost)
     }
 
-    fn clock(&self) -> Clock {
-        let (ahead, jumped) = (self.ahead, Arc::clone(&self.jumped));
+    /// Cuts a file of the event store short, or flips a bit in it.
+    pub(crate) fn damage_events(&self, dice: &Dice) {
+        let paths = std::fs::read_dir(self.events.path()).unwrap().map(|it| it.unwrap().path());
+        let mut files: Vec<_> = paths.filter(|path| path.is_file()).collect();
+        files.sort();
+        let Some(file) = files.get(dice.below(files.len().max(1))) else { return };
+        let mut bytes = std::fs::read(file).unwrap();
+        let at = dice.below(bytes.len().max(1));
+        match bytes.get_mut(at) {
+            Some(byte) if dice.one_in(2) => *byte ^= 1,
+            _ => bytes.truncate(at),
+        }
+        std::fs::write(file, bytes).unwrap();
+    }
+
+    fn clock(&self, elapsed: Duration) -> Clock {
+        let started = Instant::now();
+        let at_start = EPOCH + elapsed + self.ahead;
+        let jumped = Arc::clone(&self.jumped);
         Clock::new(move || {
-            let now = turmoil::since_epoch().expect("called on a simulated host") + ahead;
+            let now = at_start + started.elapsed();
             let jumped = jumped.load(Ordering::Relaxed);
             let by = Duration::from_secs(jumped.unsigned_abs());
             let now = if jumped < 0 { now.saturating_sub(by) } else { now + by };
@@ -210,10 +213,9 @@ pub(crate) fn memory_dir() -> TempDir {
 }
 
 /// Runs a machine until it crashes or is removed from the cluster.
-pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> turmoil::Result {
+pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Result<(), Failure> {
     let stored = world.stored(&name);
     let (name, address) = (Arc::<str>::from(&*name), stored.address(&name));
-    let network = Arc::new(Network::of(&world, &name));
     let described = described(&name, &address);
     let known = *stored.identity.lock().unwrap();
     let identity = match known {
@@ -221,14 +223,14 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> tur
         None if through.is_empty() => {
             Identity { cluster: CLUSTER, founder: true, node: described.node }
         }
-        None => join_cluster(&world, &described, &through, &network).await?,
+        None => join_cluster(&world, &described, &through).await?,
     };
     let described = Machine { node: identity.node, ..described };
     *stored.identity.lock().unwrap() = Some(identity);
     // All other machines may have moved while this one was down; an operator would pass the new
     // addresses.
     let through = if known.is_some() { world.addresses_but(&name) } else { through };
-    let parts = parts(&world, &stored, described, identity, Arc::clone(&network), through)?;
+    let parts = parts(&world, &stored, described, identity, world.links().of(&name), through)?;
     let (node, consensus) = match Box::pin(start(parts)).await {
         Ok(started) => started,
         // The machine found the damage while it replayed its own log.
@@ -239,12 +241,11 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> tur
         Err(error) => return Err(error),
     };
     world.up(&name, &node, &consensus);
-    stored.listen(network, &node).await?;
+    tokio::spawn(listen(world.clone(), address, node.clone()));
     let serving = serve(&world, &name, &node);
     tokio::select! {
         failure = consensus.failure() => {
             if !world.is_damaged(&name) {
-                world.note(format_args!("{name} has failed: {failure:?}"));
                 return Err(failure.into());
             }
             world.stopped(&name, &failure);
@@ -269,20 +270,18 @@ async fn join_cluster(
     world: &World,
     machine: &Machine,
     through: &[String],
-    network: &Arc<Network>,
 ) -> Result<Identity, JoinRefused> {
     let (name, stored) = (&machine.name, world.stored(&machine.name));
     loop {
         let node = stored.added_as.lock().unwrap().unwrap_or(machine.node);
         let machine = Machine { node, ..machine.clone() };
         let applicant = Applicant { machine, reads: stored.reads(), is_replica: is_replica(name) };
-        let ask = async |through: &[String]| {
-            join(&applicant, through, Arc::<Network>::clone(network)).await
-        };
         let accepted = tokio::select! {
             biased;
-            accepted = ask(through) => accepted,
-            current = addresses_if_all_are_gone(world, name, through) => ask(&current).await,
+            accepted = join(&applicant, through, world.links().of(name)) => accepted,
+            current = addresses_if_all_are_gone(world, name, through) => {
+                join(&applicant, &current, world.links().of(name)).await
+            }
         };
         match accepted {
             Ok(Accepted::Joined(cluster)) => return Ok(Identity { cluster, founder: false, node }),
@@ -315,12 +314,11 @@ pub(crate) async fn run_copy(
     of: String,
     host: String,
     stored: Arc<MachineStorage>,
-) -> turmoil::Result {
+) -> Result<(), Failure> {
     let identity = stored.identity.lock().unwrap().unwrap();
     let described = Machine { node: identity.node, ..described(&of, &stored.address(&host)) };
-    let network = Arc::new(Network::of(&world, &host));
     let through = world.addresses_but(&of);
-    let parts = parts(&world, &stored, described, identity, Arc::clone(&network), through)?;
+    let parts = parts(&world, &stored, described, identity, world.links().of(&host), through)?;
     world.note(format_args!("{host} is a copy of {of}"));
     let (node, consensus) = match Box::pin(start(parts)).await {
         Ok(started) => started,
@@ -330,7 +328,7 @@ pub(crate) async fn run_copy(
             return if why.contains("another process") { Ok(()) } else { Err(error) };
         }
     };
-    stored.listen(network, &node).await?;
+    tokio::spawn(listen(world.clone(), stored.address(&host), node.clone()));
     let introduced = async {
         node.introduce().await;
         world.note(format_args!("{host} has registered the address of {of}"));
@@ -361,7 +359,7 @@ fn described(name: &str, address: &str) -> Machine {
 }
 
 /// Starts a machine and reports its valid checkpoints to its log.
-async fn start(parts: NodeParts<SimLog>) -> Result<(Node, Consensus), Box<dyn std::error::Error>> {
+async fn start(parts: NodeParts<SimLog>) -> Result<(Node, Consensus), Failure> {
     let (stored, applied) = (parts.stored.clone(), parts.start.checkpoint.applied);
     let started = assemble::start(parts).await?;
     stored.note_checkpoints(|file| Some(file.raft_index) <= applied.map(|id| id.index))?;
@@ -390,26 +388,27 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
     }
     let clients = users::client(world, node);
     tokio::spawn(users::run(world.clone(), Arc::clone(name), node.clone()));
-    for _ in 0..world.clients() {
+    for _ in 0..world.config().clients {
         tokio::spawn(client::run(world.clone(), Arc::clone(name), clients.clone()));
     }
     tokio::spawn(operator::run(world.clone(), Arc::clone(name), clients.clone()));
-    if crate::erasures::is_enabled() {
+    if world.config().has_erasures {
         tokio::spawn(crate::erasures::run(world.clone(), node.clone()));
     }
     tokio::spawn(past::compare(world.clone(), name.to_string(), node.clone()));
     tokio::spawn(probe::small(world.clone(), Arc::clone(name), clients.clone()));
     tokio::spawn(probe::large(world.clone(), Arc::clone(name), clients.clone()));
-    if world.has_v3_clients {
+    if world.config().v3_clients > 0 {
         super::v3::spawn(world, name, &clients);
     }
     client::watch(world.clone(), name.to_string(), clients).await;
 }
 
-async fn listen(listener: TcpListener, network: Arc<Network>, node: Node) -> io::Result<()> {
-    loop {
-        let (stream, _) = listener.accept().await?;
-        let (stream, node) = (network.accepted(stream), node.clone());
+/// Accepts connections of other machines.
+async fn listen(world: World, address: String, node: Node) {
+    let mut accepted = world.links().listen(address);
+    while let Some(stream) = accepted.recv().await {
+        let node = node.clone();
         tokio::spawn(async move {
             // The other machine sees that the connection has ended.
             let _ended = peers::serve(stream, node, std::future::pending()).await;
@@ -423,18 +422,18 @@ fn parts(
     stored: &MachineStorage,
     machine: Machine,
     identity: Identity,
-    network: Arc<Network>,
+    network: Arc<dyn Connect>,
     through: Vec<String>,
-) -> Result<NodeParts<SimLog>, Box<dyn std::error::Error>> {
+) -> Result<NodeParts<SimLog>, Failure> {
     let log = SimLog::open(&stored.disk, machine.node, &world.dice());
     let filled = log.clone();
-    let checkpoints = CheckpointStore::new(stored.checkpoints.path().to_owned(), RING);
+    let checkpoints = stored.checkpoint_store();
     checkpoints.remove_temporary()?;
     checkpoints.clean_up_received(log.state().committed.map(|id| id.index))?;
     let first = log.first();
     let newest = checkpoints.newest(|file| leads_into(file, first))?;
     let (checkpoint, file) = newest.map_or_else(
-        || (Checkpoint::empty(State::new(RING)), None),
+        || (Checkpoint::empty(State::new(stored.config.ring)), None),
         |(checkpoint, file)| (checkpoint, Some(file)),
     );
     let at = checkpoint.state.position();
@@ -449,18 +448,18 @@ fn parts(
         environment: Environment {
             network,
             hints: through,
-            timing: Timing { seed: Some(world.dice().number()), ..world.links().timing() },
-            clock: stored.clock(),
+            timing: Timing { seed: Some(world.dice().number()), ..stored.config.timing },
+            clock: stored.clock(world.elapsed()),
             metrics: Metrics::default(),
         },
         start: StartPoint { starts_after: log.starts_after(checkpoint.applied), checkpoint, file },
         stored: Storage { log, checkpoints, disk: stored.disk().space.clone() },
         backfill: BackfillSource(Arc::new(move || filled.filler())),
-        checkpoint_distance: CheckpointDistance::Fixed(CHECKPOINT_BYTES),
+        checkpoint_distance: CheckpointDistance::Fixed(stored.config.checkpoint_bytes),
         events: Some(events),
         clock_file: Some(ClockFile::of(stored.clock.path())),
         peer_auto_tls: None,
         backup_task: None,
-        data_limit: u64::MAX,
+        data_limit: stored.config.data_limit,
     })
 }

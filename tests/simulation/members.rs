@@ -6,11 +6,8 @@ use etcd_log::{LogFormat, MemberChange, MemberRole, NodeId};
 use super::{Simulation, machine};
 
 /// The maximum number of machines at a time, and the most that join later.
-const MAX_MACHINES: usize = 5;
+const MAX_MACHINES: usize = 6;
 const MAX_OTHERS: u32 = 4;
-
-/// The pause between two actions of an operator, in milliseconds.
-const ACTION_PAUSE: (u64, u64) = (300, 3000);
 
 /// Whether a machine joins as a replica.
 pub(crate) fn is_replica(name: &str) -> bool {
@@ -64,9 +61,10 @@ impl Simulation {
         if self.sim.elapsed() < self.next_action || self.world.is_any_machine_damaged() {
             return;
         }
-        let (dice, (min, max)) = (self.world.dice(), ACTION_PAUSE);
+        let dice = self.world.dice();
         let slower = if self.world.is_long() { 3 } else { 1 };
-        self.next_action = self.sim.elapsed() + slower * dice.millis(min, max);
+        self.next_action =
+            self.sim.elapsed() + slower * dice.millis(300, self.world.config().action_pause_ms);
         if let Some(name) = self.announced.take() {
             return self.start_new(&name);
         }
@@ -74,7 +72,7 @@ impl Simulation {
             (self.live_machines().cloned().collect(), self.world.machines_up());
         let is_upgraded =
             up.iter().any(|(_, node, _)| node.now().state.format() == LogFormat::NEWEST);
-        let may_join = is_upgraded && self.may_join();
+        let may_join = is_upgraded && self.may_join() && !self.world.config().is_calm;
         let (name, voters) = (dice.pick(&live).clone(), self.world.meant_to_vote());
         let Some(node) = self.world.id_of(&name) else { return };
         match dice.below(10) {
@@ -95,7 +93,7 @@ impl Simulation {
 
     fn may_join(&self) -> bool {
         let machines = self.live_machines().count() + usize::from(self.announced.is_some());
-        self.others < MAX_OTHERS && machines < MAX_MACHINES
+        self.others < MAX_OTHERS && machines < MAX_MACHINES.min(self.world.config().machines + 2)
     }
 
     /// Starts a new machine that joins through all current ones.
@@ -118,7 +116,7 @@ impl Simulation {
     /// Lets a new machine join if one has stopped for good by itself.
     pub(crate) fn replace_stopped_machine(&mut self) {
         if let Some(name) = self.world.take_stopped() {
-            self.sim.crash(&*name);
+            self.sim.crash(&name);
             self.world.probes().disturbed();
             self.start_announced();
             self.add_machine();
@@ -144,17 +142,18 @@ impl Simulation {
         if dice.one_in(3) && may_join && self.world.can_lose_a_machine() {
             return self.kill(&dice.pick(&live).clone());
         }
-        if may_join && (live.len() == 3 || dice.one_in(2)) {
+        let min = self.world.config().machines.min(3);
+        if may_join && (live.len() <= min || dice.one_in(2)) {
             return self.add_machine();
         }
-        if live.len() > 3 && !self.world.has_dead_member() {
+        if live.len() > min && !self.world.has_dead_member() {
             let leader = self.world.leader().filter(|_| dice.one_in(2));
             let founder = live.first().filter(|_| dice.one_in(2)).cloned();
             let name = leader.or(founder).unwrap_or_else(|| dice.pick(&live).clone());
             let voters = self.world.meant_to_vote();
             let others = voters.iter().filter(|voter| Some(**voter) != self.world.id_of(&name));
             let has_learners = live.iter().any(|name| name.starts_with(['a', 'r']));
-            if !has_learners || others.count() >= 3 {
+            if !has_learners || others.count() >= min {
                 self.world.note(format_args!("{name} is to leave"));
                 self.world.request_removal(&name);
             }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::node::Client;
+use etcd::node::{Client, MemberAction};
+use etcd_log::MemberChange;
 
 use super::world::World;
 
@@ -20,7 +21,13 @@ pub(crate) async fn run(world: World, name: Arc<str>, client: Client) {
         if let Some((node, action)) = world.take_action() {
             let done = client.manage_member(node, action.clone(), TIMEOUT).await;
             world.note(format_args!("{name} is asked for {action:?} of {node}: {done:?}"));
-            world.record_action(&action, done.is_ok());
+            let kind = match action {
+                MemberAction::Lead => "handovers",
+                MemberAction::Change(MemberChange::Add { .. }) => "additions",
+                MemberAction::Change(MemberChange::Promote) => "promotions",
+                MemberAction::Change(_) => "updates",
+            };
+            world.count(kind, done.is_ok().into());
         }
     }
 }

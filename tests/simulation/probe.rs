@@ -13,7 +13,7 @@ use super::world::World;
 
 /// The interval of the small writes. They do not wait for the previous one, because a client would
 /// try another machine by then.
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout of a small write.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,16 +37,16 @@ const ESCAPED: usize = 6;
 /// The number of links a value crosses in sequence: to the leader, and from there to a follower.
 const LINKS: u32 = 2;
 
-/// Proposes small values at regular intervals.
+/// Proposes a small value at regular intervals. It never grows, so the data limit permits it.
 pub(crate) async fn small(world: World, name: Arc<str>, node: Client) {
     while !world.is_quiet() {
-        tokio::time::sleep(INTERVAL).await;
         let (world, name, node) = (world.clone(), Arc::clone(&name), node.clone());
         tokio::spawn(async move {
-            if node.propose(set("/probe", &world.unique()), TIMEOUT).await.is_ok() {
+            if node.propose(set("/probe", "same"), TIMEOUT).await.is_ok() {
                 world.probes().acknowledged(&name);
             }
         });
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn large(world: World, name: Arc<str>, node: Client) {
         let (min, max) = LARGE_INTERVAL;
         tokio::time::sleep(dice.millis(min, max)).await;
         let Some(bandwidth) = world.links().bandwidth() else { continue };
-        if world.probes().large() >= MAX_LARGE {
+        if world.probes().large() >= MAX_LARGE || world.config().data_limit < u64::MAX {
             continue;
         }
         let value = text(&dice);
@@ -77,6 +77,8 @@ pub(crate) async fn large(world: World, name: Arc<str>, node: Client) {
         }
         world.note(format_args!("{size} bytes are written"));
         world.probes().end_large(number);
+        // Each further checkpoint would take long to encode.
+        let _responded = node.propose(set("/large", "x"), TIMEOUT).await;
     }
 }
 

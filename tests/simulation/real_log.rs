@@ -14,9 +14,6 @@ use tempfile::TempDir;
 use super::dice::Dice;
 use super::machine::memory_dir;
 
-/// The size of a segment: so small that many are filled, sealed and reused.
-const SEGMENT_BYTES: u32 = 32 << 10;
-
 /// The size of the entries that are read at once and cached: so small that most reads use the disk.
 const READ_BYTES: usize = 16 << 10;
 
@@ -24,21 +21,22 @@ const READ_BYTES: usize = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct RealDisk {
     home: TempDir,
+    segment_bytes: u32,
     starts: u32,
     /// The simulated disk of the current process, and a reader of its log.
     now: Option<(CrashingDisk, LogReader)>,
 }
 
 impl RealDisk {
-    pub(crate) fn new() -> Self {
-        Self { home: memory_dir(), starts: 0, now: None }
+    pub(crate) fn new(segment_bytes: u32) -> Self {
+        Self { home: memory_dir(), segment_bytes, starts: 0, now: None }
     }
 
     /// Opens what the last crash left.
     pub(crate) fn open(&mut self, node: NodeId) -> Wal {
         let disk = CrashingDisk::new(&self.dir());
         let options = WalOptions {
-            segment_bytes: SEGMENT_BYTES,
+            segment_bytes: self.segment_bytes,
             cache_bytes: READ_BYTES,
             retain: Retain::Forever,
             must_exist: self.starts > 0,

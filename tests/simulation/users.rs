@@ -25,7 +25,7 @@ const CLIENTS: &str = "everybody";
 
 /// Returns a client as the runs use it: authenticated if authentication is enabled.
 pub(crate) fn client(world: &World, node: &Node) -> Client {
-    node.client(if world.is_auth_enabled() { known_as(CLIENTS) } else { Principal::Anonymous })
+    node.client(if world.config().has_auth { known_as(CLIENTS) } else { Principal::Anonymous })
 }
 
 fn known_as(user: &str) -> Principal {
@@ -62,7 +62,7 @@ async fn propose_until_accepted(world: &World, owner: &Client, command: Command)
 
 /// Enables authentication, and then revokes and grants a permission until the machine crashes.
 pub(crate) async fn run(world: World, machine: Arc<str>, node: Node) {
-    if !world.is_auth_enabled() {
+    if !world.config().has_auth {
         return;
     }
     let (owner, dice) = (node.client(Principal::Owner), world.dice());

@@ -17,6 +17,7 @@ use etcd_log::{Digest, EventNumber, KeyPath, LogId, NodeId, RaftIndex, Term, Vot
 use etcd_projections::{Position, TreeEvent};
 use tokio::runtime::Handle;
 
+use super::config::Config;
 use super::dice::Dice;
 use super::health::{MachineView, Probes};
 use super::linearizability::Operation;
@@ -30,10 +31,9 @@ pub(crate) struct World {
     dice: Dice,
     links: Links,
     probes: Probes,
-    /// Whether authentication is enabled.
-    is_auth_enabled: bool,
-    /// Whether there are clients of etcd v3.
-    pub(crate) has_v3_clients: bool,
+    config: Arc<Config>,
+    /// How often something has happened.
+    counts: Arc<Mutex<BTreeMap<String, usize>>>,
     inner: Arc<Mutex<Inner>>,
 }
 
@@ -63,21 +63,18 @@ struct Inner {
     damaged: Option<(String, u64)>,
     /// The machine that stopped because of that, until it is replaced.
     stopped: Option<String>,
-    /// Whether forged messages are sent, with which other faults, and how many were refused.
+    /// Whether forged messages are sent, and with which other faults.
     forgery: Option<Forgery>,
-    refused_forgeries: u64,
     /// The machine to be removed, and whether a client has requested it.
     to_leave: Option<String>,
     is_leaving: bool,
-    /// What an operator is to ask for, and what has succeeded.
+    /// What an operator is to ask for.
     actions: VecDeque<(NodeId, MemberAction)>,
-    done_actions: members::DoneActions,
     /// A key with a long TTL that a client is to set.
     to_keep: Option<&'static str>,
     /// Whether clients are to stop, and whether they are to slow down during a lasting fault.
     is_quiet: bool,
     is_long: bool,
-    clients: usize,
     clock: u64,
     /// The elapsed time, as the driver of the simulation sees it.
     elapsed: Duration,
@@ -112,18 +109,16 @@ struct Inner {
 type Shows = (Option<Term>, Option<LogId>, Position, Digest);
 
 impl World {
-    pub(crate) fn new(seed: u64, clients: usize) -> Self {
-        let inner = Inner { clients, ..Inner::default() };
-        let inner = Arc::new(Mutex::new(inner));
-        let (links, probes) = (Links::default(), Probes::default());
-        Self {
-            dice: Dice::new(seed),
-            links,
-            probes,
-            is_auth_enabled: seed % 2 == 1,
-            has_v3_clients: seed % 7 >= 4,
-            inner,
-        }
+    pub(crate) fn new(config: Config) -> Self {
+        let config = Arc::new(config);
+        let dice = Dice::new(config.seed);
+        let links = Links::new(Arc::clone(&config), Dice::new(dice.number()));
+        let probes = Probes::default();
+        Self { dice, links, probes, config, counts: Arc::default(), inner: Arc::default() }
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
     }
 
     pub(crate) fn dice(&self) -> Dice {
@@ -148,16 +143,9 @@ impl World {
 
     /// Creates the storage of a machine with a clock this far ahead.
     pub(crate) fn store(&self, name: &str, ahead: Duration) -> Arc<MachineStorage> {
-        let stored = Arc::new(MachineStorage::new(ahead, has_real_logs()));
+        let stored = Arc::new(MachineStorage::new(ahead, &self.config));
         self.lock().stored.insert(name.to_owned(), Arc::clone(&stored));
         stored
-    }
-
-    /// Makes machines run an old version until they restart.
-    pub(crate) fn run_old_version(&self, names: &[&str]) {
-        for name in names {
-            self.stored(name).set_old(true);
-        }
     }
 
     /// Records that the past has been compared on a machine.
@@ -182,12 +170,10 @@ impl World {
         }
     }
 
-    pub(crate) fn is_auth_enabled(&self) -> bool {
-        self.is_auth_enabled
-    }
-
-    pub(crate) fn clients(&self) -> usize {
-        self.lock().clients
+    /// Draws the pause of a client between requests. It is longer during a lasting fault: otherwise most
+    /// requests of a run would fall into it.
+    pub(crate) fn client_pause(&self) -> Duration {
+        self.dice.millis(1, if self.is_long() { 1000 } else { self.config.client_pause_ms })
     }
 
     pub(crate) fn up(&self, name: &str, node: &Node, consensus: &Consensus) {
@@ -323,13 +309,12 @@ impl World {
         self.lock().forgery.is_some()
     }
 
-    pub(crate) fn count_refused_forgery(&self) {
-        self.lock().refused_forgeries += 1;
+    pub(crate) fn count(&self, what: &str, times: usize) {
+        *self.counts.lock().unwrap().entry(what.to_owned()).or_default() += times;
     }
 
-    /// How many forged messages were refused.
-    pub(crate) fn refused_forgeries(&self) -> u64 {
-        self.lock().refused_forgeries
+    pub(crate) fn counts(&self) -> BTreeMap<String, usize> {
+        self.counts.lock().unwrap().clone()
     }
 
     /// Whether a machine was removed or is dead.
@@ -406,7 +391,7 @@ impl World {
     /// Adds a line to the trace, which is the same for each run of a seed.
     pub(crate) fn note(&self, what: fmt::Arguments<'_>) {
         let mut inner = self.lock();
-        let at = turmoil::sim_elapsed().unwrap_or(inner.elapsed).as_millis();
+        let at = inner.elapsed.as_millis();
         inner.trace.push(format!("{at} {what}"));
     }
 
@@ -419,16 +404,10 @@ impl World {
         self.lock().violation.get_or_insert_with(|| what.to_string());
     }
 
-    /// The number of answered operations, of events, and of terms with a leader.
-    pub(crate) fn summary(&self) -> (usize, usize, usize) {
-        let inner = self.lock();
-        (inner.history.len(), inner.events.len(), inner.leaders.len())
-    }
-
     /// Whether enough happened for the checks to prove something.
     pub(crate) fn has_enough_activity(&self) -> bool {
-        let (operations, events, _) = self.summary();
-        operations > 200 && events > 100
+        let inner = self.lock();
+        inner.history.len() > 200 && inner.events.len() > 100
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -440,14 +419,6 @@ impl Inner {
     fn newest_shown(&self) -> u64 {
         self.responses.iter().map(|response| response.index).max().unwrap_or_default()
     }
-}
-
-/// The environment variable that selects the real log if it is set to `wal`.
-pub(crate) const LOG: &str = "SIM_LOG";
-
-/// Whether machines use the real log.
-fn has_real_logs() -> bool {
-    std::env::var(LOG).is_ok_and(|log| log == "wal")
 }
 
 /// The number of commands after which a machine with a lost key must have stopped: a check follows

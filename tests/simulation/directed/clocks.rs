@@ -1,8 +1,11 @@
-//! Wall clocks that jump do not let keys expire.
+//! Wall clocks that jump do not let keys expire, and wrong ones are logged.
 
+use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::LONG;
+use crate::config::Config;
 use crate::faults::{Fault, YEAR};
 use crate::{Simulation, in_own_process, trace_text};
 
@@ -21,49 +24,43 @@ impl Simulation {
 
 #[test]
 fn no_key_expires_when_the_leaders_clock_jumps_a_year_ahead() {
-    in_own_process(
-        "directed::clocks::no_key_expires_when_the_leaders_clock_jumps_a_year_ahead",
-        || {
-            let mut simulation = Simulation::with_lasting_key();
-            let (leader, _) = simulation.leader_and_follower();
-            let until = simulation.sim.elapsed() + LONG;
-            simulation.begin(Fault::ClockJumps(leader, YEAR), until);
-            simulation.run_for(LONG);
-            let world = simulation.world.clone();
-            simulation.finish_and_check();
-            assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
-        },
-    );
+    in_own_process(|| {
+        let mut simulation = Simulation::with_lasting_key();
+        let (leader, _) = simulation.leader_and_follower();
+        let until = simulation.sim.elapsed() + LONG;
+        simulation.begin(Fault::ClockJumps(leader, YEAR), until);
+        simulation.run_for(LONG);
+        let world = simulation.world.clone();
+        simulation.finish_and_check();
+        assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+    });
 }
 
 /// All wall clocks jump ahead together, as when wrong clocks are corrected. The log clock
 /// approaches them slowly, and must not jump to them at a restart.
 #[test]
 fn no_key_expires_when_all_clocks_jump_a_year_before_a_restart() {
-    in_own_process(
-        "directed::clocks::no_key_expires_when_all_clocks_jump_a_year_before_a_restart",
-        || {
-            let mut simulation = Simulation::with_lasting_key();
-            let forever = simulation.sim.elapsed() + 10 * LONG;
-            for name in simulation.names.clone() {
-                simulation.begin(Fault::ClockJumps(name, YEAR), forever);
-            }
-            simulation.run_for(LONG / 4);
-            simulation.for_some_time(Fault::Crash(simulation.names.clone()), Duration::ZERO);
-            simulation.run_until("a machine leads", |this| this.world.leader().is_some());
-            simulation.run_for(LONG / 4);
-            let world = simulation.world.clone();
-            assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
-            simulation.finish_and_check();
-            assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
-        },
-    );
+    in_own_process(|| {
+        let mut simulation = Simulation::with_lasting_key();
+        let forever = simulation.sim.elapsed() + 10 * LONG;
+        for name in simulation.names.clone() {
+            simulation.begin(Fault::ClockJumps(name, YEAR), forever);
+        }
+        simulation.run_for(LONG / 4);
+        simulation.for_some_time(Fault::Crash(simulation.names.clone()), Duration::ZERO);
+        simulation.run_until("a machine leads", |this| this.world.leader().is_some());
+        simulation.run_for(LONG / 4);
+        let world = simulation.world.clone();
+        assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+        simulation.finish_and_check();
+        assert!(world.all_have(LASTING_KEY), "{}the key is gone", trace_text(&world));
+    });
 }
 
 /// A machine that starts cannot tell that its clock is wrong, but the others can.
 #[test]
 fn no_key_expires_when_a_leader_starts_a_year_ahead() {
-    in_own_process("directed::clocks::no_key_expires_when_a_leader_starts_a_year_ahead", || {
+    in_own_process(|| {
         let mut simulation = Simulation::with_lasting_key();
         let (ahead, _) = simulation.leader_and_follower();
         let forever = simulation.sim.elapsed() + 10 * LONG;
@@ -98,27 +95,65 @@ fn no_key_expires_when_a_leader_starts_a_year_ahead() {
 /// ahead. No other machine can be elected: one is down, and the other has a shorter log.
 #[test]
 fn writes_continue_if_only_a_machine_with_a_wrong_log_clock_can_lead() {
-    in_own_process(
-        "directed::clocks::writes_continue_if_only_a_machine_with_a_wrong_log_clock_can_lead",
-        || {
-            let mut simulation = Simulation::at_rest();
-            let (leader, wrong) = simulation.leader_and_follower();
-            let is_third = |name: &&String| ![&leader, &wrong].contains(name);
-            let behind = simulation.names.iter().find(is_third).unwrap().clone();
-            let forever = simulation.sim.elapsed() + 10 * LONG;
-            simulation.begin(Fault::ClockJumps(wrong.clone(), -300), forever);
-            simulation.begin(Fault::Crash(vec![behind]), forever);
-            simulation.run_for(LONG / 4);
-            simulation.begin(Fault::Crash(vec![wrong]), forever);
-            simulation.begin(Fault::Crash(vec![leader]), forever);
-            // All faults end, except the crash of the leader.
-            while simulation.faults.len() > 1 {
-                let (_, fault) = simulation.faults.remove(0);
-                simulation.end(&fault);
-            }
-            // Each step checks that the healthy majority acknowledges writes in time.
-            simulation.run_for(LONG / 2);
-            simulation.finish_and_check();
-        },
-    );
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (leader, wrong) = simulation.leader_and_follower();
+        let is_third = |name: &&String| ![&leader, &wrong].contains(name);
+        let behind = simulation.names.iter().find(is_third).unwrap().clone();
+        let forever = simulation.sim.elapsed() + 10 * LONG;
+        simulation.begin(Fault::ClockJumps(wrong.clone(), -300), forever);
+        simulation.begin(Fault::Crash(vec![behind]), forever);
+        simulation.run_for(LONG / 4);
+        simulation.begin(Fault::Crash(vec![wrong]), forever);
+        simulation.begin(Fault::Crash(vec![leader]), forever);
+        // All faults end, except the crash of the leader.
+        while simulation.faults.len() > 1 {
+            let (_, fault) = simulation.faults.remove(0);
+            simulation.end(&fault);
+        }
+        // Each step checks that the healthy majority acknowledges writes in time.
+        simulation.run_for(LONG / 2);
+        simulation.finish_and_check();
+    });
+}
+
+/// A writer that collects the log lines.
+#[derive(Clone, Default)]
+struct LogBuffer(Arc<Mutex<Vec<u8>>>);
+
+impl io::Write for LogBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn leader_with_a_clock_ahead_is_logged_by_name() {
+    let log = LogBuffer::default();
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::WARN)
+        .with_writer(move || writer.clone())
+        .finish();
+    let _subscriber = tracing::subscriber::set_default(subscriber);
+    let mut simulation = Simulation::new(Config::plain());
+    for (name, ahead) in [("m1", 2000), ("m2", 0), ("m3", 100)] {
+        simulation.world.store(name, Duration::from_millis(ahead));
+    }
+    simulation.world.quiet();
+    // Longer than a minute, to see that the warning is repeated, but rarely.
+    while simulation.sim.elapsed() < Duration::from_secs(70) {
+        simulation.step().unwrap();
+    }
+    let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let warnings = log.lines().filter(|line| line.contains("clock of leader m1 is"));
+    let ahead: Vec<u32> = warnings
+        .map(|line| line.split(" is ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap())
+        .collect();
+    assert_eq!(ahead.len(), 4, "{log}");
+    assert!(ahead.iter().all(|ahead| (1800..=2000).contains(ahead)), "{log}");
 }

@@ -35,7 +35,7 @@ impl Simulation {
 
 #[test]
 fn leader_hands_over_and_forwards_keep_alives() {
-    in_own_process("directed::full_disk::leader_hands_over_and_forwards_keep_alives", || {
+    in_own_process(|| {
         let mut simulation = Simulation::with_a_lease();
         let (full, other) = simulation.leader_and_follower();
         simulation.set_full(&full, true);
@@ -57,7 +57,7 @@ fn leader_hands_over_and_forwards_keep_alives() {
 
 #[test]
 fn lease_stands_still_while_all_are_full() {
-    in_own_process("directed::full_disk::lease_stands_still_while_all_are_full", || {
+    in_own_process(|| {
         let mut simulation = Simulation::with_a_lease();
         let (first, _) = simulation.leader_and_follower();
         let vote = simulation.world.vote_of(&first);
@@ -84,7 +84,7 @@ fn lease_stands_still_while_all_are_full() {
 
 #[test]
 fn refresh_is_forwarded_even_after_an_election() {
-    in_own_process("directed::full_disk::refresh_is_forwarded_even_after_an_election", || {
+    in_own_process(|| {
         let mut simulation = Simulation::with_a_lease();
         let (leader, full) = simulation.leader_and_follower();
         let key = KeyPath::clean("/held").unwrap();

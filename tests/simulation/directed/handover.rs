@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd::node::{Client, MemberAction};
 
 use super::{LONG, TIMEOUT};
+use crate::config::Config;
 use crate::faults::{Fault, VERY_SLOW};
 use crate::linearizability::Response;
 use crate::{Simulation, in_own_process};
@@ -32,8 +33,8 @@ impl Simulation {
 
 #[test]
 fn handovers_leave_no_outcome_unknown() {
-    in_own_process("directed::handover::handovers_leave_no_outcome_unknown", || {
-        let mut simulation = Simulation::at_rest();
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config::busy());
         simulation.add_machine();
         simulation.add_machine();
         simulation.run_until("two machines have joined", Simulation::is_at_rest);
@@ -42,7 +43,9 @@ fn handovers_leave_no_outcome_unknown() {
             simulation
                 .world
                 .request_action(simulation.world.id_of(name).unwrap(), MemberAction::Lead);
-            simulation.run_until("it is done", |this| this.world.done_actions().handovers == round);
+            simulation.run_until("it is done", |this| {
+                this.world.counts().get("handovers") == Some(&round)
+            });
             assert_eq!(simulation.world.leader().as_ref(), Some(name));
             let took = simulation.sim.elapsed().saturating_sub(begun);
             assert!(took < Duration::from_millis(400), "less than an election timeout: {took:?}");
@@ -56,8 +59,9 @@ fn handovers_leave_no_outcome_unknown() {
 
 #[test]
 fn replica_with_a_fault_delays_no_write() {
-    in_own_process("directed::handover::replica_with_a_fault_delays_no_write", || {
-        let mut simulation = Simulation::at_rest();
+    in_own_process(|| {
+        let mut simulation =
+            Simulation::at_rest_with(Config { client_pause_ms: 100, ..Config::plain() });
         let replica = simulation.add_replica();
         simulation
             .run_until("the replica serves", |this| this.world.probes().has_acknowledged(&replica));
@@ -88,20 +92,18 @@ fn replica_with_a_fault_delays_no_write() {
 /// Neither may wait for the other.
 #[test]
 fn commands_that_cross_in_a_handover_have_known_outcomes() {
-    in_own_process(
-        "directed::handover::commands_that_cross_in_a_handover_have_known_outcomes",
-        || {
-            let mut simulation = Simulation::at_rest();
-            for _ in 0..6 {
-                let (_, successor) = simulation.leader_and_follower();
-                simulation.world.links().delay_proposals(&successor, Duration::from_millis(100));
-                simulation.hand_over_to(&successor);
-                simulation.run_for(LONG / 40);
-            }
-            simulation.world.quiet();
-            simulation.run_for(LONG / 5);
-            assert_eq!(simulation.unknown_outcomes(), 0);
-            simulation.finish_and_check();
-        },
-    );
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config::busy());
+        for _ in 0..6 {
+            let (_, successor) = simulation.leader_and_follower();
+            let late = Fault::LateProposals(successor.clone(), Duration::from_millis(100));
+            simulation.world.links().set_faults(vec![late]);
+            simulation.hand_over_to(&successor);
+            simulation.run_for(LONG / 40);
+        }
+        simulation.world.quiet();
+        simulation.run_for(LONG / 5);
+        assert_eq!(simulation.unknown_outcomes(), 0);
+        simulation.finish_and_check();
+    });
 }

@@ -44,8 +44,7 @@ impl Simulation {
 /// A checkpoint would replace the log of the only machine that still has the whole history.
 #[test]
 fn leader_that_lacks_history_sends_entries_to_the_machine_that_has_it() {
-    let test = "leader_that_lacks_history_sends_entries_to_the_machine_that_has_it";
-    in_own_process(&format!("directed::history::{test}"), || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         simulation.run_until("all machines have the history", |this| {
             this.names.iter().all(|name| this.has_whole_history(name))

@@ -3,23 +3,21 @@
 use std::time::Duration;
 
 use super::LONG;
+use crate::config::Config;
 use crate::faults::Fault;
 use crate::links::Lost;
 use crate::{Simulation, in_own_process};
 
 #[test]
 fn forged_messages_do_not_depose_the_leader() {
-    in_own_process("directed::integrity::forged_messages_do_not_depose_the_leader", || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         let leader = simulation.world.leader();
         let until = simulation.sim.elapsed() + LONG;
         simulation.begin(Fault::Forger, until);
         simulation.run_for(LONG);
-        assert!(
-            simulation.world.refused_forgeries() > 200,
-            "{} forged messages were refused",
-            simulation.world.refused_forgeries()
-        );
+        let refused = simulation.world.counts()["refused forgeries"];
+        assert!(refused > 200, "{refused} forged messages were refused");
         assert_eq!(simulation.world.leader(), leader, "the leader is unchanged");
         simulation.finish_and_check();
     });
@@ -28,29 +26,23 @@ fn forged_messages_do_not_depose_the_leader() {
 /// Forged messages in the name of a crashed leader must not count as its heartbeats.
 #[test]
 fn forged_messages_of_a_dead_leader_do_not_delay_an_election() {
-    in_own_process(
-        "directed::integrity::forged_messages_of_a_dead_leader_do_not_delay_an_election",
-        || {
-            let mut simulation = Simulation::at_rest();
-            let (leader, _) = simulation.leader_and_follower();
-            let vote = simulation.world.vote_of(&leader).unwrap();
-            let until = simulation.sim.elapsed() + LONG;
-            simulation.begin(Fault::ForgedLeader(leader, vote), until);
-            simulation.run_for(LONG);
-            assert!(
-                simulation.world.refused_forgeries() > 200,
-                "{} forged messages were refused",
-                simulation.world.refused_forgeries()
-            );
-            simulation.finish_and_check();
-        },
-    );
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (leader, _) = simulation.leader_and_follower();
+        let vote = simulation.world.vote_of(&leader).unwrap();
+        let until = simulation.sim.elapsed() + LONG;
+        simulation.begin(Fault::ForgedLeader(leader, vote), until);
+        simulation.run_for(LONG);
+        let refused = simulation.world.counts()["refused forgeries"];
+        assert!(refused > 200, "{refused} forged messages were refused");
+        simulation.finish_and_check();
+    });
 }
 
 /// Removes a key from the state of one machine. It must stop, and the others must continue.
-fn machine_without_a_key_stops(test: &str, whose: impl FnOnce(String, String) -> String) {
-    in_own_process(&format!("directed::integrity::{test}"), || {
-        let mut simulation = Simulation::at_rest();
+fn machine_without_a_key_stops(whose: impl FnOnce(String, String) -> String) {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config::busy());
         let (leader, follower) = simulation.leader_and_follower();
         let name = whose(leader, follower);
         simulation.run_until("there is a checkpoint with a key", |this| {
@@ -66,20 +58,20 @@ fn machine_without_a_key_stops(test: &str, whose: impl FnOnce(String, String) ->
 
 #[test]
 fn follower_without_a_key_stops() {
-    machine_without_a_key_stops("follower_without_a_key_stops", |_, follower| follower);
+    machine_without_a_key_stops(|_, follower| follower);
 }
 
 #[test]
 fn leader_without_a_key_stops() {
-    machine_without_a_key_stops("leader_without_a_key_stops", |leader, _| leader);
+    machine_without_a_key_stops(|leader, _| leader);
 }
 
 /// After a crash of all machines, the one that lost a key becomes leader first. It must stop, not
 /// the others.
 #[test]
 fn damaged_leader_stops_and_not_the_other_machines() {
-    in_own_process("directed::integrity::damaged_leader_stops_and_not_the_other_machines", || {
-        let mut simulation = Simulation::at_rest();
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config::busy());
         // Its log is the longest, so it can be elected again.
         let (damaged, _) = simulation.leader_and_follower();
         simulation.run_until("there is a checkpoint with a key", |this| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd::consensus::Timing;
 
 use super::{LONG, TIMEOUT};
+use crate::config::Config;
 use crate::faults::Fault;
 use crate::{Simulation, in_own_process};
 
@@ -12,11 +13,7 @@ const MILLI: Duration = Duration::from_millis(1);
 
 impl Simulation {
     fn with_slow_disks(machines: usize, sync: Duration) -> Self {
-        let mut simulation = Self::at_rest();
-        for _ in 3..machines {
-            simulation.add_machine();
-        }
-        simulation.run_until("all have joined", Self::is_at_rest);
+        let mut simulation = Self::at_rest_with(Config { machines, ..Config::plain() });
         simulation.world.quiet();
         simulation.run_for(TIMEOUT);
         for name in &simulation.names {
@@ -38,14 +35,12 @@ impl Simulation {
 
     /// Creates a cluster on long links, where connecting takes two round trips, as with TLS.
     fn on_long_links(round_trip: Duration, timing: Timing) -> Self {
-        let mut simulation = Self::new(2);
+        let one_way = u64::try_from(round_trip.as_millis() / 2).unwrap();
+        let latency_ms = (one_way, one_way);
+        let mut simulation = Self::new(Config { timing, latency_ms, ..Config::plain() });
         simulation.world.quiet();
-        simulation.world.links().set_timing(timing);
-        // turmoil connects in half a round trip.
+        // Connecting itself takes half a round trip.
         simulation.world.links().set_handshake(round_trip * 3 / 2);
-        for (one, other) in [("m1", "m2"), ("m1", "m3"), ("m2", "m3")] {
-            simulation.sim.set_link_latency(one, other, round_trip / 2);
-        }
         for count in [2, 3] {
             simulation.run_until("another machine has a vote", |this| {
                 let views = this.world.machine_views();
@@ -74,7 +69,7 @@ impl Simulation {
 
 #[test]
 fn votes_of_slow_disks_count() {
-    in_own_process("directed::latency::votes_of_slow_disks_count", || {
+    in_own_process(|| {
         for (machines, sync) in [(3, 650), (5, 650), (3, 1500), (5, 1500)] {
             let took = Simulation::with_slow_disks(machines, sync * MILLI).replace_leader();
             assert!(took < (1500 + 4 * sync) * MILLI, "{took:?} for {machines} at {sync} ms");
@@ -84,7 +79,7 @@ fn votes_of_slow_disks_count() {
 
 #[test]
 fn handover_waits_for_slow_disks() {
-    in_own_process("directed::latency::handover_waits_for_slow_disks", || {
+    in_own_process(|| {
         let mut simulation = Simulation::with_slow_disks(3, 650 * MILLI);
         let (former, successor) = simulation.leader_and_follower();
         simulation.hand_over_to(&successor);
@@ -95,7 +90,7 @@ fn handover_waits_for_slow_disks() {
 
 #[test]
 fn handshake_does_not_count_for_a_request() {
-    in_own_process("directed::latency::handshake_does_not_count_for_a_request", || {
+    in_own_process(|| {
         for round_trip in [220 * MILLI, 280 * MILLI] {
             Simulation::on_long_links(round_trip, Timing::default()).check_serves_after_restart();
         }
@@ -104,7 +99,7 @@ fn handshake_does_not_count_for_a_request() {
 
 #[test]
 fn handshake_may_outlast_an_election_timeout() {
-    in_own_process("directed::latency::handshake_may_outlast_an_election_timeout", || {
+    in_own_process(|| {
         let simulation = Simulation::on_long_links(20 * MILLI, Timing::default());
         simulation.world.links().set_handshake(1200 * MILLI);
         simulation.check_serves_after_restart();
@@ -113,7 +108,7 @@ fn handshake_may_outlast_an_election_timeout() {
 
 #[test]
 fn timeouts_follow_the_settings() {
-    in_own_process("directed::latency::timeouts_follow_the_settings", || {
+    in_own_process(|| {
         for heartbeat in [350 * MILLI, 600 * MILLI] {
             let timing =
                 Timing { heartbeat, election: (10 * heartbeat, 20 * heartbeat), seed: None };

@@ -7,11 +7,9 @@ use std::time::Duration;
 use etcd_log::LeaseId;
 
 use super::LONG;
+use crate::config::Config;
 use crate::faults::Fault;
 use crate::{Simulation, in_own_process};
-
-/// A seed with clients of etcd v3.
-const SEED: u64 = 4;
 
 /// The time between two faults: a third of the lifetime of their leases.
 const CALM: Duration = Duration::from_secs(1);
@@ -38,7 +36,7 @@ impl Simulation {
 
     /// Abandons the leases of all clients, and repeats a disturbance until they have ended.
     fn leases_end_despite(disturb: impl Fn(&mut Self)) {
-        let mut simulation = Self::at_rest_with(SEED);
+        let mut simulation = Self::at_rest_with(Config { v3_clients: 1, ..Config::plain() });
         simulation.run_until("there are leases", |this| this.leases().len() >= 2);
         let abandoned = simulation.leases();
         simulation.crash_all();
@@ -56,7 +54,7 @@ impl Simulation {
 
 #[test]
 fn abandoned_leases_end_although_leaders_change() {
-    in_own_process("directed::leases::abandoned_leases_end_although_leaders_change", || {
+    in_own_process(|| {
         Simulation::leases_end_despite(|simulation| {
             simulation.crash_all();
             simulation.run_for(CALM);
@@ -66,14 +64,11 @@ fn abandoned_leases_end_although_leaders_change() {
 
 #[test]
 fn abandoned_leases_end_although_the_leaders_clock_steps() {
-    in_own_process(
-        "directed::leases::abandoned_leases_end_although_the_leaders_clock_steps",
-        || {
-            Simulation::leases_end_despite(|simulation| {
-                let (leader, _) = simulation.leader_and_follower();
-                simulation.for_some_time(Fault::ClockJumps(leader, 30), CALM / 2);
-                simulation.run_for(CALM / 2);
-            });
-        },
-    );
+    in_own_process(|| {
+        Simulation::leases_end_despite(|simulation| {
+            let (leader, _) = simulation.leader_and_follower();
+            simulation.for_some_time(Fault::ClockJumps(leader, 30), CALM / 2);
+            simulation.run_for(CALM / 2);
+        });
+    });
 }

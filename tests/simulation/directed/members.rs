@@ -9,7 +9,7 @@ use crate::{Simulation, in_own_process, trace_text};
 /// A machine announces a new address while it is being removed and the leader changes.
 #[test]
 fn removed_machine_cannot_return_by_moving() {
-    in_own_process("directed::members::removed_machine_cannot_return_by_moving", || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         for round in 0..4 {
             simulation.add_machine();
@@ -38,30 +38,27 @@ fn removed_machine_cannot_return_by_moving() {
 
 #[test]
 fn cluster_continues_after_removal_of_founder_and_leader() {
-    in_own_process(
-        "directed::members::cluster_continues_after_removal_of_founder_and_leader",
-        || {
-            let mut simulation = Simulation::at_rest();
-            simulation.add_machine();
-            simulation.add_machine();
-            simulation.run_until("two machines have joined", Simulation::is_at_rest);
-            for _ in 0..2 {
-                // The first leader is the founder of the cluster.
-                let (leader, _) = simulation.leader_and_follower();
-                simulation.world.request_removal(&leader);
-                simulation.run_until("the leader is removed", |this| this.world.is_gone(&leader));
-                simulation.run_until("another machine leads", Simulation::is_at_rest);
-            }
-            assert!(simulation.world.is_gone("m1"), "the founder was the first leader");
-            simulation.run_for(LONG / 4);
-            simulation.finish_and_check();
-        },
-    );
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        simulation.add_machine();
+        simulation.add_machine();
+        simulation.run_until("two machines have joined", Simulation::is_at_rest);
+        for _ in 0..2 {
+            // The first leader is the founder of the cluster.
+            let (leader, _) = simulation.leader_and_follower();
+            simulation.world.request_removal(&leader);
+            simulation.run_until("the leader is removed", |this| this.world.is_gone(&leader));
+            simulation.run_until("another machine leads", Simulation::is_at_rest);
+        }
+        assert!(simulation.world.is_gone("m1"), "the founder was the first leader");
+        simulation.run_for(LONG / 4);
+        simulation.finish_and_check();
+    });
 }
 
 #[test]
 fn dead_leaders_are_replaced_by_new_machines() {
-    in_own_process("directed::members::dead_leaders_are_replaced_by_new_machines", || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         for _ in 0..2 {
             let (leader, _) = simulation.leader_and_follower();
@@ -77,7 +74,7 @@ fn dead_leaders_are_replaced_by_new_machines() {
 
 #[test]
 fn moved_machines_are_found_by_the_others() {
-    in_own_process("directed::members::moved_machines_are_found_by_the_others", || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         for name in simulation.names.clone() {
             simulation.crash(&name);
@@ -92,7 +89,7 @@ fn moved_machines_are_found_by_the_others() {
 
 #[test]
 fn copy_of_a_running_machine_stops() {
-    in_own_process("directed::members::copy_of_a_running_machine_stops", || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         let (leader, follower) = simulation.leader_and_follower();
         for (number, name) in [leader, follower].into_iter().enumerate() {
@@ -109,7 +106,7 @@ fn copy_of_a_running_machine_stops() {
 
 #[test]
 fn copy_that_cannot_reach_the_original_stops() {
-    in_own_process("directed::members::copy_that_cannot_reach_the_original_stops", || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         let (_, follower) = simulation.leader_and_follower();
         let until = simulation.sim.elapsed() + 3 * LONG;
@@ -126,7 +123,7 @@ fn copy_that_cannot_reach_the_original_stops() {
 
 #[test]
 fn machine_stops_when_its_copy_has_taken_over() {
-    in_own_process("directed::members::machine_stops_when_its_copy_has_taken_over", || {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         let (_, follower) = simulation.leader_and_follower();
         let until = simulation.sim.elapsed() + 3 * LONG;

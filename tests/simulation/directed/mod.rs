@@ -18,6 +18,7 @@ use etcd::security::Principal;
 use etcd_log::{Command, KeyPath};
 use futures_util::FutureExt as _;
 
+use super::config::Config;
 use super::faults::Fault;
 use super::{Simulation, trace_text};
 
@@ -30,13 +31,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 impl Simulation {
     /// Starts three voters that accept writes, without any fault.
     fn at_rest() -> Self {
-        Self::at_rest_with(1)
+        Self::at_rest_with(Config::plain())
     }
 
-    /// The same with a seed, which selects the kinds of clients.
-    fn at_rest_with(seed: u64) -> Self {
-        let mut simulation = Self::new(seed);
-        simulation.lasting_from = None;
+    /// The same with another configuration.
+    fn at_rest_with(config: Config) -> Self {
+        let mut simulation = Self::new(config);
         simulation.run_until("all machines have a vote", Simulation::is_at_rest);
         simulation
     }

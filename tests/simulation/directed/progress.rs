@@ -11,8 +11,8 @@ use crate::{Simulation, in_own_process};
 const NARROWEST: u32 = 1_000_000;
 
 /// Runs with a fault for `LONG`, and then without.
-fn with_lasting_fault(test: &str, fault: impl FnOnce(String, String) -> Fault) {
-    in_own_process(&format!("directed::progress::{test}"), || {
+fn with_lasting_fault(fault: impl FnOnce(String, String) -> Fault) {
+    in_own_process(|| {
         let mut simulation = Simulation::at_rest();
         let (leader, follower) = simulation.leader_and_follower();
         let until = simulation.sim.elapsed() + LONG;
@@ -27,156 +27,124 @@ fn with_lasting_fault(test: &str, fault: impl FnOnce(String, String) -> Fault) {
 
 #[test]
 fn writes_continue_while_the_leaders_disk_hangs() {
-    with_lasting_fault("writes_continue_while_the_leaders_disk_hangs", |leader, _| {
-        Fault::DiskHangs(leader)
-    });
+    with_lasting_fault(|leader, _| Fault::DiskHangs(leader));
 }
 
 #[test]
 fn writes_continue_while_a_followers_disk_hangs() {
-    with_lasting_fault("writes_continue_while_a_followers_disk_hangs", |_, follower| {
-        Fault::DiskHangs(follower)
-    });
+    with_lasting_fault(|_, follower| Fault::DiskHangs(follower));
 }
 
 #[test]
 fn writes_continue_while_the_leaders_disk_is_slow() {
-    with_lasting_fault("writes_continue_while_the_leaders_disk_is_slow", |leader, _| {
-        Fault::SlowDisk(leader, VERY_SLOW)
-    });
+    with_lasting_fault(|leader, _| Fault::SlowDisk(leader, VERY_SLOW));
 }
 
 #[test]
 fn writes_continue_while_the_leader_cannot_send_to_a_follower() {
-    with_lasting_fault(
-        "writes_continue_while_the_leader_cannot_send_to_a_follower",
-        Fault::CutOneWay,
-    );
+    with_lasting_fault(Fault::CutOneWay);
 }
 
 #[test]
 fn writes_continue_while_a_follower_cannot_send_to_the_leader() {
-    with_lasting_fault(
-        "writes_continue_while_a_follower_cannot_send_to_the_leader",
-        |leader, other| Fault::CutOneWay(other, leader),
-    );
+    with_lasting_fault(|leader, other| Fault::CutOneWay(other, leader));
 }
 
 #[test]
 fn writes_continue_while_the_leader_sends_nothing() {
-    with_lasting_fault("writes_continue_while_the_leader_sends_nothing", |leader, _| {
-        Fault::SendsNothing(leader)
-    });
+    with_lasting_fault(|leader, _| Fault::SendsNothing(leader));
 }
 
 #[test]
 fn writes_continue_while_the_leader_receives_nothing() {
-    with_lasting_fault("writes_continue_while_the_leader_receives_nothing", |leader, _| {
-        Fault::ReceivesNothing(leader)
-    });
+    with_lasting_fault(|leader, _| Fault::ReceivesNothing(leader));
 }
 
 #[test]
 fn writes_continue_while_responses_to_the_leader_are_lost() {
-    with_lasting_fault("writes_continue_while_responses_to_the_leader_are_lost", |leader, _| {
-        Fault::Loses(Lost::ResponseSender, leader)
-    });
+    with_lasting_fault(|leader, _| Fault::Loses(Lost::Responses, leader));
 }
 
 #[test]
 fn writes_continue_while_requests_of_the_leader_are_lost() {
-    with_lasting_fault("writes_continue_while_requests_of_the_leader_are_lost", |leader, _| {
-        Fault::Loses(Lost::Requests, leader)
-    });
+    with_lasting_fault(|leader, _| Fault::Loses(Lost::Requests, leader));
 }
 
 #[test]
 fn writes_continue_with_large_values_on_slow_links() {
-    with_lasting_fault("writes_continue_with_large_values_on_slow_links", |_, _| {
-        Fault::NarrowLinks(5 * NARROWEST)
-    });
+    with_lasting_fault(|_, _| Fault::NarrowLinks(5 * NARROWEST));
 }
 
 #[test]
 fn writes_continue_with_large_values_on_the_slowest_links() {
-    with_lasting_fault("writes_continue_with_large_values_on_the_slowest_links", |_, _| {
-        Fault::NarrowLinks(NARROWEST)
-    });
+    with_lasting_fault(|_, _| Fault::NarrowLinks(NARROWEST));
 }
 
 /// After a crash of all machines, the one with the slow disk starts first.
 #[test]
 fn cluster_recovers_when_a_machine_with_a_slow_disk_starts_first() {
-    in_own_process(
-        "directed::progress::cluster_recovers_when_a_machine_with_a_slow_disk_starts_first",
-        || {
-            let mut simulation = Simulation::at_rest();
-            let (leader, slow) = simulation.leader_and_follower();
-            for (first, second) in [(100, 100), (800, 10), (1500, 600)] {
-                for name in simulation.names.clone() {
-                    simulation.crash(&name);
-                }
-                let until = simulation.sim.elapsed() + LONG;
-                simulation.begin(Fault::SlowDisk(slow.clone(), VERY_SLOW), until);
-                for (name, alone) in [(&slow, first), (&leader, second)] {
-                    simulation.restart(name);
-                    simulation.run_for(Duration::from_millis(alone));
-                }
-                for name in simulation.names.clone() {
-                    simulation.restart(&name);
-                }
-                simulation.run_for(LONG / 2);
-                let (_, fault) = simulation.faults.pop().unwrap();
-                simulation.end(&fault);
-                simulation.run_until("all machines have recovered", Simulation::is_at_rest);
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (leader, slow) = simulation.leader_and_follower();
+        for (first, second) in [(100, 100), (800, 10), (1500, 600)] {
+            for name in simulation.names.clone() {
+                simulation.crash(&name);
             }
-            simulation.finish_and_check();
-        },
-    );
+            let until = simulation.sim.elapsed() + LONG;
+            simulation.begin(Fault::SlowDisk(slow.clone(), VERY_SLOW), until);
+            for (name, alone) in [(&slow, first), (&leader, second)] {
+                simulation.restart(name);
+                simulation.run_for(Duration::from_millis(alone));
+            }
+            for name in simulation.names.clone() {
+                simulation.restart(&name);
+            }
+            simulation.run_for(LONG / 2);
+            let (_, fault) = simulation.faults.pop().unwrap();
+            simulation.end(&fault);
+            simulation.run_until("all machines have recovered", Simulation::is_at_rest);
+        }
+        simulation.finish_and_check();
+    });
 }
 
 /// A candidate whose disk takes seconds to store its own vote must stand only once. Each further
 /// vote would be written after that one, and depose the leader elected meanwhile: here, itself.
 #[test]
 fn candidate_with_a_slow_disk_requests_votes_in_one_term_only() {
-    in_own_process(
-        "directed::progress::candidate_with_a_slow_disk_requests_votes_in_one_term_only",
-        || {
-            let mut simulation = Simulation::at_rest();
-            let (slow, other) = simulation.leader_and_follower();
-            let before = simulation.world.vote_of(&slow).unwrap().term;
-            // Isolated briefly, so that no machine has an entry that is not on its disk.
-            simulation.for_some_time(Fault::Isolate(slow.clone()), LONG / 400);
-            for name in simulation.names.clone() {
-                simulation.crash(&name);
-            }
-            // The other machine responds to requests but sends none, so only the slow one becomes a
-            // candidate.
-            let until = simulation.sim.elapsed() + LONG;
-            simulation.begin(Fault::Loses(Lost::Requests, other.clone()), until);
-            simulation.restart(&other);
-            simulation.begin(Fault::DiskHangs(slow.clone()), until);
-            simulation.restart(&slow);
-            // Longer than a few election timeouts, but shorter than the time after which a machine with
-            // a slow disk may stand again.
-            simulation.run_for(Duration::from_millis(3300));
-            assert_eq!(simulation.world.leader(), None, "no machine can have been elected");
-            let (_, hang) = simulation.faults.pop().unwrap();
-            simulation.end(&hang);
-            simulation.run_until("the machine with the slow disk leads", |this| {
-                this.world.leader().as_ref() == Some(&slow)
-            });
-            simulation.run_for(LONG / 10);
-            let vote = simulation.world.vote_of(&slow).expect("the machine still leads");
-            assert_eq!(vote.term, before.next(), "it requested votes in one term");
-            simulation.finish_and_check();
-        },
-    );
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        let (slow, other) = simulation.leader_and_follower();
+        let before = simulation.world.vote_of(&slow).unwrap().term;
+        // Isolated briefly, so that no machine has an entry that is not on its disk.
+        simulation.for_some_time(Fault::Isolate(slow.clone()), LONG / 400);
+        for name in simulation.names.clone() {
+            simulation.crash(&name);
+        }
+        // The other machine responds to requests but sends none, so only the slow one becomes a
+        // candidate.
+        let until = simulation.sim.elapsed() + LONG;
+        simulation.begin(Fault::Loses(Lost::Requests, other.clone()), until);
+        simulation.restart(&other);
+        simulation.begin(Fault::DiskHangs(slow.clone()), until);
+        simulation.restart(&slow);
+        // Longer than a few election timeouts, but shorter than the time after which a machine with
+        // a slow disk may stand again.
+        simulation.run_for(Duration::from_millis(3300));
+        assert_eq!(simulation.world.leader(), None, "no machine can have been elected");
+        let (_, hang) = simulation.faults.pop().unwrap();
+        simulation.end(&hang);
+        simulation.run_until("the machine with the slow disk leads", |this| {
+            this.world.leader().as_ref() == Some(&slow)
+        });
+        simulation.run_for(LONG / 10);
+        let vote = simulation.world.vote_of(&slow).expect("the machine still leads");
+        assert_eq!(vote.term, before.next(), "it requested votes in one term");
+        simulation.finish_and_check();
+    });
 }
 
 #[test]
 fn writes_continue_while_the_leaders_clock_is_a_year_behind() {
-    with_lasting_fault("writes_continue_while_the_leaders_clock_is_a_year_behind", |leader, _| {
-        Fault::ClockJumps(leader, -YEAR)
-    });
+    with_lasting_fault(|leader, _| Fault::ClockJumps(leader, -YEAR));
 }

@@ -14,9 +14,10 @@ use etcd_projections::{Position, State};
 use super::super::real_log::RealDisk;
 use super::{Inner, MAX_DETECTION_COMMANDS, SETTLING, World};
 
-/// Whether a batch has commands that the current format does not allow, except those that raise it.
+/// Whether a batch has commands that the current format does not allow, except those that raise it,
+/// and those that an erasure has rewritten later.
 fn exceeds_format(batch: &Batch, in_force: LogFormat) -> bool {
-    let mut commands = batch.commands.iter();
+    let mut commands = batch.commands.iter().filter(|command| !command.is_redacted());
     commands.any(|command| {
         !matches!(command, Command::Sync { .. } | Command::Upgrade { .. })
             && command.format() > in_force
@@ -44,10 +45,14 @@ impl World {
                 }
                 if let Entry::Vacant(new) = inner.leaders.entry(vote) {
                     new.insert((name.clone(), elapsed));
+                    self.count("leaders", 1);
                     inner.trace.push(format!("{} {name} becomes leader", elapsed.as_millis()));
                 }
             }
             if let Some(applied) = published.applied {
+                if inner.stored[&name].disk().may_lose(applied) {
+                    return Err(format!("{name} has applied {applied} before its disk has it"));
+                }
                 let known = *inner.applied.entry(applied.index).or_insert(applied);
                 if known != applied {
                     return Err(format!("{name} has applied {applied}, another machine {known}"));

@@ -3,7 +3,7 @@
 use etcd::consensus::Role;
 use etcd_log::Vote;
 
-use super::{Forgery, World};
+use super::{Forgery, Inner, World};
 
 impl World {
     /// The role of each machine that is up, by its own clock: the simulation's driver runs on
@@ -33,6 +33,15 @@ impl World {
     /// The machine that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<String> {
         self.roles().into_iter().find(|(_, role)| *role == Role::Leader).map(|(name, _)| name)
+    }
+
+    /// Notes whether a leader runs, as the last check has found.
+    pub(crate) fn note_leader(&self, is_paused: impl Fn(&str) -> bool) {
+        let Inner { checked, up, v3, elapsed, .. } = &mut *self.lock();
+        let mut leaders = checked.iter().filter(|(_, (term, ..))| term.is_some());
+        if leaders.any(|(name, _)| up.contains_key(name) && !is_paused(name)) {
+            v3.note_leader(*elapsed);
+        }
     }
 
     /// The vote of the leader, unless there is a fault other than forged messages.

@@ -3,17 +3,9 @@
 use std::collections::BTreeSet;
 
 use etcd::node::{LeaveError, MemberAction, Node, WriteError};
-use etcd_log::{MemberChange, MemberRole, NodeId};
+use etcd_log::{MemberRole, NodeId};
 
 use super::World;
-
-/// How many actions of an operator have succeeded.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DoneActions {
-    pub(crate) handovers: u64,
-    pub(crate) additions: u64,
-    pub(crate) promotions: u64,
-}
 
 impl World {
     /// Requests an action for a member. The next free operator asks for it.
@@ -23,21 +15,6 @@ impl World {
 
     pub(crate) fn take_action(&self) -> Option<(NodeId, MemberAction)> {
         self.lock().actions.pop_front()
-    }
-
-    pub(crate) fn record_action(&self, action: &MemberAction, is_done: bool) {
-        let done = &mut self.lock().done_actions;
-        let count = match action {
-            MemberAction::Lead => &mut done.handovers,
-            MemberAction::Change(MemberChange::Add { .. }) => &mut done.additions,
-            MemberAction::Change(MemberChange::Promote) => &mut done.promotions,
-            MemberAction::Change(_) => return,
-        };
-        *count += u64::from(is_done);
-    }
-
-    pub(crate) fn done_actions(&self) -> DoneActions {
-        self.lock().done_actions
     }
 
     /// The machines that are up, and that no machine knows as a learner or a replica.

@@ -1,6 +1,11 @@
 //! The operations of the clients of a world, and their responses.
 
+use std::collections::BTreeSet;
+
+use etcd_projections::TreeChange;
+
 use super::World;
+use crate::client::KEYS;
 use crate::linearizability::order::{self, IndexedResponse};
 use crate::linearizability::{self, Call, Operation, Response};
 
@@ -33,6 +38,9 @@ impl World {
 
     /// Records a response. Without one, the operation certainly had no effect.
     pub(crate) fn end(&self, called: u64, operation: Option<Operation>) {
+        if operation.as_ref().is_some_and(|it| it.response == Response::Unknown) {
+            self.note_unknown_outcome();
+        }
         let mut inner = self.lock();
         inner.pending.remove(&called);
         let Some(operation) = operation else { return };
@@ -46,6 +54,12 @@ impl World {
         inner.history.push(operation);
     }
 
+    pub(crate) fn note_unknown_outcome(&self) {
+        if self.config.is_calm {
+            self.violation(format_args!("an outcome is unknown, although nothing has failed"));
+        }
+    }
+
     /// Records what was shown at an index.
     pub(crate) fn record_response(&self, response: IndexedResponse) {
         self.lock().responses.push(response);
@@ -56,8 +70,16 @@ impl World {
         self.lock().newest_shown()
     }
 
-    /// Checks that the responses to clients are consistent.
+    /// Checks that no write is repeated, and that the responses to clients are consistent.
     pub(crate) fn check_history(&self) -> Result<(), String> {
+        let mut written = BTreeSet::new();
+        for event in self.lock().events.values().filter(|it| KEYS.contains(&it.key.as_str())) {
+            if let TreeChange::Set { value, .. } = &event.change
+                && !written.insert(value.to_string())
+            {
+                return Err(format!("a write has taken effect twice: {event:?}"));
+            }
+        }
         let history = self.history();
         linearizability::check(&history)?;
         order::check(&self.lock().responses, &history)

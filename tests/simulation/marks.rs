@@ -1,0 +1,60 @@
+//! Marks: which rare paths of the product the runs have reached.
+//!
+//! Every log statement is a mark, so no list of them has to be maintained. To mark another path, give it a
+//! `tracing::debug!`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{env, fs, io};
+
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+use super::world::World;
+
+/// The folders whose code runs in the simulation.
+const FOLDERS: &str =
+    "consensus erasure members node past peers replica state storage/checkpoint storage/events";
+
+struct Counter(World);
+
+impl<S: Subscriber> Layer<S> for Counter {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let place = event.metadata();
+        self.0.count(&format!("{}:{}", place.file().unwrap(), place.line().unwrap()), 1);
+    }
+}
+
+/// Counts the marks that this process reaches. With `SIM_LOG_LEVEL`, prints the log lines instead.
+pub(crate) fn count_in(world: &World) {
+    if let Ok(level) = env::var("SIM_LOG_LEVEL") {
+        let lines = tracing_subscriber::fmt::layer().without_time().with_writer(io::stderr);
+        tracing_subscriber::registry().with(lines).with(level.parse::<Targets>().unwrap()).init();
+    } else {
+        let product = Targets::new().with_target("etcd", Level::DEBUG);
+        tracing_subscriber::registry().with(Counter(world.clone())).with(product).init();
+    }
+}
+
+/// Returns the message of each mark in the sources, by its file and line.
+pub(crate) fn all() -> BTreeMap<String, String> {
+    let mut marks = BTreeMap::new();
+    let mut paths: Vec<_> = FOLDERS.split(' ').map(|it| Path::new("src").join(it)).collect();
+    while let Some(path) = paths.pop() {
+        if let Ok(entries) = fs::read_dir(&path) {
+            paths.extend(entries.map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        let text = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
+        for level in ["debug", "info", "warn", "error"] {
+            for (at, _) in text.match_indices(&format!("tracing::{level}!")) {
+                let line = text[..at].lines().count();
+                let message = text[at..].split('"').nth(1).unwrap_or_default();
+                marks.insert(format!("{}:{line}", path.display()), message.to_owned());
+            }
+        }
+    }
+    marks
+}
