@@ -22,8 +22,9 @@ use tokio::sync::oneshot;
 /// The maximum number of passwords that wait to be hashed. More would time out.
 const WAITING: usize = 64;
 
-/// The nice value of the threads, near the lowest priority.
-const NICE: i32 = 15;
+/// The nice value of the threads: a third of the usual share of a core. With much less, a login on a busy
+/// computer would time out.
+const NICE: i32 = 5;
 
 /// A hash that matches no password and is as expensive as any, so that the response time does not
 /// reveal whether a user exists.
