@@ -241,17 +241,14 @@ fn refused(refusal: &Refusal) -> Response {
 
 /// Watches all events, continuing where a watch of this or another machine ended, and compares them
 /// with those that other watches saw.
-pub(crate) async fn watch(world: World, name: String, node: Client) {
+pub(crate) async fn watch(world: &World, name: &str, node: &Client) -> WatchError {
     let progress = world.take_watch();
     let (everything, start) = (Filter::below(KeyPath::root()), Start::After(progress.seen()));
     let mut watch = node.watch(everything, start, LONG).await.unwrap();
     loop {
         match watch.next().await {
-            Ok(event) => progress.note(&name, &event),
-            Err(WatchError::Shutdown) => return,
-            Err(error) => {
-                return world.violation(format_args!("a watch on {name} ends: {error}"));
-            }
+            Ok(event) => progress.note(name, &event),
+            Err(error) => return error,
         }
     }
 }

@@ -175,7 +175,10 @@ impl Simulation {
                     if is_on { *max } else { self.world.config().max_sync };
             }
             Fault::DiskHangs(name) => stored(name).disk().hangs = is_on,
-            Fault::DiskFull(name) => stored(name).disk().space.simulate_full(is_on),
+            Fault::DiskFull(name) => {
+                stored(name).disk().space.simulate_full(is_on);
+                stored(name).disk().was_full = Some(self.sim.elapsed());
+            }
             Fault::ClockJumps(name, seconds) => stored(name).jump(if is_on { *seconds } else { 0 }),
             _ => {}
         }

@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     /// What erasures have left of written entries.
     redacted: BTreeMap<RaftIndex, Arc<Entry>>,
     pub(crate) space: DiskSpace,
+    /// When it was last seen full.
+    pub(crate) was_full: Option<Duration>,
     /// What every sync takes in addition.
     pub(crate) latency: Duration,
     /// The longest sync.
@@ -50,6 +52,7 @@ impl Disk {
             space: DiskSpace::simulated(1 << 20),
             latency: Duration::from_micros(100),
             slowest: config.max_sync,
+            was_full: None,
             hangs: false,
             holds_backfill: false,
             real: config.segment_bytes.map(RealDisk::new),

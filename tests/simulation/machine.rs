@@ -401,7 +401,7 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
     if world.config().v3_clients > 0 {
         super::v3::spawn(world, name, &clients);
     }
-    client::watch(world.clone(), name.to_string(), clients).await;
+    while world.retries_watch(name, client::watch(world, name, &clients).await).await {}
 }
 
 /// Accepts connections of other machines.

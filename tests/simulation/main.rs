@@ -157,7 +157,9 @@ impl Simulation {
             if is_enough && !self.world.is_any_machine_damaged() {
                 self.world.quiet();
             }
-            if self.sim.elapsed() > healed + CONVERGENCE_TIMEOUT {
+            if self.sim.elapsed() > healed + CONVERGENCE_TIMEOUT
+                && !self.names.iter().any(|name| self.world.may_lack_events(name))
+            {
                 let open = self.open_conditions().join(", ");
                 return Err(format!("{open}; {}", self.world.describe_machines()));
             }

@@ -31,7 +31,8 @@ impl<S: Subscriber> Layer<S> for Counter {
 pub(crate) fn count_in(world: &World) {
     if let Ok(level) = env::var("SIM_LOG_LEVEL") {
         let lines = tracing_subscriber::fmt::layer().without_time().with_writer(io::stderr);
-        tracing_subscriber::registry().with(lines).with(level.parse::<Targets>().unwrap()).init();
+        let shown = level.parse::<Targets>().unwrap().with_target("simulation", Level::ERROR);
+        tracing_subscriber::registry().with(lines).with(shown).init();
     } else {
         let product = Targets::new().with_target("etcd", Level::DEBUG);
         tracing_subscriber::registry().with(Counter(world.clone())).with(product).init();

@@ -1,4 +1,4 @@
-//! Users: every other run has authentication enabled. Each machine then has a user whose permission
+//! Users: half of the seeds have authentication enabled. Each machine then has a user whose permission
 //! to write is revoked and granted again and again. Every change must take effect at once, whatever
 //! crashes meanwhile.
 

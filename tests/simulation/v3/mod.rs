@@ -39,7 +39,7 @@ pub(crate) fn spawn(world: &World, name: &Arc<str>, client: &Client) {
         tokio::spawn(run(world.clone(), client.clone()));
     }
     tokio::spawn(hold_leases(world.clone(), client.clone()));
-    tokio::spawn(watch(world.clone(), Arc::clone(name), client.clone()));
+    tokio::spawn(keep_watching(world.clone(), Arc::clone(name), client.clone()));
 }
 
 async fn run(world: World, client: Client) {
@@ -151,11 +151,15 @@ async fn hold_leases(world: World, client: Client) {
     }
 }
 
+async fn keep_watching(world: World, name: Arc<str>, client: Client) {
+    while world.retries_watch(&name, watch(&world, &name, &client).await).await {}
+}
+
 /// Watches all keys. After a restart, it continues at any revision that it has seen.
-async fn watch(world: World, name: Arc<str>, client: Client) {
-    let seen = world.v3(|seen| seen.watched.get(&name).copied().unwrap_or_default());
+async fn watch(world: &World, name: &Arc<str>, client: &Client) -> WatchError {
+    let seen = world.v3(|seen| seen.watched.get(name).copied().unwrap_or_default());
     let last = seen.min(world.dice().number() % (2 * seen + 1));
-    world.v3(|seen| seen.watched.insert(Arc::clone(&name), last));
+    world.v3(|seen| seen.watched.insert(Arc::clone(name), last));
     let range = KeyRange::below(&directory());
     let first = Some(Revision(last + 1));
     let watch = client.watch_range(range, directory(), first, Duration::from_mins(10));
@@ -163,22 +167,18 @@ async fn watch(world: World, name: Arc<str>, client: Client) {
     loop {
         let changes = match watch.next().await {
             Ok(changes) => changes,
-            Err(WatchError::Shutdown) => return,
-            Err(error) => {
-                return world.violation(format_args!("a v3 watch on {name} ends: {error}"));
-            }
+            Err(error) => return error,
         };
         for together in changes.chunk_by(|a, b| a.revision() == b.revision()) {
             let revision = together[0].revision();
             assert!(revision <= client.revision(), "{name} sends {revision} before it applies it");
             let now = world.elapsed();
             let changes = together.iter().map(to_change).collect();
-            if let Err(what) = world.v3(|seen| seen.note_changes(&name, revision.0, &changes, now))
-            {
-                return world.violation(format_args!("a v3 watch on {name} has {what}"));
+            if let Err(what) = world.v3(|seen| seen.note_changes(name, revision.0, &changes, now)) {
+                world.violation(format_args!("a v3 watch on {name} has {what}"));
             }
             for change in together {
-                world.happened(&name, change.event());
+                world.happened(name, change.event());
             }
         }
     }

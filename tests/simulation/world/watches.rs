@@ -1,13 +1,39 @@
 //! The progress of watches, across the machines on which they run.
 
 use std::sync::Mutex;
+use std::time::Duration;
 
+use etcd::node::WatchError;
 use etcd_log::EventNumber;
 use etcd_projections::TreeEvent;
 
 use super::World;
 
+/// How long a machine may take to restore missing events once its disk has space again.
+const REFILL: Duration = Duration::from_secs(65);
+
 impl World {
+    /// Whether a machine may lack events because its disk is full, or was recently.
+    pub(crate) fn may_lack_events(&self, name: &str) -> bool {
+        let now = self.elapsed();
+        let stored = self.stored(name);
+        let disk = stored.disk();
+        disk.space.is_low() || disk.was_full.is_some_and(|at| now < at + REFILL)
+    }
+
+    /// Checks why a watch has ended. Returns whether its client tries again, after a pause.
+    pub(crate) async fn retries_watch(&self, name: &str, error: WatchError) -> bool {
+        match error {
+            WatchError::NoStore if self.may_lack_events(name) => {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                return true;
+            }
+            WatchError::Shutdown => {}
+            error => self.violation(format_args!("a watch on {name} ends: {error}")),
+        }
+        false
+    }
+
     /// Reads or changes what the clients of etcd v3 have seen.
     pub(crate) fn v3<T>(&self, access: impl FnOnce(&mut crate::v3::Observed) -> T) -> T {
         access(&mut self.lock().v3)
