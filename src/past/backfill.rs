@@ -120,6 +120,9 @@ impl Past {
             return give_up(filler, "not enough disk space").await;
         }
         waiting.short_since = None;
+        if !self.may_fetch_entries() {
+            return Ok(());
+        }
         let (from, upto) = filler.missing_range();
         let (known, silent) = self.find_sources(from, upto).await;
         let furthest = known.into_iter().min_by_key(|(_, oldest)| oldest.entry);

@@ -58,6 +58,13 @@ impl Past {
         is_mixed || self.is_erasing()
     }
 
+    /// Returns whether old entries may be fetched. During an erasure they may be redacted, so the eraser
+    /// first has to record that the log is mixed.
+    pub(super) fn may_fetch_entries(&self) -> bool {
+        let is_mixed = lock(&self.erasure.progress).is_mixed;
+        is_mixed || self.published.erasures().last() <= self.erased()
+    }
+
     /// Returns whether an erasure is pending here, and has not failed.
     pub(crate) fn is_erasing(&self) -> bool {
         self.published.erasures().last() > self.erased() && self.erasure_failure().is_none()
@@ -113,12 +120,21 @@ impl<L: LogStorage> Eraser<L> {
             lock(&past.erasure.failure).clone_from(&failure);
             if let Some(why) = failure {
                 tracing::warn!("cannot remove erased values from the files, trying again: {why}");
-                sleep(pause).await;
+                self.wait_to_retry(pause).await;
                 pause = (pause * 2).min(RETRY.1);
             } else {
                 tracing::info!("removed the values of erasure {} from all files", past.erased());
                 pause = RETRY.0;
             }
+        }
+    }
+
+    /// Waits after a failure, but only briefly if missing history waits for the next pass.
+    async fn wait_to_retry(&self, pause: Duration) {
+        let end = Instant::now() + pause;
+        sleep(RETRY.0).await;
+        while Instant::now() < end && self.past.log.missing().is_none() {
+            sleep(RETRY.0).await;
         }
     }
 

@@ -141,7 +141,7 @@ impl MachineStorage {
         Some(copy)
     }
 
-    fn checkpoint_store(&self) -> CheckpointStore {
+    pub(crate) fn checkpoint_store(&self) -> CheckpointStore {
         CheckpointStore::new(self.checkpoints.path().to_owned(), self.config.ring)
     }
 

@@ -3,6 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd::erasure::Progress;
+use etcd_log::{Command, Erase, KeyPath, KeyRange};
+
+use super::TIMEOUT;
 use crate::faults::Fault;
 use crate::{Simulation, in_own_process};
 
@@ -34,6 +38,15 @@ impl Simulation {
         self.world.stored(name).disk().history().is_some()
     }
 
+    /// Erases a key through a machine, and waits until that has removed the values.
+    fn erase(&mut self, name: &str) {
+        let range = KeyRange::of(&KeyPath::clean("/secret/a").unwrap());
+        let erase = Command::Erase(Box::new(Erase::new(range, None)));
+        let receipt = self.call(name, async move |it| it.propose(erase, TIMEOUT).await).unwrap();
+        let index = receipt.commit.position.index;
+        self.run_until("it is erased", |this| this.world.machine(name).0.erased() >= index);
+    }
+
     fn hold_backfills(&self, is_held: bool) {
         for name in &self.names {
             self.world.stored(name).disk().holds_backfill = is_held;
@@ -62,5 +75,30 @@ fn leader_that_lacks_history_sends_entries_to_the_machine_that_has_it() {
             this.names.iter().all(|name| this.has_whole_history(name))
         });
         simulation.finish_and_check();
+    });
+}
+
+/// Fetched entries may be redacted, and the machine's own later ones are not. Unless it knows that, it
+/// passes both on to machines and backups, which cannot replay them.
+#[test]
+fn history_that_arrives_after_a_failed_erasure_counts_as_mixed() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest();
+        simulation.world.quiet();
+        let (leader, name) = simulation.leader_and_follower();
+        simulation.run_for(TIMEOUT);
+        let stored = simulation.world.stored(&name);
+        stored.disk().space.simulate_full(true);
+        simulation.erase(&leader);
+        // After four failures, the next pass is eight seconds away.
+        simulation.run_for(Duration::from_millis(7500));
+        stored.disk().space.simulate_full(false);
+        simulation.begin(Fault::Isolate(name.clone()), simulation.sim.elapsed());
+        simulation.erase(&leader);
+        simulation.heal();
+        simulation.run_until("it has a checkpoint", |this| !this.has_whole_history(&name));
+        simulation.run_until("it has the history", |this| this.has_whole_history(&name));
+        assert!(Progress::read(&stored.checkpoint_store()).is_mixed);
+        simulation.run_until("all have erased", |this| crate::erasures::are_done(&this.world));
     });
 }
