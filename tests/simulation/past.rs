@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd::erasure::Progress;
 use etcd::node::{
     Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RestoreQuery, Restored,
     WriteError,
@@ -90,7 +91,8 @@ fn files(tree: &KeyTree, top: &KeyPath) -> Files {
 
 /// After the clients have stopped, compares what a machine serves of the past with its log.
 pub(crate) async fn compare(world: World, name: String, node: Node) {
-    while !world.is_quiet() {
+    // A log with fetched, redacted entries before original ones cannot be replayed until its own pass.
+    while !world.is_quiet() || Progress::read(&world.stored(&name).checkpoint_store()).is_mixed {
         tokio::time::sleep(PAUSE).await;
     }
     if world.is_damaged(&name) {
@@ -107,8 +109,13 @@ pub(crate) async fn compare(world: World, name: String, node: Node) {
     for (index, tree) in replayed(&log, &some.collect()) {
         let Some(was) = read_tree(&world, &name, &node, index).await else { return };
         let stays = |(key, _): &(KeyPath, &TreeEntry)| !crate::erasures::is_erasable(key);
-        if !was.entries().filter(stays).eq(tree.entries().filter(stays)) {
-            return world.violation(format_args!("{name} returns a wrong state after {index}"));
+        let found: Vec<_> = was.entries().filter(stays).collect();
+        let expected: Vec<_> = tree.entries().filter(stays).collect();
+        if found != expected {
+            let wrong: Vec<_> = found.iter().filter(|it| !expected.contains(it)).collect();
+            let missing: Vec<_> = expected.iter().filter(|it| !found.contains(it)).collect();
+            return world
+                .violation(format_args!("{name} has {wrong:?} after {index}, not {missing:?}"));
         }
     }
     let Some(events) = history(&world, &name, &node).await else { return };
