@@ -130,6 +130,16 @@ impl Simulation {
         }
     }
 
+    /// Whether another machine has the whole history, as the manual demands before a removal.
+    fn may_lose_history_of(&self, name: &str) -> bool {
+        let mut others = self.live_machines().filter(|it| *it != name && self.world.is_ready(it));
+        let is_kept = others.any(|other| self.world.stored(other).disk().history().is_some());
+        if !is_kept {
+            self.world.note(format_args!("{name} stays for its history"));
+        }
+        is_kept
+    }
+
     /// Lets a machine join, or one leave, or one die and be replaced.
     pub(crate) fn change_members(&mut self) {
         if self.world.is_any_machine_damaged() {
@@ -140,7 +150,11 @@ impl Simulation {
         let live: Vec<_> = self.live_machines().cloned().collect();
         let may_join = self.may_join();
         if dice.one_in(3) && may_join && self.world.can_lose_a_machine() {
-            return self.kill(&dice.pick(&live).clone());
+            let name = dice.pick(&live);
+            if self.may_lose_history_of(name) {
+                self.kill(name);
+            }
+            return;
         }
         let min = self.world.config().machines.min(3);
         if may_join && (live.len() <= min || dice.one_in(2)) {
@@ -153,7 +167,7 @@ impl Simulation {
             let voters = self.world.meant_to_vote();
             let others = voters.iter().filter(|voter| Some(**voter) != self.world.id_of(&name));
             let has_learners = live.iter().any(|name| name.starts_with(['a', 'r']));
-            if !has_learners || others.count() >= min {
+            if (!has_learners || others.count() >= min) && self.may_lose_history_of(&name) {
                 self.world.note(format_args!("{name} is to leave"));
                 self.world.request_removal(&name);
             }
