@@ -18,6 +18,9 @@ const CHECK_INTERVAL: Duration = Duration::from_hours(1);
 /// The number of checks in the validity of a certificate, if that is short.
 const CHECKS_PER_LIFE: u32 = 20;
 
+/// A certificate has whole seconds, so it may expire this much earlier than asked for.
+const ROUNDING: Duration = Duration::from_secs(1);
+
 /// The name of the certificate's files.
 const NAME: &str = "client";
 
@@ -44,12 +47,13 @@ where
     let mut made = SystemTime::now();
     loop {
         tokio::time::sleep(check_interval(life)).await;
-        let is_old = made.elapsed().is_ok_and(|age| age > life * 2 / 3);
+        let now = SystemTime::now();
+        let is_old = now.duration_since(made).is_ok_and(|age| age + ROUNDING > life * 2 / 3);
         if !is_old {
             continue;
         }
         match renew().await {
-            Ok(()) => made = SystemTime::now(),
+            Ok(()) => made = now,
             Err(error) => {
                 tracing::error!("cannot renew a certificate: {}", ErrorChain(&error));
             }

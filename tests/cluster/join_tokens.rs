@@ -144,10 +144,10 @@ fn certificates(cluster: &Cluster) -> Vec<String> {
     paths.map(|path| std::fs::read_to_string(path).unwrap()).collect()
 }
 
-/// No request fails, however short the lifetime of the certificates is.
+/// No request fails. A connection ends with its certificate, so the last third of that has to outlast a request.
 #[test]
 fn certificates_are_renewed_before_they_expire() {
-    let cluster = start(&["--certificate-life", "6"]);
+    let cluster = start(&["--certificate-life", "18"]);
     write_while(&cluster, |writers| {
         // Each certificate is renewed before it expires; the first ones have expired at the end.
         for _ in 0..3 {
