@@ -79,7 +79,7 @@ impl Members {
         match machines.iter().find(|known| known.node == machine.node) {
             Some(known) if known == machine => return Ok(()),
             None if machines.iter().next().is_some() && !self.is_alone() => {
-                self.consensus.liveness.removed();
+                self.stop_unless_voter();
                 return Ok(());
             }
             None if machines.iter().next().is_none() => self.restrict_new_cluster().await?,
@@ -109,6 +109,14 @@ impl Members {
         advances
     }
 
+    /// Stops a machine that is no longer listed. The change that ends its vote may need that vote, so a
+    /// voter continues until the leader reports its removal.
+    fn stop_unless_voter(&self) {
+        if !self.consensus.is_voter(self.consensus.me()) {
+            self.consensus.liveness.removed();
+        }
+    }
+
     /// Has the leader write this machine's addresses into the log. Other machines cannot rely on
     /// this one until that is done.
     async fn write_own_address(&self) -> Result<(), JoinError> {
@@ -121,7 +129,7 @@ impl Members {
         };
         match written {
             Err(JoinError::Removed(_)) => {
-                self.consensus.liveness.removed();
+                self.stop_unless_voter();
                 Ok(())
             }
             written => written,
