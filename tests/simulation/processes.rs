@@ -1,7 +1,7 @@
 //! Processes: each has a runtime of its own with a stopped clock, and runs for a millisecond in turn.
 //!
 //! A paused process gets no turn, so none of its tasks runs. Afterwards, it finds its clock advanced, its
-//! timers overdue and its messages waiting, as after `SIGSTOP`. turmoil cannot do that.
+//! timers overdue and its messages waiting, as after `SIGSTOP`. The crate turmoil cannot do that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -19,6 +19,8 @@ unpack() {
 # packages as fast as possible. They have the same names as ours, so their version gets a suffix.
 share_dependencies() {
   sed -i -e "0,/^version = \"\(.*\)\"/s//version = \"\1+$2\"/" -e '/^\[profile/,$d' "$1"
+  # Only its simulation needs turmoil, which would enable other features of tokio.
+  sed -i "s/^turmoil.workspace.*/$(grep '^tokio.*test-util' Cargo.toml)/" "$1"
   sed -n -e '/^etcd-.*opt-level/d' -e '/^\[profile/,$p' Cargo.toml >>"$1"
   export CARGO_BUILD_BUILD_DIR="$target" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 }
