@@ -28,6 +28,7 @@ pub const PAGES: &[&str] = &[
     "docs/operations.md",
     "docs/replace-etcd.md",
     "docs/security.md",
+    "docs/testing.md",
     "docs/values.md",
 ];
 
