@@ -61,7 +61,7 @@ pub struct Restore {
 pub enum RestoreError {
     /// There is no backup, or it cannot be read.
     #[error(transparent)]
-    Kept(#[from] BackupCommandError),
+    Kept(#[from] Box<BackupCommandError>),
     /// The backup cannot be fetched.
     #[error(transparent)]
     Backup(#[from] BackupError),
@@ -122,7 +122,7 @@ struct RestoredMachine {
 /// left unchanged.
 pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreError> {
     let destination = restore.from.open()?;
-    let all = found(&*destination, &restore.from)?;
+    let all = found(&*destination, &restore.from).map_err(Box::new)?;
     let newest = all.iter().map(|found| found.last).max().unwrap_or_default();
     let all = best_first(all, restore)?;
     NewMachine::check_unused(&restore.into)?;

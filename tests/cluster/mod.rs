@@ -4,7 +4,6 @@
 //! Each test has a cluster of its own on reserved ports, so the tests can run in parallel.
 
 mod backup;
-mod cluster;
 mod cluster_faults;
 mod commits;
 mod containers;
@@ -25,6 +24,7 @@ mod production;
 mod protocol;
 mod quotas;
 mod replicas;
+mod three_machines;
 mod tls;
 mod upgrade;
 mod users;

@@ -194,7 +194,7 @@ impl Simulation {
                 self.restart(name);
             }
             Fault::DamagesEvents(name) | Fault::LosesKey(name) | Fault::ForgedLeader(name, _) => {
-                self.restart(name)
+                self.restart(name);
             }
             Fault::MachineCopy(name) => self.stop_copy(name),
             fault => self.switch(fault, false),

@@ -139,12 +139,12 @@ impl Host {
             node.introduce().await;
             pending::<()>().await;
         };
-        let note = |what: &str| self.network.transcript.note(format!("n{} {what}", self.me.0));
+        let report = |what: &str| self.network.transcript.note(format!("n{} {what}", self.me.0));
         tokio::select! {
             biased;
-            error = consensus.failure() => note(&format!("fails: {error}")),
+            error = consensus.failure() => report(&format!("fails: {error}")),
             () = consensus.until_removed() => {
-                note("knows that it was removed");
+                report("knows that it was removed");
                 node.close();
                 sleep(LINGER).await;
             }
