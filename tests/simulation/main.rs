@@ -190,8 +190,13 @@ impl Simulation {
             (self.world.has_converged(), "the states differ"),
             (self.world.watches_are_done(), "a watch has not seen all events"),
             (self.world.past_is_compared(), "the past has not been compared"),
+            (v3::model_is_current(&self.world), "the keys of etcd v3 differ from the model"),
             (erasures::are_done(&self.world), "an erasure is not done"),
         ];
+        // Last, since it reads all logs.
+        if conditions.iter().all(|(holds, _)| *holds) && !self.world.history_is_fetched() {
+            return vec!["a machine lacks history that another has"];
+        }
         conditions.into_iter().filter_map(|(holds, not)| (!holds).then_some(not)).collect()
     }
 

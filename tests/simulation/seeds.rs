@@ -16,7 +16,7 @@ use std::{env, thread};
 use super::config::Config;
 use super::{Simulation, marks, trace_text};
 
-/// The seeds of every run of the tests. In the last, one of two voters restarts during its removal.
+/// The seeds of every run of the tests.
 const FIXED: &[u64] = &[2, 8, 9, 12, 15, 20, 38, 1_812_142_200];
 
 /// The seed that runs twice.

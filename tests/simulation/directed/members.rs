@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::LONG;
+use super::{LONG, TIMEOUT};
+use crate::config::Config;
 use crate::faults::Fault;
 use crate::{Simulation, in_own_process, trace_text};
 
@@ -33,6 +34,23 @@ fn removed_machine_cannot_return_by_moving() {
             assert!(!simulation.world.is_listed(&follower), "{follower} is a member again");
         }
         simulation.finish_and_check();
+    });
+}
+
+/// The change that ends its vote needs that vote. A slow disk stretches the time between the two.
+#[test]
+fn one_of_two_voters_restarts_during_its_removal() {
+    in_own_process(|| {
+        let mut simulation = Simulation::at_rest_with(Config { machines: 2, ..Config::plain() });
+        let (leader, follower) = simulation.leader_and_follower();
+        simulation.world.stored(&leader).disk().latency = Duration::from_millis(200);
+        simulation.world.request_removal(&follower);
+        simulation.run_until("the leader has applied the removal", |this| {
+            this.world.machine(&leader).0.now().state.machines().get(&follower).is_none()
+        });
+        simulation.for_some_time(Fault::Crash(vec![follower.clone()]), Duration::from_millis(1));
+        simulation.run_until("it has stopped", |this| this.world.is_gone(&follower));
+        simulation.write(&leader, TIMEOUT).unwrap();
     });
 }
 

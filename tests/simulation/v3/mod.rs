@@ -140,15 +140,28 @@ async fn hold_leases(world: World, client: Client) {
             }
             match client.keep_lease_alive(id, TIMEOUT).await {
                 Ok(Some(_)) => drop(promise(asked)),
+                Ok(None) if world.v3(|seen| seen.promised[&id.0]) > world.elapsed() => {
+                    return world.violation(format_args!("a keep-alive does not find lease {id}"));
+                }
                 Ok(None) => break,
                 Err(_) => {}
             }
         }
         if dice.one_in(4) {
-            world.v3(|seen| seen.promised.remove(&id.0));
+            world.v3(|seen| seen.note_revocation(id.0));
             let _responded = client.revoke_lease(id, TIMEOUT).await;
         }
     }
+}
+
+/// Whether every machine has the keys of the model. Otherwise all watches lack the last changes.
+pub(crate) fn model_is_current(world: &World) -> bool {
+    let range = KeyRange::below(&directory());
+    let model = world.v3(|seen| seen.keys_at(u64::MAX));
+    world.machines_up().iter().all(|(_, node, _)| {
+        to_keys(node.now().state.tree().keys_in(&range).map(|found| KeyState::from(&found)))
+            == model
+    })
 }
 
 async fn keep_watching(world: World, name: Arc<str>, client: Client) {

@@ -127,6 +127,13 @@ impl Observed {
         }
     }
 
+    /// Notes that a lease may end from now on. An earlier end still counts.
+    pub(super) fn note_revocation(&mut self, lease: u64) {
+        if !self.ended.contains_key(&lease) {
+            self.promised.remove(&lease);
+        }
+    }
+
     /// Whether the watch of a machine has seen all that any other has.
     pub(crate) fn is_watched_by(&self, name: &str) -> bool {
         self.watched.get(name) >= self.history.keys().next_back()

@@ -25,6 +25,13 @@ fn exceeds_format(batch: &Batch, in_force: LogFormat) -> bool {
 }
 
 impl World {
+    /// Whether all running machines have the whole history, or none.
+    pub(crate) fn history_is_fetched(&self) -> bool {
+        let up = self.machines_up();
+        let whole = up.iter().filter(|(name, ..)| self.stored(name).disk().history().is_some());
+        [0, up.len()].contains(&whole.count())
+    }
+
     /// Checks the invariants of every tick.
     pub(crate) fn check(&self, elapsed: Duration) -> Result<(), String> {
         self.lock().elapsed = elapsed;
