@@ -236,5 +236,10 @@ fn begun_length(rest: &[u8], commit: u64) -> usize {
 
 /// Returns the length without trailing zeros.
 pub(crate) fn length_without_zeros(bytes: &[u8]) -> usize {
-    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+    // Most of a new segment is zeros, and whole pages are compared much faster than single bytes.
+    let mut rest = bytes;
+    while let Some(shorter) = rest.strip_suffix(&[0; 4096]) {
+        rest = shorter;
+    }
+    rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
