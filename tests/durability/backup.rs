@@ -391,6 +391,8 @@ fn backup_killed_at_any_system_call_is_valid() {
             assert!(copied.unwrap().success());
             let kill = format!("inject={call}:signal=KILL:when={time}");
             let mut strace = Command::new("strace");
+            // With cargo's search path, most calls would be those of the loader.
+            strace.env_remove("LD_LIBRARY_PATH");
             strace.args(["-f", "-o", "/dev/null", "-e", &kill, env!("CARGO_BIN_EXE_etcd")]);
             let is_killed = !strace.args(make).output().unwrap().status.success();
             for args in [&["backup", "verify", text(&target)][..], &make] {

@@ -441,7 +441,9 @@ pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !condition() {
         assert!(begun.elapsed() < WAIT_TIMEOUT, "condition never held: {what}");
-        std::thread::sleep(Duration::from_millis(2));
+        // A long wait must not take the processor from what it waits for.
+        let pause = begun.elapsed() / 20;
+        std::thread::sleep(pause.clamp(Duration::from_millis(2), Duration::from_millis(25)));
     }
 }
 
