@@ -125,7 +125,7 @@ pub use recovery::scanned::{Recovered, TornTail, Visit};
 pub use segments::frame::{
     Base, FORMAT as SEGMENT_FORMAT, Installed, Record, Truncation, format_of,
 };
-pub use storage::{Done, LogState, LogStorage, Redact, WRITE_ENTRIES, Write};
+pub use storage::{Done, Fetched, LogFile, LogState, LogStorage, Redact, WRITE_ENTRIES, Write};
 pub use stream::EntryStream;
 #[cfg(feature = "simulated-disk")]
 #[doc(hidden)]

@@ -35,6 +35,22 @@ pub struct LogState {
     pub oldest: (RaftIndex, Index),
 }
 
+/// A sealed file, or a segment with entries that are not sealed yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogFile {
+    /// Its entries.
+    pub entries: Range<RaftIndex>,
+    /// The last command before them.
+    pub before: Index,
+    /// Its size; for a segment, that of these entries.
+    pub bytes: u64,
+    /// The path of a sealed file.
+    pub sealed: Option<PathBuf>,
+}
+
+/// Consecutive entries from the log of another machine.
+pub type Fetched<'f> = &'f mut dyn Iterator<Item = Result<Entry, LogError>>;
+
 /// An operation that changes the log.
 #[derive(Clone, Debug)]
 pub enum Write {
@@ -139,6 +155,45 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
     /// Returns the total size of the sealed files in bytes; `None` if the log has no archive.
     fn sealed_bytes(&self) -> Option<u64> {
         None
+    }
+
+    /// Returns the size of all segments in bytes, including the spare ones. Blocks.
+    fn segment_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns the files with entries, oldest first. While history is missing, there is a gap after the
+    /// sealed ones.
+    fn files(&self) -> Vec<LogFile> {
+        Vec::new()
+    }
+
+    /// Deletes the sealed files that end before an entry, except the newest one. Raft must have purged
+    /// their entries. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the log cannot be written, or a file cannot be removed.
+    fn delete_before(&self, _entry: RaftIndex) -> Result<(), LogError> {
+        Ok(())
+    }
+
+    /// Adds a sealed file before the oldest one. Its entries follow the command `before`. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If they do not end where the history begins, or cannot be written.
+    fn prepend(&self, _before: Index, _entries: Fetched<'_>) -> Result<(), LogError> {
+        Err(LogError::NotRewritable("this kind of log does not support it"))
+    }
+
+    /// Writes the sealed file that begins with an entry again, without reading it. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the entries are not those of that file, or cannot be written.
+    fn repair(&self, _first: RaftIndex, _entries: Fetched<'_>) -> Result<(), LogError> {
+        Err(LogError::NotRewritable("this kind of log does not support it"))
     }
 
     /// Returns the newest damaged sealed file, if there is one.

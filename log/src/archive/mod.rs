@@ -55,7 +55,8 @@ impl Archive {
     /// file follows the one before it.
     ///
     /// Files up to the entry `forgotten` are left out: they only wait for their removal, and may be
-    /// damaged. `is_copy` says that there are no segments; such an archive may begin at any entry.
+    /// damaged. Unchained ones that lead into the log stay, since they may have been fetched again.
+    /// `is_copy` says that there are no segments; such an archive may begin at any entry.
     ///
     /// # Errors
     ///
@@ -70,13 +71,14 @@ impl Archive {
         let kept_from = forgotten.map_or(RaftIndex(0), |upto| upto.index.next());
         // Damage found before the first file that is kept.
         let mut damage = None;
+        let mut earlier = Vec::new();
         let mut listed = list(dir)?;
         if is_copy {
             // While a copy is being made, a longer file with the same first command replaces the
             // newest one. For a moment both exist.
             let firsts: Vec<_> = listed.iter().map(|(_, first, _)| *first).collect();
             let mut next = firsts.iter().skip(1);
-            listed.retain(|(_, first, _)| next.next() != Some(first));
+            listed.retain(|(_, first, last)| next.next() != Some(first) || last < first);
         }
         for (path, first, last) in listed {
             let sealed = match Sealed::open(&path, next) {
@@ -93,6 +95,7 @@ impl Archive {
                 Some(_) | None => {}
             }
             if sealed.footer.last.index < kept_from {
+                earlier.push(sealed);
                 continue;
             }
             check_name(&sealed, first, last, next)?;
@@ -114,8 +117,18 @@ impl Archive {
                 return Err(Gap::before(&oldest.path, found, expected, next));
             }
         }
+        while let Some(file) = earlier.pop_if(|file| {
+            let first = files.front().map_or(kept_from, |next| next.footer.first);
+            !file.footer.is_chained() && file.footer.last.index.next() == first
+        }) {
+            files.push_front(Arc::new(file));
+        }
+        Ok(Self::with_files(dir, files))
+    }
+
+    fn with_files(dir: &Path, files: VecDeque<Arc<Sealed>>) -> Self {
         let (files, open, sealing) = (Mutex::new(files), Mutex::default(), Mutex::default());
-        Ok(Self {
+        Self {
             shared: Arc::new(Contents {
                 dir: dir.to_owned(),
                 files,
@@ -124,7 +137,7 @@ impl Archive {
                 replacing: RwLock::default(),
                 is_erasing: AtomicBool::new(false),
             }),
-        })
+        }
     }
 
     /// Returns the directory.
@@ -208,6 +221,28 @@ impl Archive {
         });
         assert!(follows, "{} does not follow the last file", sealed.path.display());
         files.push_back(Arc::new(sealed));
+    }
+
+    /// Makes the synced draft the oldest file. The caller must hold [`Self::sealing`].
+    pub(crate) fn push_front(&self, disk: &dyn Disk, sealed: Sealed) -> Result<(), LogError> {
+        let dir = self.dir();
+        let sync = || disk.sync_dir(dir).map_err(IoError::at("sync", dir));
+        let oldest = self.files().front().cloned();
+        if let Some(oldest) = oldest {
+            // A trimmed file has kept its name, which would put it before the new one.
+            let path = sealed::path(dir, oldest.footer.before.next(), oldest.footer.index);
+            if path != oldest.path {
+                let _replacing =
+                    self.shared.replacing.write().unwrap_or_else(PoisonError::into_inner);
+                disk.rename(&oldest.path, &path).map_err(IoError::at("rename", &oldest.path))?;
+                self.files()[0] = Arc::new(Sealed::clone(&oldest).at(path));
+                sync()?;
+            }
+        }
+        let draft = sealed::draft(dir);
+        disk.rename(&draft, &sealed.path).map_err(IoError::at("rename", &draft))?;
+        self.files().push_front(Arc::new(sealed));
+        Ok(sync()?)
     }
 
     /// Sets whether files may have values that are about to be erased.

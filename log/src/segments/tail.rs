@@ -18,7 +18,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use crate::segments::frame::{Base, Truncation};
-use crate::storage::{LogState, Write};
+use crate::storage::{LogFile, LogState, Write};
 use crate::types::{Entry, Index, LogId, NodeId, RaftIndex, Term, Vote};
 
 /// The most entries and commands in the cache. Small ones take several times their size in memory.
@@ -340,6 +340,25 @@ impl Tail {
         let Slot { term, node, index, .. } = self.slots[at];
         let raft_index = RaftIndex(self.first.0 + at as u64);
         Some((LogId { term, node, index: raft_index }, index))
+    }
+
+    /// Returns the segments with written entries, oldest first.
+    pub(crate) fn files(&self) -> Vec<LogFile> {
+        let (mut files, mut start) = (Vec::new(), 0);
+        while let Some(first) = self.slots.get(start).and_then(|slot| slot.place) {
+            let is_within = |slot: &Slot| slot.place.is_some_and(|it| it.segment <= first.segment);
+            let end = self.slots.partition_point(is_within).max(start + 1);
+            let last = self.slots[end - 1].place.unwrap_or(first);
+            let entry = |at: usize| RaftIndex(self.first.0 + at as u64);
+            files.push(LogFile {
+                entries: entry(start)..entry(end),
+                before: self.index_before(start),
+                bytes: (last.offset + last.length).saturating_sub(first.offset).into(),
+                sealed: None,
+            });
+            start = end;
+        }
+        files
     }
 
     /// Returns the id of an entry.

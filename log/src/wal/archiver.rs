@@ -99,10 +99,11 @@ impl Archiver {
     /// Verifies a file, and reports it if it is damaged.
     fn verify(&self, file: &Sealed) {
         let verified = file.verify(|| self.full_segments.is_stopped());
-        if self.reader.archive().file_of(file.footer.last.index).is_none()
+        let current = self.reader.archive().file_of(file.footer.last.index);
+        if current.is_none_or(|it| it.hash != file.hash || it.path != file.path)
             || matches!(verified, Err(LogError::Rewritten(_)))
         {
-            // An erasure has replaced or removed it.
+            // It was replaced or removed meanwhile.
             return;
         }
         self.reader.damaged().note(file, verified.is_err());

@@ -17,7 +17,7 @@ use crate::types::{Entry, Index, LogId, RaftIndex};
 use crate::wal::pruner::Pruner;
 use crate::wal::writer::Submitter;
 
-/// The size of the entries in a file, in bytes.
+/// The maximum size of the entries in a file, in bytes.
 const FILE_BYTES: usize = 8 << 20;
 
 // A file with less than a full block compresses badly.
@@ -68,7 +68,7 @@ pub enum BackfillError {
 
 impl Backfill {
     /// Starts a backfill; returns `None` if no history is missing.
-    pub(crate) fn new(pruner: Pruner, submitter: Submitter) -> Option<Self> {
+    pub(crate) fn new(pruner: Pruner, submitter: Submitter, segment_bytes: u32) -> Option<Self> {
         let reader = &pruner.reader;
         let upto = reader.tail().missing()?;
         let newest = reader.archive().newest();
@@ -78,7 +78,8 @@ impl Backfill {
         );
         let previous = newest.map(|file| file.footer.last);
         let (ready, trailing, bytes) = (Vec::new(), Vec::new(), 0);
-        let file_bytes = FILE_BYTES;
+        // History is deleted in whole files, so these are no larger than the others.
+        let file_bytes = FILE_BYTES.min(segment_bytes as usize);
         let backfill = Self {
             pruner,
             submitter,

@@ -42,7 +42,7 @@ use crate::recovery::repair::repair;
 use crate::recovery::scan;
 use crate::recovery::scanned::{Recovered, Scanned};
 use crate::segments::full_segments::{Covered, FullSegments};
-use crate::storage::{Done, LogState, LogStorage, Redact, Write};
+use crate::storage::{Done, Fetched, LogFile, LogState, LogStorage, Redact, Write};
 use crate::types::{Entry, Index, LogId, RaftIndex};
 use crate::wal::rewriter::Rewriter;
 use crate::wal::wiper::{SegmentEnds, Wiper};
@@ -61,6 +61,7 @@ pub struct Wal {
     ends: SegmentEnds,
     /// The last segment that was ended on request.
     ended: Arc<AtomicU64>,
+    segment_bytes: u32,
 }
 
 /// The threads of a log.
@@ -142,7 +143,17 @@ impl Wal {
             archiver: spawn("log-archiver", options, &full_segments, move || archiver.run())?,
         };
         let threads = Arc::new(threads);
-        Ok(Self { reader, full_segments, submitter, pruner, threads, is_hanging, ends, ended })
+        Ok(Self {
+            reader,
+            full_segments,
+            submitter,
+            pruner,
+            threads,
+            is_hanging,
+            ends,
+            ended,
+            segment_bytes: options.segment_size().allocated,
+        })
     }
 
     /// Returns a reader of this log.
@@ -153,7 +164,7 @@ impl Wal {
     /// Starts fetching the missing history before an installed checkpoint; returns `None` if none
     /// is missing.
     pub fn backfill(&self) -> Option<Backfill> {
-        Backfill::new(self.pruner.clone(), self.submitter.clone())
+        Backfill::new(self.pruner.clone(), self.submitter.clone(), self.segment_bytes)
     }
 
     /// Returns how often the archiver became idle.
@@ -271,6 +282,38 @@ impl LogStorage for Wal {
 
     fn sealed_bytes(&self) -> Option<u64> {
         Some(self.reader.archived().1)
+    }
+
+    fn segment_bytes(&self) -> u64 {
+        let files = fs::read_dir(self.reader.dir()).into_iter().flatten().flatten();
+        files.flat_map(|file| file.metadata()).map(|file| file.len()).sum()
+    }
+
+    fn files(&self) -> Vec<LogFile> {
+        // In this order, entries that are sealed meanwhile are not missed.
+        let segments = self.reader.tail().files();
+        let sealed = self.reader.archive().sealed();
+        let last = sealed.last().map(|file| file.footer.last.index);
+        let sealed = sealed.iter().map(|file| LogFile {
+            entries: file.footer.first..file.footer.last.index.next(),
+            before: file.footer.before,
+            bytes: file.bytes,
+            sealed: Some(file.path.clone()),
+        });
+        sealed.chain(segments.into_iter().filter(|it| Some(it.entries.start) > last)).collect()
+    }
+
+    fn delete_before(&self, entry: RaftIndex) -> Result<(), LogError> {
+        let _sealing = self.reader.archive().sealing();
+        self.pruner.drop_oldest(usize::MAX, entry)
+    }
+
+    fn prepend(&self, before: Index, entries: Fetched<'_>) -> Result<(), LogError> {
+        Rewriter(&self.pruner).prepend(before, entries)
+    }
+
+    fn repair(&self, first: RaftIndex, entries: Fetched<'_>) -> Result<(), LogError> {
+        Rewriter(&self.pruner).repair(first, entries)
     }
 
     fn note_checkpoints(&self, newest: Option<RaftIndex>, all: Option<RaftIndex>) {

@@ -54,6 +54,7 @@ impl Pruner {
         let archive = self.reader.archive();
         let forgotten = archive.forget(upto);
         for file in &forgotten {
+            self.reader.damaged().note(file, false);
             self.disk.remove(&file.path).map_err(IoError::at("remove", &file.path))?;
         }
         let dir = archive.dir();
@@ -62,7 +63,7 @@ impl Pruner {
     }
 
     /// Deletes the oldest files that exceed the retention policy, but only files that end at or
-    /// before the entry `superfluous`. Keeps the newest file, because the next one must follow it.
+    /// before the entry `superfluous`.
     ///
     /// # Errors
     ///
@@ -73,9 +74,15 @@ impl Pruner {
         let (logged, here) = (self.newest_time().max(newest.footer.time), self.clock.now());
         let kept: Vec<_> = files.iter().map(|file| self.aged(file, here)).collect();
         let now = Now { logged, here };
-        let excess = self.retain.excess(&kept, now).min(files.len() - 1);
-        let excess = files[..excess].iter();
-        let excess = excess.take_while(|file| file.footer.last.index <= superfluous);
+        self.drop_oldest(self.retain.excess(&kept, now), superfluous.next())
+    }
+
+    /// Deletes up to `count` of the files that end before an entry. Keeps the newest file, because the
+    /// next one must follow it.
+    pub(crate) fn drop_oldest(&self, count: usize, before: RaftIndex) -> Result<(), LogError> {
+        let mut files = self.reader.archive().sealed();
+        files.pop();
+        let excess = files.iter().take(count).take_while(|file| file.footer.last.index < before);
         let Some(newest) = excess.last() else { return Ok(()) };
         let files = self.forget(newest.footer.last)?;
         (self.on_notice)(Notice::Dropped { files, last: newest.footer.index });

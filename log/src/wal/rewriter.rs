@@ -1,8 +1,9 @@
-//! The rewriter: replaces sealed files by redacted ones, one at a time.
+//! The rewriter: writes sealed files out of their order, one at a time.
 //!
 //! ```text
 //! entries in segments ─▶ redacted ─▶ a new sealed file; so they are not written twice
 //! a sealed file       ─▶ redacted ─▶ draft ─▶ renamed to that file
+//! fetched entries     ─▶ draft ─▶ in the place of a damaged file, or before the oldest one
 //! ```
 //!
 //! A crash leaves the old file or the new one.
@@ -14,8 +15,10 @@ use super::pruner::Pruner;
 use crate::archive::sealed::{self, Predecessor, Sealed, SealedWriter};
 use crate::error::LogError;
 use crate::files::IoError;
-use crate::storage::Redact;
+use crate::storage::{Fetched, Redact};
 use crate::types::{Entry, Index, LogId, RaftIndex};
+
+const MISFIT: LogError = LogError::NotRewritable("the fetched entries do not fit");
 
 /// Rewrites the files of a log.
 pub(super) struct Rewriter<'p>(pub(super) &'p Pruner);
@@ -64,6 +67,56 @@ impl Rewriter<'_> {
             let rest = upto.next()..file.footer.last.index.next();
             if rest.is_empty() { Ok(()) } else { self.replace(&file, rest, before, &|_, _| None) }
         })
+    }
+
+    /// See [`LogStorage::prepend`](crate::LogStorage::prepend).
+    pub(super) fn prepend(&self, before: Index, entries: Fetched<'_>) -> Result<(), LogError> {
+        let (log, disk) = (&self.0.reader, &*self.0.disk);
+        self.exclusively(|| {
+            let from = Predecessor { before, ..Predecessor::default() };
+            let sealed = self.write_fetched(from, entries)?;
+            let footer = &sealed.footer;
+            let fits = (footer.last.index.next(), footer.index) == log.state().oldest
+                && before < footer.index
+                && (footer.first > RaftIndex(0) || before == Index(0));
+            if fits { log.archive().push_front(disk, sealed) } else { Err(MISFIT) }
+        })
+    }
+
+    /// See [`LogStorage::repair`](crate::LogStorage::repair).
+    pub(super) fn repair(&self, first: RaftIndex, entries: Fetched<'_>) -> Result<(), LogError> {
+        let (log, archive) = (&self.0.reader, self.0.reader.archive());
+        self.exclusively(|| {
+            let file = archive.file_of(first).ok_or(MISFIT)?;
+            let previous = first.0.checked_sub(1).and_then(|it| archive.file_of(RaftIndex(it)));
+            let time = previous.map(|it| it.footer.time).unwrap_or_default();
+            let from = Predecessor { before: file.footer.before, time, ..file.as_predecessor() };
+            let sealed = self.write_fetched(from, entries)?;
+            let ends = |it: &Sealed| (it.footer.first, it.footer.last, it.footer.index);
+            if ends(&sealed) != ends(&file) {
+                return Err(MISFIT);
+            }
+            archive.replace(&*self.0.disk, sealed.at(file.path.clone()))?;
+            log.damaged().note(&file, false);
+            Ok(())
+        })
+    }
+
+    /// Writes a draft of consecutive entries.
+    fn write_fetched(&self, from: Predecessor, entries: Fetched<'_>) -> Result<Sealed, LogError> {
+        let dir = self.0.reader.archive().dir();
+        let mut file = SealedWriter::create(&*self.0.disk, dir, from)?.unchained()?;
+        let (mut next, end) = (None, self.0.reader.tail().first());
+        for entry in entries {
+            let entry = entry?;
+            if entry.id.index >= end || next.is_some_and(|next| next != entry.id.index) {
+                return Err(MISFIT);
+            }
+            file.push_entry(&entry)?;
+            next = Some(entry.id.index.next());
+        }
+        next.ok_or(MISFIT)?;
+        file.finish_draft()
     }
 
     /// Works on the archive while nothing else changes it.
@@ -131,8 +184,7 @@ impl Rewriter<'_> {
         let archive = self.0.reader.archive();
         let from =
             Predecessor { before, time: file.reader()?.time_before(), ..file.as_predecessor() };
-        let mut sealed = self.write(from, entries, redact)?.finish_draft()?;
-        sealed.path.clone_from(&file.path);
+        let sealed = self.write(from, entries, redact)?.finish_draft()?.at(file.path.clone());
         // Retention goes by the age of a file.
         let draft = sealed::draft(archive.dir());
         let written = fs::metadata(&file.path).and_then(|metadata| metadata.modified());

@@ -1,4 +1,4 @@
-//! Sealed files: settled entries, compressed. Only an erasure replaces one.
+//! Sealed files: settled entries, compressed. Only an erasure or a repair replaces one.
 //!
 //! ```text
 //! etcdseal │ format, 0 │ block │ block │ … │ footer, JSON │ its length │ its hash │ sealends
@@ -11,7 +11,8 @@
 //! * The footer lists the position and hash of each block, the first check in it, and the hash of
 //!   the previous file's footer. So the footers form a hash chain over the whole archive.
 //! * A file that an erasure has rewritten is *unchained*: those hashes would confirm a guess at what was
-//!   erased. It names no previous file, and a nonce makes its own hash useless for that.
+//!   erased. It names no previous file, and a nonce makes its own hash useless for that. So is a file that
+//!   was fetched out of order.
 //! * A block is decompressed only after its hash has been verified.
 //!
 //! Not here: which entries are settled (`archiver`), and the order of the files (`archive`).
@@ -101,6 +102,11 @@ impl Sealed {
         let entry_bytes = footer.entry_bytes();
         let footer = Footer { blocks: Vec::new(), ..footer };
         Self { path, bytes, entry_bytes, hash, footer, pinned: None }
+    }
+
+    /// Returns this file under another path.
+    pub(crate) fn at(self, path: PathBuf) -> Self {
+        Self { path, ..self }
     }
 
     /// Opens the file, so that it stays readable after its removal.
