@@ -230,8 +230,13 @@ impl WatchRing {
     fn push(&mut self, change: KeyChange) {
         self.bytes += change.event().size();
         self.changes.push_back(change);
+        self.shorten(Self::MAX_BYTES);
+    }
+
+    /// Drops the oldest events beyond the capacity, and beyond a size.
+    pub(crate) fn shorten(&mut self, max_bytes: usize) {
         while self.changes.len() > self.capacity
-            || (self.bytes > Self::MAX_BYTES && self.changes.len() > 1)
+            || (self.bytes > max_bytes && self.changes.len() > 1)
         {
             let oldest = self.changes.pop_front().expect("there is more than one");
             self.bytes -= oldest.event().size();

@@ -151,6 +151,12 @@ impl State {
         &self.ring
     }
 
+    /// Drops the oldest events of the watch ring, until the others have about `max_bytes`. The newest one stays.
+    pub fn shorten_ring(&mut self, max_bytes: usize) {
+        self.ring.lent.clear();
+        self.ring.shorten(max_bytes);
+    }
+
     /// Returns the deadlines of keys.
     pub fn expiry(&self) -> &ExpiryIndex {
         &self.expiry
