@@ -19,8 +19,9 @@ use crate::storage::checkpoint::{CheckpointDistance, CheckpointFile};
 use crate::util::error_chain::ErrorChain;
 use crate::util::rate_limit::RateLimit;
 
-/// How long to wait for a checkpoint that covers unreadable entries, before another one is requested.
-const COVER_TIMEOUT: Duration = Duration::from_mins(1);
+/// The bounds of the time after which a checkpoint is requested again. It doubles in between.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LAST_PAUSE: Duration = Duration::from_mins(1);
 
 /// The entries that could not be read for other machines. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -83,12 +84,13 @@ impl Consensus {
     /// Tries to purge the entries up to an applied one, after a checkpoint of them if there is none.
     pub(crate) async fn cover_and_purge(&self, upto: RaftIndex) {
         let mut newest = self.raft.watch_snapshot_progress();
-        let before = newest.get().index();
-        if before < Some(upto.0) {
+        let mut pause = FIRST_PAUSE;
+        // openraft ignores the request while it works on another one, and may take an earlier checkpoint.
+        while newest.get().index() < Some(upto.0) && pause < LAST_PAUSE {
             let _triggered = self.raft.trigger().snapshot().await;
-            let _in_time =
-                tokio::time::timeout(COVER_TIMEOUT, newest.wait_until(|it| it.index() > before))
-                    .await;
+            let covered = newest.wait_until(|it| it.index() >= Some(upto.0));
+            let _in_time = tokio::time::timeout(pause, covered).await;
+            pause *= 2;
         }
         if newest.get().index() >= Some(upto.0) {
             self.purge(upto).await;
