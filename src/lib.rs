@@ -68,6 +68,7 @@
 //! | `erasure` | removing erased values from a log and its checkpoints | the log is valid after each step |
 //! | `storage` | the data directory: checkpoints, event store, identity | a cache of the log, but for the identity |
 //! | `peers` | messages between machines | bounded, hashed, with a timeout |
+//! | `retention` | what is kept of the history, and what is fetched | no I/O; nothing else decides on a deletion |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |
 //! | `decode` | values as people read them: fields, lines, Kubernetes objects | bounded on any input |
@@ -96,6 +97,8 @@ pub mod past;
 pub mod peers;
 #[doc(hidden)]
 pub mod replica;
+#[doc(hidden)]
+pub mod retention;
 #[doc(hidden)]
 pub mod security;
 #[doc(hidden)]

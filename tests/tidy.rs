@@ -33,6 +33,7 @@ const FOLDERS: Order<'_> = &[
     &["decode"],
     &["metrics"],
     &["tls"],
+    &["retention"],
     &["peers"],
     &["storage"],
     &["erasure"],

@@ -16,7 +16,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use etcd_log::{
-    CopiedFile, Copier, Index, IoError, LogReader, NodeId, RaftIndex, Retain, Wal, WalOptions,
+    CopiedFile, Copier, Index, IoError, LogReader, LogStorage as _, NodeId, RaftIndex, Retain, Wal,
+    WalOptions,
 };
 
 use super::BackupError;
@@ -145,7 +146,9 @@ fn redact_directory(dir: &Path, done: Index, pace: &mut Pace) -> Result<Index, E
     let pending = pass.erasures(reader.end(reader.last_archived()))?.after(done);
     if pending.last() > reader.state().oldest.1 {
         let (floor, (entry, _)) = (pass.floor(&pending, &[])?, reader.find(pending.last())?);
-        pass.redact(&pending, floor, (entry.next(), None))?;
+        let (_, unerasable) = pass.redact(&pending, floor, (entry.next(), None))?;
+        checkpoints.remove(|file| unerasable.checkpoints.contains(&file.raft_index.next()))?;
+        unerasable.log_upto.map_or(Ok(()), |upto| log.trim(upto))?;
     }
     log.close()?;
     Ok(pending.last().max(done))

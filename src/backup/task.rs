@@ -23,6 +23,7 @@ use crate::metrics::Metrics;
 use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, leads_into};
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
+use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
 
 /// The interval between warnings that a backup is behind.
@@ -50,6 +51,8 @@ pub struct BackupTask {
     pub recipient: Option<Recipient>,
     /// How far the continuous backup is with the erasures.
     pub cleanliness: Arc<Mutex<Cleanliness>>,
+    /// The last command that is known to be in the continuous backup.
+    pub copied: Arc<Mutex<Index>>,
 }
 
 /// The progress of a backup.
@@ -75,6 +78,11 @@ struct ActiveBackup {
 }
 
 impl BackupTask {
+    /// Returns the last command in the continuous backup, if there is one.
+    pub fn backed_up(&self) -> Option<Index> {
+        self.always.as_ref().map(|_| *lock(&self.copied))
+    }
+
     /// Brings a backup up to date, or as far as possible within about `timeout`. Blocks.
     ///
     /// # Errors
@@ -132,6 +140,7 @@ impl BackupTask {
             active = now;
             match status {
                 Ok(status) => {
+                    *lock(&self.copied) = status.index;
                     metrics.backed_up(begun.into_std());
                     if std::mem::take(&mut is_behind) {
                         tracing::info!(

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{ArgGroup, Args};
-use etcd_log::{LogFormat, MemberRole};
+use etcd_log::{LogFormat, MemberRole, Retain};
 use etcd_projections::{WatchRing, machine_key};
 use tracing::level_filters::LevelFilter;
 
@@ -182,10 +182,10 @@ pub(super) struct ServeArgs {
 
     /// Keep this much history: a size of sealed
     /// files (10GiB), an age (30d, 12h, 2w), or
-    /// forever
-    #[arg(long, value_name = "SIZE|AGE", default_value = "10GiB", verbatim_doc_comment)]
+    /// forever [default: 10GiB, or what fits]
+    #[arg(long, value_name = "SIZE|AGE", verbatim_doc_comment)]
     #[arg(help_heading = "Storage")]
-    retain: RetainArg,
+    retain: Option<RetainArg>,
 
     /// Keep a backup of the log up to date in
     /// this directory on another disk, or at
@@ -324,7 +324,8 @@ impl ServeArgs {
     pub(super) fn into_options(self) -> Result<Options, Box<dyn Error>> {
         let (name, data_dir) = self.name_and_data_dir()?;
         let (timing, listen) = (self.timing()?, self.listen_addresses());
-        if let Some(warning) = self.retain.warning() {
+        let retain = self.retain.as_ref().map(|it| it.policy);
+        if let Some(warning) = self.retain.as_ref().and_then(RetainArg::warning) {
             tracing::warn!("{warning}");
         }
         let request_id_use = if self.idempotent_request_id {
@@ -356,11 +357,12 @@ impl ServeArgs {
             origin: None,
             role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },
             ring_capacity: self.ring_size as usize,
-            checkpoint_distance: self
-                .checkpoint_bytes
-                .map_or(CheckpointDistance::growing(self.retain.policy), CheckpointDistance::Fixed),
+            checkpoint_distance: self.checkpoint_bytes.map_or(
+                CheckpointDistance::growing(retain.unwrap_or(Retain::DEFAULT)),
+                CheckpointDistance::Fixed,
+            ),
             segment_bytes: self.segment_bytes,
-            retain: self.retain.policy,
+            retain,
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
             backup_recipient: self.backup_recipient,
             timing,

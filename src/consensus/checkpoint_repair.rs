@@ -9,6 +9,7 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use super::engine::Consensus;
 use super::snapshot::Checkpoints;
+use crate::storage::checkpoint::check_hash;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 
@@ -34,8 +35,7 @@ impl Consensus {
         loop {
             self.network.suspect_checkpoint.notified().await;
             let Some(current) = checkpoints.current() else { continue };
-            let store = checkpoints.store.clone();
-            match blocking(move || store.check_or_remove(&current.snapshot.file)).await {
+            match blocking(move || check_hash(&current.snapshot.file.path)).await {
                 Ok(()) => pause = shortest,
                 Err(error) => {
                     let error = ErrorChain(&error).to_string();

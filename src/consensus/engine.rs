@@ -28,7 +28,6 @@ use super::unsynced::Unsynced;
 use crate::peers::{Peers, ProposalError};
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Receipt;
-use crate::storage::checkpoint::CheckpointError;
 use crate::storage::disk_space::DiskSpace;
 
 /// The maximum number of appends that wait for the disk at a time. A leader resends after a
@@ -61,8 +60,6 @@ pub struct ConsensusParts {
     pub(super) network: Arc<Network>,
     pub(super) incoming_checkpoints: IncomingCheckpoints,
     pub(super) log_state: Box<dyn Fn() -> LogState + Send + Sync>,
-    /// Reports the existing checkpoints to the log.
-    pub(super) note_checkpoints: Box<dyn Fn() -> Result<(), CheckpointError> + Send + Sync>,
     pub(super) validator: MessageValidator,
     /// Permits for appends that wait for the disk.
     pub(super) appends: Arc<Semaphore>,

@@ -294,9 +294,6 @@ impl Consensus {
         if (self.log_state)().committed >= Some(applied) {
             self.incoming_checkpoints.promote(applied).await;
         }
-        if let Err(error) = (self.note_checkpoints)() {
-            tracing::warn!("cannot list the checkpoints: {}", ErrorChain(&error));
-        }
         Ok(to_vote(installed.vote))
     }
 }

@@ -79,7 +79,6 @@ impl Consensus {
         let distance = options.state_machine.writer.distance();
         let raft = Raft::new(me.0, config, connections, store, options.state_machine).boxed().await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
-        let note_checkpoints = Box::new(move || stored.note_checkpoints(|_| true));
         let compared = log.clone();
         // Entries that cannot be read are not compared. Their readers report the error.
         let validator = MessageValidator::new(move |range, max| {
@@ -96,7 +95,6 @@ impl Consensus {
             timing,
             incoming_checkpoints,
             log_state: Box::new(move || log.state()),
-            note_checkpoints,
             validator,
             appends: Arc::new(Semaphore::new(MAX_APPENDS)),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),

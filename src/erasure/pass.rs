@@ -10,6 +10,7 @@ use etcd_log::{Digest, Entry, Index, LogError, LogStorage, Payload, RaftIndex};
 use etcd_projections::{Bookmark, Commit, Erasure, Erasures, PartialState, Redaction, Survey};
 
 use super::{EraseError, Pace};
+use crate::retention::Unerasable;
 use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, Contents, leads_into};
 use crate::storage::value_file::ValueFile;
 
@@ -84,6 +85,7 @@ impl<L: LogStorage> Pass<'_, L> {
 
     /// Redacts everything before the entry `end`, where a replay must reach `expected`, if that is given.
     /// Returns the first entry that may have needed a change: 0 if that may be one that is no longer kept.
+    /// Also returns what it cannot redact, which the caller has to delete.
     ///
     /// # Errors
     ///
@@ -93,28 +95,29 @@ impl<L: LogStorage> Pass<'_, L> {
         erasures: &Erasures,
         floor: Index,
         (mut end, mut expected): (RaftIndex, Option<Bookmark>),
-    ) -> Result<RaftIndex, EraseError> {
+    ) -> Result<(RaftIndex, Unerasable), EraseError> {
+        let mut unerasable = Unerasable::default();
         let (mut redaction, last) = (Redaction::new(erasures.clone(), floor), erasures.last());
         while let Some(span) = self.span_before(&redaction, (end, expected), last)? {
             let first = first_after(span.checkpoint.as_ref());
             redaction.enter(span.survey);
             self.rewrite(&redaction, first..end)?;
             // The replay has failed from each checkpoint within the span, so these cannot be redacted.
-            self.checkpoints.remove(|it| {
+            unerasable.checkpoints.extend(self.checkpoints_that(|it| {
                 it.index < last && first <= it.raft_index && it.raft_index.next() < end
-            })?;
+            })?);
             match span.checkpoint {
                 Some(file)
                     if !redaction.is_complete(span.start.position.index, span.has_staged) =>
                 {
                     self.checkpoints.redact(&file, &redaction)?;
                 }
-                _ => return Ok(first),
+                _ => return Ok((first, unerasable)),
             }
             (end, expected) = (first, Some(Bookmark { digest: Digest::ERASED, ..span.start }));
         }
-        self.drop_unreplayable(end, last)?;
-        Ok(RaftIndex(0))
+        self.add_unreplayable(&mut unerasable, end, last)?;
+        Ok((RaftIndex(0), unerasable))
     }
 
     /// Replays the span before an entry, from the newest checkpoint before the command `last` that is right.
@@ -240,9 +243,14 @@ impl<L: LogStorage> Pass<'_, L> {
         Ok(())
     }
 
-    /// Deletes the log before the oldest checkpoint, if it may have erased values. Nothing tells which of them
+    /// Adds the log before the oldest checkpoint, if it may have erased values. Nothing tells which of them
     /// have to stay, and no request reads it.
-    fn drop_unreplayable(&self, end: RaftIndex, last: Index) -> Result<(), EraseError> {
+    fn add_unreplayable(
+        &self,
+        unerasable: &mut Unerasable,
+        end: RaftIndex,
+        last: Index,
+    ) -> Result<(), EraseError> {
         let state = self.log.state();
         if state.missing.is_some() {
             return Err(EraseError::Waiting("the earlier log from another machine"));
@@ -255,10 +263,23 @@ impl<L: LogStorage> Pass<'_, L> {
             // This seals the segments, if no span has done so.
             self.log.rewrite_last(newest..newest.next(), &|_, _| None)?;
         }
-        if before < last {
-            self.log.trim(oldest)?;
-        }
-        Ok(self.checkpoints.remove(|file| file.raft_index < oldest)?)
+        unerasable.log_upto = (before < last).then_some(oldest);
+        unerasable.checkpoints.extend(self.checkpoints_that(|file| file.raft_index < oldest)?);
+        Ok(())
+    }
+
+    /// Returns some checkpoints, each by the first entry after it.
+    fn checkpoints_that(
+        &self,
+        matches: impl Fn(&CheckpointFile) -> bool,
+    ) -> Result<Vec<RaftIndex>, EraseError> {
+        Ok(self
+            .checkpoints
+            .list()?
+            .into_iter()
+            .filter(matches)
+            .map(|it| it.raft_index.next())
+            .collect())
     }
 }
 

@@ -15,6 +15,7 @@ use crate::consensus::{
     Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
 };
 use crate::peers::Peers;
+use crate::retention::Settings;
 use crate::state::log_clock::LogClock;
 use crate::state::published;
 use crate::storage::backfill::BackfillSource;
@@ -43,6 +44,8 @@ pub struct NodeParts<L> {
     pub backfill: BackfillSource,
     /// The amount of log between two checkpoints.
     pub checkpoint_distance: CheckpointDistance,
+    /// How much history is kept.
+    pub retention: Settings,
     /// The event store, if there is one.
     pub events: Option<EventStore>,
     /// The file that keeps the difference between the clocks across restarts, if there is one.

@@ -17,7 +17,7 @@ use crate::backup::BackupTask;
 use crate::consensus::{Consensus, Environment};
 use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
-use crate::past::{Past, PastOptions};
+use crate::past::{KeeperOptions, Past, PastOptions};
 use crate::peers::Peers;
 use crate::replica::data_limit::DataLimits;
 use crate::replica::error::{Unavailable, WriteError};
@@ -75,7 +75,7 @@ impl Node {
         published: StateReader,
         log_clock: LogClock,
     ) -> Self {
-        let Environment { hints, metrics, .. } = parts.environment;
+        let Environment { hints, metrics, clock, .. } = parts.environment;
         let (shutdown, closes) = latest::channel(false);
         let data_limits = DataLimits::new(parts.data_limit, consensus.clone(), published.clone());
         task::spawn(data_limits.clone().run(peers.clone(), closes.clone().into()));
@@ -94,6 +94,12 @@ impl Node {
             events: parts.events,
             stored: parts.stored,
             backfill: parts.backfill,
+            keeper: KeeperOptions {
+                settings: parts.retention,
+                distance: parts.checkpoint_distance,
+                backup: parts.backup_task.clone(),
+                started: clock.now(),
+            },
             published: published.clone(),
             clock: log_clock.clone(),
             consensus: consensus.clone(),

@@ -1,7 +1,7 @@
 //! Retention by prefix: the leader erases the values that are older than a setting, and compacted.
 //!
-//! Each erasure makes every machine write a checkpoint, and replay the log since the last one's bound. So
-//! they are rare, and there is none while nothing has been replaced.
+//! Each erasure costs a small store a pass over its files (`past::eraser`). So they are rare, and there is none
+//! while nothing has been replaced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -28,7 +28,7 @@ impl Handler for Node {
         request: Request,
         mut incoming: Incoming<'_>,
     ) -> Result<Response, PeerRefusal> {
-        let Inner { consensus, members, .. } = &*self.inner;
+        let Inner { consensus, members, past, .. } = &*self.inner;
         self.accept(&request, &incoming)?;
         match request {
             Request::Append { vote, previous, committed, time } => {
@@ -91,10 +91,14 @@ impl Handler for Node {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })
             }
             Request::History(requested) => {
-                self.while_open(self.inner.past.serve_events(&mut incoming, requested)).await
+                self.while_open(past.serve_events(&mut incoming, requested)).await
+            }
+            Request::Offer => past.offer(),
+            Request::Fetch { part, erased } => {
+                self.while_open(past.serve_part(&mut incoming, part, erased)).await
             }
             Request::Entries { from, upto } => {
-                self.while_open(self.inner.past.serve_entries(&mut incoming, from, upto)).await
+                self.while_open(past.serve_entries(&mut incoming, from, upto)).await
             }
         }
     }

@@ -1,35 +1,36 @@
-//! Backfill: fetches the history before this machine's first checkpoint from another machine, in
-//! the background.
+//! The fetcher: gets from other machines what the [plan](crate::retention::Fetch) names, in the background.
 //!
-//! Until it is here, old watches read it through another machine (`other_machines`).
+//! Missing entries may be redacted further than this machine's, since its next pass waits for them. All else must
+//! be redacted exactly as far, and is added between passes. So no erased value returns, and no original entry
+//! follows a redacted one.
+//!
+//! Until missing entries are here, old watches read them through another machine (`other_machines`).
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_log::{BackfillError, MemberRole, NodeId, RaftIndex};
+use etcd_log::{Index, LogFormat, LogStorage, MemberRole, NodeId, RaftIndex};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::handle::Past;
-use super::serve::Oldest;
-use crate::peers::{
-    CallError, Conversation, Part, PeerRefusal, Peers, ProgressTimeout, Request, Response,
-    split_entries,
-};
-use crate::storage::backfill::{BackfillSource, FillHistory};
-use crate::storage::disk_space::DiskSpace;
+use super::keeper::Keeper;
+use super::transfer::{self, FetchError, SILENCE, ask_entries, ask_offer, download, entries_in};
+use crate::peers::{HistoryPart, PeerRefusal, Request};
+use crate::retention::{Fetch, Offers, Point};
+use crate::storage::backfill::BackfillSource;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
+use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
 
-/// The interval at which missing history is looked for.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the other machines are asked. While nothing changes here, it doubles up to the second.
+const INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 
-/// How long the other machine may be silent during a transfer.
-const SILENCE: Duration = Duration::from_secs(30);
-
-/// How long to wait for a machine that does not respond, and may have older history than the
-/// others. Meanwhile nothing is sealed, and the log's segments accumulate. If no other machine has
+/// How long to wait for a machine that does not respond, and may have what leads from the sealed
+/// files to the rest. Meanwhile nothing is sealed, and the log's segments accumulate. If no other machine has
 /// any of the missing history, the wait lasts until the disk is nearly full.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -40,278 +41,235 @@ const SHORTAGE: Duration = Duration::from_mins(1);
 /// How long to wait before the first log line about silent machines.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
-/// Why a backfill was interrupted.
-#[derive(Debug, thiserror::Error)]
-enum FetchError {
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error(transparent)]
-    Backfill(#[from] BackfillError),
-    #[error("received history cannot be read: {0}")]
-    Unreadable(String),
-    #[error("the machine has not applied the missing entries")]
-    Behind,
-}
-
-/// The state of waiting for other machines.
-#[derive(Debug, Default)]
-struct BackfillWait {
-    since: Option<Instant>,
-    log_limit: RateLimit,
-    /// Since when the disk is nearly full.
+/// The task.
+pub(super) struct Fetcher<L> {
+    past: Past,
+    keeper: Keeper<L>,
+    fill: BackfillSource,
+    /// Since when entries are missing.
+    missing_since: Option<Instant>,
+    /// Since when the disk is nearly full meanwhile.
     short_since: Option<Instant>,
+    warning_limit: RateLimit,
 }
 
-impl BackfillWait {
-    /// Returns whether to wait for these machines, and logs that from time to time.
-    fn keeps_waiting(&mut self, silent: &[Arc<str>]) -> bool {
-        let since = *self.since.get_or_insert_with(Instant::now);
-        if !silent.is_empty() && since.elapsed() > WARN_AFTER && self.log_limit.is_due() {
-            let names = silent.join(", ");
-            tracing::warn!("waiting for old history from unreachable or lagging machines: {names}");
-        }
-        !silent.is_empty() && since.elapsed() < WAIT_TIMEOUT
+impl<L: LogStorage> Fetcher<L> {
+    pub(super) fn new(keeper: Keeper<L>, fill: BackfillSource) -> Self {
+        let (past, warning_limit) = (keeper.past.clone(), RateLimit::default());
+        Self { past, keeper, fill, missing_since: None, short_since: None, warning_limit }
     }
-}
 
-/// Abandons the missing history for good.
-async fn give_up(mut filler: Box<dyn FillHistory>, why: &str) -> Result<(), FetchError> {
-    tracing::warn!("giving up on history before the checkpoint: {why}");
-    Ok(blocking(move || filler.give_up()).await?)
-}
-
-impl Past {
-    /// Fetches missing history whenever there is any.
-    pub(super) async fn backfill(self, fill: BackfillSource) {
-        let mut shutdown = self.shutdown.clone();
-        let mut waiting = BackfillWait::default();
+    /// Runs until it is cancelled.
+    pub(super) async fn run(mut self) {
+        let past = self.past.clone();
+        let (mut pause, mut asked, mut situation) = (Duration::ZERO, Instant::now(), None);
         loop {
-            let next = tokio::time::sleep_until(self.consensus.next_beat(INTERVAL));
-            if !shutdown.allows(next).await {
-                return;
+            sleep_until(past.consensus.next_beat(INTERVAL.0)).await;
+            let is_missing = past.log.missing().is_some();
+            let since = |before: Option<Instant>| before.unwrap_or_else(Instant::now);
+            self.missing_since = is_missing.then(|| since(self.missing_since));
+            self.short_since = (is_missing && past.disk.is_low()).then(|| since(self.short_since));
+            let base = lock(&past.kept.points).first().map(|base| base.entry);
+            let now = Some((base, past.log.damaged_file(), past.erased()));
+            if std::mem::replace(&mut situation, now) != situation || is_missing {
+                pause = Duration::ZERO;
             }
-            if self.log.missing().is_none() {
-                waiting = BackfillWait::default();
-                continue;
-            }
-            let make = Arc::clone(&fill.0);
-            let Some(filler) = blocking(move || make()).await else {
-                waiting = BackfillWait::default();
+            let fetched = if is_missing {
+                self.fetch_missing().await
+            } else if asked.elapsed() >= pause {
+                (asked, pause) = (Instant::now(), (pause * 2).clamp(INTERVAL.0, INTERVAL.1));
+                self.fetch_parts().await
+            } else {
                 continue;
             };
-            match self.fetch_missing(filler, &mut waiting).await {
-                Ok(()) => {}
-                Err(error) => tracing::debug!("cannot fetch history: {}", ErrorChain(&error)),
+            past.kept.is_fetching.store(false, Ordering::Relaxed);
+            if let Err(error) = fetched {
+                tracing::debug!("cannot fetch history: {}", ErrorChain(&error));
             }
         }
     }
 
-    /// Fetches missing history from the machine that has the oldest.
-    async fn fetch_missing(
-        &self,
-        filler: Box<dyn FillHistory>,
-        waiting: &mut BackfillWait,
-    ) -> Result<(), FetchError> {
-        if self.disk.is_low() {
-            let since = *waiting.short_since.get_or_insert_with(Instant::now);
-            if since.elapsed() < SHORTAGE {
-                return Ok(());
-            }
-            return give_up(filler, "not enough disk space").await;
-        }
-        waiting.short_since = None;
-        if !self.may_fetch_entries() {
-            return Ok(());
-        }
-        let (from, upto) = filler.missing_range();
-        let (known, silent) = self.find_sources(from, upto).await;
-        let furthest = known.into_iter().min_by_key(|(_, oldest)| oldest.entry);
-        // If no responding machine has it, a silent one may.
-        match furthest.filter(|(_, oldest)| oldest.entry <= upto) {
-            Some((_, oldest)) if oldest.entry > from && waiting.keeps_waiting(&silent) => Ok(()),
-            Some((node, oldest)) => {
-                fetch(&self.others.peers, &self.disk, node, oldest, filler).await
-            }
-            None if !silent.is_empty() => {
-                waiting.keeps_waiting(&silent);
-                Ok(())
-            }
-            None => give_up(filler, "no machine keeps it").await,
-        }
-    }
-
-    /// Asks all other machines at once for their oldest entry, until one has all the missing
-    /// entries. Returns those that can serve history, and the voters that may do so later.
-    async fn find_sources(
-        &self,
-        from: RaftIndex,
-        upto: RaftIndex,
-    ) -> (Vec<(NodeId, Oldest)>, Vec<Arc<str>>) {
-        let (peers, machines) = (&self.others.peers, self.published.machines());
-        let others = machines.iter().filter(|machine| machine.node != self.others.me);
+    /// Asks all other machines at once for their offers. If entries are missing, one that has all is enough.
+    async fn offers(&self, missing: Option<(RaftIndex, RaftIndex)>, erasure: Index) -> Offers {
+        let past = &self.past;
+        let (peers, machines) = (&past.others.peers, past.published.machines());
+        let needed = missing.map(|(_, upto)| (upto, erasure));
+        let others = machines.iter().filter(|machine| machine.node != past.others.me);
         let mut responses: FuturesUnordered<_> = others
-            .map(|machine| async move { (machine, probe(peers, machine.node, upto).await) })
+            .map(|machine| async move { (machine, ask_offer(peers, machine.node, needed).await) })
             .collect();
-        let (mut known, mut silent) = (Vec::new(), Vec::new());
+        let has_lasted =
+            |since: Option<Instant>, time| since.is_some_and(|it| it.elapsed() >= time);
+        let mut offers = Offers {
+            is_overdue: has_lasted(self.missing_since, WAIT_TIMEOUT),
+            is_out_of_space: has_lasted(self.short_since, SHORTAGE),
+            ..Offers::default()
+        };
+        let mut silent = Vec::new();
         while let Some((machine, response)) = responses.next().await {
             match response {
-                Ok(oldest) if oldest.entry <= from => {
-                    return (vec![(machine.node, oldest)], silent);
+                Ok(offer) => {
+                    let has_all = missing.is_some_and(|(from, _)| offer.entries.start <= from);
+                    offers.known.insert(machine.node, offer);
+                    if has_all {
+                        return offers;
+                    }
                 }
-                Ok(oldest) => known.push((machine.node, oldest)),
-                Err(FetchError::Call(CallError::Refused {
-                    refusal: PeerRefusal::NoHistory,
-                    ..
-                })) => {}
+                Err(error) if error.refusal() == Some(&PeerRefusal::NoHistory) => {}
                 // Nothing waits for a machine without a vote.
                 Err(_) if machines.role(machine.node) != MemberRole::Voter => {}
                 Err(_) => silent.push(Arc::clone(&machine.name)),
             }
         }
-        (known, silent)
+        offers.is_partial = !silent.is_empty();
+        if offers.is_partial
+            && has_lasted(self.missing_since, WARN_AFTER)
+            && self.warning_limit.is_due()
+        {
+            let names = silent.join(", ");
+            tracing::warn!("waiting for old history from unreachable or lagging machines: {names}");
+        }
+        offers
     }
-}
 
-/// Returns the oldest entry of a machine.
-///
-/// # Errors
-///
-/// If it has not applied the entry `upto`: it may be cut off from the leader, and never do so.
-async fn probe(peers: &Peers, node: NodeId, upto: RaftIndex) -> Result<Oldest, FetchError> {
-    let request = Request::Entries { from: upto, upto };
-    let (mut conversation, oldest) = ask_entries(peers, node, &request).await?;
-    let has_last = matches!(conversation.next().await?, Part::Piece(entry) if !entry.is_empty());
-    if has_last || oldest.entry > upto { Ok(oldest) } else { Err(FetchError::Behind) }
-}
+    /// Fetches the history before a checkpoint from the leader.
+    async fn fetch_missing(&self) -> Result<(), FetchError> {
+        let past = &self.past;
+        let make = Arc::clone(&self.fill.0);
+        let Some(mut filler) = blocking(move || make()).await else { return Ok(()) };
+        let erasure = past.published.erasures().last();
+        if !past.may_fetch_entries() && !past.disk.is_low() {
+            return Err(FetchError::Erasing);
+        }
+        let (from, upto) = filler.missing_range();
+        let plan = self.keeper.plan_with(self.offers(Some((from, upto)), erasure).await).await?;
+        // The plan must not be one for a later checkpoint.
+        match plan.fetch.filter(|_| past.log.missing().is_some_and(|last| last.index == upto)) {
+            Some(Fetch::Missing { source, start: (entry, before), checkpoints })
+                if past.may_fetch_entries() =>
+            {
+                let filler =
+                    blocking(move || filler.skip_to(entry, before).map(|()| filler)).await?;
+                for point in checkpoints {
+                    self.fetch_checkpoint(source, point, erasure).await?;
+                }
+                transfer::fill(&past.others.peers, &past.disk, source, filler).await
+            }
+            Some(Fetch::GiveUp(why)) => {
+                tracing::warn!("giving up on history before the checkpoint: {why}");
+                Ok(blocking(move || filler.give_up()).await?)
+            }
+            _ => Ok(()),
+        }
+    }
 
-/// Requests entries from a machine. Returns its oldest one, and the conversation in which the
-/// requested ones follow.
-async fn ask_entries(
-    peers: &Peers,
-    node: NodeId,
-    request: &Request,
-) -> Result<(Conversation, Oldest), FetchError> {
-    let mut conversation = peers.open_stream(node, request, SILENCE).await?;
-    let oldest = match conversation.next().await? {
-        Part::Piece(oldest) => oldest,
-        Part::Response(response) => return Err(conversation.unexpected(&response).into()),
-    };
-    let oldest = serde_json::from_slice(&oldest);
-    let oldest = oldest.map_err(|error| FetchError::Unreadable(error.to_string()))?;
-    Ok((conversation, oldest))
-}
-
-/// Fetches the missing entries that a machine has, while there is disk space for them.
-async fn fetch(
-    peers: &Peers,
-    disk: &DiskSpace,
-    node: NodeId,
-    oldest: Oldest,
-    mut filler: Box<dyn FillHistory>,
-) -> Result<(), FetchError> {
-    let begin = move || filler.skip_to(oldest.entry, oldest.before).map(|()| filler);
-    let mut filler = blocking(begin).await?;
-    let (from, upto) = filler.missing_range();
-    let (mut conversation, _) = ask_entries(peers, node, &Request::Entries { from, upto }).await?;
-    let (mut is_whole, mut timeout) = (false, ProgressTimeout::begin(SILENCE));
-    loop {
-        if disk.is_low() {
+    /// Fetches parts for a log without a gap, as long as the plan names one.
+    async fn fetch_parts(&self) -> Result<(), FetchError> {
+        let past = &self.past;
+        let is_young =
+            past.log.first() == RaftIndex(0) && past.log.sealed_bytes().is_none_or(|it| it == 0);
+        // Before that format, the machine may go back to a version that cannot read such files.
+        if is_young || past.published.format() < LogFormat::BYTES {
             return Ok(());
         }
-        let next = timeout.wait(conversation.next()).await;
-        match next.map_err(|_| conversation.timed_out())?? {
-            Part::Piece(piece) => {
-                let entries = split_entries(&piece).map_err(FetchError::Unreadable)?;
-                let has_entries = !entries.is_empty();
-                let entries: Vec<_> = entries.into_iter().map(<[u8]>::to_vec).collect();
-                let filling = move || {
-                    let mut is_last = false;
-                    for entry in entries {
-                        is_last = filler.push(entry)?;
-                    }
-                    Ok::<_, BackfillError>((filler, is_last))
-                };
-                (filler, is_whole) = blocking(filling).await?;
-                if has_entries {
-                    timeout.renew();
-                }
+        let mut offers = self.offers(None, Index(0)).await;
+        while !offers.known.is_empty() && past.log.missing().is_none() {
+            let Some(fetch) = self.keeper.plan_with(offers.clone()).await?.fetch else { break };
+            let Err(error) = self.fetch_part(&fetch).await else {
+                past.gaps.retry();
+                continue;
+            };
+            if error.refusal() == Some(&PeerRefusal::NotReady) {
+                past.hurry_erasure();
             }
-            Part::Response(Response::Done) if is_whole => {
-                tracing::info!("fetched the history before the checkpoint");
-                return Ok(());
+            tracing::debug!("cannot fetch a part of the history: {}", ErrorChain(&error));
+            offers.known.retain(|node, _| Some(*node) != fetch.source());
+        }
+        Ok(())
+    }
+
+    async fn fetch_part(&self, fetch: &Fetch) -> Result<(), FetchError> {
+        let past = &self.past;
+        past.kept.is_fetching.store(!matches!(fetch, Fetch::Repair(..)), Ordering::Relaxed);
+        let _between_passes = past.erasure.log_files.lock().await;
+        match (fetch.clone(), past.redacted_upto()) {
+            (Fetch::Checkpoint(source, point), Some(erased)) => {
+                self.fetch_checkpoint(source, point, erased).await
             }
-            // The other machine has not applied all of it. The next attempt continues after the
-            // sealed entries.
-            Part::Response(Response::Done) => return Ok(()),
-            Part::Response(other) => return Err(conversation.unexpected(&other).into()),
+            (Fetch::Earlier(source), Some(erased)) => self.prepend(source, erased).await,
+            (Fetch::Repair(source, entries), Some(erased)) => {
+                self.repair(source, entries, erased).await
+            }
+            (Fetch::Repair(source, entries), None) => {
+                self.repair_within_pass(source, entries.start).await
+            }
+            _ => Err(FetchError::Erasing),
+        }?;
+        if let Fetch::Repair(..) = fetch {
+            tracing::info!("replaced a damaged sealed file with history from another machine");
         }
+        Ok(())
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use etcd_log::{Index, LogId, LogStorage as _, Wal, WalOptions, Write};
-    use tempfile::TempDir;
-
-    use super::*;
-    use crate::peers::testing::{Respond, peers_with};
-    use crate::peers::{Incoming, encode_entries};
-    use crate::util::timeout;
-
-    const WHOLE: Oldest = Oldest { entry: RaftIndex(0), before: Index(0) };
-
-    /// A machine that claims to have all entries, and then sends only empty pieces.
-    #[derive(Clone, Copy, Debug)]
-    struct Busy;
-
-    impl Respond for Busy {
-        async fn respond(
-            &self,
-            _request: Request,
-            mut incoming: Incoming<'_>,
-        ) -> Result<Response, PeerRefusal> {
-            incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
-            incoming.busy(std::future::pending()).await
+    async fn fetch_checkpoint(
+        &self,
+        source: NodeId,
+        point: Point,
+        erased: Index,
+    ) -> Result<(), FetchError> {
+        let past = &self.past;
+        let request = Request::Fetch { part: HistoryPart::Checkpoint(point.entry), erased };
+        let conversation = past.others.peers.open_stream(source, &request, SILENCE).await?;
+        let draft = download(conversation, &past.checkpoints, &past.disk).await?;
+        let (store, last) = (past.checkpoints.clone(), RaftIndex(point.entry.0.saturating_sub(1)));
+        if !blocking(move || store.adopt(draft.path(), (last, point.index))).await? {
+            return Err(FetchError::Unreadable("it is another checkpoint".to_owned()));
         }
+        tracing::info!("fetched the checkpoint at index {}", point.index);
+        Ok(())
     }
 
-    /// A machine that has all history, but has applied none of the requested entries.
-    #[derive(Clone, Copy, Debug)]
-    struct Lagging;
+    async fn prepend(&self, source: NodeId, erased: Index) -> Result<(), FetchError> {
+        let (past, log) = (&self.past, self.keeper.stored.log.clone());
+        let (first, before) = past.log.oldest();
+        let request = Request::Fetch { part: HistoryPart::Before(first, before), erased };
+        let (conversation, oldest) = ask_entries(&past.others.peers, source, &request).await?;
+        let draft = download(conversation, &past.checkpoints, &past.disk).await?;
+        blocking(move || Ok(log.prepend(oldest.before, &mut entries_in(&draft)?)?)).await
+    }
 
-    impl Respond for Lagging {
-        async fn respond(
-            &self,
-            _request: Request,
-            mut incoming: Incoming<'_>,
-        ) -> Result<Response, PeerRefusal> {
-            incoming.send_piece(&serde_json::to_vec(&WHOLE).unwrap()).await.unwrap();
-            incoming.send_piece(&encode_entries(&[])).await.unwrap();
-            Ok(Response::Done)
+    async fn repair(
+        &self,
+        source: NodeId,
+        entries: Range<RaftIndex>,
+        erased: Index,
+    ) -> Result<(), FetchError> {
+        let (past, log, first) = (&self.past, self.keeper.stored.log.clone(), entries.start);
+        let request = Request::Fetch { part: HistoryPart::Entries(entries), erased };
+        let (conversation, _) = ask_entries(&past.others.peers, source, &request).await?;
+        let draft = download(conversation, &past.checkpoints, &past.disk).await?;
+        blocking(move || Ok(log.repair(first, &mut entries_in(&draft)?)?)).await
+    }
+
+    /// Repairs a file at which a pass has stopped. The others have only its redacted entries, so all files
+    /// from the erasure back to this one are replaced, in the order of a pass.
+    async fn repair_within_pass(
+        &self,
+        source: NodeId,
+        damaged: RaftIndex,
+    ) -> Result<(), FetchError> {
+        let (erased, last) = *lock(&self.past.erasure.begun);
+        if erased <= self.past.erased() {
+            return Err(FetchError::Erasing);
         }
-    }
-
-    /// It could respond faster than all others, again and again.
-    #[tokio::test]
-    async fn lagging_machine_is_no_source() {
-        timeout::begin();
-        let probed = probe(&peers_with(Lagging), NodeId(2), RaftIndex(5)).await;
-        assert!(matches!(probed, Err(FetchError::Behind)), "{probed:?}");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn transfer_without_entries_times_out() {
-        timeout::begin();
-        let dir = TempDir::new().unwrap();
-        let (segments, archive) = (dir.path().join("wal"), dir.path().join("archive"));
-        let options = WalOptions::new(segments, archive, NodeId(1), Arc::new(drop));
-        let (wal, _) = Wal::open(&options).unwrap();
-        let upto = LogId { index: RaftIndex(5), ..LogId::default() };
-        wal.write_and_wait(Write::Install { upto, index: Index(5) }, Duration::MAX).unwrap();
-        let (peers, filler) = (peers_with(Busy), Box::new(wal.backfill().unwrap()));
-        let begun = Instant::now();
-        let fetched = fetch(&peers, &DiskSpace::default(), NodeId(2), WHOLE, filler).await;
-        assert!(matches!(fetched, Err(FetchError::Call(_))), "{fetched:?}");
-        assert_eq!(begun.elapsed().as_secs(), SILENCE.as_secs());
+        let log = self.keeper.stored.log.clone();
+        if log.sealed_upto(last).is_none() {
+            blocking(move || log.rewrite_last(last..last.next(), &|_, _| None)).await?;
+        }
+        let files = self.past.log.files().into_iter().rev().map(|file| file.entries);
+        for entries in files.filter(|it| (damaged..=last.max(damaged)).contains(&it.start)) {
+            self.repair(source, entries, erased).await?;
+        }
+        Ok(())
     }
 }

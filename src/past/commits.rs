@@ -99,6 +99,7 @@ impl Past {
         let mut replay = Replay::new(state, self.log.read(next_entry(applied)..end));
         while let Some(entry) = replay.next().await? {
             if self.published.erasures().last() > erased.max(after.position.index) {
+                self.hurry_erasure();
                 return Err(CommitsError::Erasing);
             }
             let mut commits = Vec::new();

@@ -6,6 +6,9 @@
 //!
 //! One pass carries out all pending erasures. Each step can be repeated, so after a crash or a failure the
 //! pass starts again.
+//!
+//! A pass writes several checkpoints, however little it erases. So a large store postpones it while only
+//! retention by prefix has erased, until something needs clean files.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::cursor::Cursor;
 use super::fill::next_entry;
 use super::handle::Past;
+use super::keeper::{KeepError, Keeper};
 use crate::erasure::{EraseError, Pace, Pass, Progress};
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::blocking::blocking;
@@ -30,12 +34,23 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first and the longest pause after a failure.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(10));
 
+/// A pass is postponed by a minute for each mebibyte of data: from this many on, and at most for so many.
+const POSTPONED_MEBIBYTES: (u64, u64) = (16, 360);
+
 /// What readers need to know of the eraser.
 #[derive(Debug, Default)]
 pub(super) struct ErasureState {
     progress: Mutex<Progress>,
     /// Why the last pass has failed.
     failure: Mutex<Option<String>>,
+    /// When a postponed pass is due.
+    due: Mutex<Option<Instant>>,
+    /// The newest erasure that something waits for.
+    hurried: Mutex<Index>,
+    /// The newest erasure of the last pass that has begun to rewrite files, and the last entry that it has purged.
+    pub(super) begun: Mutex<(Index, RaftIndex)>,
+    /// Held by a pass, and while older history is added to a log without a gap.
+    pub(super) log_files: tokio::sync::Mutex<()>,
     /// Held while a gap is filled, or values are removed. A replay may have read them before they were erased.
     pub(super) event_files: tokio::sync::Mutex<()>,
 }
@@ -54,20 +69,45 @@ impl Past {
     /// Returns whether another machine has to wait for old entries. It may have redacted ones already, which
     /// must not be followed by originals. After a failure, this machine may be the only source for long.
     pub(super) fn is_rewriting(&self) -> bool {
-        let is_mixed = lock(&self.erasure.progress).is_mixed;
-        is_mixed || self.is_erasing()
+        self.is_mixed() || (self.has_pending_erasure() && self.erasure_failure().is_none())
+    }
+
+    /// See [`Progress::is_mixed`].
+    pub(super) fn is_mixed(&self) -> bool {
+        lock(&self.erasure.progress).is_mixed
+    }
+
+    fn has_pending_erasure(&self) -> bool {
+        self.published.erasures().last() > self.erased()
+    }
+
+    /// Returns the erasure up to which the files are redacted, if that is the same for all of them.
+    pub(super) fn redacted_upto(&self) -> Option<Index> {
+        let progress = lock(&self.erasure.progress);
+        (!progress.is_rewriting && !progress.is_mixed).then_some(progress.done)
+    }
+
+    /// Returns the time until the next pass, while that is postponed.
+    pub fn erasure_due(&self) -> Option<Duration> {
+        lock(&self.erasure.due).map(|due| due.saturating_duration_since(Instant::now()))
+    }
+
+    /// Lets the pass for the pending erasures begin soon.
+    pub(super) fn hurry_erasure(&self) {
+        *lock(&self.erasure.hurried) = self.published.erasures().last();
     }
 
     /// Returns whether old entries may be fetched. During an erasure they may be redacted, so the eraser
     /// first has to record that the log is mixed.
     pub(super) fn may_fetch_entries(&self) -> bool {
-        let is_mixed = lock(&self.erasure.progress).is_mixed;
-        is_mixed || self.published.erasures().last() <= self.erased()
+        self.is_mixed() || !self.has_pending_erasure()
     }
 
-    /// Returns whether an erasure is pending here, and has not failed.
+    /// Returns whether a pass is running or about to begin, and has not failed.
     pub(crate) fn is_erasing(&self) -> bool {
-        self.published.erasures().last() > self.erased() && self.erasure_failure().is_none()
+        self.has_pending_erasure()
+            && self.erasure_failure().is_none()
+            && self.erasure_due().is_none()
     }
 
     /// Returns whether the events below a key may have erased values from a cursor on.
@@ -87,27 +127,20 @@ impl Past {
 pub(super) struct Eraser<L> {
     past: Past,
     stored: MachineStorage<L>,
+    keeper: Keeper<L>,
 }
 
 impl<L: LogStorage> Eraser<L> {
-    pub(super) fn new(past: Past, stored: MachineStorage<L>) -> Self {
-        let eraser = Self { past, stored };
+    pub(super) fn new(keeper: Keeper<L>) -> Self {
+        let eraser = Self { past: keeper.past.clone(), stored: keeper.stored.clone(), keeper };
         eraser.publish(Progress::read(&eraser.stored.checkpoints));
         eraser
     }
 
-    /// Runs until the machine shuts down.
+    /// Runs until it is cancelled.
     pub(super) async fn run(self) {
-        let mut shutdown = self.past.shutdown.clone();
-        tokio::select! {
-            // Timers must not be polled while the runtime shuts down.
-            biased;
-            () = shutdown.begun() => {}
-            () = self.erase_all() => {}
-        }
-    }
-
-    async fn erase_all(&self) {
+        // How long these have waited is not known.
+        self.past.hurry_erasure();
         let (past, mut pause, progress) = (&self.past, RETRY.0, self.progress());
         // A start from an older checkpoint, after damage, has given the redacted entries back to Raft.
         if progress.done > Index(0) && past.log.missing().is_none() {
@@ -116,6 +149,7 @@ impl<L: LogStorage> Eraser<L> {
             }
         }
         while past.published.until_erasure_after(past.erased()).await {
+            self.postpone().await;
             let failure = self.pass().await.err().map(|error| ErrorChain(&error).to_string());
             lock(&past.erasure.failure).clone_from(&failure);
             if let Some(why) = failure {
@@ -129,11 +163,45 @@ impl<L: LogStorage> Eraser<L> {
         }
     }
 
-    /// Waits after a failure, but only briefly if missing history waits for the next pass.
+    /// Waits while a pass would cost much, and only retention asks for it.
+    async fn postpone(&self) {
+        let past = &self.past;
+        let (min, max) = POSTPONED_MEBIBYTES;
+        let mebibytes = past.published.now().state.footprint() >> 20;
+        let minutes = mebibytes.min(max);
+        let due = Instant::now() + Duration::from_mins(minutes);
+        let can_wait = || {
+            let done = past.erased();
+            past.published
+                .erasures()
+                .iter()
+                .all(|it| it.command.retention || it.command.index <= done)
+                && *lock(&past.erasure.hurried) <= done
+                && past.log.missing().is_none()
+                && past.erasure_failure().is_none()
+        };
+        while mebibytes >= min && Instant::now() < due && can_wait() {
+            if lock(&past.erasure.due).replace(due).is_none() {
+                tracing::info!(
+                    "values beyond their retention are hidden, and leave the files in {minutes} minutes"
+                );
+            }
+            let next = past.published.until_erasure_after(past.published.erasures().last());
+            if tokio::time::timeout_at(past.consensus.next_beat(RETRY.0), next).await == Ok(false) {
+                break;
+            }
+        }
+        *lock(&past.erasure.due) = None;
+    }
+
+    /// Waits after a failure, but only until the next pass may fare better, or fetching needs it.
     async fn wait_to_retry(&self, pause: Duration) {
-        let end = Instant::now() + pause;
+        let (past, end) = (&self.past, Instant::now() + pause);
+        let situation =
+            || (past.log.damaged_file(), past.disk.is_low(), *lock(&past.erasure.hurried));
+        let before = situation();
         sleep(RETRY.0).await;
-        while Instant::now() < end && self.past.log.missing().is_none() {
+        while Instant::now() < end && past.log.missing().is_none() && situation() == before {
             sleep(RETRY.0).await;
         }
     }
@@ -149,6 +217,7 @@ impl<L: LogStorage> Eraser<L> {
         if past.disk.is_low() {
             return Err(EraseError::Waiting("disk space"));
         }
+        let _rewriting = past.erasure.log_files.lock().await;
         let (all, last) = {
             let now = past.published.now();
             (now.state.tree().erasures(), now.applied.unwrap_or_default().index)
@@ -156,6 +225,7 @@ impl<L: LogStorage> Eraser<L> {
         let pending = Arc::new(all.after(past.erased()));
         self.purge(last).await?;
         self.record(Progress { is_rewriting: true, ..self.progress() }).await?;
+        *lock(&past.erasure.begun) = (all.last(), last);
         let (floor, first) = self.redact_log(Arc::clone(&pending)).await?;
         self.record(Progress { is_mixed: false, ..self.progress() }).await?;
         self.wipe().await?;
@@ -200,18 +270,22 @@ impl<L: LogStorage> Eraser<L> {
             (now.applied.unwrap_or_default().index, now.state.bookmark())
         };
         let done = self.progress().erasures;
-        self.work(move |stored, pace| {
+        let redacting = self.work(move |stored, pace| {
             let MachineStorage { log, checkpoints, .. } = stored;
             checkpoints.refuse_before(pending.last())?;
-            checkpoints.thin(log.first())?;
             let mut pass = Pass { log, last: bookmark.position.index, checkpoints, pace };
             let floor = pass.floor(&pending, &done)?;
-            let first = pass.redact(&pending, floor, (applied.next(), Some(bookmark)))?;
-            stored.note_checkpoints(|_| true)?;
+            let (first, unerasable) =
+                pass.redact(&pending, floor, (applied.next(), Some(bookmark)))?;
             log.allow_sealing(applied);
-            Ok((floor, first))
-        })
-        .await
+            Ok((floor, first, unerasable))
+        });
+        let (floor, first, unerasable) = redacting.await?;
+        match self.keeper.tidy(unerasable).await {
+            Ok(()) => Ok((floor, first)),
+            Err(KeepError::Log(error)) => Err(error.into()),
+            Err(KeepError::Checkpoint(error)) => Err(error.into()),
+        }
     }
 
     async fn wipe(&self) -> Result<(), EraseError> {
@@ -252,8 +326,6 @@ impl<L: LogStorage> Eraser<L> {
         if let Some(events) = &self.past.events {
             events.note_erased(progress.done);
         }
-        // Only the installed checkpoint leads into the original entries after it.
-        self.stored.checkpoints.keep_all(progress.is_mixed);
         *lock(&self.past.erasure.progress) = progress;
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! There are gaps if the log is older than the store, after a crash, or after a part of the store
 //! was damaged. Eventually the store covers the whole log. Each replay starts from a checkpoint and
-//! ends at the next one, at most some 5 million commands later. Its state holds no second copy of the values.
+//! ends at the next one. Its state holds no second copy of the values.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_log::{LogError, LogId, RaftIndex};
@@ -107,7 +108,7 @@ impl Past {
     /// Fills gaps in the event store until the machine shuts down.
     pub(super) async fn fill_gaps(self) {
         let Some(events) = self.events.clone() else { return };
-        let mut shutdown = self.shutdown.clone();
+        let (mut shutdown, mut had_space) = (self.shutdown.clone(), true);
         loop {
             let interval =
                 if self.gaps.is_awaited() { gaps::INTERVAL } else { gaps::IDLE_INTERVAL };
@@ -115,7 +116,14 @@ impl Past {
                 () = self.gaps.asked(self.consensus.next_beat(interval)) => {}
                 () = shutdown.begun() => return,
             }
-            while !shutdown.has_begun() {
+            let is_wanted =
+                || self.gaps.is_awaited() || !self.kept.is_short_of_space.load(Ordering::Relaxed);
+            while !shutdown.has_begun() && is_wanted() {
+                if !std::mem::replace(&mut had_space, EventFiller::has_space(&self.disk))
+                    && had_space
+                {
+                    self.gaps.retry();
+                }
                 let sources = (self.log.first(), events.epoch());
                 let next = self.gaps.next(&self.missing_parts(&events).await, sources);
                 let Some(part) = next else { break };

@@ -175,6 +175,11 @@ impl Gaps {
         awaited.next().or_else(|| parts.iter().rfind(is_fillable)).cloned()
     }
 
+    /// Forgets which parts could not be filled, since the cause may be gone.
+    pub(super) fn retry(&self) {
+        self.shared().unfillable.clear();
+    }
+
     /// Notes that more events are stored.
     pub(super) fn note_stored(&self) {
         self.progress.send_modify(|times| *times += 1);

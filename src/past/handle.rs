@@ -7,6 +7,7 @@ use std::time::Duration;
 use etcd_log::{EventNumber, Index, LogStorage, RaftIndex};
 use etcd_projections::Position;
 
+use super::backfill::Fetcher;
 use super::budget::LargeTurn;
 use super::cache::ViewCache;
 use super::confirm::WrongCheckpoints;
@@ -15,6 +16,7 @@ use super::deadline::Deadline;
 use super::eraser::{Eraser, ErasureState};
 use super::error::PastError;
 use super::gaps::{self, Gaps};
+use super::keeper::{Keeper, KeeperOptions, Kept};
 use super::old_events::ReadLimits;
 use super::other_machines::OtherMachines;
 use super::watch::{Start, Watch};
@@ -44,6 +46,8 @@ pub struct PastOptions<L> {
     pub stored: MachineStorage<L>,
     /// Restores what is missing from the log.
     pub backfill: BackfillSource,
+    /// What is kept.
+    pub keeper: KeeperOptions,
     /// The applied state.
     pub published: StateReader,
     /// The log clock.
@@ -70,6 +74,7 @@ pub struct PastParts {
     pub(super) events: Option<EventStore>,
     pub(super) gaps: Gaps,
     pub(super) erasure: ErasureState,
+    pub(super) kept: Kept,
     pub(super) limits: ReadLimits,
     pub(super) log: LogSource,
     pub(super) checkpoints: CheckpointStore,
@@ -100,12 +105,13 @@ impl Past {
             events,
             gaps: Gaps::default(),
             erasure: ErasureState::default(),
+            kept: Kept::default(),
             limits: ReadLimits::default(),
             log: LogSource::new(log),
             checkpoints,
             wrong_checkpoints: WrongCheckpoints::default(),
             disk,
-            views: Views::new(published.clone(), options.clock),
+            views: Views::new(published.clone(), options.clock.clone()),
             cached_views: ViewCache::default(),
             large_turn: LargeTurn::default(),
             data_limit: options.data_limit,
@@ -115,34 +121,29 @@ impl Past {
             shutdown,
         };
         let past = Self { parts: Arc::new(parts) };
-        if let Some(events) = &past.events {
-            // Files that had expired before the start may refer to values that are deleted. A reader would
-            // take that for damage.
-            events.remove_before(past.expired_before());
-        }
-        task::spawn(past.clone().backfill(options.backfill));
-        task::spawn(Eraser::new(past.clone(), options.stored).run());
+        let keeper = Keeper::new(past.clone(), options.stored, options.clock, options.keeper);
+        past.spawn(Eraser::new(keeper.clone()).run());
+        past.spawn(Fetcher::new(keeper.clone(), options.backfill).run());
+        past.spawn(keeper.run());
         task::spawn(past.clone().fill_gaps());
-        task::spawn(past.clone().maintain_store());
+        if let Some(events) = past.events.clone() {
+            let (disk, shutdown) = (past.disk.clone(), past.shutdown.clone());
+            past.spawn(async move { events.keep_up(disk, move || shutdown.has_begun()).await });
+        }
         past
     }
 
-    /// Returns the command before which retention has deleted the log.
-    fn expired_before(&self) -> Index {
-        let oldest = self.log.oldest().1;
-        if self.log.missing().is_some() { Index(0) } else { oldest }
-    }
-
-    /// Does the background work of the event store until the machine shuts down.
-    async fn maintain_store(self) {
-        let Some(events) = &self.events else { return };
-        let (mut shutdown, stop) = (self.shutdown.clone(), self.shutdown.clone());
-        tokio::select! {
-            // Timers must not be polled while the runtime shuts down.
-            biased;
-            () = shutdown.begun() => {}
-            () = events.keep_up(self.disk.clone(), || self.expired_before(), move || stop.has_begun()) => {}
-        }
+    /// Runs a task until the machine shuts down.
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let mut shutdown = self.shutdown.clone();
+        task::spawn(async move {
+            tokio::select! {
+                // Timers must not be polled while the runtime shuts down.
+                biased;
+                () = shutdown.begun() => {}
+                () = work => {}
+            }
+        });
     }
 
     /// Watches the events that a filter matches, for as long as that is permitted.
@@ -192,7 +193,7 @@ impl Past {
             Cursor::Index(requested) => requested <= index,
             Cursor::Number(requested) => requested <= event,
         };
-        is_gone.then_some(index.next())
+        (is_gone && self.log.missing().is_none()).then_some(index.next())
     }
 
     /// Runs a request about the past. If it needs events that are not stored yet, waits for them

@@ -17,8 +17,8 @@
 //!
 //! The store has gaps after an upgrade, after damage, and on a new machine. They are filled in the
 //! background, the part that a request waits for first (`gaps`, `fill`). Meanwhile, watches read
-//! from another machine (`other_machines`). A new machine first fetches the log from before its
-//! first checkpoint (`backfill`).
+//! from another machine (`other_machines`). The log itself is shortened by the `keeper`, and
+//! completed from other machines (`backfill`).
 //!
 //! Events before the oldest kept entry of the log are gone, even if the store still has them.
 
@@ -36,6 +36,7 @@ mod fill;
 mod gaps;
 mod handle;
 mod history;
+mod keeper;
 #[cfg(test)]
 mod laws;
 mod moment;
@@ -54,6 +55,7 @@ mod revision;
 mod serve;
 mod throttle;
 mod timeline;
+mod transfer;
 mod view;
 mod watch;
 
@@ -63,6 +65,7 @@ pub use erasable::Erasable;
 pub use error::PastError;
 pub use handle::{Past, PastOptions};
 pub use history::{HistoryQuery, PastEvents};
+pub use keeper::KeeperOptions;
 pub use moment::PointInTime;
 pub use net::{Diff, NetChange};
 pub use range_view::RangeView;

@@ -75,8 +75,22 @@ impl Past {
         self.known(events, moment, found.map(|found| found.min(newest)), false)
     }
 
-    /// Returns the position before the oldest kept command.
+    /// Returns the position before the oldest kept command, once no history is missing.
     pub(super) fn position_before_all(&self, events: &EventStore) -> Result<Position, PastError> {
+        let was_missing = self.log.missing().is_some();
+        let at = self.position_before_present(events)?;
+        if was_missing || self.log.missing().is_some() {
+            Err(PastError::NotStored { at })
+        } else {
+            Ok(at)
+        }
+    }
+
+    /// Returns the position before the oldest command that is here already.
+    pub(super) fn position_before_present(
+        &self,
+        events: &EventStore,
+    ) -> Result<Position, PastError> {
         match self.oldest() {
             Index(1) => Ok(Position::default()),
             oldest => events.position_before_index(oldest).ok_or(PastError::NotStored {
@@ -110,6 +124,8 @@ impl Past {
         found: Option<Position>,
         is_beginning: bool,
     ) -> Result<Position, PastError> {
+        // The history may arrive, or be replaced, in between.
+        let was_missing = self.log.missing().is_some();
         let oldest = self.oldest();
         let first = if oldest == Index(1) { Index(0) } else { oldest };
         let (is_kept, at) = match moment {
@@ -121,7 +137,7 @@ impl Past {
                 None => (!events.reaches_back_to(oldest), last_missing(events).unwrap_or(oldest)),
             },
         };
-        let may_arrive = is_kept || self.log.missing().is_some();
+        let may_arrive = is_kept || was_missing || self.log.missing().is_some();
         match found.filter(|_| is_kept) {
             Some(found) => Ok(found),
             None if may_arrive => {

@@ -1,6 +1,7 @@
 //! The requests between machines, and their responses.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use etcd_log::{
@@ -10,6 +11,7 @@ use etcd_log::{
 use serde::{Deserialize, Serialize};
 
 use super::details::Details;
+use crate::retention::Offer;
 use crate::tls::Authorities;
 use crate::tls::issuing::IssuedCertificate;
 use crate::util::blocking::LONG_BYTES;
@@ -183,6 +185,27 @@ pub enum Request {
         /// The last requested entry.
         upto: RaftIndex,
     },
+    /// Ask what the receiver can send of its history. Earlier versions refuse this request.
+    Offer,
+    /// Ask for a part of the history, which is streamed. Earlier versions refuse this request.
+    Fetch {
+        /// The part.
+        part: HistoryPart,
+        /// The erasure up to which it must be redacted, and no further.
+        erased: Index,
+    },
+}
+
+/// A part of the history of a machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum HistoryPart {
+    /// These entries.
+    Entries(Range<RaftIndex>),
+    /// The entries before one, from the start of the file with a command.
+    Before(RaftIndex, Index),
+    /// The checkpoint before an entry.
+    Checkpoint(RaftIndex),
 }
 
 /// What an operator asks the leader to do for a member.
@@ -334,6 +357,13 @@ pub enum Response {
     History {
         /// All matching events up to this number were sent.
         reached: EventNumber,
+    },
+    /// What the responder can send of its history.
+    Offer {
+        /// The entries and checkpoints.
+        offer: Offer,
+        /// The newest erasure that it has applied.
+        erasure: Index,
     },
     /// The request was carried out, or its stream is complete.
     Done,

@@ -39,8 +39,8 @@ pub use encoding::{decode_entries, encode_entries, split_entries};
 pub use error::CallError;
 pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};
 pub use message::{
-    Appended, HistoryRequest, LeaderHint, LogPosition, MemberAction, Request, Response, Secret,
-    Status,
+    Appended, HistoryPart, HistoryRequest, LeaderHint, LogPosition, MemberAction, Request,
+    Response, Secret, Status,
 };
 pub use network::{Connect, Connecting, Sockets, Stream, transfer_time};
 pub use progress::ProgressTimeout;

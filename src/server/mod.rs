@@ -50,6 +50,7 @@ use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::peers::{Connect, PROTOCOL_VERSION};
 use crate::replica::data_limit;
+use crate::retention::Settings;
 use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::clock_file::ClockFile;
@@ -59,7 +60,7 @@ use crate::storage::events::EventStore;
 use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
-use crate::storage::recovery::{RecoveryError, start_state};
+use crate::storage::recovery::start_state;
 use crate::storage::unstarted;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
@@ -340,9 +341,13 @@ impl Server {
                 clock: Clock::default(),
                 metrics,
             },
-            stored: stored.clone(),
+            stored,
             start: StartPoint { checkpoint, file, starts_after },
             backfill: BackfillSource(Arc::new(move || Some(Box::new(filled.backfill()?)))),
+            retention: Settings {
+                retain: options.retain,
+                segment_bytes: options.segment_bytes.into(),
+            },
             checkpoint_distance: options.checkpoint_distance,
             events,
             clock_file: Some(ClockFile::of(data_dir.path())),
@@ -355,12 +360,6 @@ impl Server {
             .map_err(DataDirError::from)?;
         security.recycle_connections(&node);
         options.of_etcd.enable(&node);
-        // After the start, because openraft needs the first entry of the log during it. Damaged
-        // checkpoints, which are newer than the one that was read, must not be counted.
-        let applied = applied.map(|id| id.index);
-        stored
-            .note_checkpoints(|file| Some(file.raft_index) <= applied)
-            .map_err(RecoveryError::from)?;
         startup.reach(Stage::CatchingUp(node.clone()));
         let recovery = Recovery { recovered, from, started, joined: identity.joined, has_list };
         let logs_ready_line = options.logs_ready_line;
@@ -460,6 +459,7 @@ fn backup_task(
         turn: Arc::default(),
         recipient,
         cleanliness: Arc::default(),
+        copied: Arc::default(),
     }
 }
 

@@ -162,8 +162,8 @@ pub struct Options {
     pub checkpoint_distance: CheckpointDistance,
     /// The allocated size of a segment of the log.
     pub segment_bytes: u32,
-    /// How much history is kept.
-    pub retain: Retain,
+    /// How much history is kept; `None` for the default, as far as it fits.
+    pub retain: Option<Retain>,
     /// The URL of the backup, and its interval.
     pub backup_to: Option<(BackupUrl, Duration)>,
     /// The public key for which all backups are encrypted.

@@ -11,6 +11,7 @@ use super::join::warn_of_missing_list;
 use super::options::Options;
 use crate::metrics::Metrics;
 use crate::node::Node;
+use crate::retention::retain_text;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::util::error_chain::ErrorChain;
 
@@ -22,13 +23,18 @@ pub(crate) fn open_log(
     must_exist: bool,
     metrics: &Metrics,
 ) -> Result<(Wal, Recovered), ServeError> {
-    tracing::info!("retention: {}", retention(options.retain));
+    let or_sooner = if options.retain.is_none() { ", or sooner on a small disk" } else { "" };
+    tracing::info!(
+        "retention: {}{or_sooner}",
+        retention(options.retain.unwrap_or(Retain::DEFAULT))
+    );
     let on_fatal = Arc::new(|error| end_process(&error));
     let metrics = metrics.clone();
     let (wal, recovered) = Wal::open(&WalOptions {
         must_exist,
         segment_bytes: options.segment_bytes,
-        retain: options.retain,
+        // The keeper deletes history, since that depends on the checkpoints.
+        retain: Retain::Forever,
         on_notice: Arc::new(|notice| log_notice(&notice)),
         on_commit: Arc::new(move |took| metrics.committed(took)),
         ..WalOptions::new(data_dir.wal(), data_dir.archive(), identity.node, on_fatal)
@@ -59,12 +65,7 @@ fn retention(retain: Retain) -> String {
                 if bytes % 1000 == 0 && bytes % (1 << 20) != 0 { size.si() } else { size.iec() };
             format!("history beyond a size of {size} is deleted")
         }
-        Retain::Age(age) => {
-            let hours = age.as_secs() / 3600;
-            let age =
-                if hours % 24 == 0 { format!("{}d", hours / 24) } else { format!("{hours}h") };
-            format!("history older than {age} is deleted")
-        }
+        Retain::Age(_) => format!("history older than {} is deleted", retain_text(retain)),
     }
 }
 

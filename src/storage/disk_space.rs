@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
+use crate::retention::Volume;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::if_found;
@@ -41,6 +42,9 @@ const LONG_INTERVAL: Duration = Duration::from_secs(1);
 /// the long interval.
 const AMPLE_BYTES: u64 = 16 << 30;
 
+/// The name of the ballast file.
+const BALLAST: &str = "ballast";
+
 /// The disk space that is kept free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reserve {
@@ -49,6 +53,9 @@ pub struct Reserve {
     /// The size of the ballast file, in bytes.
     pub ballast: u64,
 }
+
+/// Returns the free bytes of the volume with a directory, and its size.
+pub type Measure = fn(&Path) -> io::Result<(u64, u64)>;
 
 /// The free space of a disk. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +70,8 @@ struct Monitor {
     reserve: u64,
     /// The directory that is checked; `None` for an unlimited disk.
     dir: Option<PathBuf>,
+    measure: Measure,
+    ballast: u64,
     /// Limits the warnings that the free space is unknown.
     unknown_warning: RateLimit,
 }
@@ -75,6 +84,8 @@ impl Default for Monitor {
             free: AtomicU64::new(u64::MAX),
             reserve: 0,
             dir: None,
+            measure: measure_file_system,
+            ballast: 0,
             unknown_warning: RateLimit::default(),
         }
     }
@@ -93,12 +104,20 @@ impl DiskSpace {
     ///
     /// Outside a Tokio runtime.
     pub fn watch(dir: PathBuf, reserve: Reserve) -> Self {
-        let ballast = Ballast::new(dir.join("ballast"), reserve.ballast);
+        Self::watch_with(dir, reserve, measure_file_system)
+    }
+
+    /// As [`Self::watch`], for a volume that may be simulated.
+    pub fn watch_with(dir: PathBuf, reserve: Reserve, measure: Measure) -> Self {
+        let ballast = Ballast::new(dir.join(BALLAST), reserve.ballast);
+        let free_bytes = move |dir: &Path| measure(dir).map(|(free, _)| free);
         let free = free_bytes(&dir).unwrap_or(u64::MAX);
         let monitor = Monitor {
             free: AtomicU64::new(free),
             reserve: reserve.free,
             dir: Some(dir.clone()),
+            measure,
+            ballast: reserve.ballast,
             ..Monitor::default()
         };
         let disk = Self { monitor: Arc::new(monitor) };
@@ -172,9 +191,23 @@ impl DiskSpace {
     /// Returns whether the reserve is free, by asking the file system: a fast writer can use it up
     /// between two checks. May block.
     pub fn has_reserve(&self) -> bool {
-        let free = self.monitor.dir.as_deref().map(free_bytes);
+        let free = self.monitor.dir.as_deref().map(self.monitor.measure);
         // Unknown free space is no reason to refuse.
-        free.is_none_or(|free| !free.is_ok_and(|free| free < self.monitor.reserve))
+        free.is_none_or(|free| !free.is_ok_and(|(free, _)| free < self.monitor.reserve))
+    }
+
+    /// Returns whether a cache may write this many bytes. It leaves some space beyond the reserve.
+    pub fn has_space_for_cache(&self, bytes: u64) -> bool {
+        self.has_space_besides_reserve(bytes + (self.monitor.reserve / 4).max(1))
+    }
+
+    /// Measures the volume; `None` if its size is unknown. May block.
+    pub(crate) fn volume(&self) -> Option<Volume> {
+        let Monitor { dir, measure, reserve, ballast, .. } = &*self.monitor;
+        let (free, total) = measure(dir.as_ref()?).ok()?;
+        let taken = fs::metadata(dir.as_ref()?.join(BALLAST)).map_or(0, |file| file.len());
+        let free = free.saturating_add(taken);
+        Some(Volume { total, free, reserve: *reserve, ballast: *ballast })
     }
 
     fn update(&self, free: io::Result<u64>, reserve: Reserve, ballast: &Ballast) {
@@ -260,9 +293,11 @@ impl Ballast {
     }
 }
 
-fn free_bytes(dir: &Path) -> io::Result<u64> {
+fn measure_file_system(dir: &Path) -> io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(dir)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    // As with `df`, the blocks that only root may use do not count.
+    let total = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
+    Ok((disk.f_bavail.saturating_mul(disk.f_frsize), total.saturating_mul(disk.f_frsize)))
 }
 
 #[cfg(test)]
@@ -351,6 +386,7 @@ mod tests {
 
     #[test]
     fn free_space_of_a_real_disk_is_known() {
-        assert!(free_bytes(&std::env::temp_dir()).unwrap() > 0);
+        let (free, total) = measure_file_system(&std::env::temp_dir()).unwrap();
+        assert!((1..=total).contains(&free));
     }
 }

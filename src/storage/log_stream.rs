@@ -5,7 +5,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use etcd_log::{Entry, EntryStream, Index, LogError, LogId, LogState, LogStorage, RaftIndex};
+use etcd_log::{
+    Entry, EntryStream, Index, LogError, LogFile, LogId, LogState, LogStorage, RaftIndex,
+};
 
 use crate::util::blocking::blocking;
 
@@ -26,6 +28,7 @@ trait Read: Send + Sync {
     fn damaged_file(&self) -> Option<PathBuf>;
     fn intact_since(&self) -> (RaftIndex, Index);
     fn is_hanging(&self) -> bool;
+    fn files(&self) -> Vec<LogFile>;
     fn entries(&self, range: Range<RaftIndex>) -> Result<Vec<Arc<Entry>>, LogError>;
 }
 
@@ -48,6 +51,10 @@ impl<L: LogStorage> Read for L {
 
     fn intact_since(&self) -> (RaftIndex, Index) {
         LogStorage::intact_since(self)
+    }
+
+    fn files(&self) -> Vec<LogFile> {
+        LogStorage::files(self)
     }
 
     fn is_hanging(&self) -> bool {
@@ -84,6 +91,11 @@ impl LogSource {
     /// Returns whether a write is taking so long that the disk may be hanging.
     pub fn is_hanging(&self) -> bool {
         self.log.is_hanging()
+    }
+
+    /// Returns the files with entries, oldest first.
+    pub fn files(&self) -> Vec<LogFile> {
+        self.log.files()
     }
 
     /// Returns the total size of the sealed files; `None` if this log has none.

@@ -16,5 +16,6 @@ pub mod machine_storage;
 pub mod other_etcd;
 pub(crate) mod recovery;
 pub mod restored_file;
+pub(crate) mod stocktaking;
 pub(crate) mod unstarted;
 pub mod value_file;

@@ -110,6 +110,7 @@ pub async fn back_up(
                 turn: Arc::default(),
                 recipient,
                 cleanliness: Arc::default(),
+                copied: Arc::default(),
             };
             let status = task.run_once(&to, Duration::MAX);
             // This command may run as root: left here, the directory would be unusable for the

@@ -16,6 +16,7 @@ use etcd::metrics::Metrics;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers::Sockets;
+use etcd::retention;
 use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
 use etcd::storage::disk_space::DiskSpace;
@@ -80,6 +81,7 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
+        retention: retention::Settings::default(),
         checkpoint_distance: CheckpointDistance::Fixed(1 << 20),
         events: None,
         clock_file: None,

@@ -11,7 +11,7 @@ use crate::support::cluster::Cluster;
 use crate::support::require::releases;
 use crate::support::{Server, WAIT_TIMEOUT, agent, etcd, eventually};
 
-const MARKER: &str = "hunter2-hunter2";
+pub(super) const MARKER: &str = "hunter2-hunter2";
 
 /// Small files, so that a few writes fill, seal and reuse segments, between several checkpoints.
 const SMALL: [&str; 4] = ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB"];
@@ -22,7 +22,7 @@ fn try_run(args: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-fn run(args: &[&str]) -> String {
+pub(super) fn run(args: &[&str]) -> String {
     let (succeeded, printed) = try_run(args);
     assert!(succeeded, "{args:?}: {printed}");
     printed
@@ -37,7 +37,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// Returns the files below a path that have the marker, as it is or in a frame of zstd.
-fn files_with_marker(path: &Path) -> Vec<PathBuf> {
+pub(super) fn files_with_marker(path: &Path) -> Vec<PathBuf> {
     if let Ok(entries) = fs::read_dir(path) {
         return entries.flatten().flat_map(|entry| files_with_marker(&entry.path())).collect();
     }
@@ -50,11 +50,11 @@ fn files_with_marker(path: &Path) -> Vec<PathBuf> {
     memmem::find(&plain, MARKER.as_bytes()).map(|_| path.to_owned()).into_iter().collect()
 }
 
-fn assert_clean(path: &Path) {
+pub(super) fn assert_clean(path: &Path) {
     assert_eq!(files_with_marker(path), Vec::<PathBuf>::new());
 }
 
-fn set(server: &Server, key: &str, value: &str) -> u64 {
+pub(super) fn set(server: &Server, key: &str, value: &str) -> u64 {
     let reply = server.put(&format!("/v1/keys{key}"), &[("value", value)]);
     serde_json::from_str::<serde_json::Value>(&reply.body).unwrap()["index"].as_u64().unwrap()
 }
@@ -78,11 +78,15 @@ fn leak(server: &Server) -> u64 {
     first
 }
 
-fn until_status(server: &Server, what: &str, count: usize) {
+pub(super) fn until_status(server: &Server, what: &str, count: usize) {
     eventually(what, || try_run(&["status", "-u", &server.url]).1.matches(what).count() == count);
 }
 
-fn v3(server: &Server, method: &str, request: &str) -> impl Iterator<Item = String> + use<> {
+pub(super) fn v3(
+    server: &Server,
+    method: &str,
+    request: &str,
+) -> impl Iterator<Item = String> + use<> {
     lines(agent(WAIT_TIMEOUT).post(format!("{}/v3/{method}", server.url)).send(request).unwrap())
 }
 

@@ -19,6 +19,7 @@ mod last_release;
 mod lasting_faults;
 #[path = "../support/linearizability/mod.rs"]
 mod linearizability;
+mod old_history;
 mod past;
 mod production;
 mod protocol;

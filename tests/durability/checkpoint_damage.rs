@@ -95,21 +95,3 @@ fn newest_valid_checkpoint_is_used() {
     fs::remove_file(path).unwrap();
     assert!(store.newest(|_| true).unwrap().is_none());
 }
-
-#[test]
-fn old_checkpoints_are_deleted() {
-    let dir = TempDir::new().unwrap();
-    let store = CheckpointStore::new(dir.path().to_owned(), RING);
-    let mut checkpoint = checkpoint();
-    for index in 1..=6 {
-        checkpoint.applied = Some(LogId { index: RaftIndex(index), ..LogId::default() });
-        store.write(&checkpoint).unwrap();
-    }
-    // All checkpoints are at the same command, so only the oldest one is needed before the newest
-    // ones.
-    let kept = store.thin(RaftIndex(0)).unwrap();
-    let kept: Vec<_> = kept.iter().map(|file| file.raft_index.0).collect();
-    assert_eq!(kept, [1, 4, 5, 6]);
-    assert_eq!(store.list().unwrap().len(), 4);
-    assert_eq!(store.thin(RaftIndex(6)).unwrap().len(), 2);
-}

@@ -12,6 +12,7 @@ use etcd::metrics::Metrics;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::node::{Freshness, Node};
 use etcd::peers::Sockets;
+use etcd::retention;
 use etcd::security::Principal;
 use etcd::storage::backfill::BackfillSource;
 use etcd::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
@@ -143,6 +144,7 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
             starts_after: None,
         },
         backfill: BackfillSource(Arc::new(|| None)),
+        retention: retention::Settings::default(),
         checkpoint_distance: CheckpointDistance::Fixed(1 << 20),
         events: None,
         clock_file: Some(ClockFile::of(dir)),

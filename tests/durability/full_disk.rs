@@ -6,10 +6,13 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tempfile::TempDir;
+use xxhash_rust::xxh3::xxh3_128;
 
-use crate::support::require::{Tool, require};
-use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
+use crate::support::require::{Tool, releases, require};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually, program};
 
 const ARGS: [&str; 16] = [
     "-c",
@@ -91,15 +94,10 @@ fn run(command: &mut Command) -> bool {
     status.is_ok_and(|status| status.success())
 }
 
-/// A value that hardly compresses.
+/// A value that hardly compresses, and needs no escapes.
 fn value(number: u64) -> String {
-    let mut state = number;
-    let digits = (0..200_000).map(|_| {
-        state =
-            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        char::from(b'!' + u8::try_from((state >> 58) % 64).unwrap())
-    });
-    digits.filter(|character| !"%&+".contains(*character)).collect()
+    let hash = |at: u64| xxh3_128(&(number << 32 | at).to_le_bytes()).to_le_bytes();
+    URL_SAFE_NO_PAD.encode((0..9000).map(hash).collect::<Vec<_>>().concat())
 }
 
 /// Writes until the machine refuses. Returns the number of acknowledged writes.
@@ -185,6 +183,27 @@ fn machine_with_a_disk_full_of_history_recovers_with_less_retention() {
     eventually("the oldest history is deleted", || server.get("/v1/watch/k?index=1").status == 410);
     let line = server.get("/v1/watch/k?index=1").body;
     assert!(line.starts_with("Watch From Index: 1 Is No Longer Kept; The Oldest Is "), "{line}");
+    assert!(server.stop("-TERM").0.success());
+    verify(&disk.data());
+}
+
+#[test]
+#[ignore = "builds the last release first"]
+fn directory_that_the_last_release_has_filled_recovers_by_itself() {
+    let (Some(disk), Some(release)) = (SmallDisk::mount(), releases().next()) else { return };
+    let without_retention = &ARGS[..14];
+    let server =
+        Server::start_command(program(release, without_retention).arg("-d").arg(disk.data()));
+    write_until_refused(&server);
+    server.kill();
+    let server = Server::start_with(&disk.data(), without_retention);
+    for number in 0..100 {
+        let value = value(number);
+        eventually("a write is accepted", || {
+            server.post("/v1/keys/k", &[("value", &value)]).status == 200
+        });
+    }
+    check(&server, 100);
     assert!(server.stop("-TERM").0.success());
     verify(&disk.data());
 }

@@ -13,6 +13,7 @@ use etcd::metrics::Metrics;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers::{self, Connect};
+use etcd::retention;
 use etcd::security::Principal;
 use etcd::server::join::{Accepted, Applicant, JoinRefused, join};
 use etcd::storage::backfill::BackfillSource;
@@ -358,14 +359,6 @@ fn described(name: &str, address: &str) -> Machine {
     }
 }
 
-/// Starts a machine and reports its valid checkpoints to its log.
-async fn start(parts: NodeParts<SimLog>) -> Result<(Node, Consensus), Failure> {
-    let (stored, applied) = (parts.stored.clone(), parts.start.checkpoint.applied);
-    let started = assemble::start(parts).await?;
-    stored.note_checkpoints(|file| Some(file.raft_index) <= applied.map(|id| id.index))?;
-    Ok(started)
-}
-
 /// Starts the clients. Those of a new machine have to wait until it is a member.
 async fn serve(world: &World, name: &Arc<str>, node: &Node) {
     let read =
@@ -455,6 +448,7 @@ fn parts(
         start: StartPoint { starts_after: log.starts_after(checkpoint.applied), checkpoint, file },
         stored: Storage { log, checkpoints, disk: stored.disk().space.clone() },
         backfill: BackfillSource(Arc::new(move || filled.filler())),
+        retention: retention::Settings::default(),
         checkpoint_distance: CheckpointDistance::Fixed(stored.config.checkpoint_bytes),
         events: Some(events),
         clock_file: Some(ClockFile::of(stored.clock.path())),

@@ -24,6 +24,8 @@ pub struct Cluster {
     /// The machines that `-C` names, the same ones for each machine. If there are none, each joins
     /// through the first machine.
     pub listed: Vec<usize>,
+    /// The first machine that is not replaced.
+    oldest: usize,
     /// Further arguments of each machine.
     own_args: Box<dyn Fn(usize) -> Vec<String> + Send + Sync>,
     /// The TLS configuration of clients, if the machines use TLS.
@@ -77,6 +79,7 @@ impl Cluster {
             ports,
             args,
             listed: Vec::new(),
+            oldest: 0,
             own_args,
             trust: None,
             credentials: None,
@@ -164,7 +167,7 @@ impl Cluster {
             command.args(["--advertise-peer", network.address(at)]);
         }
         let through: Vec<_> = match &self.listed[..] {
-            [] => (0..at.min(1)).map(|first| self.peer_address(first)).collect(),
+            [] => (self.oldest..at).take(1).map(|first| self.peer_address(first)).collect(),
             listed => listed.iter().map(|at| self.peer_address(*at)).collect(),
         };
         if !through.is_empty() {
@@ -217,6 +220,17 @@ impl Cluster {
         let output = etcd(&args).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    }
+
+    /// Adds a machine, and removes the oldest one once the new one is `complete`.
+    pub fn replace_oldest(&mut self, complete: impl Fn(&Server)) {
+        let new = self.servers.len();
+        self.add();
+        complete(self.server(new));
+        self.machine("remove", self.oldest, new).unwrap();
+        self.servers[self.oldest] = None;
+        self.oldest += 1;
+        self.leader();
     }
 
     /// Kills a machine.

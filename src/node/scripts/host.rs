@@ -16,6 +16,7 @@ use super::network::Network;
 use crate::consensus::{Environment, NodeIdentity, Timing};
 use crate::metrics::Metrics;
 use crate::node::assemble::{self, NodeParts, StartPoint};
+use crate::retention;
 use crate::server::join::{Accepted, Applicant, join};
 use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::{Checkpoint, CheckpointDistance, CheckpointStore};
@@ -199,6 +200,7 @@ impl Host {
                 starts_after: None,
             },
             backfill: BackfillSource(Arc::new(|| None)),
+            retention: retention::Settings::default(),
             checkpoint_distance: CheckpointDistance::Fixed(checkpoint_bytes.unwrap_or(u64::MAX)),
             events: Some(EventStore::open(&events, CLUSTER, Position::default()).unwrap()),
             clock_file: None,

@@ -52,6 +52,8 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::StateAfter { .. }
         | Request::History(_)
         | Request::Entries { .. }
+        | Request::Offer
+        | Request::Fetch { .. }
         | Request::KnownAuthorities
         | Request::Admit { .. }
         | Request::Authorities { .. } => return None,

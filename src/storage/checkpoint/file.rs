@@ -25,7 +25,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use etcd_log::{Digest, IoError, LogFormat, LogId, Membership, RaftIndex, format_of};
-use etcd_projections::{CheckpointItem, Redaction, RestoreError, SnapshotHeader, State};
+use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, SnapshotHeader, State};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -49,6 +49,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// The bytes between two syncs. Syncing a whole checkpoint at once would stall the log's writes.
 const SYNC_BYTES: usize = 2 << 20;
+
+/// The size of the events of the watch ring that are written. The event store has the older ones.
+pub(super) const RING_BYTES: usize = 8 << 20;
 
 /// The compression level of zstd.
 const LEVEL: i32 = 1;
@@ -163,7 +166,8 @@ pub enum CheckpointError {
 }
 
 /// Writes a checkpoint, and frees its keys on the way.
-pub(super) fn write(file: &File, checkpoint: Checkpoint, disk: &DiskSpace) -> io::Result<()> {
+pub(super) fn write(file: &File, mut checkpoint: Checkpoint, disk: &DiskSpace) -> io::Result<()> {
+    checkpoint.state.shorten_ring(RING_BYTES);
     let (membership_at, membership) = checkpoint.membership;
     let summary = checkpoint.state.snapshot_header();
     let applied = checkpoint.applied;
@@ -248,8 +252,22 @@ fn open(
     file.rewind().map_err(IoError::at("read", path))?;
     let length = check(&mut file, path)?;
     file.rewind().map_err(IoError::at("read", path))?;
+    read_meta(file.take(length), path)
+}
+
+/// Returns the last entry and the position of a checkpoint, without verifying it.
+pub(crate) fn read_position(path: &Path) -> Result<(RaftIndex, Position), CheckpointError> {
+    let file = File::open(path).map_err(IoError::at("open", path))?;
+    let (meta, _) = read_meta(file.take(2 * BUFFER_BYTES as u64), path)?;
+    Ok((meta.applied.unwrap_or_default().index, meta.summary.position))
+}
+
+fn read_meta(
+    file: io::Take<File>,
+    path: &Path,
+) -> Result<(Meta, impl io::BufRead + Send + use<>), CheckpointError> {
     let failed = |source| compression_error(path, source);
-    let text = zstd::Decoder::new(file.take(length)).map_err(failed)?;
+    let text = zstd::Decoder::new(file).map_err(failed)?;
     let mut text = BufReader::with_capacity(BUFFER_BYTES, text);
     let mut first = Vec::new();
     text.read_until(b'\n', &mut first).map_err(failed)?;
@@ -272,8 +290,13 @@ fn item_error(path: &Path, error: ItemError) -> CheckpointError {
     }
 }
 
+/// Verifies the hash of a checkpoint.
+pub(crate) fn check_hash(path: &Path) -> Result<(), CheckpointError> {
+    check(&mut File::open(path).map_err(IoError::at("open", path))?, path).map(drop)
+}
+
 /// Verifies the file's hash. Returns the length of the compressed lines.
-pub(super) fn check(file: &mut File, path: &Path) -> Result<u64, CheckpointError> {
+fn check(file: &mut File, path: &Path) -> Result<u64, CheckpointError> {
     let bytes = file.metadata().map_err(IoError::at("read", path))?.len();
     let cut_short = || CheckpointError::CutShort(path.to_owned());
     let length = bytes.checked_sub(TRAILER_BYTES as u64).ok_or_else(cut_short)?;

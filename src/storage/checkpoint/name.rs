@@ -39,3 +39,8 @@ pub(crate) fn parse_name(path: &Path) -> Option<CheckpointFile> {
     let (raft_index, index, event) = (RaftIndex(next()?), Index(next()?), EventNumber(next()?));
     Some(CheckpointFile { raft_index, index, event, path: path.to_owned() })
 }
+
+/// Returns whether the log continues where a checkpoint ends.
+pub fn leads_into(file: &CheckpointFile, first: RaftIndex) -> bool {
+    file.raft_index.next() >= first
+}

@@ -16,7 +16,7 @@
 
 use etcd_log::{Batch, LogTime, Retain};
 
-use super::thinning::MAX_REPLAY;
+use crate::retention::MAX_REPLAY;
 
 /// The amount of log between two checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,11 +62,21 @@ pub(super) struct Schedule {
     sealable_bytes: u64,
     /// The largest size of the keys and values.
     peak_bytes: u64,
+    /// The longest distance that the disk allows.
+    pub(super) max_bytes: u64,
 }
 
 impl Schedule {
     pub(super) fn new(distance: CheckpointDistance) -> Self {
-        Self { distance, bytes: 0, commands: 0, times: None, sealable_bytes: 0, peak_bytes: 0 }
+        Self {
+            distance,
+            bytes: 0,
+            commands: 0,
+            times: None,
+            sealable_bytes: 0,
+            peak_bytes: 0,
+            max_bytes: u64::MAX,
+        }
     }
 
     pub(super) fn distance(&self) -> CheckpointDistance {
@@ -96,7 +106,7 @@ impl Schedule {
                 has_shrunk || (self.bytes >= min_bytes && is_long)
             }
         };
-        is_overdue || self.bytes >= self.distance.bytes(data_bytes)
+        is_overdue || self.bytes >= self.distance.bytes(data_bytes).min(self.max_bytes)
     }
 
     /// Returns whether the batches span a quarter of the retained age.
@@ -108,8 +118,12 @@ impl Schedule {
     /// Returns whether the applied entries are to be sealed without a checkpoint, once for each minimum
     /// distance.
     pub(super) fn take_sealing(&mut self) -> bool {
-        let CheckpointDistance::Growing { min_bytes, .. } = self.distance else { return false };
-        let is_due = self.bytes - self.sealable_bytes >= min_bytes;
+        let usual = match self.distance {
+            CheckpointDistance::Fixed(_) => u64::MAX,
+            CheckpointDistance::Growing { min_bytes, .. } => min_bytes,
+        };
+        // Segments keep their space, which a small disk needs for history.
+        let is_due = self.bytes - self.sealable_bytes >= usual.min(self.max_bytes / 8);
         if is_due {
             self.sealable_bytes = self.bytes;
         }

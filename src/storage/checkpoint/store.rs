@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use etcd_log::{EventNumber, Index, IoError, RaftIndex, Value, sync_dir, write_durably};
 use etcd_projections::{CheckpointItem, Position, Redaction, RestoreError, State, is_reserved};
+use tokio::sync::Notify;
 
 use super::file::{self, Checkpoint, CheckpointError, Contents};
 use super::name::{CheckpointFile, parse_name};
-use super::thinning::removable;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::value_file::ValueFile;
@@ -39,7 +39,9 @@ pub struct CheckpointStore {
     pinned: Option<Arc<BTreeMap<PathBuf, File>>>,
     /// The command before which no state is written any more. The lock is held during a write.
     erased: Arc<Mutex<Index>>,
-    keeps_all: Arc<AtomicBool>,
+    added: Arc<Notify>,
+    /// The most log between two checkpoints that the disk allows, in bytes.
+    max_distance: Arc<AtomicU64>,
 }
 
 impl CheckpointStore {
@@ -53,7 +55,8 @@ impl CheckpointStore {
             required_format: RequiredFormat::default(),
             pinned: None,
             erased: Arc::default(),
-            keeps_all: Arc::default(),
+            added: Arc::default(),
+            max_distance: Arc::new(u64::MAX.into()),
         }
     }
 
@@ -134,6 +137,7 @@ impl CheckpointStore {
         let path = self.path_of(file);
         fs::rename(&file.path, &path).map_err(IoError::at("rename", &file.path))?;
         sync_dir(&self.dir)?;
+        self.added.notify_one();
         Ok(CheckpointFile { path, ..file.clone() })
     }
 
@@ -243,18 +247,27 @@ impl CheckpointStore {
         self.read_mapped(path, without_value).map(drop)
     }
 
-    /// Checks the hash of a checkpoint. Removes a file that is certainly damaged, so that thinning does
-    /// not keep it in place of a valid one.
-    pub(crate) fn check_or_remove(
+    /// Returns a temporary file, which is removed on drop or at the next start.
+    pub(crate) fn draft(&self) -> Result<tempfile::NamedTempFile, CheckpointError> {
+        self.make()?;
+        let draft = tempfile::Builder::new().suffix(".tmp").tempfile_in(&self.dir);
+        Ok(draft.map_err(IoError::at("create a file in", &self.dir))?)
+    }
+
+    /// Verifies a synced checkpoint from another machine. Puts it into use if it is the one after this entry
+    /// and command, and returns whether it is.
+    pub(crate) fn adopt(
         &self,
-        checkpoint: &CheckpointFile,
-    ) -> Result<(), CheckpointError> {
-        let path = &checkpoint.path;
-        let checked = file::check(&mut File::open(path).map_err(IoError::at("open", path))?, path);
-        if let Err(CheckpointError::Hash { .. } | CheckpointError::CutShort(_)) = checked {
-            self.remove(|file| file == checkpoint)?;
+        path: &Path,
+        after: (RaftIndex, Index),
+    ) -> Result<bool, CheckpointError> {
+        file::check_hash(path)?;
+        let (raft_index, Position { index, event, .. }) = file::read_position(path)?;
+        let is_expected = (raft_index, index) == after;
+        if is_expected {
+            self.promote(&CheckpointFile { raft_index, index, event, path: path.to_owned() })?;
         }
-        checked.map(drop)
+        Ok(is_expected)
     }
 
     /// Reads a checkpoint, and passes each item through `map` first.
@@ -307,6 +320,7 @@ impl CheckpointStore {
             return Err(CheckpointError::Outdated);
         }
         write_durably(&file.path, |out| file::write(out, checkpoint, &self.disk))?;
+        self.added.notify_one();
         Ok(file)
     }
 
@@ -353,9 +367,19 @@ impl CheckpointStore {
         Ok(())
     }
 
-    /// Suspends the thinning of usable checkpoints, or resumes it.
-    pub(crate) fn keep_all(&self, keeps_all: bool) {
-        self.keeps_all.store(keeps_all, Ordering::Relaxed);
+    /// Waits until a checkpoint was added since the last call.
+    pub(crate) async fn until_added(&self) {
+        self.added.notified().await;
+    }
+
+    /// Limits the log between two checkpoints, in bytes.
+    pub(crate) fn set_max_distance(&self, bytes: u64) {
+        self.max_distance.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns that limit.
+    pub(super) fn max_distance(&self) -> u64 {
+        self.max_distance.load(Ordering::Relaxed)
     }
 
     /// Returns the directory.
@@ -384,26 +408,6 @@ impl CheckpointStore {
             self.dir.parent().map_or(Ok(()), sync_dir)?;
         }
         Ok(())
-    }
-
-    /// Deletes the checkpoints that need not be kept. `first` is the first entry of the log.
-    /// Returns the remaining ones, oldest first.
-    ///
-    /// # Errors
-    ///
-    /// If a file cannot be deleted.
-    pub fn thin(&self, first: RaftIndex) -> Result<Vec<CheckpointFile>, CheckpointError> {
-        let mut files = self.list()?;
-        let may_go = |file: &&CheckpointFile| {
-            !self.keeps_all.load(Ordering::Relaxed) || !super::thinning::leads_into(file, first)
-        };
-        let removed: Vec<_> =
-            removable(&files, first).into_iter().filter(may_go).cloned().collect();
-        for file in &removed {
-            fs::remove_file(&file.path).map_err(IoError::at("remove", &file.path))?;
-        }
-        files.retain(|file| !removed.contains(file));
-        Ok(files)
     }
 }
 

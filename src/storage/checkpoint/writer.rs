@@ -1,5 +1,4 @@
-//! The checkpoint writer: a task that writes one checkpoint at a time beside the apply path, and
-//! thins the old ones.
+//! The checkpoint writer: a task that writes one checkpoint at a time beside the apply path.
 //!
 //! A failed write is logged and not retried: checkpoints are a cache, and the next one follows.
 
@@ -11,9 +10,9 @@ use etcd_log::{Batch, IoError, LogStorage, RaftIndex};
 use etcd_projections::{Position, State};
 use tokio::sync::mpsc;
 
+use super::file::RING_BYTES;
 use super::schedule::{CheckpointDistance, Schedule};
-use super::{Checkpoint, CheckpointError, CheckpointFile};
-use crate::storage::disk_space::DiskSpace;
+use super::{Checkpoint, CheckpointError, CheckpointFile, CheckpointStore};
 use crate::storage::events::EventWriter;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
@@ -21,9 +20,6 @@ use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::if_found;
 use crate::util::task;
-
-/// The disk space that must stay free in addition, in bytes.
-const MARGIN: u64 = 16 << 20;
 
 /// A larger state does not wait for the writer. It would keep the values that are overwritten meanwhile,
 /// as the one being written does, and the data limit leaves memory for only one of them.
@@ -34,7 +30,7 @@ pub struct CheckpointWriter {
     queue: mpsc::Sender<Checkpoint>,
     /// How many checkpoints wait, or are being written.
     held: Arc<AtomicU64>,
-    disk: DiskSpace,
+    store: CheckpointStore,
     /// The size of the last checkpoint; zero if there is none.
     last_bytes: Arc<AtomicU64>,
     schedule: Schedule,
@@ -64,7 +60,7 @@ impl CheckpointWriter {
         let writer = Self {
             queue,
             held: Arc::clone(&held),
-            disk: stored.disk.clone(),
+            store: stored.checkpoints.clone().with_disk(stored.disk.clone()),
             last_bytes,
             schedule: Schedule::new(distance),
             first_uncovered: None,
@@ -121,8 +117,12 @@ impl CheckpointWriter {
         state: &State,
         checkpoint: impl FnOnce() -> Checkpoint,
     ) {
+        self.schedule.max_bytes = self.store.max_distance();
         let is_due = self.schedule.is_due(state.quotas().total()) || self.is_replay_damaged();
-        if is_due && self.offer(checkpoint) {
+        if is_due
+            && self.store.disk().has_space_for_checkpoint(self.space_needed(state))
+            && self.offer(checkpoint)
+        {
             self.note_covered(state);
         } else if self.schedule.take_sealing() {
             (self.allow_sealing)(applied);
@@ -130,7 +130,7 @@ impl CheckpointWriter {
             return;
         }
         if let Some(events) = &self.events {
-            events.flush(self.log.oldest().1, state.checked().map(|checked| checked.index));
+            events.flush(state.checked().map(|checked| checked.index));
         }
     }
 
@@ -139,17 +139,14 @@ impl CheckpointWriter {
         self.schedule.has_sealed() && self.first_uncovered < Some(self.log.intact_since().0)
     }
 
-    /// Returns the disk space that the next checkpoint may need: twice the size of the last, plus a
-    /// margin.
-    fn space_needed(&self) -> u64 {
-        self.last_bytes.load(Ordering::Relaxed).saturating_mul(2).saturating_add(MARGIN)
+    /// Returns the disk space that a checkpoint probably needs: that of the last, unless the state has shrunk.
+    fn space_needed(&self, state: &State) -> u64 {
+        self.last_bytes.load(Ordering::Relaxed).clamp(1, state.footprint() + RING_BYTES as u64)
     }
 
-    /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy or
-    /// the disk space does not suffice.
+    /// Passes a checkpoint to the writer. Returns `false` without waiting if the writer is busy.
     fn offer(&self, checkpoint: impl FnOnce() -> Checkpoint) -> bool {
         match self.queue.try_reserve() {
-            Ok(_) if !self.disk.has_space_for_checkpoint(self.space_needed()) => false,
             Ok(permit) => {
                 let (checkpoint, is_busy) = (checkpoint(), self.held.load(Ordering::Relaxed) > 0);
                 if is_busy && checkpoint.state.footprint() > MAX_WAITING_BYTES {
@@ -177,18 +174,16 @@ fn newest_bytes<L>(stored: &MachineStorage<L>) -> u64 {
     length.map_or(0, |metadata| metadata.len())
 }
 
-/// Returns the file and its size; `None` if it is removed already, because the log now continues
+/// Returns the file and its size; `None` if the log now continues
 /// after a checkpoint from another machine.
 fn write(
     stored: &MachineStorage<impl LogStorage>,
     checkpoint: Checkpoint,
 ) -> Result<Option<(CheckpointFile, u64)>, CheckpointError> {
     let file = stored.checkpoints.write_owned(checkpoint)?;
-    if let Err(error) = stored.checkpoints.thin(stored.log.first()) {
-        // Surplus files only cost disk space, but without the next call the log would stop sealing.
-        tracing::warn!("cannot remove old checkpoints: {}", ErrorChain(&error));
+    if !super::leads_into(&file, stored.log.first()) {
+        return Ok(None);
     }
-    stored.note_checkpoints(|_| true)?;
     let metadata =
         if_found(std::fs::metadata(&file.path)).map_err(IoError::at("read", &file.path))?;
     Ok(metadata.map(|metadata| (file, metadata.len())))
@@ -202,8 +197,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::storage::checkpoint::CheckpointStore;
-    use crate::storage::disk_space::Reserve;
+    use crate::storage::disk_space::{DiskSpace, Reserve};
     use crate::util::timeout;
 
     #[tokio::test]
@@ -228,14 +222,14 @@ mod tests {
         let start = || {
             CheckpointWriter::start(stored.clone(), CheckpointDistance::Fixed(1), None, |_, _| {})
         };
-        assert_eq!(start().space_needed(), MARGIN);
+        assert_eq!(start().space_needed(&State::new(10)), 1);
         let file = stored.checkpoints.write(&Checkpoint::empty(State::new(10))).unwrap();
         let length = std::fs::metadata(file.path).unwrap().len();
-        assert_eq!(start().space_needed(), 2 * length + MARGIN);
+        assert_eq!(start().space_needed(&State::new(10)), length);
     }
 
     #[test]
-    fn checkpoint_overtaken_by_a_received_one_is_dropped_without_error() {
+    fn checkpoint_overtaken_by_a_received_one_is_not_reported() {
         timeout::begin();
         let dir = TempDir::new().unwrap();
         let checkpoints = CheckpointStore::new(dir.path().to_owned(), 10);
@@ -245,6 +239,5 @@ mod tests {
         let install = Write::Install { upto, index: Index(9) };
         stored.log.write_and_wait(install, Duration::from_secs(10)).unwrap();
         assert_eq!(write(&stored, Checkpoint::empty(State::new(10))).unwrap(), None);
-        assert_eq!(stored.checkpoints.list().unwrap(), []);
     }
 }

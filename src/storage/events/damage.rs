@@ -19,7 +19,7 @@ fn small_file(dir: &Path, is_closed: bool) -> (PathBuf, Vec<Record>) {
     let mut recorder = recorder(&store);
     for entries in history.chunks(4) {
         push(&store, entries);
-        store.pending().request_flush(Index(0));
+        store.pending().request_flush();
         recorder.run();
     }
     if is_closed {
@@ -101,7 +101,7 @@ fn blocks_without_the_key_are_skipped() {
     let mut recorder = recorder(&store);
     for entry in history.chunks(1) {
         push(&store, entry);
-        store.pending().request_flush(Index(0));
+        store.pending().request_flush();
         recorder.run();
     }
     let interest = Interest::Below(KeyPath::clean("/2/4").unwrap());
@@ -248,7 +248,7 @@ fn old_events_are_removed_by_whole_files() {
     recorder.close_at(1);
     for entries in history.chunks(10) {
         push(&store, entries);
-        store.pending().request_flush(Index(0));
+        store.pending().request_flush();
         recorder.run();
     }
     let index = history[35].0.index;

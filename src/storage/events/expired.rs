@@ -26,7 +26,6 @@ use super::files::{Repair, Run};
 use super::open_files::OpenFiles;
 use super::origin::Origin;
 use super::record::{Record, RecordKind};
-use super::recorder::MARGIN;
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
 use crate::storage::disk_space::DiskSpace;
@@ -85,6 +84,23 @@ fn open_base(path: &Path, open_files: &OpenFiles, cluster: ClusterId) -> Option<
 }
 
 impl EventStore {
+    /// Returns the size that the files will have once a compaction that is due has ended. `values` is the size
+    /// of one value of each key.
+    pub(crate) fn lasting_bytes(&self, values: u64) -> u64 {
+        let files = self.files();
+        let (kept, expired) = (files.kept_bytes(), &files.expired);
+        let passing = expired.bytes().saturating_sub(values.min(kept));
+        files.bytes() - if expired.is_due(kept) { passing } else { 0 }
+    }
+
+    /// Frees space without needing any. What is lost is restored from the log when it is read.
+    pub(crate) fn shed(&self) {
+        let _compacting = lock(&self.compacting);
+        let repairs = self.files().shed();
+        repairs.into_iter().for_each(repair);
+        self.remove_dropped_runs();
+    }
+
     /// Replaces the expired files by a new base file, if that is due and there is space. Returns whether
     /// it did. Gives up soon once `must_stop` holds.
     pub(super) fn compact_expired(
@@ -109,7 +125,7 @@ impl EventStore {
         let (replaced, newest, referring) = {
             let files = self.files();
             let expired = &files.expired;
-            if !disk.has_space_besides_reserve(MARGIN + expired.bytes()) {
+            if !disk.has_space_for_cache(expired.bytes().min(files.kept_bytes())) {
                 return Ok(false);
             }
             let all = || expired.base.iter().chain(&expired.files);
@@ -129,7 +145,8 @@ impl EventStore {
         }
         let path = self.dir.join(format!("base-{:016x}.{BASE}", NodeId::random().0));
         let draft = path.with_extension(DRAFT);
-        let written = self.write_base(&draft, needed, must_stop).and_then(|is_complete| {
+        let must_stop = || must_stop() || !disk.has_space_for_cache(0);
+        let written = self.write_base(&draft, needed, &must_stop).and_then(|is_complete| {
             let rename = || fs::rename(&draft, &path).map_err(IoError::at("rename", &draft));
             is_complete.then(rename).transpose()
         });

@@ -202,16 +202,18 @@ impl Files {
     /// Returns the blocks that may have the values of a revision, including expired ones.
     pub(super) fn with_revision(&self, revision: Revision) -> Vec<(EventFile, BlockPlace)> {
         let mut found = Vec::new();
-        let mut add = |run: &Run| {
-            found.extend(run.with_revision(revision).iter().map(|it| (run.file.clone(), *it)));
-        };
-        self.expired.base.iter().for_each(&mut add);
-        for run in self.expired.files.iter().chain(self.runs.values()) {
-            add(run);
-            if run.revision() > revision {
-                break;
+        let mut search = |runs: &mut dyn Iterator<Item = &Run>| {
+            for run in runs {
+                found.extend(run.with_revision(revision).iter().map(|it| (run.file.clone(), *it)));
+                if run.revision() > revision {
+                    break;
+                }
             }
-        }
+        };
+        // Separately, since history that was fetched again can be older than expired files.
+        search(&mut self.expired.base.iter());
+        search(&mut self.expired.files.iter());
+        search(&mut self.runs.values());
         found
     }
 
@@ -316,6 +318,15 @@ impl Files {
         self.expired.files.sort_by_key(Run::after);
         let blocks = self.runs.values().flat_map(|run| &run.blocks);
         self.expired.release(blocks.filter_map(|block| block.revisions.oldest_referred()).min())
+    }
+
+    /// Discards the expired files, or if there are none, the older half of the others.
+    pub(super) fn shed(&mut self) -> Vec<Repair> {
+        if self.expired.bytes() > 0 {
+            return self.expired.release(None);
+        }
+        let starts: Vec<_> = self.runs.keys().copied().take(self.runs.len().div_ceil(2)).collect();
+        starts.into_iter().filter_map(|start| self.remove(start)).collect()
     }
 
     /// Takes the pending repairs.

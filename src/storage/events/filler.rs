@@ -4,7 +4,7 @@ use etcd_log::IoError;
 use etcd_projections::Position;
 
 use super::record::Record;
-use super::recorder::{MARGIN, Recorder};
+use super::recorder::Recorder;
 use super::store::EventStore;
 use crate::storage::disk_space::DiskSpace;
 
@@ -30,7 +30,7 @@ impl EventStore {
 impl EventFiller {
     /// Returns whether the disk has space for more events.
     pub fn has_space(disk: &DiskSpace) -> bool {
-        disk.has_space_besides_reserve(MARGIN)
+        disk.has_space_for_cache(0)
     }
 
     /// Adds records that follow `before`. Returns whether more can be read now. May block on disk

@@ -82,9 +82,8 @@ pub(super) struct Pending {
     progress: watch::Sender<()>,
     /// Whether a wait for the next block has timed out.
     is_stalled: bool,
-    /// A request to write all records to files, even if they do not fill a block, and to delete
-    /// the history before this command.
-    flush_request: Option<Index>,
+    /// Whether all records are to be written to files, even if they do not fill a block.
+    flush_request: bool,
 }
 
 impl Pending {
@@ -100,7 +99,7 @@ impl Pending {
             is_full: false,
             progress: watch::Sender::default(),
             is_stalled: false,
-            flush_request: None,
+            flush_request: false,
         }
     }
 
@@ -121,14 +120,14 @@ impl Pending {
         if self.is_full {
             // Files are used only up to the first pending record, so none may stay here before a
             // gap.
-            self.flush_request.get_or_insert_default();
+            self.request_flush();
             return false;
         }
         let weight = records.iter().map(weight).sum();
         let bytes = records.iter().map(Record::size).sum();
         if bytes > MAX_BYTES / 4 {
             // All of them stay in memory as long as the last few wait for a full block.
-            self.flush_request.get_or_insert_default();
+            self.request_flush();
         }
         self.count += records.len();
         self.weight += weight;
@@ -147,7 +146,7 @@ impl Pending {
         self.newest = position;
         if !self.batches.is_empty() {
             // Files are used only up to the first pending record.
-            self.flush_request.get_or_insert_default();
+            self.request_flush();
         }
     }
 
@@ -191,20 +190,14 @@ impl Pending {
         }
     }
 
-    /// Requests that all records are written to files, and that the history before a command is
-    /// deleted.
-    pub(super) fn request_flush(&mut self, oldest: Index) {
-        self.flush_request = Some(oldest);
+    /// Requests that all records are written to files.
+    pub(super) fn request_flush(&mut self) {
+        self.flush_request = true;
     }
 
-    /// Puts back a request that could not be carried out, unless there is a newer one.
-    pub(super) fn repeat_flush_request(&mut self, oldest: Option<Index>) {
-        self.flush_request = self.flush_request.or(oldest);
-    }
-
-    /// Takes the last such request.
-    pub(super) fn take_flush_request(&mut self) -> Option<Index> {
-        self.flush_request.take()
+    /// Returns whether that was requested since the last call.
+    pub(super) fn take_flush_request(&mut self) -> bool {
+        std::mem::take(&mut self.flush_request)
     }
 
     /// Returns whether there are enough records for a block.

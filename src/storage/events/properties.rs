@@ -33,7 +33,7 @@ fn divided(
     for (entry, ends) in history.iter().zip(ends.iter().cycle()) {
         push(&store, std::slice::from_ref(entry));
         if *ends {
-            store.pending().request_flush(Index(0));
+            store.pending().request_flush();
         }
         recorder.run();
     }

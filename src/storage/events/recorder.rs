@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use etcd_log::{Index, IoError};
+use etcd_log::IoError;
 use etcd_projections::Position;
 use prometheus::Histogram;
 
@@ -29,9 +29,6 @@ use super::{FILE_BYTES, MIN_FILE_BYTES};
 use crate::storage::disk_space::DiskSpace;
 use crate::util::error_chain::ErrorChain;
 use crate::util::rate_limit::RateLimit;
-
-/// The disk space that must stay free in addition to the reserve, in bytes.
-pub(super) const MARGIN: u64 = 64 << 20;
 
 /// Writes pending records to files.
 pub(super) struct Recorder {
@@ -86,23 +83,24 @@ impl Recorder {
         self.file_bytes = bytes;
     }
 
-    /// Writes all full blocks. If a flush was requested, writes all records, and deletes the
-    /// history that is no longer retained. Without disk space, the records stay in memory, where
+    /// Writes all full blocks. If a flush was requested, writes all records.
+    /// Without disk space, the records stay in memory, where
     /// they can be read, and the result is `false`: it has to run again.
     pub(super) fn run(&mut self) -> bool {
         self.store.repair_files();
-        let oldest = self.store.pending().take_flush_request();
-        if let Some(oldest) = oldest {
-            self.store.remove_before(oldest);
+        let is_flush = self.store.pending().take_flush_request();
+        if is_flush {
             self.store.save_verified();
         }
         while let Some(next_step) = self.next_step() {
             match &next_step.known {
                 Some((file, block)) => self.compare(&next_step.block.batches, file, block),
-                None if !next_step.block.is_complete && oldest.is_none() => return true,
-                None if !self.disk.has_space_besides_reserve(MARGIN) => {
+                None if !next_step.block.is_complete && !is_flush => return true,
+                None if !self.disk.has_space_for_cache(0) => {
                     self.close();
-                    self.store.pending().repeat_flush_request(oldest);
+                    if is_flush {
+                        self.store.pending().request_flush();
+                    }
                     return false;
                 }
                 None => self.write_block(&next_step),
@@ -113,7 +111,7 @@ impl Recorder {
 
     /// Writes all records, and closes the last file.
     pub(super) fn finish(&mut self) {
-        self.store.pending().request_flush(Index(0));
+        self.store.pending().request_flush();
         self.run();
         self.close();
     }
@@ -268,6 +266,8 @@ fn agrees(stored: Entry<'_>, applied: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use etcd_log::Index;
+
     use super::*;
     use crate::storage::events::fixtures::{fixed_history, open, push, recorder};
 

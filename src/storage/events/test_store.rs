@@ -55,7 +55,8 @@ impl TestStore {
 
     /// Writes all pending records, and deletes the history before a command.
     pub(crate) fn flush(&mut self, oldest: Index) {
-        self.store.pending().request_flush(oldest);
+        self.store.remove_before(oldest);
+        self.store.pending().request_flush();
         self.recorder.run();
     }
 

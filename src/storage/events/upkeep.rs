@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Index, IoError};
+use etcd_log::IoError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::store::EventStore;
@@ -22,25 +22,17 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl EventStore {
     /// Does the background work until it is cancelled, with about half a core at most. Work on another
-    /// thread ends soon once `must_stop` holds. `oldest` returns the oldest command that is kept.
+    /// thread ends soon once `must_stop` holds.
     pub(crate) async fn keep_up(
         &self,
         disk: DiskSpace,
-        oldest: impl Fn() -> Index,
         must_stop: impl Fn() -> bool + Clone + Send + 'static,
     ) {
-        let (mut evict_at, mut expired_before) = (Instant::now(), oldest());
+        let mut evict_at = Instant::now();
         loop {
             let (store, disk, must_stop) = (self.clone(), disk.clone(), must_stop.clone());
             let begun = Instant::now();
-            let before = std::mem::replace(&mut expired_before, oldest());
-            let working = blocking(move || {
-                if expired_before > before {
-                    store.remove_before(expired_before);
-                }
-                store.upkeep_step(&disk, &must_stop)
-            });
-            let worked = working.await;
+            let worked = blocking(move || store.upkeep_step(&disk, &must_stop)).await;
             if evict_at <= begun {
                 self.cache.evict_unused();
                 evict_at = begun + EVICTION_INTERVAL;

@@ -103,7 +103,7 @@ impl EventWriter {
     /// values are removed.
     pub fn note_erasures(&self, erasures: &Erasures) {
         self.store.note_erasures(erasures);
-        self.store.pending().repeat_flush_request(Some(Index(0)));
+        self.store.pending().request_flush();
         self.wake();
     }
 
@@ -132,11 +132,10 @@ impl EventWriter {
         self.wake();
     }
 
-    /// Requests that all records are written to files soon, and that files are deleted whose
-    /// records all precede the command `oldest`. `checked` is the last verified command.
-    pub fn flush(&self, oldest: Index, checked: Option<Index>) {
+    /// Requests that all records are written to files soon. `checked` is the last verified command.
+    pub fn flush(&self, checked: Option<Index>) {
         self.store.confirm(checked);
-        self.store.pending().request_flush(oldest);
+        self.store.pending().request_flush();
         self.wake();
     }
 
@@ -168,7 +167,7 @@ mod tests {
             assert_eq!(all(), (stored(&history[..=at]), None));
         }
         assert!(store.bytes() == 0 && !is_in_files(), "too few events for a block");
-        writer.flush(Index(0), None);
+        writer.flush(None);
         while !is_in_files() {
             tokio::task::yield_now().await;
         }
@@ -186,7 +185,7 @@ mod tests {
         for (before, records) in &history {
             writer.push(*before, records.clone());
         }
-        writer.flush(Index(0), None);
+        writer.flush(None);
         tokio::time::sleep(10 * SPACE_INTERVAL).await;
         let all = || read_all(store.after(Position::default(), Interest::All), 1000);
         assert_eq!((store.bytes(), all()), (0, (stored(&history), None)));
@@ -249,7 +248,7 @@ mod tests {
         for (at, (before, records)) in history.iter().enumerate() {
             writer.push(*before, records.clone());
             if at == 9 {
-                writer.flush(Index(0), None);
+                writer.flush(None);
                 while store.pending().ranges().next().is_some() {
                     tokio::task::yield_now().await;
                 }
@@ -273,7 +272,7 @@ mod tests {
         for (before, records) in &history[5..] {
             writer.push(*before, records.clone());
         }
-        writer.flush(Index(0), None);
+        writer.flush(None);
         while store.pending().ranges().next().is_some() {
             tokio::task::yield_now().await;
         }

@@ -11,7 +11,6 @@ use super::run::{self, DamagedRun, Run};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::block_cache::Caching;
 use crate::storage::events::files::Files;
-use crate::storage::events::recorder::MARGIN;
 use crate::storage::events::store::EventStore;
 
 /// A run is made of this many blocks or events, whichever is reached first. Each read of an old
@@ -56,7 +55,7 @@ impl EventStore {
         let bytes = merged.iter().flatten().map(|run| run.bytes()).sum::<u64>();
         // Merging comes first: each run has an open file.
         let run = match (merged, new) {
-            _ if !disk.has_space_besides_reserve(MARGIN + bytes) => return Ok(false),
+            _ if !disk.has_space_for_cache(bytes) => return Ok(false),
             (Some(runs), _) => match self.merge(&runs, oldest, must_stop) {
                 Ok(run) => run,
                 Err(MergeError::Write(error)) => return Err(error),

@@ -1,0 +1,27 @@
+//! Retention: what a machine keeps of its history. It decides, and does no I/O.
+//!
+//! ```text
+//!         base        landmark      landmark   spare  newest
+//! ─ ─ ─ ─ ─◆─────────────◆─────────────◆─────────◇──────◆────▶ log
+//!  deleted └──────────────────── readable ───────────────────
+//! ```
+//!
+//! The kept history is a *base* and the whole log after it. It is shortened by making a later checkpoint the
+//! base, which needs no space. So *landmarks* are kept at even distances. Other checkpoints are *spare*.
+//!
+//! Not here: looking at the files (`storage::stocktaking`), and carrying out a plan (`past::keeper`).
+
+mod fetch;
+mod inventory;
+mod plan;
+mod space;
+mod spacing;
+mod status;
+#[cfg(test)]
+mod tests;
+
+pub use fetch::{Fetch, Offer, Offers};
+pub use inventory::{Inventory, LogPart, Memory, Point, Settings, Unerasable, Volume};
+pub use plan::{Cause, Plan, Step, plan};
+pub use spacing::MAX_REPLAY;
+pub use status::{HistoryLimit, HistoryStatus, retain_text};

@@ -1,0 +1,234 @@
+//! The plan: what is deleted, written or fetched next.
+//!
+//! What costs least goes first: useless checkpoints, spare ones, history beyond the retention, and then history
+//! beyond the limit of the directory. If writes would still be refused, stored events go, since the log can
+//! restore them.
+
+use etcd_log::{RaftIndex, Retain};
+
+use super::fetch::{Fetch, Offers};
+use super::inventory::{Inventory, LogPart, Memory, Point, Settings};
+use super::space::Space;
+use super::spacing::{Spacing, base_for};
+use super::status::HistoryStatus;
+
+/// What a machine does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The next change of its files. Afterwards it needs a new plan.
+    pub step: Option<Step>,
+    /// What it fetches from another machine.
+    pub fetch: Option<Fetch>,
+    /// The most log that the disk allows between two checkpoints, in bytes.
+    pub max_distance: u64,
+    /// Whether there is space to restore events that no request waits for.
+    pub restores_events: bool,
+    /// By how many bytes the directory can grow before something has to go.
+    pub headroom: u64,
+    /// What operators are told.
+    pub status: HistoryStatus,
+    /// What the next plan has to know.
+    pub memory: Memory,
+}
+
+/// A change of the files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Delete the checkpoints that these entries follow.
+    RemoveCheckpoints(Vec<RaftIndex>),
+    /// Delete the log up to an entry, even within a file.
+    CutLog(RaftIndex),
+    /// Delete the checkpoints and the sealed files before an entry.
+    Shorten {
+        /// That entry.
+        before: RaftIndex,
+        /// The base of what remains, which must be intact.
+        base: Point,
+        /// Why.
+        cause: Cause,
+        /// Whether this cannot wait for a follower that lacks the entries.
+        is_urgent: bool,
+    },
+    /// Write a checkpoint, without waiting for further writes.
+    WriteCheckpoint,
+    /// Delete the older half of the event store.
+    ShedEvents,
+}
+
+/// Why history is deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// It is beyond the retention.
+    Retention,
+    /// It makes room for newer history.
+    Disk,
+}
+
+/// Decides what a machine does next. It fetches only if it knows the `offers` of the others.
+pub fn plan(settings: &Settings, has: &Inventory, offers: Option<&Offers>) -> Plan {
+    let space = Space::of(settings, has);
+    let planner = Planner { settings, has, space, spacing: Spacing::of(settings, has, &space) };
+    let step = planner.step();
+    let memory = planner.memory(step.as_ref());
+    let restored = memory.events_bytes.saturating_sub(has.events_bytes);
+    let min_distance = (space.checkpoint / 4).max(2 * settings.segment_bytes);
+    Plan {
+        step,
+        fetch: offers.and_then(|offers| planner.fetch(offers)),
+        max_distance: (space.capacity() / 2).max(min_distance),
+        restores_events: space.need + restored <= space.ceiling,
+        headroom: planner.allowed().min(space.ceiling).saturating_sub(space.need),
+        status: planner.status(),
+        memory,
+    }
+}
+
+/// The inputs of a plan, and what follows from them.
+pub(super) struct Planner<'p> {
+    pub(super) settings: &'p Settings,
+    pub(super) has: &'p Inventory,
+    pub(super) space: Space,
+    pub(super) spacing: Spacing,
+}
+
+impl Planner<'_> {
+    /// Returns the size that the directory may have.
+    pub(super) fn allowed(&self) -> u64 {
+        if self.settings.retain.is_some() { self.space.ceiling } else { self.space.limit }
+    }
+
+    fn step(&self) -> Option<Step> {
+        self.remove_checkpoints()
+            .or_else(|| self.cut_log())
+            .or_else(|| self.shorten().filter(|step| !self.is_held(step)))
+            .or_else(|| self.write_checkpoint())
+            .or_else(|| self.shed_events())
+    }
+
+    fn remove_checkpoints(&self) -> Option<Step> {
+        let Self { has, space, .. } = self;
+        let mut entries = [&has.useless[..], &has.unerasable.checkpoints].concat();
+        if entries.is_empty() {
+            let pinned = has.points.partition_point(|point| Some(point.entry) <= self.pinned());
+            let excess = space.need.saturating_sub(space.limit.min(space.ceiling));
+            let surplus = self.spacing.surplus(&has.points[pinned.saturating_sub(1)..], excess);
+            entries.extend(surplus.iter().map(|point| point.entry));
+        }
+        (!entries.is_empty()).then_some(Step::RemoveCheckpoints(entries))
+    }
+
+    /// See [`Memory::pinned`].
+    fn pinned(&self) -> Option<RaftIndex> {
+        let has = self.has;
+        let while_mixed = has.is_mixed.then(|| has.memory.pinned.unwrap_or(has.newest().entry));
+        has.missing.as_ref().map(|missing| missing.end).or(while_mixed)
+    }
+
+    fn cut_log(&self) -> Option<Step> {
+        let first = self.has.sealed.first()?.entries.start;
+        self.has.unerasable.log_upto.filter(|upto| first <= *upto).map(Step::CutLog)
+    }
+
+    /// Returns how the history would be shortened, if no backup needed it.
+    pub(super) fn shorten(&self) -> Option<Step> {
+        let has = self.has;
+        let is_urgent = self.space.shortage() > 0;
+        let by_retention = self.beyond_retention(is_urgent).map(|it| (it, Cause::Retention));
+        let (before, cause) = by_retention.or_else(|| Some((self.beyond_limit()?, Cause::Disk)))?;
+        let base = *has.points.iter().find(|point| point.entry >= before)?;
+        // Raft purges nothing while history is missing.
+        let is_purgeable = has.missing.as_ref().is_none_or(|missing| before <= missing.end);
+        is_purgeable.then_some(Step::Shorten { before, base, cause, is_urgent })
+    }
+
+    /// Returns whether a step would delete what the backup lacks, although writes can continue.
+    pub(super) fn is_held(&self, step: &Step) -> bool {
+        matches!(step, Step::Shorten { base, is_urgent: false, .. }
+            if self.has.backed_up.is_some_and(|last| last < base.index))
+    }
+
+    /// Returns the end of the oldest files, if the retention does not need them.
+    fn beyond_retention(&self, is_urgent: bool) -> Option<RaftIndex> {
+        let (has, policy) = (self.has, self.settings.policy());
+        // A second point lets the machine start if the newest checkpoint is damaged.
+        let wanted = base_for(policy, &has.points, has, if is_urgent { 1 } else { 2 });
+        // Only the log tools read the log before the base, so it goes only if it is in excess itself.
+        let is_exceeded = match policy {
+            Retain::Bytes(max) => has.sealed_bytes() > max,
+            Retain::Age(age) => has.base().age(has.now) > age,
+            Retain::Forever => false,
+        };
+        let last =
+            has.points.iter().take(wanted + 1).find_map(|point| self.last_file_before(point))?;
+        // A logged time that has jumped ahead deletes nothing.
+        let is_old = !matches!(policy, Retain::Age(age) if last.age <= age);
+        (is_exceeded && is_old).then_some(last.entries.end)
+    }
+
+    /// Returns where the history has to begin at least, if the directory is too large.
+    fn beyond_limit(&self) -> Option<RaftIndex> {
+        if !self.is_over_limit() {
+            return None;
+        }
+        self.has.points.iter().enumerate().find_map(|(place, point)| {
+            let follows_checkpoint = place > 0 && self.has.points[place - 1].bytes > 0;
+            (follows_checkpoint || self.last_file_before(point).is_some()).then_some(point.entry)
+        })
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.settings.retain.is_none() && self.space.need > self.space.limit
+    }
+
+    /// Returns the last sealed file that can go if a point is the base. The newest one never can.
+    fn last_file_before(&self, point: &Point) -> Option<&LogPart> {
+        let (_, files) = self.has.sealed.split_last()?;
+        files[..files.partition_point(|file| file.entries.end <= point.entry)].last()
+    }
+
+    /// Checkpoints follow from writes. While those are refused, only a further one lets more history go.
+    fn write_checkpoint(&self) -> Option<Step> {
+        let Self { has, settings, space, .. } = self;
+        let newest = has.newest();
+        let is_exceeded = matches!(settings.policy(), Retain::Bytes(max) if newest.log_after > max);
+        let frees_space = has.is_low
+            && (is_exceeded || self.is_over_limit())
+            && newest.log_after > 2 * settings.segment_bytes;
+        let fits =
+            has.volume.is_none_or(|it| it.free.saturating_sub(it.reserve) > space.checkpoint);
+        let is_needed = frees_space || has.points.is_empty();
+        (is_needed && fits && has.missing.is_none()).then_some(Step::WriteCheckpoint)
+    }
+
+    /// Events stay if writes would be refused without them, too: then at least the past can be read.
+    fn shed_events(&self) -> Option<Step> {
+        let Self { has, space, settings, .. } = self;
+        let events = has.events_bytes + has.expiring_bytes;
+        // Expiring files usually go by themselves, in the space of the next checkpoint.
+        let lingering = if has.is_low {
+            has.expiring_bytes
+        } else {
+            has.expiring_bytes.saturating_sub(space.checkpoint)
+        };
+        let shortage = (space.need + lingering).saturating_sub(space.ceiling);
+        ((1..events).contains(&shortage) && events > 2 * settings.segment_bytes)
+            .then_some(Step::ShedEvents)
+    }
+
+    fn memory(&self, step: Option<&Step>) -> Memory {
+        let Self { has, space, .. } = self;
+        let mut memory = Memory { pinned: self.pinned(), ..has.memory };
+        memory.granted = has.volume.map(|_| space.granted).or(memory.granted);
+        match step {
+            Some(Step::Shorten { base, .. }) => {
+                memory.deleted_before = memory.deleted_before.max(base.entry);
+                memory.events_bytes = memory.events_bytes.min(2 * base.log_after);
+            }
+            Some(Step::ShedEvents) => {
+                memory.events_bytes = memory.events_bytes.max(has.events_bytes)
+            }
+            _ => {}
+        }
+        memory
+    }
+}

@@ -1,0 +1,111 @@
+//! Which checkpoints are kept between the base and the newest one.
+//!
+//! Landmarks bound how much history goes at once. Spare checkpoints shorten replays, and replace a damaged
+//! newest one at a start. They are fewer with age, and kept only while they are small beside the log.
+
+use std::time::Duration;
+
+use etcd_log::Retain;
+
+use super::inventory::{Inventory, Point, Settings};
+use super::space::Space;
+
+/// The number of newest checkpoints that are not thinned out.
+const NEWEST: usize = 3;
+
+/// The largest distance between spare checkpoints, in commands: about ten seconds of replay.
+pub const MAX_REPLAY: u64 = 5_000_000;
+
+/// The size that spare checkpoints may have beside any log, in bytes.
+const MIN_SPARE_BYTES: u64 = 64 << 20;
+
+/// The distances between checkpoints.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Spacing {
+    /// The largest size of the log between two landmarks, in bytes.
+    pub(super) step: u64,
+    /// The longest time between them.
+    period: Duration,
+    /// The size of all spare checkpoints, in bytes.
+    spare_bytes: u64,
+}
+
+impl Spacing {
+    pub(super) fn of(settings: &Settings, has: &Inventory, space: &Space) -> Self {
+        let log = has.base().log_after;
+        let (length, period) = match (settings.policy(), settings.retain) {
+            (Retain::Bytes(max), None) => (space.capacity().min(max), Duration::MAX),
+            (Retain::Bytes(max), Some(_)) => (max, Duration::MAX),
+            (Retain::Age(age), _) => (log, age / 4),
+            (Retain::Forever, _) => (log, Duration::MAX),
+        };
+        // Landmarks take about an eighth of the size of the log, but at most half of it goes at once.
+        let step = (length / 16).max(8 * space.checkpoint).min(length / 2);
+        Self { step, period, spare_bytes: (length / 8).max(MIN_SPARE_BYTES) }
+    }
+
+    /// Returns this spacing for a log of another length, in bytes.
+    pub(super) fn at_least(self, length: u64) -> Self {
+        Self { step: self.step.max(length / 16), ..self }
+    }
+
+    /// Returns the first point, the last one, and as few between them as the distances allow.
+    pub(super) fn landmarks(&self, points: &[Point]) -> Vec<Point> {
+        let mut landmarks: Vec<Point> = Vec::new();
+        for (at, point) in points.iter().enumerate() {
+            let is_bridged =
+                landmarks.last().zip(points.get(at + 1)).is_some_and(|(last, next)| {
+                    last.distance(next) <= self.step && last.age(next.time) <= self.period
+                });
+            if !is_bridged {
+                landmarks.push(*point);
+            }
+        }
+        landmarks
+    }
+
+    /// Returns the spare checkpoints that go: those that are not worth their space, and further ones
+    /// until `excess` bytes are freed.
+    pub(super) fn surplus(&self, points: &[Point], excess: u64) -> Vec<Point> {
+        let landmarks = self.landmarks(points);
+        let is_spare = |point: &Point| !landmarks.contains(point);
+        let all: u64 = points.iter().filter(|it| is_spare(it)).map(|it| it.bytes).sum();
+        let mut budget = self.spare_bytes.min(all.saturating_sub(excess));
+        let end = points.last().map_or(0, |newest| newest.index.0);
+        let (mut surplus, mut next) = (Vec::new(), end);
+        for (age, pair) in points.windows(2).rev().enumerate() {
+            let (before, point) = (pair[0], pair[1]);
+            let replay = next.saturating_sub(before.index.0);
+            let is_useful = age < NEWEST || replay > (end.saturating_sub(next) / 2).min(MAX_REPLAY);
+            if is_spare(&point) {
+                if !is_useful || point.bytes > budget {
+                    surplus.push(point);
+                    continue;
+                }
+                budget -= point.bytes;
+            }
+            next = point.index.0;
+        }
+        surplus
+    }
+}
+
+/// Returns the place of the oldest point that a retention needs. It leaves `min_points`, if there are so many.
+pub(super) fn base_for(
+    policy: Retain,
+    points: &[Point],
+    has: &Inventory,
+    min_points: usize,
+) -> usize {
+    let place = match policy {
+        Retain::Forever => 0,
+        Retain::Bytes(max) => {
+            let fitting = points.partition_point(|point| point.sealed_after > max);
+            // Where landmarks are missing, too much history is better than hardly any.
+            let is_short = points.get(fitting).is_some_and(|it| it.sealed_after < max / 3);
+            fitting.saturating_sub(is_short.into())
+        }
+        Retain::Age(age) => points.partition_point(|it| it.age(has.now) > age).saturating_sub(1),
+    };
+    place.min(points.len().saturating_sub(min_points))
+}

@@ -1,0 +1,265 @@
+//! Plans for a machine of which only the sizes exist, so that it can write terabytes.
+
+use std::time::Duration;
+
+use etcd_log::{Index, LogTime, NodeId, RaftIndex, Retain};
+use proptest::prelude::*;
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+const DAY: Duration = Duration::from_hours(24);
+
+/// The size of a sealed file. It has one entry with one command.
+const FILE: u64 = 8 * MIB;
+
+/// A machine whose values do not compress.
+#[derive(Clone)]
+struct Machine {
+    settings: Settings,
+    has: Inventory,
+    volume: u64,
+    /// What other programs take of the volume.
+    others: u64,
+    /// The largest size of the directory.
+    peak: u64,
+}
+
+impl Machine {
+    fn new(retain: Option<Retain>, data_bytes: u64, volume: u64) -> Self {
+        let distance = (data_bytes / 4 * 3).max(64 * MIB);
+        let has = Inventory {
+            points: vec![Point::default()],
+            data_bytes,
+            distance,
+            segment_bytes: 4 * FILE,
+            ..Inventory::default()
+        };
+        Self {
+            settings: Settings { retain, ..Settings::default() },
+            has,
+            volume,
+            others: 0,
+            peak: 0,
+        }
+    }
+
+    fn end(&self) -> RaftIndex {
+        self.has.sealed.last().map_or(self.has.first, |file| file.entries.end)
+    }
+
+    /// Writes files at an interval, and follows the plans.
+    fn write(&mut self, files: u64, interval: Duration) {
+        for _ in 0..files {
+            let (start, has) = (self.end(), &mut self.has);
+            has.now = has.now.plus_seconds(interval.as_secs().try_into().unwrap());
+            has.sealed.iter_mut().for_each(|file| file.age += interval);
+            has.sealed.push(LogPart {
+                entries: start..start.next(),
+                bytes: FILE,
+                ..LogPart::default()
+            });
+            let distance = self.tidy().max_distance.min(self.has.distance);
+            if self.has.newest().log_after >= distance {
+                let (entry, has) = (self.end(), &mut self.has);
+                let bytes = has.data_bytes.min(entry.0 * FILE) + 8 * MIB;
+                has.points.push(Point {
+                    entry,
+                    index: Index(entry.0),
+                    time: has.now,
+                    bytes,
+                    ..Point::default()
+                });
+                self.tidy();
+            }
+        }
+    }
+
+    /// Deletes what the plans name. Returns the last one.
+    fn tidy(&mut self) -> Plan {
+        loop {
+            self.measure();
+            let (plan, has) = (plan(&self.settings, &self.has, None), &mut self.has);
+            has.memory = plan.memory;
+            match &plan.step {
+                Some(Step::RemoveCheckpoints(entries)) => {
+                    assert!(
+                        !entries.contains(&has.base().entry)
+                            && !entries.contains(&has.newest().entry)
+                    );
+                    has.points.retain(|point| !entries.contains(&point.entry));
+                }
+                Some(Step::Shorten { before, base, .. }) => {
+                    has.points.retain(|point| point.entry >= *before);
+                    let count = has.sealed.partition_point(|file| file.entries.end <= *before);
+                    has.sealed.drain(..count.min(has.sealed.len() - 1));
+                    has.first = has.sealed[0].entries.start;
+                    assert_eq!(has.base(), *base);
+                }
+                _ => return plan,
+            }
+        }
+    }
+
+    fn measure(&mut self) {
+        let (end, has) = (self.end(), &mut self.has);
+        for point in &mut has.points {
+            point.log_after = (end.0 - point.entry.0) * FILE;
+            point.sealed_after = point.log_after;
+        }
+        let sealed = has.sealed_bytes();
+        has.events_bytes = sealed + has.base().bytes.min(sealed);
+        let checkpoints: u64 = has.points.iter().map(|point| point.bytes).sum();
+        let size = has.segment_bytes + sealed + has.events_bytes + checkpoints;
+        let (free, reserve, ballast) =
+            (self.volume.saturating_sub(size + self.others), 64 * MIB, 64 * MIB);
+        has.volume = Some(Volume { total: self.volume, free, reserve, ballast });
+        has.is_low = free < reserve + ballast;
+        self.peak = self.peak.max(size + ballast);
+    }
+
+    /// Returns what it fetches if this is the only other machine.
+    fn fetch_from(&self, source: &Self) -> Option<Fetch> {
+        let (first, points) = (source.has.first, source.has.points.clone());
+        let offer = Offer { entries: first..source.end(), before: Index(first.0), points };
+        let offers = Offers { known: [(NodeId(2), offer)].into(), ..Offers::default() };
+        plan(&self.settings, &self.has, Some(&offers)).fetch
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(12))]
+
+    #[test]
+    fn six_times_the_data_and_400_mib_last_for_ever(power in 0..12_u32, more in 0..MIB) {
+        let data = (MIB + more) << power;
+        let mut machine = Machine::new(None, data, 6 * data + 400 * MIB);
+        machine.write(machine.volume / FILE, DAY);
+        for _ in 0..200 {
+            machine.write(1, DAY);
+            prop_assert!(machine.has.points.len() > 1 && !machine.has.is_low);
+        }
+        prop_assert!(machine.peak < machine.volume / 100 * 85);
+        prop_assert_eq!(machine.tidy().status.limit, HistoryLimit::Disk);
+    }
+
+    #[test]
+    fn whole_age_stays_readable(bursts in proptest::collection::vec(1..40_u64, 60..90)) {
+        let mut machine = Machine::new(Some(Retain::Age(30 * DAY)), 100 * MIB, 1 << 40);
+        for (day, files) in (1..).zip(bursts) {
+            machine.write(1, DAY);
+            machine.write(files, Duration::ZERO);
+            let readable = machine.has.base().age(machine.has.now);
+            prop_assert!((DAY * day.min(30)..DAY * 40).contains(&readable), "day {day}: {readable:?}");
+        }
+    }
+}
+
+#[test]
+fn default_is_ten_gibibytes_where_that_fits() {
+    let mut machine = Machine::new(None, 20 * MIB, 40 << 30);
+    machine.write(1500, DAY);
+    assert!((9 << 30..=10 << 30).contains(&machine.has.base().log_after));
+    assert_eq!(machine.tidy().status.limit, HistoryLimit::Retain);
+}
+
+#[test]
+fn logged_time_that_jumps_ahead_deletes_nothing() {
+    let mut machine = Machine::new(Some(Retain::Age(30 * DAY)), MIB, 1 << 40);
+    machine.write(100, DAY / 24);
+    machine.has.now = LogTime::MAX;
+    assert_eq!(machine.tidy().status.oldest_index, Index(1));
+}
+
+#[test]
+fn other_program_takes_no_history() {
+    let mut machine = Machine::new(None, 20 * MIB, 4 << 30);
+    machine.write(100, DAY);
+    while machine.others < machine.volume {
+        machine.others += 16 * MIB;
+        assert_eq!(machine.tidy().status.oldest_index, Index(1));
+    }
+}
+
+#[test]
+fn upgraded_directory_keeps_its_size_unless_writes_would_be_refused() {
+    let mut old = Machine::new(Some(Retain::Forever), 20 * MIB, 1 << 40);
+    old.write(300, DAY);
+    (old.settings.retain, old.has.memory) = (None, Memory::default());
+    let mut crowded = Machine { volume: old.peak + 300 * MIB, ..old.clone() };
+    assert_eq!(crowded.tidy().status.oldest_index, Index(1));
+    crowded.write(300, DAY);
+    assert!(crowded.has.sealed.len() > 250 && !crowded.has.is_low);
+    let mut full = Machine { volume: old.peak - 64 * MIB, ..old };
+    full.tidy();
+    assert!(full.has.sealed.len() > 200 && !full.has.is_low);
+}
+
+#[test]
+fn history_that_the_backup_lacks_stays_until_writes_would_be_refused() {
+    let mut machine = Machine::new(Some(Retain::Bytes(200 * MIB)), 20 * MIB, 2 << 30);
+    machine.has.backed_up = Some(Index(0));
+    machine.write(60, DAY);
+    let status = machine.tidy().status;
+    assert_eq!((status.oldest_index, status.limit), (Index(1), HistoryLimit::Backup));
+    machine.write(200, DAY);
+    assert!(machine.has.sealed.len() > 60 && !machine.has.is_low);
+}
+
+#[test]
+fn explicit_retention_is_kept_and_a_shortfall_is_reported_early() {
+    let mut machine = Machine::new(Some(Retain::DEFAULT), 20 * MIB, 1 << 30);
+    assert!(machine.tidy().status.shortfall.unwrap().starts_with("--retain 10GiB needs about 21."));
+    machine.write(55, DAY);
+    let plan = machine.tidy();
+    assert_eq!((plan.status.oldest_index, plan.step), (Index(1), Some(Step::ShedEvents)));
+
+    let mut machine = Machine::new(Some(Retain::Age(30 * DAY)), 20 * MIB, 8 << 30);
+    machine.write(23, DAY / 24);
+    assert_eq!(machine.tidy().status.shortfall, None);
+    machine.write(1, DAY / 24);
+    assert!(machine.tidy().status.shortfall.unwrap().starts_with("--retain 30d"));
+}
+
+#[test]
+fn formula_of_the_manual_fits_an_explicit_retention() {
+    for (data, retain) in [(MIB, 100 * MIB), (200 * MIB, 1 << 30), (1 << 30, 2 << 30)] {
+        let mut machine =
+            Machine::new(Some(Retain::Bytes(retain)), data, 6 * data + 400 * MIB + 3 * retain);
+        machine.write(3 * retain / FILE, DAY);
+        assert_eq!(machine.tidy().status.shortfall, None);
+        assert!(machine.peak < machine.volume / 100 * 85);
+    }
+}
+
+#[test]
+fn new_machine_fetches_what_its_disk_allows() {
+    let mut source = Machine::new(None, 20 * MIB, 4 << 30);
+    source.write(400, DAY);
+    let start = |volume| {
+        let (mut new, newest) = (Machine::new(None, 20 * MIB, volume), source.has.newest());
+        new.tidy();
+        new.has.points.push(newest);
+        new.has.missing = Some(RaftIndex(0)..newest.entry);
+        let Some(Fetch::Missing { start, checkpoints, .. }) = new.fetch_from(&source) else {
+            panic!()
+        };
+        assert_eq!(checkpoints[0].entry, start.0);
+        start.0
+    };
+    assert_eq!(start(4 << 30), source.has.base().entry);
+    assert!((350..390).contains(&start(1 << 30).0));
+}
+
+#[test]
+fn deleted_history_is_fetched_again_only_for_a_longer_retention() {
+    let [mut short, mut long] =
+        [500 * MIB, 1 << 40].map(|it| Machine::new(Some(Retain::Bytes(it)), MIB, 1 << 50));
+    for _ in 0..200 {
+        short.write(1, DAY);
+        long.write(1, DAY);
+        assert_eq!(short.fetch_from(&long), None);
+    }
+    (short.settings, short.has.memory) = (long.settings, Memory::default());
+    assert_eq!(short.fetch_from(&long), Some(Fetch::Earlier(NodeId(2))));
+}

@@ -1,0 +1,217 @@
+//! Stocktaking: describes the files of a machine for [`crate::retention`]. All of it blocks.
+//!
+//! It also verifies the checkpoints, since history depends on them: each when it is new, and then daily.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use etcd_log::{IoError, LogFile, LogStorage, LogTime, RaftIndex, write_durably};
+use tokio::time::Instant;
+
+use super::checkpoint::{
+    CheckpointError, CheckpointFile, CheckpointStore, check_hash, read_position,
+};
+use super::machine_storage::MachineStorage;
+use crate::retention::{Inventory, LogPart, Point};
+use crate::util::error_chain::ErrorChain;
+use crate::util::files::paths_in;
+
+/// The interval at which a checkpoint is verified.
+const VERIFY_INTERVAL: Duration = Duration::from_hours(24);
+
+/// The number of entries at the start of a log that are searched for a time.
+const FIRST_ENTRIES: u64 = 64;
+
+/// What is known of the checkpoints of a machine.
+#[derive(Debug)]
+pub(crate) struct Stocktaking {
+    /// By the first entry after each.
+    checkpoints: BTreeMap<RaftIndex, Known>,
+    /// The time of the first batch of all.
+    first_time: Option<LogTime>,
+    /// The machine's clock at the start. Later changes of it are ignored.
+    started: (LogTime, Instant),
+}
+
+#[derive(Debug)]
+struct Known {
+    file: CheckpointFile,
+    bytes: u64,
+    modified: Option<SystemTime>,
+    /// Its logged time; `None` if that cannot be read.
+    time: Option<LogTime>,
+    verified: Option<Instant>,
+    is_damaged: bool,
+}
+
+impl Stocktaking {
+    /// Begins at a time of the machine's clock.
+    pub(crate) fn new(now: LogTime) -> Self {
+        Self { checkpoints: BTreeMap::new(), first_time: None, started: (now, Instant::now()) }
+    }
+
+    /// Describes the log, the checkpoints that are `is_usable`, and the volume. The ages of files are left
+    /// out, unless it `needs_ages`.
+    pub(crate) fn inventory(
+        &mut self,
+        stored: &MachineStorage<impl LogStorage>,
+        is_usable: impl Fn(&CheckpointFile) -> bool,
+        needs_ages: bool,
+    ) -> Result<Inventory, CheckpointError> {
+        let MachineStorage { log, checkpoints, disk } = stored;
+        // Before the log: a fetched checkpoint is added after the entries that follow it.
+        self.list(checkpoints)?;
+        let (files, state) = (log.files(), log.state());
+        let sealed = files.iter().filter_map(|file| {
+            let path = file.sealed.as_ref()?;
+            let age = if needs_ages { self.age(path) } else { Duration::ZERO };
+            Some(LogPart { entries: file.entries.clone(), bytes: file.bytes, age })
+        });
+        let sealed: Vec<_> = sealed.collect();
+        let undeleted = state.forgotten.map_or(RaftIndex(0), |id| id.index.next());
+        let first = sealed.first().map_or(undeleted, |file| file.entries.start);
+        let unsealed = sealed.last().map_or(first, |file| file.entries.end);
+
+        let start = (first == RaftIndex(0))
+            .then(|| Point { time: self.first_time(log), ..Point::default() });
+        let (mut points, mut useless) = (Vec::from_iter(start), Vec::new());
+        for (&entry, known) in &self.checkpoints {
+            if entry < first || known.is_damaged {
+                useless.push(entry);
+            } else if let Some(time) = known.time.filter(|_| is_usable(&known.file)) {
+                points.push(Point {
+                    entry,
+                    index: known.file.index,
+                    time,
+                    bytes: known.bytes,
+                    ..Point::default()
+                });
+            }
+        }
+        add_lengths(&mut points, &files);
+        let damaged = log
+            .damaged_file()
+            .and_then(|path| files.iter().find(|it| it.sealed.as_ref() == Some(&path)));
+        let all: u64 =
+            paths_in(checkpoints.dir())?.iter().flat_map(fs::metadata).map(|it| it.len()).sum();
+        Ok(Inventory {
+            first,
+            sealed,
+            missing: state.missing.map(|last| unsealed..last.index.next()),
+            damaged: damaged.map(|file| file.entries.clone()),
+            passing_bytes: all.saturating_sub(points.iter().map(|point| point.bytes).sum()),
+            points,
+            useless,
+            segment_bytes: log.segment_bytes(),
+            volume: disk.volume(),
+            ..Inventory::default()
+        })
+    }
+
+    /// Brings the list of checkpoints up to date.
+    fn list(&mut self, store: &CheckpointStore) -> Result<(), CheckpointError> {
+        let files = store.list()?;
+        let mut before = std::mem::take(&mut self.checkpoints);
+        for file in files {
+            let Ok(metadata) = fs::metadata(&file.path) else { continue };
+            let (entry, bytes, modified) =
+                (file.raft_index.next(), metadata.len(), metadata.modified().ok());
+            let known =
+                before.remove(&entry).filter(|it| (it.bytes, it.modified) == (bytes, modified));
+            let mut known = known.unwrap_or(Known {
+                file,
+                bytes,
+                modified,
+                time: None,
+                verified: None,
+                is_damaged: false,
+            });
+            known.time = known.time.or_else(|| Some(read_position(&known.file.path).ok()?.1.time));
+            self.checkpoints.insert(entry, known);
+        }
+        Ok(())
+    }
+
+    /// Returns whether there is a checkpoint before an entry.
+    pub(crate) fn has(&self, entry: RaftIndex) -> bool {
+        self.checkpoints.contains_key(&entry)
+    }
+
+    /// Verifies the newest checkpoint for which that is due.
+    pub(crate) fn verify_next(&mut self) {
+        let is_due = |known: &Known| known.verified.is_none_or(|at| at.elapsed() > VERIFY_INTERVAL);
+        let due =
+            self.checkpoints.iter().rfind(|(_, known)| is_due(known)).map(|(entry, _)| *entry);
+        if let Some(entry) = due {
+            self.verify(entry);
+        }
+    }
+
+    /// Returns whether the checkpoint before an entry is intact.
+    pub(crate) fn verify(&mut self, entry: RaftIndex) -> bool {
+        let Some(known) = self.checkpoints.get_mut(&entry) else { return false };
+        known.verified = Some(Instant::now());
+        let Err(error) = check_hash(&known.file.path) else { return true };
+        // Another error, such as too many open files, may pass.
+        known.is_damaged =
+            matches!(error, CheckpointError::Hash { .. } | CheckpointError::CutShort(_));
+        tracing::warn!("cannot use a checkpoint: {}", ErrorChain(&error));
+        false
+    }
+
+    /// Returns how long ago a file was written. One of unknown age counts as new.
+    fn age(&self, path: &Path) -> Duration {
+        let (then, since) = self.started;
+        let now = UNIX_EPOCH + Duration::from_nanos(then.0) + since.elapsed();
+        let written = fs::metadata(path).and_then(|metadata| metadata.modified());
+        written.ok().and_then(|written| now.duration_since(written).ok()).unwrap_or_default()
+    }
+
+    fn first_time(&mut self, log: &impl LogStorage) -> LogTime {
+        self.first_time = self.first_time.or_else(|| {
+            let read = |at| log.entries(RaftIndex(at)..RaftIndex(at + 1), 0).ok()?.pop();
+            (0..FIRST_ENTRIES).map_while(read).find_map(|entry| Some(entry.batch()?.time))
+        });
+        self.first_time.unwrap_or_default()
+    }
+}
+
+/// Sets the size of the log after each point.
+fn add_lengths(points: &mut [Point], files: &[LogFile]) {
+    let mut files = files.iter().rev().peekable();
+    let (mut all, mut sealed) = (0, 0);
+    for point in points.iter_mut().rev() {
+        while let Some(file) = files.next_if(|file| file.entries.end > point.entry) {
+            all += file.bytes;
+            sealed += if file.sealed.is_some() { file.bytes } else { 0 };
+        }
+        (point.log_after, point.sealed_after) = (all, sealed);
+    }
+}
+
+/// The file `checkpoints/granted`, with [`crate::retention::Memory::granted`] as a decimal number.
+#[derive(Debug)]
+pub(crate) struct GrantFile {
+    path: PathBuf,
+    /// What it contains; `None` if it is missing or damaged.
+    pub(crate) bytes: Option<u64>,
+}
+
+impl GrantFile {
+    pub(crate) fn read(checkpoints: &CheckpointStore) -> Self {
+        let path = checkpoints.dir().join("granted");
+        Self { bytes: fs::read_to_string(&path).ok().and_then(|it| it.trim().parse().ok()), path }
+    }
+
+    /// Stores a size, unless it is about the same.
+    pub(crate) fn update(&mut self, bytes: u64) -> Result<(), IoError> {
+        if self.bytes.is_none_or(|stored| stored.abs_diff(bytes) > stored / 16) {
+            write_durably(&self.path, |mut file| writeln!(file, "{bytes}"))?;
+            self.bytes = Some(bytes);
+        }
+        Ok(())
+    }
+}

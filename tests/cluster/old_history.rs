@@ -1,0 +1,211 @@
+//! An old cluster, whose retention has begun to delete: maintenance and damage cost it no history.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::path::PathBuf;
+
+use super::erasing::{MARKER, assert_clean, files_with_marker, run, set, until_status, v3};
+use crate::support::cluster::Cluster;
+use crate::support::require::releases;
+use crate::support::{Server, eventually};
+
+const SMALL: [&str; 6] = ["--segment-bytes", "16KiB", "--checkpoint-bytes", "24KiB", "-m", "2"];
+
+/// The number of changes of the key, which are about 160 KiB in sealed files.
+const CHANGES: usize = 80;
+
+fn retain(size: &str) -> Vec<String> {
+    SMALL.into_iter().chain(["--retain", size]).map(str::to_owned).collect()
+}
+
+/// Writes the changes, between two values of a secret.
+fn write_history(server: &Server) {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    set(server, "/secret", MARKER);
+    for change in 0..CHANGES {
+        let parts: Vec<_> =
+            (0..250).map(|at| format!("{:x}", hasher.hash_one((change, at)))).collect();
+        set(server, "/cfg", &parts.concat());
+    }
+    set(server, "/secret", "rotated");
+}
+
+/// Returns the number of changes that a machine reads, unless it asks to retry.
+fn changes(server: &Server) -> Option<usize> {
+    let reply = server.get("/v1/history/cfg");
+    (reply.status == 200).then(|| reply.body.lines().count())
+}
+
+fn until_reads(server: &Server, count: usize) {
+    eventually(&format!("{count} changes are readable"), || changes(server) >= Some(count));
+}
+
+/// Starts machines that have deleted their oldest history, and from then on delete none. Returns how many
+/// changes all of them can read.
+fn old_cluster(machines: usize) -> (Cluster, usize) {
+    let mut cluster = Cluster::start_each(1, |_| retain("100KiB"), None);
+    write_history(cluster.server(0));
+    eventually("history is deleted", || {
+        changes(cluster.server(0)).is_some_and(|it| it < CHANGES * 3 / 4)
+    });
+    cluster.change_own_args(|_| retain("1MiB"));
+    cluster.restart(0);
+    until_reads(cluster.server(0), CHANGES / 4);
+    let kept = changes(cluster.server(0)).unwrap();
+    (1..machines).for_each(|_| cluster.add());
+    cluster.running().for_each(|server| until_reads(server, kept));
+    (cluster, kept)
+}
+
+/// Erases the old secret, and waits until so many machines are done.
+fn erase(server: &Server, done: usize) {
+    run(&["erase", "/secret", "-u", &server.url]);
+    until_status(server, ": done", done);
+}
+
+fn files(cluster: &Cluster, at: usize, folder: &str, extension: &str) -> Vec<PathBuf> {
+    let all = fs::read_dir(cluster.dir(at).join(folder)).into_iter().flatten();
+    let mut paths: Vec<_> = all.map(|file| file.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|it| it == extension));
+    paths.sort();
+    paths
+}
+
+/// Restarts a machine with a flipped bit in the oldest file of a kind, and without stored events.
+fn damage(cluster: &mut Cluster, at: usize, folder: &str, extension: &str) {
+    cluster.kill(at);
+    let path = &files(cluster, at, folder, extension)[0];
+    let mut bytes = fs::read(path).unwrap();
+    bytes[40] ^= 1;
+    fs::write(path, bytes).unwrap();
+    fs::remove_dir_all(cluster.dir(at).join("events")).unwrap();
+    cluster.launch(at, &[]);
+    cluster.wait(at);
+}
+
+fn verify(cluster: &mut Cluster, at: usize) {
+    cluster.kill(at);
+    run(&["log", "verify", "-d", cluster.dir(at).to_str().unwrap()]);
+}
+
+#[test]
+fn history_stays_when_all_machines_are_replaced() {
+    let (mut cluster, kept) = old_cluster(2);
+    erase(cluster.server(0), 2);
+    for _ in 0..2 {
+        cluster.replace_oldest(|new| {
+            until_reads(new, kept);
+            until_status(new, ": done", 3);
+        });
+    }
+    assert_eq!(changes(cluster.server(3)), Some(kept));
+    assert_clean(&cluster.dir(3));
+    verify(&mut cluster, 3);
+}
+
+#[test]
+fn history_stays_when_each_machine_misses_an_erasure() {
+    let (mut cluster, kept) = old_cluster(3);
+    for away in 0..3 {
+        cluster.servers[away].take().unwrap().stop("-TERM");
+        let leader = cluster.leader();
+        set(cluster.server(leader), "/secret", &away.to_string());
+        erase(cluster.server(leader), 2);
+        cluster.launch(away, &[]);
+        cluster.wait(away);
+        // A checkpoint is due while the log has a gap.
+        set(cluster.server(leader), "/other", &"x".repeat(30_000));
+        let meanwhile = changes(cluster.server(away));
+        assert!(meanwhile.is_none_or(|it| it == kept), "{meanwhile:?} of {kept} while fetching");
+        until_status(cluster.server(leader), ": done", 3);
+    }
+    cluster.running().for_each(|server| until_reads(server, kept));
+}
+
+#[test]
+fn machine_with_a_longer_retention_fetches_what_it_had_deleted() {
+    let mut cluster = Cluster::start_each(2, |at| retain(["1MiB", "40KiB"][at]), None);
+    write_history(cluster.server(0));
+    eventually("history is deleted", || {
+        changes(cluster.server(1)).is_some_and(|it| it < CHANGES / 2)
+    });
+    erase(cluster.server(0), 2);
+    cluster.change_own_args(|_| retain("1MiB"));
+    cluster.restart(1);
+    eventually("the log is whole", || {
+        cluster.server(1).get("/metrics").body.contains("etcd_log_oldest_index 1\n")
+    });
+    until_reads(cluster.server(1), CHANGES);
+    assert_clean(&cluster.dir(1));
+    let sealed = files(&cluster, 1, "archive", "sealed");
+    cluster.restart(1);
+    assert!(sealed.iter().all(|path| path.exists()), "a start keeps the fetched files");
+    verify(&mut cluster, 1);
+}
+
+#[test]
+fn damaged_files_are_fetched_from_another_machine() {
+    let (mut cluster, kept) = old_cluster(2);
+    damage(&mut cluster, 1, "archive", "sealed");
+    cluster.wait_for_log(1, "replaced a damaged sealed file");
+    until_reads(cluster.server(1), kept);
+    damage(&mut cluster, 1, "checkpoints", "checkpoint");
+    cluster.wait_for_log(1, "fetched the checkpoint");
+    until_reads(cluster.server(1), kept);
+    verify(&mut cluster, 1);
+}
+
+#[test]
+fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
+    let (mut cluster, kept) = old_cluster(2);
+    // The next round of inspections is an hour away, or has not come so far.
+    let path = &files(&cluster, 1, "archive", "sealed")[3];
+    let mut bytes = fs::read(path).unwrap();
+    bytes[40] ^= 1;
+    fs::write(path, bytes).unwrap();
+    erase(cluster.server(0), 2);
+    assert_clean(&cluster.dir(1));
+    until_reads(cluster.server(1), kept);
+    verify(&mut cluster, 1);
+}
+
+#[test]
+fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
+    let cluster = Cluster::start(1, &[]);
+    let (server, large) = (cluster.server(0), "v".repeat(1 << 20));
+    for at in 0..17 {
+        set(server, &format!("/large/{at}"), &large);
+    }
+    set(server, "/secrets/a", MARKER);
+    set(server, "/secrets/a", "rotated");
+    assert!(v3(server, "kv/compaction", r#"{"revision":20}"#).all(|it| it.contains("header")));
+    run(&["retain", "/secrets/", "0", "-u", &server.url]);
+    eventually("the pass is postponed", || {
+        server.new_log_lines().iter().any(|it| it.contains("files in 17 minutes"))
+    });
+    let history = server.get("/v1/history/secrets/a").body;
+    assert!(history.contains("erased") && !history.contains(MARKER), "{history}");
+    assert!(!files_with_marker(&cluster.dir(0)).is_empty());
+    assert!(files(&cluster, 0, "checkpoints", "checkpoint").is_empty());
+    set(server, "/secret", "any");
+    set(server, "/secret", "other");
+    erase(server, 1);
+    assert_clean(&cluster.dir(0));
+}
+
+#[test]
+#[ignore = "builds the last release first"]
+fn machine_gets_its_base_once_the_source_is_upgraded() {
+    let Some(release) = releases().next() else { return };
+    let args = [&SMALL[..], &["--retain", "120KiB"]].concat();
+    let mut cluster = Cluster::start_programs(&[Some(release)], &args);
+    write_history(cluster.server(0));
+    eventually("history is deleted", || changes(cluster.server(0)).is_some_and(|it| it < CHANGES));
+    cluster.add();
+    cluster.wait_for_log(1, "fetched the history");
+    assert!(changes(cluster.server(1)) < Some(CHANGES / 4));
+    cluster.set_program(0, None);
+    cluster.restart(0);
+    until_reads(cluster.server(1), CHANGES / 4);
+}
