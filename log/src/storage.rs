@@ -162,6 +162,9 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
         0
     }
 
+    /// Limits the size of the segments that are kept for reuse, in bytes. A few are always kept.
+    fn limit_spare_segments(&self, _bytes: u64) {}
+
     /// Returns the files with entries, oldest first. While history is missing, there is a gap after the
     /// sealed ones.
     fn files(&self) -> Vec<LogFile> {

@@ -86,8 +86,10 @@ impl Manager {
     /// to reuse. The file itself stays, because okaywal has it open.
     fn empty_if_spare(&self) -> io::Result<()> {
         let listing = segment::list(&self.dir).map_err(io::Error::other)?;
+        let spare =
+            listing.spare.iter().flat_map(|path| path.metadata()).filter(|it| it.len() > 0).count();
         match listing.segments.first() {
-            Some(oldest) if listing.spare.len() >= segment::MAX_SPARE_WHILE_OPEN => {
+            Some(oldest) if spare >= self.full_segments.max_spare() => {
                 OpenOptions::new().write(true).open(&oldest.path)?.set_len(0)
             }
             Some(_) | None => Ok(()),

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::segment::MAX_SPARE_WHILE_OPEN;
 use crate::types::RaftIndex;
 
 /// A segment that is full.
@@ -46,6 +47,8 @@ struct State {
     allowed: Option<RaftIndex>,
     /// The last commit in a released segment.
     released: u64,
+    /// The number of released segments that keep their space, if that is limited.
+    max_spare: Option<usize>,
     /// Whether anything has changed since the archiver last checked.
     has_changed: bool,
     /// Whether the archiver must stop.
@@ -83,6 +86,16 @@ impl FullSegments {
     pub(crate) fn sealable(&self) -> Option<RaftIndex> {
         let state = self.lock();
         state.covered.newest.max(state.allowed)
+    }
+
+    /// Limits the number of released segments that keep their space.
+    pub(crate) fn limit_spare(&self, count: usize) {
+        self.lock().max_spare = Some(count);
+    }
+
+    /// Returns that number.
+    pub(crate) fn max_spare(&self) -> usize {
+        self.lock().max_spare.unwrap_or(usize::MAX).clamp(2, MAX_SPARE_WHILE_OPEN)
     }
 
     /// Returns the full segments, oldest first.

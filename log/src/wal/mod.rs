@@ -289,6 +289,11 @@ impl LogStorage for Wal {
         files.flat_map(|file| file.metadata()).map(|file| file.len()).sum()
     }
 
+    fn limit_spare_segments(&self, bytes: u64) {
+        let count = usize::try_from(bytes / u64::from(self.segment_bytes));
+        self.full_segments.limit_spare(count.unwrap_or(usize::MAX));
+    }
+
     fn files(&self) -> Vec<LogFile> {
         // In this order, entries that are sealed meanwhile are not missed.
         let segments = self.reader.tail().files();

@@ -96,7 +96,7 @@ impl Rewriter<'_> {
             if ends(&sealed) != ends(&file) {
                 return Err(MISFIT);
             }
-            archive.replace(&*self.0.disk, sealed.at(file.path.clone()))?;
+            self.put_in_place(&file, sealed)?;
             log.damaged().note(&file, false);
             Ok(())
         })
@@ -181,17 +181,22 @@ impl Rewriter<'_> {
         before: Index,
         redact: Redact<'_>,
     ) -> Result<(), LogError> {
-        let archive = self.0.reader.archive();
         let from =
             Predecessor { before, time: file.reader()?.time_before(), ..file.as_predecessor() };
-        let sealed = self.write(from, entries, redact)?.finish_draft()?.at(file.path.clone());
-        // Retention goes by the age of a file.
+        self.put_in_place(file, self.write(from, entries, redact)?.finish_draft()?)
+    }
+
+    /// Replaces a file by the draft.
+    fn put_in_place(&self, file: &Sealed, new: Sealed) -> Result<(), LogError> {
+        let archive = self.0.reader.archive();
         let draft = sealed::draft(archive.dir());
-        let written = fs::metadata(&file.path).and_then(|metadata| metadata.modified());
-        written
-            .and_then(|time| File::open(&draft)?.set_modified(time))
-            .map_err(IoError::at("write", &draft))?;
-        archive.replace(&*self.0.disk, sealed)
+        // Retention goes by the age of a file.
+        if let Ok(time) = fs::metadata(&file.path).and_then(|metadata| metadata.modified()) {
+            File::open(&draft)
+                .and_then(|it| it.set_modified(time))
+                .map_err(IoError::at("write", &draft))?;
+        }
+        archive.replace(&*self.0.disk, new.at(file.path.clone()))
     }
 
     fn write(
