@@ -105,9 +105,9 @@ impl Consensus {
         })
     }
 
-    /// Returns whether no follower gets the entries up to this one any more.
-    pub(crate) fn has_purged(&self, upto: RaftIndex) -> bool {
-        self.raft.metrics().borrow_watched().purged.index() >= Some(upto.0)
+    /// Returns the last entry that no follower gets any more.
+    pub(crate) fn purged(&self) -> Option<RaftIndex> {
+        self.raft.metrics().borrow_watched().purged.index().map(RaftIndex)
     }
 
     async fn purge(&self, upto: RaftIndex) {

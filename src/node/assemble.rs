@@ -14,6 +14,7 @@ use crate::consensus::state_machine::StateMachine;
 use crate::consensus::{
     Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
 };
+use crate::erasure::Progress;
 use crate::peers::Peers;
 use crate::retention::Settings;
 use crate::state::log_clock::LogClock;
@@ -25,7 +26,9 @@ use crate::storage::checkpoint::{
 use crate::storage::clock_file::ClockFile;
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::{EventStore, EventWriter};
+use crate::storage::keeper::{Keeper, Situation};
 use crate::storage::machine_storage::MachineStorage;
+use crate::util::blocking::busy;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
 
@@ -82,6 +85,7 @@ pub async fn start<L: LogStorage>(
     let checkpoint = std::mem::replace(&mut parts.start.checkpoint, nothing);
     let write_times = parts.environment.metrics.event_writes();
     parts.events = parts.events.map(|events| events.timed(write_times));
+    let keeper = busy(true, || keeper(&parts, &checkpoint));
     let NodeParts { identity, environment, stored, start, .. } = &parts;
     let StartPoint { file, starts_after, .. } = start;
     let current = Checkpoints::new(stored.checkpoints.clone(), &checkpoint, file.as_ref());
@@ -123,11 +127,36 @@ pub async fn start<L: LogStorage>(
     .await?;
     parts.events = parts.events.filter(|_| stores_events);
     let clock_file = parts.clock_file.take();
-    let node = Node::start(parts, consensus.clone(), peers, reader, log_clock);
+    let node = Node::start(parts, keeper, consensus.clone(), peers, reader, log_clock);
     if let Some(file) = clock_file {
         task::spawn(node.clone().store_clock(file, stored_clock));
     }
     Ok((node, consensus))
+}
+
+/// Returns the keeper of the files. On a full disk, it first makes room for what Raft writes at its start.
+fn keeper<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint) -> Keeper<L> {
+    let NodeParts { stored, events, retention, checkpoint_distance, .. } = parts;
+    let now = parts.environment.clock.now();
+    let mut keeper =
+        Keeper::new(stored.clone(), events.clone(), *retention, *checkpoint_distance, now);
+    if stored.disk.is_low() {
+        let applied = start.applied.map(|id| id.index);
+        let situation = Situation {
+            applied,
+            // Raft does not read sealed entries before the checkpoint.
+            purged: applied,
+            is_mixed: Progress::read(&stored.checkpoints).is_mixed,
+            backed_up: parts.backup_task.as_ref().and_then(BackupTask::backed_up),
+            time: start.state.position().time,
+            data_bytes: start.state.quotas().total(),
+            ..Situation::default()
+        };
+        if let Err(error) = keeper.tidy(&situation) {
+            tracing::warn!("cannot free disk space: {}", ErrorChain(&error));
+        }
+    }
+    keeper
 }
 
 /// Starts to store events. Without them, this machine cannot read the past.

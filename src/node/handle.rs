@@ -17,7 +17,7 @@ use crate::backup::BackupTask;
 use crate::consensus::{Consensus, Environment};
 use crate::members::{Members, MembersContext};
 use crate::metrics::Metrics;
-use crate::past::{KeeperOptions, Past, PastOptions};
+use crate::past::{Past, PastOptions};
 use crate::peers::Peers;
 use crate::replica::data_limit::DataLimits;
 use crate::replica::error::{Unavailable, WriteError};
@@ -30,6 +30,7 @@ use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateGuard, StateReader};
 use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
+use crate::storage::keeper::Keeper;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::rate_limit::RateLimit;
@@ -70,12 +71,13 @@ impl Node {
     /// Starts the tasks of a machine, on top of its consensus engine.
     pub(super) fn start<L: LogStorage>(
         parts: NodeParts<L>,
+        keeper: Keeper<L>,
         consensus: Consensus,
         peers: Peers,
         published: StateReader,
         log_clock: LogClock,
     ) -> Self {
-        let Environment { hints, metrics, clock, .. } = parts.environment;
+        let Environment { hints, metrics, .. } = parts.environment;
         let (shutdown, closes) = latest::channel(false);
         let data_limits = DataLimits::new(parts.data_limit, consensus.clone(), published.clone());
         task::spawn(data_limits.clone().run(peers.clone(), closes.clone().into()));
@@ -94,12 +96,8 @@ impl Node {
             events: parts.events,
             stored: parts.stored,
             backfill: parts.backfill,
-            keeper: KeeperOptions {
-                settings: parts.retention,
-                distance: parts.checkpoint_distance,
-                backup: parts.backup_task.clone(),
-                started: clock.now(),
-            },
+            keeper,
+            backup: parts.backup_task.clone(),
             published: published.clone(),
             clock: log_clock.clone(),
             consensus: consensus.clone(),

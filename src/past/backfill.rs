@@ -16,7 +16,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
 
 use super::handle::Past;
-use super::keeper::Keeper;
+use super::keeper::KeeperTask;
 use super::transfer::{self, FetchError, SILENCE, ask_entries, ask_offer, download, entries_in};
 use crate::peers::{HistoryPart, PeerRefusal, Request};
 use crate::retention::{Fetch, Offers, Point};
@@ -44,19 +44,29 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 /// The task.
 pub(super) struct Fetcher<L> {
     past: Past,
-    keeper: Keeper<L>,
+    keeper: KeeperTask<L>,
     fill: BackfillSource,
-    /// Since when entries are missing.
-    missing_since: Option<Instant>,
+    /// Since when a voter has made no offer for missing entries.
+    silent_since: Option<Instant>,
+    /// The machine that was last asked for them. If that has failed, the others get a turn.
+    last_source: Option<NodeId>,
     /// Since when the disk is nearly full meanwhile.
     short_since: Option<Instant>,
     warning_limit: RateLimit,
 }
 
 impl<L: LogStorage> Fetcher<L> {
-    pub(super) fn new(keeper: Keeper<L>, fill: BackfillSource) -> Self {
+    pub(super) fn new(keeper: KeeperTask<L>, fill: BackfillSource) -> Self {
         let (past, warning_limit) = (keeper.past.clone(), RateLimit::default());
-        Self { past, keeper, fill, missing_since: None, short_since: None, warning_limit }
+        Self {
+            past,
+            keeper,
+            fill,
+            silent_since: None,
+            last_source: None,
+            short_since: None,
+            warning_limit,
+        }
     }
 
     /// Runs until it is cancelled.
@@ -67,7 +77,7 @@ impl<L: LogStorage> Fetcher<L> {
             sleep_until(past.consensus.next_beat(INTERVAL.0)).await;
             let is_missing = past.log.missing().is_some();
             let since = |before: Option<Instant>| before.unwrap_or_else(Instant::now);
-            self.missing_since = is_missing.then(|| since(self.missing_since));
+            self.silent_since = self.silent_since.filter(|_| is_missing);
             self.short_since = (is_missing && past.disk.is_low()).then(|| since(self.short_since));
             let base = lock(&past.kept.points).first().map(|base| base.entry);
             let now = Some((base, past.log.damaged_file(), past.erased()));
@@ -82,7 +92,9 @@ impl<L: LogStorage> Fetcher<L> {
             } else {
                 continue;
             };
-            past.kept.is_fetching.store(false, Ordering::Relaxed);
+            // Readers also wait while a pass delays the fetch, but not for one that does not end.
+            let is_delayed = matches!(fetched, Err(FetchError::Erasing)) && pause < INTERVAL.1;
+            past.kept.is_fetching.fetch_and(is_delayed, Ordering::Relaxed);
             if let Err(error) = fetched {
                 tracing::debug!("cannot fetch history: {}", ErrorChain(&error));
             }
@@ -90,7 +102,7 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     /// Asks all other machines at once for their offers. If entries are missing, one that has all is enough.
-    async fn offers(&self, missing: Option<(RaftIndex, RaftIndex)>, erasure: Index) -> Offers {
+    async fn offers(&mut self, missing: Option<(RaftIndex, RaftIndex)>, erasure: Index) -> Offers {
         let past = &self.past;
         let (peers, machines) = (&past.others.peers, past.published.machines());
         let needed = missing.map(|(_, upto)| (upto, erasure));
@@ -101,17 +113,20 @@ impl<L: LogStorage> Fetcher<L> {
         let has_lasted =
             |since: Option<Instant>, time| since.is_some_and(|it| it.elapsed() >= time);
         let mut offers = Offers {
-            is_overdue: has_lasted(self.missing_since, WAIT_TIMEOUT),
+            is_overdue: has_lasted(self.silent_since, WAIT_TIMEOUT),
             is_out_of_space: has_lasted(self.short_since, SHORTAGE),
             ..Offers::default()
         };
-        let mut silent = Vec::new();
+        let (mut silent, skipped) =
+            (Vec::new(), self.last_source.take().filter(|_| missing.is_some()));
         while let Some((machine, response)) = responses.next().await {
             match response {
+                Ok(_) if skipped == Some(machine.node) => silent.push(Arc::clone(&machine.name)),
                 Ok(offer) => {
                     let has_all = missing.is_some_and(|(from, _)| offer.entries.start <= from);
                     offers.known.insert(machine.node, offer);
                     if has_all {
+                        self.silent_since = None;
                         return offers;
                     }
                 }
@@ -122,8 +137,11 @@ impl<L: LogStorage> Fetcher<L> {
             }
         }
         offers.is_partial = !silent.is_empty();
+        offers.is_overdue &= skipped.is_none();
+        self.silent_since = (offers.is_partial && missing.is_some())
+            .then(|| self.silent_since.unwrap_or_else(Instant::now));
         if offers.is_partial
-            && has_lasted(self.missing_since, WARN_AFTER)
+            && has_lasted(self.silent_since, WARN_AFTER)
             && self.warning_limit.is_due()
         {
             let names = silent.join(", ");
@@ -133,8 +151,8 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     /// Fetches the history before a checkpoint from the leader.
-    async fn fetch_missing(&self) -> Result<(), FetchError> {
-        let past = &self.past;
+    async fn fetch_missing(&mut self) -> Result<(), FetchError> {
+        let past = self.past.clone();
         let make = Arc::clone(&self.fill.0);
         let Some(mut filler) = blocking(move || make()).await else { return Ok(()) };
         let erasure = past.published.erasures().last();
@@ -142,12 +160,14 @@ impl<L: LogStorage> Fetcher<L> {
             return Err(FetchError::Erasing);
         }
         let (from, upto) = filler.missing_range();
-        let plan = self.keeper.plan_with(self.offers(Some((from, upto)), erasure).await).await?;
+        let offers = self.offers(Some((from, upto)), erasure).await;
+        let plan = self.keeper.plan_with(offers).await?;
         // The plan must not be one for a later checkpoint.
         match plan.fetch.filter(|_| past.log.missing().is_some_and(|last| last.index == upto)) {
             Some(Fetch::Missing { source, start: (entry, before), checkpoints })
                 if past.may_fetch_entries() =>
             {
+                self.last_source = Some(source);
                 let filler =
                     blocking(move || filler.skip_to(entry, before).map(|()| filler)).await?;
                 for point in checkpoints {
@@ -164,8 +184,8 @@ impl<L: LogStorage> Fetcher<L> {
     }
 
     /// Fetches parts for a log without a gap, as long as the plan names one.
-    async fn fetch_parts(&self) -> Result<(), FetchError> {
-        let past = &self.past;
+    async fn fetch_parts(&mut self) -> Result<(), FetchError> {
+        let past = self.past.clone();
         let is_young =
             past.log.first() == RaftIndex(0) && past.log.sealed_bytes().is_none_or(|it| it == 0);
         // Before that format, the machine may go back to a version that cannot read such files.
@@ -173,24 +193,35 @@ impl<L: LogStorage> Fetcher<L> {
             return Ok(());
         }
         let mut offers = self.offers(None, Index(0)).await;
+        let (mut last, mut result) = (None, Ok(()));
         while !offers.known.is_empty() && past.log.missing().is_none() {
             let Some(fetch) = self.keeper.plan_with(offers.clone()).await?.fetch else { break };
-            let Err(error) = self.fetch_part(&fetch).await else {
+            let is_repeated = last.replace(fetch.clone()).as_ref() == Some(&fetch);
+            result = if is_repeated && matches!(fetch, Fetch::Checkpoint(..)) {
+                Err(FetchError::Unreadable("the checkpoint contradicts the log".to_owned()))
+            } else {
+                self.fetch_part(&fetch).await
+            };
+            let Err(error) = &result else {
                 past.gaps.retry();
                 continue;
             };
             if error.refusal() == Some(&PeerRefusal::NotReady) {
                 past.hurry_erasure();
+                result = Err(FetchError::Erasing);
             }
-            tracing::debug!("cannot fetch a part of the history: {}", ErrorChain(&error));
             offers.known.retain(|node, _| Some(*node) != fetch.source());
         }
-        Ok(())
+        result
     }
 
     async fn fetch_part(&self, fetch: &Fetch) -> Result<(), FetchError> {
         let past = &self.past;
-        past.kept.is_fetching.store(!matches!(fetch, Fetch::Repair(..)), Ordering::Relaxed);
+        let is_older = match fetch {
+            Fetch::Checkpoint(_, point) => point.index < past.oldest(),
+            other => matches!(other, Fetch::Earlier(_)),
+        };
+        past.kept.is_fetching.store(is_older, Ordering::Relaxed);
         let _between_passes = past.erasure.log_files.lock().await;
         match (fetch.clone(), past.redacted_upto()) {
             (Fetch::Checkpoint(source, point), Some(erased)) => {

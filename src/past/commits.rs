@@ -127,7 +127,7 @@ impl Past {
         let this = self.clone();
         match blocking(move || this.start_before(after.position)).await? {
             Some(start) => Ok(start),
-            None if self.log.missing().is_some() => Err(CommitsError::Fetching),
+            None if self.is_fetching() => Err(CommitsError::Fetching),
             None if self.log.first() == RaftIndex(0) => Ok(self.start_of_log()),
             None => Err(CommitsError::Gone(after)),
         }
@@ -156,7 +156,7 @@ impl CommitStream {
         let published = self.past.published.wait_for(|now| now.state.position() > after.position);
         published.await.map(drop).ok_or(CommitsError::Shutdown)?;
         // The commits in memory keep their values. A stream that is current passes a new erasure with them.
-        if after.position.index >= self.erasure.max(self.past.erased())
+        if after.position.index >= self.erasure.max(self.past.settled_erasure())
             && let Some(commits) = self.ticket.take_after(after)
         {
             self.replay = None;

@@ -20,8 +20,9 @@ use tokio::time::{Instant, sleep};
 use super::cursor::Cursor;
 use super::fill::next_entry;
 use super::handle::Past;
-use super::keeper::{KeepError, Keeper};
+use super::keeper::KeeperTask;
 use crate::erasure::{EraseError, Pace, Pass, Progress};
+use crate::storage::keeper::KeepError;
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
@@ -45,6 +46,8 @@ pub(super) struct ErasureState {
     failure: Mutex<Option<String>>,
     /// When a postponed pass is due.
     due: Mutex<Option<Instant>>,
+    /// The newest postponed erasure that all current streams have passed.
+    passed: Mutex<Index>,
     /// The newest erasure that something waits for.
     hurried: Mutex<Index>,
     /// The newest erasure of the last pass that has begun to rewrite files, and the last entry that it has purged.
@@ -59,6 +62,11 @@ impl Past {
     /// Returns the newest erasure whose values are in no file of this machine.
     pub fn erased(&self) -> Index {
         lock(&self.erasure.progress).done
+    }
+
+    /// Returns the newest erasure before which a stream must not take commits from memory.
+    pub(super) fn settled_erasure(&self) -> Index {
+        self.erased().max(*lock(&self.erasure.passed))
     }
 
     /// Returns why a later erasure is not done, if it has failed.
@@ -127,11 +135,11 @@ impl Past {
 pub(super) struct Eraser<L> {
     past: Past,
     stored: MachineStorage<L>,
-    keeper: Keeper<L>,
+    keeper: KeeperTask<L>,
 }
 
 impl<L: LogStorage> Eraser<L> {
-    pub(super) fn new(keeper: Keeper<L>) -> Self {
+    pub(super) fn new(keeper: KeeperTask<L>) -> Self {
         let eraser = Self { past: keeper.past.clone(), stored: keeper.stored.clone(), keeper };
         eraser.publish(Progress::read(&eraser.stored.checkpoints));
         eraser
@@ -180,11 +188,16 @@ impl<L: LogStorage> Eraser<L> {
                 && past.log.missing().is_none()
                 && past.erasure_failure().is_none()
         };
+        let (mut last, mut since) = (past.published.erasures().last(), Instant::now());
         while mebibytes >= min && Instant::now() < due && can_wait() {
             if lock(&past.erasure.due).replace(due).is_none() {
                 tracing::info!(
                     "values beyond their retention are hidden, and leave the files in {minutes} minutes"
                 );
+            }
+            if since.elapsed() >= STEP_TIMEOUT {
+                *lock(&past.erasure.passed) = last;
+                (last, since) = (past.published.erasures().last(), Instant::now());
             }
             let next = past.published.until_erasure_after(past.published.erasures().last());
             if tokio::time::timeout_at(past.consensus.next_beat(RETRY.0), next).await == Ok(false) {
@@ -247,7 +260,7 @@ impl<L: LogStorage> Eraser<L> {
         let lacks = |(node, last): (&_, &RaftIndex)| *last < upto && consensus.hears(*node);
         let _in_time = until("the followers", || !consensus.matched().iter().any(lacks)).await;
         let deadline = Instant::now() + STEP_TIMEOUT;
-        while !consensus.has_purged(upto) {
+        while consensus.purged() < Some(upto) {
             if Instant::now() > deadline {
                 return Err(EraseError::Waiting("a checkpoint"));
             }
@@ -282,7 +295,7 @@ impl<L: LogStorage> Eraser<L> {
         });
         let (floor, first, unerasable) = redacting.await?;
         match self.keeper.tidy(unerasable).await {
-            Ok(()) => Ok((floor, first)),
+            Ok(_) => Ok((floor, first)),
             Err(KeepError::Log(error)) => Err(error.into()),
             Err(KeepError::Checkpoint(error)) => Err(error.into()),
         }

@@ -16,10 +16,11 @@ use super::deadline::Deadline;
 use super::eraser::{Eraser, ErasureState};
 use super::error::PastError;
 use super::gaps::{self, Gaps};
-use super::keeper::{Keeper, KeeperOptions, Kept};
+use super::keeper::{KeeperTask, Kept};
 use super::old_events::ReadLimits;
 use super::other_machines::OtherMachines;
 use super::watch::{Start, Watch};
+use crate::backup::BackupTask;
 use crate::consensus::Consensus;
 use crate::peers::Peers;
 use crate::replica::{Permit, Shutdown, Unavailable, View, Views};
@@ -30,6 +31,7 @@ use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::{self, CheckpointFile, CheckpointStore};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::EventStore;
+use crate::storage::keeper::Keeper;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
 use crate::util::task;
@@ -39,15 +41,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// What the past is read from.
 #[derive(Debug)]
-pub struct PastOptions<L> {
+pub(crate) struct PastOptions<L> {
     /// The event store; without one, only the events in the ring can be read here.
     pub events: Option<EventStore>,
     /// The log and its checkpoints, from which gaps in the store are filled.
     pub stored: MachineStorage<L>,
     /// Restores what is missing from the log.
     pub backfill: BackfillSource,
-    /// What is kept.
-    pub keeper: KeeperOptions,
+    /// Deletes what is not kept.
+    pub keeper: Keeper<L>,
+    /// The backup of the log.
+    pub backup: Option<BackupTask>,
     /// The applied state.
     pub published: StateReader,
     /// The log clock.
@@ -98,7 +102,7 @@ pub(super) struct Present {
 
 impl Past {
     /// Starts to fill what is missing in the log and in the event store.
-    pub fn start<L: LogStorage>(options: PastOptions<L>) -> Self {
+    pub(crate) fn start<L: LogStorage>(options: PastOptions<L>) -> Self {
         let PastOptions { events, published, consensus, peers, shutdown, .. } = options;
         let MachineStorage { log, checkpoints, disk } = options.stored.clone();
         let parts = PastParts {
@@ -121,7 +125,13 @@ impl Past {
             shutdown,
         };
         let past = Self { parts: Arc::new(parts) };
-        let keeper = Keeper::new(past.clone(), options.stored, options.clock, options.keeper);
+        let keeper = KeeperTask {
+            past: past.clone(),
+            stored: options.stored,
+            clock: options.clock,
+            backup: options.backup,
+            keeper: Arc::new(options.keeper.into()),
+        };
         past.spawn(Eraser::new(keeper.clone()).run());
         past.spawn(Fetcher::new(keeper.clone(), options.backfill).run());
         past.spawn(keeper.run());
@@ -185,7 +195,7 @@ impl Past {
     /// Returns the oldest command if the event of a cursor is no longer kept. While the log is
     /// still being fetched from another machine, that is not known.
     pub(super) fn oldest_if_gone(&self, cursor: Cursor) -> Option<Index> {
-        if self.log.missing().is_some() {
+        if self.is_fetching() {
             return None;
         }
         let (index, event) = self.before_oldest();
@@ -193,7 +203,7 @@ impl Past {
             Cursor::Index(requested) => requested <= index,
             Cursor::Number(requested) => requested <= event,
         };
-        (is_gone && self.log.missing().is_none()).then_some(index.next())
+        (is_gone && !self.is_fetching()).then_some(index.next())
     }
 
     /// Runs a request about the past. If it needs events that are not stored yet, waits for them
@@ -242,7 +252,7 @@ impl Past {
         let stored = self.gaps.until_stored(events, &self.log, cursor);
         match deadline.timeout(stored).await {
             // What is missing in the log, too, may still arrive.
-            Some(Err(_)) if self.log.missing().is_none() => Err(error),
+            Some(Err(_)) if !self.is_fetching() => Err(error),
             Some(_) => deadline.timeout(tokio::time::sleep(PAUSE)).await.ok_or(error),
             None => Err(error),
         }

@@ -245,7 +245,7 @@ impl EventSource {
         match self.past.gaps.until_stored(events, &self.past.log, cursor).await {
             Ok(()) => tokio::time::sleep(PAUSE).await,
             // The log of that time is still being fetched from another machine.
-            Err(_) if self.past.log.missing().is_some() => tokio::time::sleep(RETRY).await,
+            Err(_) if self.past.is_fetching() => tokio::time::sleep(RETRY).await,
             Err(Unfillable::Store) => return Err(WatchError::NoStore),
             Err(Unfillable::Log(error)) => return Err(WatchError::Log(error)),
         }

@@ -391,7 +391,7 @@ impl Past {
         if index.next() >= oldest {
             return Ok(());
         }
-        Err(if self.log.missing().is_some() {
+        Err(if self.is_fetching() {
             PastError::NotStored { at: Position { index, ..Position::default() } }
         } else {
             PastError::Gone { moment: PointInTime::Index(index), oldest }

@@ -124,7 +124,7 @@ impl Past {
             return Ok(end);
         }
         // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
-        let may_arrive = self.log.missing().is_some();
+        let may_arrive = self.is_fetching();
         let oldest = self.position_before_present(events)?;
         let is_kept = |found: Position| oldest.index == Index(0) || found.index > oldest.index;
         match events.position_at_revision(revision, oldest, newest) {

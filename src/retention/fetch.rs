@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use etcd_log::{Index, NodeId, RaftIndex};
+use etcd_log::{Index, NodeId, RaftIndex, Retain};
 use serde::{Deserialize, Serialize};
 
 use super::inventory::Point;
@@ -74,7 +74,9 @@ impl Planner<'_> {
     pub(super) fn fetch(&self, offers: &Offers) -> Option<Fetch> {
         let has = self.has;
         if has.is_low {
-            let gives_up = offers.is_out_of_space && has.missing.is_some();
+            // Sealed files do not go because another program has filled the volume.
+            let is_justified = has.sealed.is_empty() || self.space.need > self.space.limit;
+            let gives_up = offers.is_out_of_space && has.missing.is_some() && is_justified;
             return gives_up.then_some(Fetch::GiveUp("not enough disk space"));
         }
         let mut sources: Vec<_> = offers.known.iter().map(|(node, offer)| (*node, offer)).collect();
@@ -114,6 +116,7 @@ impl Planner<'_> {
         let wanted = self.wanted(&offer.points);
         let needs_own = |base: &Point| {
             base.entry <= missing.start
+                || matches!(self.settings.policy(), Retain::Age(_))
                 || offer.points.first() == Some(base)
                 || has.backed_up.is_some_and(|last| last < base.index)
         };
@@ -164,6 +167,7 @@ impl Planner<'_> {
         let is_older = |point: &&Point| {
             (has.memory.deleted_before..base.entry).contains(&point.entry)
                 && point.index < base.index
+                && !matches!(self.settings.policy(), Retain::Bytes(max) if point.sealed_after > max)
         };
         let points: Vec<_> =
             offer.points.iter().filter(is_older).chain(&has.points).copied().collect();
@@ -174,7 +178,7 @@ impl Planner<'_> {
         } else {
             Fetch::Checkpoint(source, next)
         };
-        self.fits(log.saturating_add(next.bytes)).then_some(fetch)
+        self.fits(log.saturating_add(next.bytes), self.allowed()).then_some(fetch)
     }
 
     /// Divides a long part of the log. Earlier versions have fetched history without checkpoints.
@@ -191,10 +195,10 @@ impl Planner<'_> {
             let divides = |it: &&Point| length(&pair[0], it).min(length(it, &pair[1])) > step / 2;
             offer.points.iter().find(divides)
         })?;
-        self.fits(point.bytes).then_some(Fetch::Checkpoint(source, *point))
+        self.fits(point.bytes, self.space.ceiling).then_some(Fetch::Checkpoint(source, *point))
     }
 
-    fn fits(&self, bytes: u64) -> bool {
-        self.space.need.saturating_add(bytes) <= self.space.limit.min(self.space.ceiling)
+    fn fits(&self, bytes: u64, limit: u64) -> bool {
+        self.space.need.saturating_add(bytes) <= limit.min(self.space.ceiling)
     }
 }

@@ -9,7 +9,7 @@
 //! The kept history is a *base* and the whole log after it. It is shortened by making a later checkpoint the
 //! base, which needs no space. So *landmarks* are kept at even distances. Other checkpoints are *spare*.
 //!
-//! Not here: looking at the files (`storage::stocktaking`), and carrying out a plan (`past::keeper`).
+//! Not here: looking at the files (`storage::stocktaking`), and carrying out a plan (`storage::keeper`).
 
 mod fetch;
 mod inventory;

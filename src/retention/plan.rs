@@ -134,7 +134,8 @@ impl Planner<'_> {
         let has = self.has;
         let is_urgent = self.space.shortage() > 0;
         let by_retention = self.beyond_retention(is_urgent).map(|it| (it, Cause::Retention));
-        let (before, cause) = by_retention.or_else(|| Some((self.beyond_limit()?, Cause::Disk)))?;
+        let (before, cause) =
+            by_retention.or_else(|| Some((self.beyond_limit(is_urgent)?, Cause::Disk)))?;
         let base = *has.points.iter().find(|point| point.entry >= before)?;
         // Raft purges nothing while history is missing.
         let is_purgeable = has.missing.as_ref().is_none_or(|missing| before <= missing.end);
@@ -152,38 +153,55 @@ impl Planner<'_> {
         let (has, policy) = (self.has, self.settings.policy());
         // A second point lets the machine start if the newest checkpoint is damaged.
         let wanted = base_for(policy, &has.points, has, if is_urgent { 1 } else { 2 });
-        // Only the log tools read the log before the base, so it goes only if it is in excess itself.
-        let is_exceeded = match policy {
-            Retain::Bytes(max) => has.sealed_bytes() > max,
-            Retain::Age(age) => has.base().age(has.now) > age,
-            Retain::Forever => false,
-        };
-        let last =
-            has.points.iter().take(wanted + 1).find_map(|point| self.last_file_before(point))?;
+        let excess = match policy {
+            Retain::Bytes(max) => has.sealed_bytes().checked_sub(max).filter(|it| *it > 0),
+            Retain::Age(age) => (has.base().age(has.now) > age).then_some(u64::MAX),
+            Retain::Forever => None,
+        }?;
+        let mut points = has.points.iter().take(wanted + 1);
+        let last = self
+            .before_base(excess)
+            .or_else(|| points.find_map(|it| self.files_before(it).last()))?;
         // A logged time that has jumped ahead deletes nothing.
         let is_old = !matches!(policy, Retain::Age(age) if last.age <= age);
-        (is_exceeded && is_old).then_some(last.entries.end)
+        is_old.then_some(last.entries.end)
     }
 
     /// Returns where the history has to begin at least, if the directory is too large.
-    fn beyond_limit(&self) -> Option<RaftIndex> {
-        if !self.is_over_limit() {
-            return None;
+    fn beyond_limit(&self, is_urgent: bool) -> Option<RaftIndex> {
+        let has = self.has;
+        if let Some(last) = self.before_base(self.excess()?) {
+            return Some(last.entries.end);
         }
-        self.has.points.iter().enumerate().find_map(|(place, point)| {
-            let follows_checkpoint = place > 0 && self.has.points[place - 1].bytes > 0;
-            (follows_checkpoint || self.last_file_before(point).is_some()).then_some(point.entry)
-        })
+        let frees_space =
+            |pair: &&[Point]| pair[0].bytes > 0 || !self.files_before(&pair[1]).is_empty();
+        let next = has.points.windows(2).find(frees_space)?[1];
+        // Where landmarks are missing, the directory rather grows for a while than loses nearly all.
+        let leaves_enough = next != has.newest() && next.log_after >= has.base().log_after / 4;
+        (leaves_enough || is_urgent).then_some(next.entry)
     }
 
-    fn is_over_limit(&self) -> bool {
-        self.settings.retain.is_none() && self.space.need > self.space.limit
+    /// Returns by how much the directory exceeds a limit that applies. Shed events make no room for more log.
+    fn excess(&self) -> Option<u64> {
+        let shed = self.has.memory.events_bytes.saturating_sub(self.has.events_bytes);
+        let excess = (self.space.need + shed).saturating_sub(self.space.limit);
+        (self.settings.retain.is_none() && excess > 0).then_some(excess)
     }
 
-    /// Returns the last sealed file that can go if a point is the base. The newest one never can.
-    fn last_file_before(&self, point: &Point) -> Option<&LogPart> {
-        let (_, files) = self.has.sealed.split_last()?;
-        files[..files.partition_point(|file| file.entries.end <= point.entry)].last()
+    /// Returns the last of the files before the base that go to free so many bytes. The others become readable
+    /// if another machine has a checkpoint for them.
+    fn before_base(&self, mut excess: u64) -> Option<&LogPart> {
+        let is_in_excess = |file: &&LogPart| {
+            let left = excess.saturating_sub(file.bytes);
+            std::mem::replace(&mut excess, left) > 0
+        };
+        self.files_before(&self.has.base()).iter().take_while(is_in_excess).last()
+    }
+
+    /// Returns the sealed files that can go if a point is the base. The newest one never can.
+    fn files_before(&self, point: &Point) -> &[LogPart] {
+        let files = &self.has.sealed[..self.has.sealed.len().saturating_sub(1)];
+        &files[..files.partition_point(|file| file.entries.end <= point.entry)]
     }
 
     /// Checkpoints follow from writes. While those are refused, only a further one lets more history go.
@@ -192,7 +210,7 @@ impl Planner<'_> {
         let newest = has.newest();
         let is_exceeded = matches!(settings.policy(), Retain::Bytes(max) if newest.log_after > max);
         let frees_space = has.is_low
-            && (is_exceeded || self.is_over_limit())
+            && (is_exceeded || self.excess().is_some())
             && newest.log_after > 2 * settings.segment_bytes;
         let fits =
             has.volume.is_none_or(|it| it.free.saturating_sub(it.reserve) > space.checkpoint);
@@ -220,9 +238,16 @@ impl Planner<'_> {
         let mut memory = Memory { pinned: self.pinned(), ..has.memory };
         memory.granted = has.volume.map(|_| space.granted).or(memory.granted);
         match step {
-            Some(Step::Shorten { base, .. }) => {
-                memory.deleted_before = memory.deleted_before.max(base.entry);
-                memory.events_bytes = memory.events_bytes.min(2 * base.log_after);
+            Some(Step::Shorten { before, base, .. }) => {
+                let deleted = if *base == has.base() { *before } else { base.entry };
+                memory.deleted_before = memory.deleted_before.max(deleted);
+                memory.events_bytes = memory.events_bytes.min(base.log_after);
+            }
+            // The base is damaged, and only an older one may be available.
+            Some(Step::RemoveCheckpoints(entries))
+                if entries.iter().any(|it| (has.first..has.base().entry).contains(it)) =>
+            {
+                memory.deleted_before = RaftIndex(0);
             }
             Some(Step::ShedEvents) => {
                 memory.events_bytes = memory.events_bytes.max(has.events_bytes)

@@ -72,8 +72,11 @@ impl Space {
         let limit = room.max(least).min(ceiling).max(granted);
 
         let percent = 100 + (has.events_bytes * 100 / has.base().log_after.max(1)).clamp(100, 200);
-        // With a margin, or the first write after another program has filled the volume would delete history.
-        let granted = granted.max((need + need / 8).min(limit));
+        let granted = granted.max(need.min(limit));
+        // If another program has filled the volume, the few writes that still come are no reason to delete.
+        let is_squeezed =
+            volume.free < volume.reserve.saturating_add(volume.ballast) && ceiling < granted;
+        let limit = if is_squeezed { granted + granted / 8 } else { limit };
         Self { fixed, checkpoint, need, limit, ceiling, granted, percent }
     }
 

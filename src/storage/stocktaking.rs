@@ -19,8 +19,9 @@ use crate::retention::{Inventory, LogPart, Point};
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
 
-/// The interval at which a checkpoint is verified.
+/// The interval at which a checkpoint is verified, and the one while it cannot be read.
 const VERIFY_INTERVAL: Duration = Duration::from_hours(24);
+const RETRY: Duration = Duration::from_mins(1);
 
 /// The number of entries at the start of a log that are searched for a time.
 const FIRST_ENTRIES: u64 = 64;
@@ -44,7 +45,15 @@ struct Known {
     /// Its logged time; `None` if that cannot be read.
     time: Option<LogTime>,
     verified: Option<Instant>,
-    is_damaged: bool,
+    condition: Condition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Condition {
+    Usable,
+    /// For a reason that may pass, such as too many open files.
+    Unreadable,
+    Damaged,
 }
 
 impl Stocktaking {
@@ -79,9 +88,12 @@ impl Stocktaking {
             .then(|| Point { time: self.first_time(log), ..Point::default() });
         let (mut points, mut useless) = (Vec::from_iter(start), Vec::new());
         for (&entry, known) in &self.checkpoints {
-            if entry < first || known.is_damaged {
+            if entry < first || known.condition == Condition::Damaged {
                 useless.push(entry);
-            } else if let Some(time) = known.time.filter(|_| is_usable(&known.file)) {
+            } else if let Some(time) = known
+                .time
+                .filter(|_| known.condition == Condition::Usable && is_usable(&known.file))
+            {
                 points.push(Point {
                     entry,
                     index: known.file.index,
@@ -127,7 +139,7 @@ impl Stocktaking {
                 modified,
                 time: None,
                 verified: None,
-                is_damaged: false,
+                condition: Condition::Usable,
             });
             known.time = known.time.or_else(|| Some(read_position(&known.file.path).ok()?.1.time));
             self.checkpoints.insert(entry, known);
@@ -142,7 +154,11 @@ impl Stocktaking {
 
     /// Verifies the newest checkpoint for which that is due.
     pub(crate) fn verify_next(&mut self) {
-        let is_due = |known: &Known| known.verified.is_none_or(|at| at.elapsed() > VERIFY_INTERVAL);
+        let is_due = |known: &Known| {
+            let interval =
+                if known.condition == Condition::Unreadable { RETRY } else { VERIFY_INTERVAL };
+            known.verified.is_none_or(|at| at.elapsed() > interval)
+        };
         let due =
             self.checkpoints.iter().rfind(|(_, known)| is_due(known)).map(|(entry, _)| *entry);
         if let Some(entry) = due {
@@ -154,12 +170,15 @@ impl Stocktaking {
     pub(crate) fn verify(&mut self, entry: RaftIndex) -> bool {
         let Some(known) = self.checkpoints.get_mut(&entry) else { return false };
         known.verified = Some(Instant::now());
-        let Err(error) = check_hash(&known.file.path) else { return true };
-        // Another error, such as too many open files, may pass.
-        known.is_damaged =
-            matches!(error, CheckpointError::Hash { .. } | CheckpointError::CutShort(_));
-        tracing::warn!("cannot use a checkpoint: {}", ErrorChain(&error));
-        false
+        let checked = check_hash(&known.file.path);
+        known.condition = match &checked {
+            Ok(()) => Condition::Usable,
+            Err(CheckpointError::Hash { .. } | CheckpointError::CutShort(_)) => Condition::Damaged,
+            Err(_) => Condition::Unreadable,
+        };
+        checked
+            .inspect_err(|error| tracing::warn!("cannot use a checkpoint: {}", ErrorChain(error)))
+            .is_ok()
     }
 
     /// Returns how long ago a file was written. One of unknown age counts as new.
@@ -208,7 +227,7 @@ impl GrantFile {
 
     /// Stores a size, unless it is about the same.
     pub(crate) fn update(&mut self, bytes: u64) -> Result<(), IoError> {
-        if self.bytes.is_none_or(|stored| stored.abs_diff(bytes) > stored / 16) {
+        if self.bytes.is_none_or(|stored| stored.abs_diff(bytes) > stored / 64) {
             write_durably(&self.path, |mut file| writeln!(file, "{bytes}"))?;
             self.bytes = Some(bytes);
         }

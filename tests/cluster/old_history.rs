@@ -173,13 +173,13 @@ fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
 #[test]
 fn large_store_hides_outlived_values_at_once_and_cleans_its_files_later() {
     let cluster = Cluster::start(1, &[]);
-    let (server, large) = (cluster.server(0), "v".repeat(1 << 20));
-    for at in 0..17 {
+    let (server, large) = (cluster.server(0), "v".repeat(1 << 19));
+    for at in 0..34 {
         set(server, &format!("/large/{at}"), &large);
     }
     set(server, "/secrets/a", MARKER);
     set(server, "/secrets/a", "rotated");
-    assert!(v3(server, "kv/compaction", r#"{"revision":20}"#).all(|it| it.contains("header")));
+    assert!(v3(server, "kv/compaction", r#"{"revision":37}"#).all(|it| it.contains("header")));
     run(&["retain", "/secrets/", "0", "-u", &server.url]);
     eventually("the pass is postponed", || {
         server.new_log_lines().iter().any(|it| it.contains("files in 17 minutes"))

@@ -101,6 +101,7 @@ fn checkpoints_before_the_oldest_command_are_verified() {
     let (trimmed, checkpoints) = (logs.trimmed(), logs.trimmed().join("checkpoints"));
     let mut paths: Vec<_> =
         fs::read_dir(&checkpoints).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|it| it == "checkpoint"));
     paths.sort();
     let good = log(&["verify", "-d", text(&trimmed)]);
     let json = log(&["verify", "--json", "-d", text(&trimmed)]);

@@ -270,7 +270,7 @@ fn read_meta(
     let text = zstd::Decoder::new(file).map_err(failed)?;
     let mut text = BufReader::with_capacity(BUFFER_BYTES, text);
     let mut first = Vec::new();
-    text.read_until(b'\n', &mut first).map_err(failed)?;
+    text.by_ref().take(BUFFER_BYTES as u64).read_until(b'\n', &mut first).map_err(failed)?;
     if let Some(found) = format_of(&first).filter(|format| *format > FORMAT) {
         return Err(CheckpointError::NewerFormat { path: path.to_owned(), found });
     }

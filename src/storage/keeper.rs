@@ -1,0 +1,225 @@
+//! The keeper: carries out the [plans](crate::retention) for the files of a machine. All of it blocks.
+//!
+//! ```text
+//! files ─▶ inventory ─▶ plan ─▶ one step ─▶ files …
+//! ```
+//!
+//! It works without Raft, so that it can free a full disk before Raft writes to it.
+
+use std::time::Duration;
+
+use etcd_log::{Index, LogError, LogStorage, LogTime, RaftIndex, Retain};
+
+use super::checkpoint::{CheckpointDistance, CheckpointError, CheckpointFile};
+use super::events::EventStore;
+use super::machine_storage::MachineStorage;
+use super::stocktaking::{GrantFile, Stocktaking};
+use crate::retention::{
+    Cause, Inventory, Memory, Offers, Plan, Point, Settings, Step, Unerasable, plan,
+};
+use crate::util::error_chain::ErrorChain;
+use crate::util::rate_limit::RateLimit;
+
+/// The interval between equal log lines.
+const LOG_INTERVAL: Duration = Duration::from_hours(1);
+
+/// What a plan needs to know besides the files.
+#[derive(Debug, Default)]
+pub(crate) struct Situation {
+    /// The last entry that is applied.
+    pub(crate) applied: Option<RaftIndex>,
+    /// The last entry that Raft no longer reads.
+    pub(crate) purged: Option<RaftIndex>,
+    /// The last entries of the checkpoints that contradict the log.
+    pub(crate) wrong: Vec<RaftIndex>,
+    pub(crate) unerasable: Unerasable,
+    pub(crate) is_mixed: bool,
+    pub(crate) backed_up: Option<Index>,
+    /// The logged time.
+    pub(crate) time: LogTime,
+    pub(crate) data_bytes: u64,
+}
+
+/// Why a plan cannot be made or carried out.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeepError {
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+}
+
+/// The only one that deletes sealed files and checkpoints.
+#[derive(Debug)]
+pub(crate) struct Keeper<L> {
+    stored: MachineStorage<L>,
+    events: Option<EventStore>,
+    settings: Settings,
+    distance: CheckpointDistance,
+    stocktaking: Stocktaking,
+    memory: Memory,
+    grant: GrantFile,
+    /// The command before which events are deleted.
+    expired: Index,
+    disk_notice: RateLimit,
+    shortfall_warning: RateLimit,
+}
+
+impl<L: LogStorage> Keeper<L> {
+    /// Takes over the files, at a time of the machine's clock.
+    pub(crate) fn new(
+        stored: MachineStorage<L>,
+        events: Option<EventStore>,
+        settings: Settings,
+        distance: CheckpointDistance,
+        now: LogTime,
+    ) -> Self {
+        let grant = GrantFile::read(&stored.checkpoints);
+        let mut keeper = Self {
+            stored,
+            events,
+            settings,
+            distance,
+            stocktaking: Stocktaking::new(now),
+            memory: Memory { granted: grant.bytes, ..Memory::default() },
+            grant,
+            expired: Index(0),
+            disk_notice: RateLimit::every(LOG_INTERVAL),
+            shortfall_warning: RateLimit::every(LOG_INTERVAL),
+        };
+        // Files that had expired before the start may refer to values that are deleted. A reader would
+        // take that for damage.
+        keeper.expire_events();
+        keeper
+    }
+
+    /// Carries out steps until there is none, or one has no effect yet. Returns the last plan, and the points
+    /// that remain.
+    pub(crate) fn tidy(&mut self, now: &Situation) -> Result<(Plan, Vec<Point>), KeepError> {
+        let mut last = None;
+        loop {
+            self.expire_events();
+            let inventory = self.inventory(now)?;
+            let plan = plan(&self.settings, &inventory, None);
+            self.memory = plan.memory;
+            let Some(step) = plan.step.as_ref().filter(|_| plan.step != last) else {
+                self.settle(&plan, &inventory.points);
+                return Ok((plan, inventory.points));
+            };
+            self.carry_out(step, now)?;
+            last = plan.step;
+        }
+    }
+
+    /// Returns the plan with these offers.
+    pub(crate) fn plan_with(
+        &mut self,
+        now: &Situation,
+        offers: &Offers,
+    ) -> Result<Plan, KeepError> {
+        let inventory = self.inventory(now)?;
+        Ok(plan(&self.settings, &inventory, Some(offers)))
+    }
+
+    /// Verifies a checkpoint, if that is due for one.
+    pub(crate) fn verify_next(&mut self) {
+        self.stocktaking.verify_next();
+    }
+
+    fn inventory(&mut self, now: &Situation) -> Result<Inventory, KeepError> {
+        let is_usable = |file: &CheckpointFile| {
+            Some(file.raft_index) <= now.applied && !now.wrong.contains(&file.raft_index)
+        };
+        let needs_ages = matches!(self.settings.retain, Some(Retain::Age(_)));
+        let files = self.stocktaking.inventory(&self.stored, is_usable, needs_ages)?;
+        let values = files.points.first().map_or(0, |base| base.bytes);
+        let sizes =
+            self.events.as_ref().map(|events| (events.bytes(), events.lasting_bytes(values)));
+        let (all_events, events_bytes) = sizes.unwrap_or_default();
+        let mut unerasable = now.unerasable.clone();
+        unerasable.checkpoints.retain(|entry| self.stocktaking.has(*entry));
+        Ok(Inventory {
+            unerasable,
+            is_mixed: now.is_mixed,
+            is_low: self.stored.disk.is_low(),
+            backed_up: now.backed_up,
+            now: now.time,
+            data_bytes: now.data_bytes,
+            distance: self.distance.bytes(now.data_bytes),
+            events_bytes,
+            expiring_bytes: all_events.saturating_sub(events_bytes),
+            memory: self.memory,
+            ..files
+        })
+    }
+
+    /// Puts the limits of a plan in force.
+    fn settle(&mut self, plan: &Plan, points: &[Point]) {
+        self.stored.checkpoints.set_max_distance(plan.max_distance);
+        self.stored.log.limit_spare_segments(plan.max_distance / 2);
+        // Without a checkpoint, there is no history to protect, and no directory for the file.
+        if let Some(granted) = plan.memory.granted.filter(|_| points.iter().any(|it| it.bytes > 0))
+            && let Err(error) = self.grant.update(granted)
+        {
+            tracing::debug!("cannot record the size of the directory: {}", ErrorChain(&error));
+        }
+        if let Some(shortfall) =
+            plan.status.shortfall.as_ref().filter(|_| self.shortfall_warning.is_due())
+        {
+            tracing::warn!("{shortfall}");
+        }
+    }
+
+    fn carry_out(&mut self, step: &Step, now: &Situation) -> Result<(), KeepError> {
+        let MachineStorage { log, checkpoints, .. } = &self.stored;
+        match *step {
+            Step::RemoveCheckpoints(ref entries) => {
+                checkpoints.remove(|file| entries.contains(&file.raft_index.next()))?;
+            }
+            Step::CutLog(upto) => log.trim(upto)?,
+            Step::Shorten { before, base, cause, .. } => {
+                if now.purged < Some(last_before(before)) || !self.stocktaking.verify(base.entry) {
+                    return Ok(());
+                }
+                if cause == Cause::Disk && self.disk_notice.is_due() {
+                    tracing::info!(
+                        "the data directory has reached its share of the disk: the oldest history makes room for the newest; enlarge the volume to keep more"
+                    );
+                }
+                // First what needs no write to the log: the disk may have no free block.
+                checkpoints.remove(|file| file.raft_index.next() < before)?;
+                log.delete_before(before)?;
+            }
+            Step::ShedEvents => {
+                tracing::warn!(
+                    "deleting stored events to free disk space; they will be restored from the log"
+                );
+                if let Some(events) = &self.events {
+                    events.shed();
+                }
+            }
+            Step::WriteCheckpoint => {}
+        }
+        Ok(())
+    }
+
+    /// Deletes the events before the log.
+    fn expire_events(&mut self) {
+        let log = &self.stored.log;
+        let state = log.state();
+        let sealed = || log.files().into_iter().next().filter(|file| file.sealed.is_some());
+        let oldest = match state.missing {
+            None => state.oldest.1,
+            Some(_) => sealed().map_or(self.expired, |file| file.before),
+        };
+        if let Some(events) = self.events.as_ref().filter(|_| oldest > self.expired) {
+            events.remove_before(oldest);
+        }
+        self.expired = oldest;
+    }
+}
+
+/// Returns the entry before one that is not the first.
+pub(crate) fn last_before(entry: RaftIndex) -> RaftIndex {
+    RaftIndex(entry.0.saturating_sub(1))
+}
