@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd::consensus::{Consensus, Environment, NodeIdentity, Timing};
+use etcd::consensus::{Environment, NodeIdentity, Timing};
 use etcd::metrics::Metrics;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
@@ -232,7 +232,7 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Res
     // addresses.
     let through = if known.is_some() { world.addresses_but(&name) } else { through };
     let parts = parts(&world, &stored, described, identity, world.links().of(&name), through)?;
-    let (node, consensus) = match Box::pin(start(parts)).await {
+    let (node, consensus) = match Box::pin(assemble::start(parts)).await.map_err(Failure::from) {
         Ok(started) => started,
         // The machine found the damage while it replayed its own log.
         Err(error) if world.is_damaged(&name) => {
@@ -321,7 +321,7 @@ pub(crate) async fn run_copy(
     let through = world.addresses_but(&of);
     let parts = parts(&world, &stored, described, identity, world.links().of(&host), through)?;
     world.note(format_args!("{host} is a copy of {of}"));
-    let (node, consensus) = match Box::pin(start(parts)).await {
+    let (node, consensus) = match Box::pin(assemble::start(parts)).await.map_err(Failure::from) {
         Ok(started) => started,
         Err(error) => {
             let why = error.source().map(ToString::to_string).unwrap_or_default();
