@@ -109,6 +109,7 @@ impl Past {
     pub(super) async fn fill_gaps(self) {
         let Some(events) = self.events.clone() else { return };
         let (mut shutdown, mut had_space) = (self.shutdown.clone(), true);
+        let mut has_met_mixed_log = false;
         loop {
             let interval =
                 if self.gaps.is_awaited() { gaps::INTERVAL } else { gaps::IDLE_INTERVAL };
@@ -124,11 +125,20 @@ impl Past {
                 {
                     self.gaps.retry();
                 }
+                let was_mixed = self.is_mixed();
+                if !was_mixed && std::mem::take(&mut has_met_mixed_log) {
+                    self.gaps.retry();
+                }
                 let sources = (self.log.first(), events.epoch());
                 let next = self.gaps.next(&self.missing_parts(&events).await, sources);
                 let Some(part) = next else { break };
                 let range = part.range.clone();
                 let why = match self.fill(&events, part).await {
+                    // Original entries cannot be replayed after redacted ones, however right the checkpoint is.
+                    Err(_) if was_mixed || self.is_mixed() => {
+                        has_met_mixed_log = true;
+                        Unfillable::Store
+                    }
                     Ok(Filled::GivenUp) => continue,
                     Ok(Filled::AsFarAsPossible) => Unfillable::Store,
                     Err(FillError::WrongCheckpoint(last)) => {
