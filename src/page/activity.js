@@ -1,7 +1,7 @@
 // The latest changes of all keys or of a directory, up to the point in time that is shown.
 
 import { ask, inPath, lines } from "./api.js";
-import { el, peek, shown } from "./dom.js";
+import { button, el, faint, peek, shown } from "./dom.js";
 import { isIn, isSystem, what, when } from "./events.js";
 import { ALL, isReadable } from "./keys.js";
 
@@ -56,7 +56,7 @@ export class Activity {
       const wanted = events.filter((event) => isIn(event, to) && isWanted(event));
       const nothing = events.length < READ ? "No changes." : `None of the last ${READ} changes.`;
       this.list.replaceChildren(...wanted.slice(0, LISTED).map((event) => this.event(event)));
-      if (wanted.length === 0) this.list.replaceChildren(el("li", { className: "faint" }, nothing));
+      if (wanted.length === 0) this.list.replaceChildren(faint("li", nothing));
     } catch (error) {
       if (error.name === "AbortError") return;
       this.isStale = true;
@@ -67,9 +67,9 @@ export class Activity {
   event(event) {
     const { key, value, index } = event;
     return el("li", {},
-      el("div", { className: "line" }, el("button", { type: "button", className: "plain key", onclick: () => this.choose(key) }, shown(key, 200)),
-        el("span", { className: "faint" }, `#${index}`)),
+      el("div", { className: "line" }, button({ className: "plain key", onclick: () => this.choose(key) }, shown(key, 200)),
+        faint("span", `#${index}`)),
       el("div", { className: "value key" }, what(event), " ", peek(value, 120)),
-      el("div", { className: "faint" }, when(event)));
+      faint("div", when(event)));
   }
 }

@@ -1,7 +1,7 @@
 // The machines of the cluster, in the header and in the overview, with size and rates.
 
 import { ask } from "./api.js";
-import { el } from "./dom.js";
+import { el, head } from "./dom.js";
 
 const ROLES = {
   leader: "orders all writes",
@@ -40,7 +40,7 @@ export class Cluster {
     this.changes = fact("Changes");
     this.requests = fact("Requests", "Requests to this machine");
     this.element = el("div", { id: "cluster" }, this.facts,
-      el("table", { className: "list" }, el("thead", {}, el("tr", {}, ["Machine", "Role", "Lag", "Address"].map((name) => el("th", {}, name)))), this.rows));
+      el("table", { className: "list" }, head("Machine", "Role", "Lag", "Address"), this.rows));
   }
 
   /** Reloads the machines, and the numbers of the overview while it is visible. */

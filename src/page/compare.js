@@ -1,7 +1,7 @@
 // Values and their differences, as the machine decodes them: by field or by line, with Secrets masked.
 
 import { ask } from "./api.js";
-import { el, fill, shown } from "./dom.js";
+import { button, el, faint, fill, shown } from "./dom.js";
 
 /** The latest responses. Views are rendered again after each change of any key, and should neither flicker nor mask again. */
 const cache = new Map();
@@ -15,8 +15,8 @@ function rendered(fields, note) {
     if (unmask || !cache.has(id)) cache.set(id, ask("POST", "/v1/decode", { ...fields, show_secrets: unmask }).then((response) => response.json()));
     try {
       const { lines, masked } = await cache.get(id);
-      fill(element, lines.length > 0 ? el("pre", { tabIndex: 0 }, lines.map(row)) : el("p", { className: "faint" }, note),
-        masked ? el("p", {}, el("button", { type: "button", onclick: () => load(true) }, "Show secrets")) : null);
+      fill(element, lines.length > 0 ? el("pre", { tabIndex: 0 }, lines.map(row)) : faint("p", note),
+        masked ? el("p", {}, button({ onclick: () => load(true) }, "Show secrets")) : null);
     } catch (error) {
       cache.delete(id);
       fill(element, el("p", { className: "bad" }, error.message));
@@ -32,5 +32,5 @@ export const decoded = (value) => el("div", { id: "decoded" }, rendered({ value 
 
 /** Renders the differences of two values; `undefined` stands for a missing one. */
 export function difference(before, after) {
-  return before === after ? el("p", { className: "faint" }, "No difference.") : rendered({ from: before, to: after }, "The value is empty.");
+  return before === after ? faint("p", "No difference.") : rendered({ from: before, to: after }, "The value is empty.");
 }

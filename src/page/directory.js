@@ -1,6 +1,6 @@
 // The children of a directory, with their values and latest changes.
 
-import { el, peek, shown } from "./dom.js";
+import { button, el, faint, head, peek, shown } from "./dom.js";
 import { isSystem } from "./events.js";
 import { ALL, name } from "./keys.js";
 import { Latest } from "./latest.js";
@@ -36,9 +36,9 @@ export class Directory {
     return [
       children.length === 0 ? el("p", { className: "faint", id: "empty" }, at === null ? "This directory is empty." : "There were no keys.")
         : el("table", { className: "list", id: "children" },
-          el("thead", {}, el("tr", {}, ["Key", "Value", "Last change"].map((title) => el("th", {}, title)))), el("tbody", {}, rows)),
-      next === null ? null : el("p", {}, el("button", { type: "button", id: "more", onclick: more }, "Show more"),
-        el("span", { className: "faint" }, ` ${children.length.toLocaleString()} are listed. Search finds the others.`)),
+          head("Key", "Value", "Last change"), el("tbody", {}, rows)),
+      next === null ? null : el("p", {}, button({ id: "more", onclick: more }, "Show more"),
+        faint("span", ` ${children.length.toLocaleString()} are listed. Search finds the others.`)),
     ];
   }
 
@@ -47,7 +47,7 @@ export class Directory {
     cells.set(key, cell);
     const label = this.key === ALL ? key : name(key) || key;
     return el("tr", {},
-      el("td", { className: "key" }, el("button", { type: "button", className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
-      el("td", { className: "value key" }, value === undefined ? el("span", { className: "faint" }, "directory") : peek(value, PEEK)), cell);
+      el("td", { className: "key" }, button({ className: "plain key", onclick: () => this.go({ key }) }, shown(label, 200), dir ? "/" : "")),
+      el("td", { className: "value key" }, value === undefined ? faint("span", "directory") : peek(value, PEEK)), cell);
   }
 }

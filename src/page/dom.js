@@ -13,6 +13,15 @@ export function el(name, attributes = {}, ...children) {
   return element;
 }
 
+/** Creates a button that submits no form. */
+export const button = (attributes, ...children) => el("button", { type: "button", ...attributes }, ...children);
+
+/** Creates an element with text of less importance. */
+export const faint = (name, ...children) => el(name, { className: "faint" }, ...children);
+
+/** Creates the head of a table. */
+export const head = (...titles) => el("thead", {}, el("tr", {}, titles.map((title) => el("th", {}, title))));
+
 /** Replaces the content of an element; `null` is omitted. */
 export function fill(element, ...children) {
   element.replaceChildren(...children.flat().filter((child) => child !== null));
@@ -39,7 +48,7 @@ export function shown(text, most = 100_000) {
     end = found.index + found[0].length;
   }
   fragment.append(cut.slice(end));
-  if (cut.length < text.length) fragment.append(el("span", { className: "faint" }, ` … ${text.length - most} more`));
+  if (cut.length < text.length) fragment.append(faint("span", ` … ${text.length - most} more`));
   return fragment;
 }
 
@@ -49,7 +58,7 @@ export const isKubernetes = (value) => /^(data:;base64,azhz|k8s\0|k8s:enc:)|kind
 /** Renders the beginning of a value: nothing if there is none, which differs from an empty one. */
 export function peek(value, most = 200) {
   if (value === undefined) return "";
-  return value === "" || isKubernetes(value) ? el("span", { className: "faint" }, value ? "(Kubernetes object)" : "(empty)") : shown(value.slice(0, most));
+  return value === "" || isKubernetes(value) ? faint("span", value ? "(Kubernetes object)" : "(empty)") : shown(value.slice(0, most));
 }
 
 /** Renders a time in the local time zone, with the exact time as its title. Another day than today is named. */
@@ -68,7 +77,7 @@ export function day(date) {
 /** Shows a dialog, whose form `complete` fills. Returns whether it was confirmed. */
 export function ask(title, complete) {
   return new Promise((resolve) => {
-    const cancel = el("button", { type: "button", onclick: () => dialog.close("") }, "Cancel");
+    const cancel = button({ onclick: () => dialog.close("") }, "Cancel");
     const send = el("button", { className: "main", value: "sent" }, "OK");
     const form = el("form", { method: "dialog" }, el("h2", { id: "asked" }, title));
     const dialog = el("dialog", { "aria-labelledby": "asked" }, form);
@@ -111,7 +120,7 @@ let hiding;
 /** Shows a message for a limited time, with optional buttons. */
 export function notify(text, ...buttons) {
   const message = document.getElementById("message");
-  const close = el("button", { type: "button", ariaLabel: "Close", onclick: () => message.replaceChildren() }, "×");
+  const close = button({ ariaLabel: "Close", onclick: () => message.replaceChildren() }, "×");
   message.replaceChildren(el("span", {}, text), ...buttons, close);
   clearTimeout(hiding);
   hiding = setTimeout(() => message.replaceChildren(), buttons.length > 0 ? 60_000 : 8_000);

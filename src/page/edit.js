@@ -2,7 +2,7 @@
 
 import { binary, content, link } from "./api.js";
 import { size } from "./cluster.js";
-import { el, notify } from "./dom.js";
+import { button, el, faint, notify } from "./dom.js";
 import { name } from "./keys.js";
 import { load, pretty } from "./text.js";
 
@@ -29,7 +29,7 @@ export class Edit {
     this.chosen = null;
     this.input = isBinary ? el("input", { id: "file", type: "file", onchange: () => { this.reading = this.choose(); } }) : this.text;
     this.ttl = el("input", { id: "ttl", type: "number", min: 0, title: "0: no expiry", placeholder: isLeased ? "its lease" : expiration ? "unchanged" : "no expiry", ariaLabel: "TTL in seconds" });
-    this.left = el("span", { className: "faint" });
+    this.left = faint("span");
     this.text.addEventListener("keydown", (event) => {
       if ((event.ctrlKey || event.metaKey) && (event.key === "s" || event.key === "Enter")) { event.preventDefault(); save(this); }
     });
@@ -39,10 +39,10 @@ export class Edit {
     };
     this.element = el("div", {}, isBinary ? [download(key, null, value), el("p", {}, el("label", {}, "Replace it with ", this.input))] : this.text,
       el("p", { className: "actions" },
-        el("button", { type: "button", id: "save", className: "main", onclick: () => save(this) }, "Save"),
-        pretty(value) === value ? null : el("button", { type: "button", onclick: format }, "Format"),
+        button({ id: "save", className: "main", onclick: () => save(this) }, "Save"),
+        pretty(value) === value ? null : button({ onclick: format }, "Format"),
         el("label", {}, "TTL in seconds ", this.ttl, " ", this.left),
-        el("button", { type: "button", className: "danger", id: "delete", onclick: () => remove(this) }, "Delete")));
+        button({ className: "danger", id: "delete", onclick: () => remove(this) }, "Delete")));
     this.count();
   }
 

@@ -1,7 +1,7 @@
 // The first key of a new cluster: a form, and the same with curl.
 
 import { curl, inPath } from "./api.js";
-import { copy, el } from "./dom.js";
+import { button, copy, el } from "./dom.js";
 
 export class First {
   /** Calls `set` with a key and a value. */
@@ -25,7 +25,7 @@ export class First {
       el("h2", {}, "Set the first key"),
       el("form", { onsubmit: send, oninput: draw },
         el("label", {}, "Key", key), el("label", {}, "Value", value), el("button", { className: "main" }, "Set key")),
-      el("div", { className: "title" }, el("h2", {}, "Or with curl"), el("button", { type: "button", onclick: () => copy(code.textContent) }, "Copy")),
+      el("div", { className: "title" }, el("h2", {}, "Or with curl"), button({ onclick: () => copy(code.textContent) }, "Copy")),
       code);
     draw();
   }

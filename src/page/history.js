@@ -2,7 +2,7 @@
 
 import { ask, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
-import { el, peek } from "./dom.js";
+import { button, el, head, peek } from "./dom.js";
 import { isIn, what, when } from "./events.js";
 
 /** The number of changes that are loaded at a time. */
@@ -50,7 +50,7 @@ export function table(changes, { at, from }, go) {
     type: "radio", name: side, checked: pick[side] === change, ariaLabel: `${side === "from" ? "Compare" : "With"} #${change.index}`,
     onchange: () => { pick[side] = change; draw(); },
   });
-  const link = (index) => el("button", { type: "button", className: "plain", title: "Show all keys after this change", onclick: () => go({ at: index }) }, `#${index}`);
+  const link = (index) => button({ className: "plain", title: "Show all keys after this change", onclick: () => go({ at: index }) }, `#${index}`);
   const marked = { className: "current", "aria-current": "true" };
   const row = (change) => el("tr", at !== null && change === current ? marked : {},
     el("td", {}, changes.length > 1 ? [radio("from", change), radio("to", change)] : null),
@@ -61,7 +61,7 @@ export function table(changes, { at, from }, go) {
   const gap = () => el("tr", {}, el("td", { colSpan: 4, className: "faint" }, "…"));
   return el("div", {}, el("h2", {}, "History"),
     el("table", { className: "list", id: "changes" },
-      el("thead", {}, el("tr", {}, [changes.length > 1 ? "Compare" : "", "Index", "Change", "Time"].map((name) => el("th", {}, name)))),
+      head(changes.length > 1 ? "Compare" : "", "Index", "Change", "Time"),
       el("tbody", {}, changes.map((change) => [change.isAfterGap ? gap() : null, row(change)]).flat().filter((one) => one !== null))),
     changes.length > 1 || pick.from !== null ? differences : null);
 }

@@ -3,7 +3,7 @@
 import { account } from "./account.js";
 import { ask, binary, inPath, lines, streamed } from "./api.js";
 import { Directory } from "./directory.js";
-import { el, fill, isKubernetes, shown, time } from "./dom.js";
+import { button, el, faint, fill, isKubernetes, shown, time } from "./dom.js";
 import { download, Edit } from "./edit.js";
 import { before, isSystem } from "./events.js";
 import { First } from "./first.js";
@@ -107,7 +107,7 @@ export class Key {
   /** Renders the path of a key, with a link for each parent. */
   way(key, at) {
     if (key === ALL) return [at === null ? "Cluster" : "All keys"];
-    const link = (text, to, label = null) => el("button", { type: "button", className: "plain", ariaLabel: label, onclick: () => this.go({ key: to }) }, text);
+    const link = (text, to, label = null) => button({ className: "plain", ariaLabel: label, onclick: () => this.go({ key: to }) }, text);
     return [...ancestors(key).slice(1), key].flatMap((one) => {
       if (one === "/") return [isReadable(one) ? link("/", ALL, "All keys") : "/"];
       const [slash, text] = [below(parent(one)).slice(parent(one).length), shown(name(one), 300)];
@@ -119,8 +119,8 @@ export class Key {
   past(key, at, logged, isThere) {
     return el("div", { className: "then" }, el("span", {}, `State after #${at}`, logged ? [", ", time(logged)] : ""),
       // Any time before the first command leads to #0, and restoring that would delete every key.
-      isThere && at > 0 && account.root && !isSystem(key) ? el("button", { type: "button", id: "restore", onclick: () => this.writes.restore(key, at) }, "Restore this state…") : null,
-      el("button", { type: "button", onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
+      isThere && at > 0 && account.root && !isSystem(key) ? button({ id: "restore", onclick: () => this.writes.restore(key, at) }, "Restore this state…") : null,
+      button({ onclick: () => this.go({ at: null, from: null }) }, "Back to now"));
   }
 
   /** Renders the value, or the editor with its unsaved changes. */
@@ -129,7 +129,7 @@ export class Key {
     if (isFixed && binary(found.value)) return download(key, at, found.value);
     // The editor would reveal a Secret.
     if (isKubernetes(found.value) && !binary(found.value) && (isFixed || this.unmasked !== key)) {
-      return isFixed ? null : el("button", { type: "button", onclick: () => { this.unmasked = key; this.go({}); } }, "Edit");
+      return isFixed ? null : button({ onclick: () => { this.unmasked = key; this.go({}); } }, "Edit");
     }
     if (isFixed) return /^\s*[[{]/.test(found.value) ? decoded(found.value) : el("pre", { tabIndex: 0, id: "then" }, shown(found.value));
     if (this.edit?.key !== key || !this.edit.isTouched) {
@@ -143,14 +143,14 @@ export class Key {
     const isNow = at === null && !isSystem(key) && account.writes;
     const isAll = key === ALL;
     const isEmpty = !found.some((child) => !isAll || !isSystem(child.key));
-    const system = el("p", { className: "faint" }, "Machines, users and quotas are in the ",
-      el("button", { type: "button", className: "plain", onclick: () => this.go({ key: "/_etcd" }) }, "system keys"), ".");
+    const system = faint("p", "Machines, users and quotas are in the ",
+      button({ className: "plain", onclick: () => this.go({ key: "/_etcd" }) }, "system keys"), ".");
     if (isAll && at === null && isEmpty && next === null && account.writes) return [this.first.element, this.cluster.element, system];
     const remove = () => this.writes.removeDirectory(key, isEmpty);
     const [id, label] = hasValue ? ["delete-all", "Delete all"] : ["delete", "Delete"];
     const actions = isNow ? el("div", { className: "actions" },
-      el("button", { type: "button", onclick: () => this.writes.createIn(key) }, isAll ? "New key" : "New key here"),
-      isAll || key === "/" ? null : el("button", { type: "button", className: "danger", id, onclick: remove }, label)) : null;
+      button({ onclick: () => this.writes.createIn(key) }, isAll ? "New key" : "New key here"),
+      isAll || key === "/" ? null : button({ className: "danger", id, onclick: remove }, label)) : null;
     return [isAll && at === null ? this.cluster.element : null,
       el("div", { className: "title" }, el("h2", {}, "Keys"), actions),
       ...this.directory.list(found, at, next, signal), isAll ? system : null];
@@ -158,10 +158,10 @@ export class Key {
 
   missing(key, at, changes) {
     const was = changes.find((change) => change.action !== "SET");
-    return el("div", {}, el("p", { className: "faint" }, at === null ? "This key does not exist." : "This key did not exist."),
+    return el("div", {}, faint("p", at === null ? "This key does not exist." : "This key did not exist."),
       at === null ? el("p", { className: "actions" },
-        was ? el("button", { type: "button", className: "main", onclick: () => this.go({ at: before(was) }) }, "Show the last value") : null,
-        account.writes && el("button", { type: "button", onclick: () => this.writes.create(key, was?.prevValue) }, was ? "Create it again" : "Create it")) : null);
+        was ? button({ className: "main", onclick: () => this.go({ at: before(was) }) }, "Show the last value") : null,
+        account.writes && button({ onclick: () => this.writes.create(key, was?.prevValue) }, was ? "Create it again" : "Create it")) : null);
   }
 
   /** Renders the differences in a subtree between two points in time. */
@@ -175,12 +175,12 @@ export class Key {
         if (isSystem(key) || !isSystem(change.key)) changes.push(change);
         if (changes.length > CHANGED) break;
       }
-      const link = (changed) => el("button", { type: "button", className: "plain key", onclick: () => this.go({ key: changed }) }, shown(changed, 200));
+      const link = (changed) => button({ className: "plain key", onclick: () => this.go({ key: changed }) }, shown(changed, 200));
       const count = changes.length === 1 ? "1 key" : changes.length > CHANGED ? `more than ${CHANGED} keys` : `${changes.length} keys`;
       const details = changes.filter((it) => it.from && it.to && (isKubernetes(it.to) || /^[[{]|\n./.test(it.to))).slice(0, DETAILED)
         .flatMap((it) => [el("p", {}, link(it.key)), difference(it.from, it.to)]);
       return el("div", { id: "changed" }, el("h2", {}, `Compare #${from} with ${to === null ? "now" : `#${to}`}: ${count}`),
-        changes.length === 0 ? el("p", { className: "faint" }, "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link), details, command("GET", path, fields));
+        changes.length === 0 ? faint("p", "No difference.") : changeTable(changes.slice(0, CHANGED), CHANGED, link), details, command("GET", path, fields));
     } catch (error) {
       return error.name === "AbortError" ? null : el("p", { className: "bad" }, error.message);
     }

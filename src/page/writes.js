@@ -2,7 +2,7 @@
 
 import { ask, curl, inPath, lines } from "./api.js";
 import { difference } from "./compare.js";
-import { ask as dialog, copy, el, notify, peek, shown } from "./dom.js";
+import { ask as dialog, button, copy, el, head, notify, peek, shown } from "./dom.js";
 import { remaining } from "./edit.js";
 import { ALL, below, listedIn } from "./keys.js";
 import { leaseOf, swap } from "./leases.js";
@@ -11,7 +11,7 @@ import { load } from "./text.js";
 
 export function command(method, path, fields) {
   const text = curl(method, path, fields);
-  return el("p", { className: "curl" }, el("code", { title: text }, `$ ${text}`), el("button", { type: "button", onclick: () => copy(text) }, "Copy"));
+  return el("p", { className: "curl" }, el("code", { title: text }, `$ ${text}`), button({ onclick: () => copy(text) }, "Copy"));
 }
 
 /** Renders changed keys with their values before and after. */
@@ -20,7 +20,7 @@ export function changeTable(changes, most, name = (key) => shown(key, 200)) {
     el("td", { className: "value key" }, from === undefined ? "" : el("span", { className: "del" }, peek(from))),
     el("td", { className: "value key" }, to === undefined ? "" : el("span", { className: "add" }, peek(to))));
   const rest = changes.length > most ? el("tr", {}, el("td", { colSpan: 3, className: "faint" }, `and ${(changes.length - most).toLocaleString()} more`)) : "";
-  return el("table", { className: "list" }, el("thead", {}, el("tr", {}, ["Key", "Before", "After"].map((title) => el("th", {}, title)))),
+  return el("table", { className: "list" }, head("Key", "Before", "After"),
     el("tbody", {}, changes.slice(0, most).map(row), rest));
 }
 
@@ -184,7 +184,7 @@ export class Writes {
       notify(await revert().then((result) => (result?.changed === 0 ? "Nothing to undo." : "Undone."), (error) => error.message));
       this.go({ key });
     };
-    notify(message, el("button", { type: "button", id: "undo", onclick: back }, "Undo"));
+    notify(message, button({ id: "undo", onclick: back }, "Undo"));
   }
 }
 
