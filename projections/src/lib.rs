@@ -98,7 +98,7 @@ pub use model::system_keys::{
 };
 pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;
-pub use read_model::{FLUSH_COMMITS, FeedError, ModelError, ReadModel, feed};
+pub use read_model::{BookmarkSearch, FLUSH_COMMITS, FeedError, ModelError, ReadModel, feed};
 pub use redaction::{Redaction, Survey};
 pub use replay::ReplayError;
 pub use requests::Requests;

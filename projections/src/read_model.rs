@@ -2,10 +2,11 @@
 
 use std::error::Error;
 
-use etcd_log::{History, HistoryError};
+use etcd_log::{Digest, History, HistoryError};
 
 use crate::model::commit::Commit;
 use crate::model::position::Bookmark;
+use crate::model::system_keys::erasures_key;
 use crate::replay::ReplayError;
 use crate::state::State;
 
@@ -78,6 +79,45 @@ pub fn feed(log: History, model: &mut impl ReadModel) -> Result<State, FeedError
     result
 }
 
+/// The search for a bookmark among the commits of a replay.
+///
+/// From an erased digest up to the erasure, only positions are compared. A restore in between starts the
+/// digest again, so the replay has other digests than the cluster had before the log was redacted.
+#[derive(Clone, Debug)]
+pub struct BookmarkSearch {
+    wanted: Bookmark,
+    /// Whether a digest was erased since the last erasure.
+    is_redacted: bool,
+    is_found: bool,
+}
+
+impl BookmarkSearch {
+    /// Begins the search in a replay whose first state is at `start`.
+    pub fn new(wanted: Bookmark, start: Bookmark) -> Self {
+        let is_redacted = start.digest == Digest::ERASED;
+        Self { wanted, is_redacted, is_found: start.agrees_with(wanted) }
+    }
+
+    /// Returns whether the replay has reached the bookmark.
+    pub fn is_found(&self) -> bool {
+        self.is_found
+    }
+
+    /// Passes the next commit. Returns `false` if the history cannot contain the bookmark.
+    #[must_use]
+    pub fn advance(&mut self, commit: &Commit) -> bool {
+        self.is_redacted =
+            commit.digest == Digest::ERASED || (self.is_redacted && !is_erasure(commit));
+        self.is_found |= commit.bookmark().agrees_with(self.wanted)
+            || (self.is_redacted && commit.position == self.wanted.position);
+        self.is_found || commit.position < self.wanted.position
+    }
+}
+
+fn is_erasure(commit: &Commit) -> bool {
+    commit.changes.iter().any(|it| it.is_internal() && erasures_key().covers(&it.event().key))
+}
+
 struct Feeding<'m, M> {
     model: &'m mut M,
     resume_after: Bookmark,
@@ -88,21 +128,19 @@ struct Feeding<'m, M> {
 impl<M: ReadModel> Feeding<'_, M> {
     fn run(&mut self, log: History) -> Result<State, FeedError> {
         let (mut state, mut batches) = (State::new(1), log.into_iter());
-        let (start, unknown) = (self.resume_after, FeedError::UnknownBookmark(self.resume_after));
-        let mut has_resumed = start == state.bookmark();
+        let unknown = FeedError::UnknownBookmark(self.resume_after);
+        let mut search = BookmarkSearch::new(self.resume_after, state.bookmark());
         for batch in batches.by_ref() {
             for commit in state.commit_next(&batch?)? {
-                if has_resumed {
+                if search.is_found() {
                     self.apply(&commit)?;
-                } else if commit.bookmark().agrees_with(start) {
-                    has_resumed = true;
-                } else if commit.position >= start.position {
+                } else if !search.advance(&commit) {
                     return Err(unknown);
                 }
             }
         }
         batches.end().map_or(Ok(()), |end| state.compare_end(&end))?;
-        if has_resumed { Ok(state) } else { Err(unknown) }
+        if search.is_found() { Ok(state) } else { Err(unknown) }
     }
 
     fn apply(&mut self, commit: &Commit) -> Result<(), FeedError> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, RaftIndex};
-use etcd_projections::{Bookmark, Commit, Denied};
+use etcd_projections::{Bookmark, BookmarkSearch, Commit, Denied};
 use tokio::sync::mpsc;
 
 use super::fill::{ReplayStart, next_entry};
@@ -95,7 +95,7 @@ impl Past {
         let _permit = self.limits.replays.acquire().await;
         let (end, erased) = (next_entry(self.published.applied()), self.erased());
         let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
-        let mut has_resumed = state.state().bookmark().agrees_with(after);
+        let mut search = BookmarkSearch::new(after, state.state().bookmark());
         let mut replay = Replay::new(state, self.log.read(next_entry(applied)..end));
         while let Some(entry) = replay.next().await? {
             if self.published.erasures().last() > erased.max(after.position.index) {
@@ -104,11 +104,9 @@ impl Past {
             }
             let mut commits = Vec::new();
             for commit in entry.commits {
-                if has_resumed {
+                if search.is_found() {
                     commits.push(Arc::new(commit));
-                } else if commit.bookmark().agrees_with(after) {
-                    has_resumed = true;
-                } else if commit.position >= after.position {
+                } else if !search.advance(&commit) {
                     return Err(CommitsError::UnknownBookmark(after));
                 }
             }

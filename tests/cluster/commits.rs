@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
 use crate::support::users::{ALICE, ROOT, enable_auth};
-use crate::support::{Server, eventually};
+use crate::support::{Server, etcd, eventually};
 
 /// Keeps every commit, and fails once it has flushed one that sets the key `/end`.
 #[derive(Clone, Default)]
@@ -114,6 +114,34 @@ fn bookmark_of_another_history_is_refused() {
     let ended = feed(History::open(dirs[1].path()).unwrap(), &mut model).unwrap_err();
     assert!(matches!(ended, FeedError::UnknownBookmark(_)), "{ended}");
     assert_eq!(one.get("/v1/commits?after=7").status, 400);
+}
+
+/// The replay of the redacted log starts its digest again at the restore.
+#[test]
+fn bookmark_of_a_restored_cluster_outlives_an_erasure() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for value in ["secret", "new"] {
+        server.post("/v1/keys/pw", &[("value", value)]);
+    }
+    server.stop("-TERM");
+    let recovered = etcd(&["recover", "--force-new-cluster", "-d"]).arg(dir.path()).output();
+    assert!(recovered.unwrap().status.success());
+    let mut server = Server::start(dir.path());
+    server.post("/v1/keys/end", &[("value", "x")]);
+    let mut model = Commits::default();
+    model.follow(vec![server.url.clone()]).join().unwrap();
+    server.post("/v1/erase/pw", &[]);
+    server.wait_for_log("from all files");
+    let resumed = server.lines(&format!("/v1/commits?after={}", model.bookmark()), &[]).next();
+    assert!(resumed.as_ref().unwrap().starts_with(r#"{"commit""#), "{resumed:?}");
+    server.stop("-TERM");
+    let ended = feed(History::open(dir.path()).unwrap(), &mut model).unwrap_err();
+    assert!(matches!(ended, FeedError::Model(_)), "{ended}");
+    // From the erasure on, digests are compared again.
+    model.0.lock().unwrap().last_mut().unwrap().digest.0 ^= 1;
+    let ended = feed(History::open(dir.path()).unwrap(), &mut model).unwrap_err();
+    assert!(matches!(ended, FeedError::UnknownBookmark(_)), "{ended}");
 }
 
 #[test]
