@@ -8,13 +8,12 @@ use etcd_projections::{KeyChange, Permission};
 use super::Reply;
 use super::lease::lease_id;
 use super::range::{self, Query, ResponseLimits, guarded_range, key_value, range_of, signed};
-use super::txn;
 use super::txn_response::Responder;
 use super::wire::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
-use super::{cap_timeout, error};
+use super::{cap_timeout, error, txn, txn_past};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Client, Freshness, PastError, RangeView, ReadPermit};
 use crate::state::published::StateGuard;
@@ -176,14 +175,17 @@ pub(super) async fn delete_range(
 /// Executes a transaction.
 pub(super) async fn txn(
     client: &Client,
-    request: TxnRequest,
+    mut request: TxnRequest,
     timeout: Duration,
 ) -> Result<Reply<TxnResponse>, Failure> {
     let converted = txn::convert(&request)?;
     let reads = txn::reads(&request);
     client.require(&txn::empty_deletions(&request), timeout).await?;
     let has_writes = txn::has_writes(&converted);
-    let receipt = if has_writes {
+    let receipt = if has_writes && txn_past::has_reads(&request) {
+        // Boxed: this is rare, and otherwise the future of each transaction would be larger.
+        Box::pin(txn_past::execute(client, &mut request, &reads, timeout)).await?
+    } else if has_writes {
         client.execute(converted, &reads, timeout).await?
     } else {
         let is_stale = txn::is_serializable(&request);

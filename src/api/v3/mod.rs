@@ -33,6 +33,7 @@ mod roles;
 mod snapshot;
 mod streams;
 mod txn;
+mod txn_past;
 mod txn_response;
 mod users;
 mod watch;
