@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use etcd_log::{EventNumber, Index};
+use etcd_log::{EventNumber, Index, Revision};
 use etcd_projections::{Denied, Position, Skipped};
 
 use crate::state::replay::ReplayError;
@@ -40,7 +40,10 @@ pub enum WatchError {
     NoStore,
     /// The next change has a value that is erased.
     #[error("a value of the next change is erased")]
-    Erased,
+    Erased {
+        /// The revision from which a new watch misses no readable change.
+        next: Revision,
+    },
     /// The client has lost its permission to read the events.
     #[error(transparent)]
     Denied(#[from] Denied),

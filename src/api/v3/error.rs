@@ -118,7 +118,9 @@ impl From<WatchError> for Failure {
         match error {
             WatchError::Shutdown => STOPPED,
             WatchError::Denied(denied) => denied.into(),
-            WatchError::Erased | WatchError::Gone { .. } | WatchError::Restored { .. } => COMPACTED,
+            WatchError::Erased { .. } | WatchError::Gone { .. } | WatchError::Restored { .. } => {
+                COMPACTED
+            }
             WatchError::Log(_) | WatchError::NoStore => NOT_STORED,
         }
     }

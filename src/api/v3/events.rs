@@ -53,15 +53,24 @@ impl Options {
         parts
     }
 
-    /// Returns whether the event of a change would have an erased value.
-    pub(super) fn needs_erased(self, change: &KeyChange) -> bool {
-        let values = &change.event().change;
-        let previous = values.prev().filter(|_| self.shows_previous(change));
-        self.wants(change) && values.value().into_iter().chain(previous).any(Value::is_erased)
+    /// Removes all changes from the first revision on that would show an erased value. If there is one,
+    /// returns the revision after it and after those like it that follow directly.
+    pub(super) fn truncate_at_erased(self, changes: &mut Vec<KeyChange>) -> Option<Revision> {
+        let needs_erased = |change: &KeyChange| {
+            self.wants(change) && change.event().change.value().is_some_and(Value::is_erased)
+        };
+        let first = changes.iter().find(|change| needs_erased(change))?.revision();
+        let rest = changes.split_off(changes.partition_point(|change| change.revision() < first));
+        let revisions = rest.chunk_by(|one, next| one.revision() == next.revision());
+        let last = revisions.take_while(|revision| revision.iter().any(needs_erased)).last();
+        Some(last.map_or(first, |last| last[0].revision()).next())
     }
 
+    /// An erased previous value is omitted, like a compacted one.
     fn shows_previous(self, change: &KeyChange) -> bool {
-        self.prev_kv && Some(change.revision()) > self.compacted
+        self.prev_kv
+            && Some(change.revision()) > self.compacted
+            && !change.event().change.prev().is_some_and(Value::is_erased)
     }
 
     fn wants(self, change: &KeyChange) -> bool {

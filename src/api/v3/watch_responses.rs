@@ -43,11 +43,13 @@ impl<'s> WatchResponses<'s> {
     ) -> Result<bool, WatchError> {
         let mut is_unfinished = false;
         loop {
-            if changes.iter().any(|change| options.needs_erased(change)) {
-                return Err(WatchError::Erased);
+            let after_erased = options.truncate_at_erased(&mut changes);
+            if let Some(next) = after_erased.filter(|_| changes.is_empty()) {
+                return Err(WatchError::Erased { next });
             }
             *sent = changes.last().map_or(*sent, KeyChange::revision);
-            let (header, continues) = (header(self.client, *sent), watch.continues_revision());
+            let header = header(self.client, *sent);
+            let continues = after_erased.is_none() && watch.continues_revision();
             let mut parts = options.split(&changes);
             if parts.is_empty() && is_unfinished && !continues {
                 // The filters have left nothing for the last fragment.
@@ -65,7 +67,7 @@ impl<'s> WatchResponses<'s> {
             }
             if !continues {
                 watch.release_returned();
-                return Ok(true);
+                return after_erased.map_or(Ok(true), |next| Err(WatchError::Erased { next }));
             }
             changes = watch.next().await?;
         }
