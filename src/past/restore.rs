@@ -238,7 +238,9 @@ impl Past {
         let now = self.published.now();
         match now.state.requests().get(by.as_ref(), id, now.state.position().time) {
             None => Ok(None),
-            Some(first) if first.request.hash == *hash => Ok(Some(Restored::again(first))),
+            Some(first) if first.request.hash.agrees_with(*hash) => {
+                Ok(Some(Restored::again(first)))
+            }
             Some(_) => Err(PastError::Refused(Refusal::RequestIdUsed)),
         }
     }
