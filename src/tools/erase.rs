@@ -171,7 +171,14 @@ pub async fn retain(
     if seconds.is_some() {
         warn_of_star(prefix);
     }
-    Ok(writeln!(out, "retention of {}*: {}", Printable(prefix), age(seconds))?)
+    let age = age(seconds);
+    // The unit could be taken for months.
+    let in_words = match age.strip_suffix('m') {
+        Some("1") => " (1 minute)".to_owned(),
+        Some(count) => format!(" ({count} minutes)"),
+        None => String::new(),
+    };
+    Ok(writeln!(out, "retention of {}*: {age}{in_words}", Printable(prefix))?)
 }
 
 /// Prints the retention settings.
