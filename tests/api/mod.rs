@@ -2,6 +2,7 @@
 //! subtrees, the past, idempotent writes, TLS and users.
 
 mod concurrent_restores;
+mod erased;
 mod errors;
 mod exact_keys;
 mod health;
