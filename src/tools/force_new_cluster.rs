@@ -12,6 +12,7 @@
 //! The cluster gets a new ID, so that lost machines that come back are not taken for members.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use etcd_log::{ClusterId, Index, LogStorage as _, RaftIndex, Wal};
@@ -20,6 +21,7 @@ use etcd_projections::State;
 use super::log::ToolError;
 use super::new_cluster::{LogWriter, NewCluster, report_founder};
 use super::previous_tls::PreviousTls;
+use crate::backup::commands_of;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::recovery::start_state;
@@ -51,6 +53,7 @@ pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), ToolError> {
     };
     let mut log = LogWriter::open(&data_dir, identity.node)?;
     let survived = replay(&data_dir, &log.wal)?;
+    let unfetched = unfetched(&log.wal);
     let state = &survived.state;
     let tls = PreviousTls::of(state.machines().iter());
     tls.keep_in(&data_dir)?;
@@ -64,8 +67,24 @@ pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), ToolError> {
     log.begin(state.machines().iter().find(|machine| machine.node == identity.node))?;
     log.close(cluster.batches(state, &identity))?;
     data_dir.restore_ownership();
+    if let Some(commands) = unfetched {
+        tracing::warn!(
+            "this machine lacks the commands {} to {last}, which it was still fetching, so the history up to {last} is lost; current keys are complete, and a backup may have that history",
+            commands.start(),
+            last = commands.end()
+        );
+    }
     report(out, &survived, &identity, dir)?;
     Ok(tls.report(dir, out)?)
+}
+
+/// Returns the commands between the sealed files and a checkpoint that the machine has received.
+fn unfetched(wal: &Wal) -> Option<RangeInclusive<Index>> {
+    let state = wal.state();
+    state.missing?;
+    let newest = wal.files().into_iter().rev().find_map(|file| file.sealed);
+    let sealed = newest.and_then(|path| Some(commands_of(path.file_name()?.to_str()?)?.1));
+    Some(sealed.unwrap_or_default().next()..=state.oldest.1).filter(|gap| !gap.is_empty())
 }
 
 /// Replays the whole log, including entries that may not be committed.
