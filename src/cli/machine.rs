@@ -65,7 +65,10 @@ impl MachineCommand {
             }
             Self::Lead { name, cluster } => (MachineChange::Lead, name, cluster),
             Self::Promote { name, cluster } => (MachineChange::Promote, name, cluster),
-            Self::Remove { name, cluster } => (MachineChange::Remove, name, cluster),
+            Self::Remove { name, cluster } => {
+                let mut client = cluster.endpoint()?;
+                return wait(async |out| machines::remove(&mut client, &name, out).await);
+            }
         };
         let mut client = cluster.endpoint()?;
         wait(async |out| machines::change(&mut client, change, &name, out).await)

@@ -1,14 +1,19 @@
 //! The details of this machine and of the others, for `etcd status`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use etcd_log::NodeId;
+use etcd_log::{Index, NodeId};
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
 
 use super::Node;
 use crate::backup::BackupTask;
-use crate::peers::{BackupAge, Details, ErasureStatus, Request, Response};
+use crate::peers::{BackupAge, Details, ErasureStatus, Request, Response, history_lost_with};
 use crate::replica::data_limit::Usage;
+use crate::retention::HistoryStatus;
+use crate::util::task;
 
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,6 +28,39 @@ impl Node {
             Ok(Response::Details(details)) => Some(details),
             Ok(_) | Err(_) => None,
         }
+    }
+
+    /// Runs the removal of a machine. The leader then logs the history that only that one had. It asks the
+    /// machines meanwhile, so that the removal waits for none of them.
+    pub(super) async fn logging_lost_history<T, E>(
+        &self,
+        name: &Arc<str>,
+        removal: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let is_removed = *name == self.inner.members.name_of(self.inner.consensus.me());
+        let keeps_all = !is_removed && self.inner.past.oldest() <= Index(1);
+        if !self.inner.consensus.leads() || keeps_all {
+            return removal.await;
+        }
+        let (succeeded, success) = oneshot::channel();
+        let machines = self.inner.published.machines();
+        let this = self.clone();
+        let name = Arc::clone(name);
+        task::spawn(async move {
+            let this = &this;
+            let asked = machines.iter().map(|machine| async move {
+                Some((machine.name.to_string(), this.details_of(machine.node).await?))
+            });
+            let details = join_all(asked).await.into_iter().flatten().collect();
+            if let Some(warning) = history_lost_with(&name, details)
+                && success.await.is_ok()
+            {
+                tracing::warn!("{warning}");
+            }
+        });
+        let removed = removal.await?;
+        let _has_no_warning = succeeded.send(());
+        Ok(removed)
     }
 
     /// Returns the details of this machine.
@@ -54,7 +92,19 @@ impl Node {
             faults: faults.chain(damaged).chain(self.data_limit_fault()).chain(unerased).collect(),
             warnings: self.warnings(),
             erasure: self.erasure_status(),
+            history: Some(Box::new(self.history_status())),
         }
+    }
+
+    /// Returns the kept history. Its status is renewed once a second, and must not claim what a machine
+    /// lacks that has just joined.
+    pub(super) fn history_status(&self) -> HistoryStatus {
+        let status = self.inner.past.history_status();
+        let oldest_index = self.inner.past.oldest();
+        if oldest_index > status.oldest_index {
+            return HistoryStatus { oldest_index, oldest_time: None, ..status };
+        }
+        status
     }
 
     fn erasure_status(&self) -> Option<ErasureStatus> {
@@ -63,6 +113,7 @@ impl Node {
         Some(ErasureStatus {
             newest: erasures.last(),
             done: self.erased(),
+            due_seconds: self.inner.past.erasure_due().map(|due| due.as_secs()),
             backup: backup.as_ref().map(|backup| backup.done),
             backup_obstacle: backup.and_then(|backup| backup.obstacle),
         })

@@ -106,6 +106,7 @@ impl Client {
     /// within `timeout`.
     pub async fn leave(&self, name: &Arc<str>, timeout: Duration) -> Result<(), LeaveError> {
         let by = self.author(&self.node.current().state);
-        self.node.inner.members.remove(name, by, timeout).await
+        let removal = Box::pin(self.node.inner.members.remove(name, by, timeout));
+        self.node.logging_lost_history(name, removal).await
     }
 }

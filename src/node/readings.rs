@@ -7,6 +7,7 @@ use etcd_projections::Quota;
 
 use super::Node;
 use crate::metrics::{Metrics, Readings};
+use crate::retention::HistoryLimit;
 
 impl Node {
     /// Returns the counters and histograms of this machine.
@@ -19,6 +20,7 @@ impl Node {
         let mut read = Readings::new(self.inner.consensus.leader().is_some());
         self.read_server(&mut read);
         self.read_state(&mut read);
+        self.read_history(&mut read);
         read
     }
 
@@ -99,6 +101,31 @@ impl Node {
         read.seconds("etcd_expiry_lag_seconds", help, late);
         let help = "Whether writes are refused because the disk is nearly full.";
         read.flag("etcd_disk_is_short", help, inner.disk.is_low());
+    }
+
+    /// Reads how far back this machine can read, and why.
+    fn read_history(&self, read: &mut Readings) {
+        let history = self.history_status();
+        if let Some(time) = history.oldest_time {
+            let help = "Unix time from which on all changes can be read.";
+            read.count("etcd_log_oldest_time_seconds", help, time.timestamp().unsigned_abs());
+        }
+        let limit = match history.limit {
+            HistoryLimit::None => "none",
+            HistoryLimit::Retain => "retain",
+            HistoryLimit::Disk => "disk",
+            HistoryLimit::Backup => "backup",
+            HistoryLimit::Fetching => "fetching",
+            HistoryLimit::Unavailable => "unavailable",
+        };
+        read.fact(
+            "etcd_log_history_limit",
+            "Why the history begins where it does.",
+            "limit",
+            limit,
+        );
+        let help = "Whether the disk has room for the history that --retain asks for.";
+        read.flag("etcd_log_retain_fits", help, history.shortfall.is_none());
     }
 }
 

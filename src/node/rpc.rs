@@ -73,7 +73,9 @@ impl Handler for Node {
             Request::Admit { .. } | Request::Authorities { .. } => {
                 Err(PeerRefusal::Impossible("secrets are only sent over TLS".to_owned()))
             }
-            Request::Leave { name, by } => members.handle_leave(&name, by).await,
+            Request::Leave { name, by } => {
+                self.logging_lost_history(&name, Box::pin(members.handle_leave(&name, by))).await
+            }
             Request::Move { machine } => members.handle_move(incoming.from, machine).await,
             Request::Removed => members.handle_removal_notice().await,
             Request::Knows { node } => Ok(members.handle_knows(incoming.from, node).await),

@@ -9,6 +9,8 @@ use chrono::{DateTime, Utc};
 use etcd_log::Index;
 use serde::{Deserialize, Serialize};
 
+use crate::retention::{HistoryLimit, HistoryStatus};
+
 /// The details of a machine. The API shows them in the same form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -30,6 +32,26 @@ pub struct Details {
     /// How far it is with the erasures; absent if it knows of none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erasure: Option<ErasureStatus>,
+    /// How far back it can read; absent in earlier versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<Box<HistoryStatus>>,
+}
+
+/// Describes the history that a cluster loses with a machine, from the details of those that have responded.
+pub fn history_lost_with(name: &str, mut machines: BTreeMap<String, Details>) -> Option<String> {
+    let removed = machines.remove(name).and_then(|details| details.history);
+    let others = machines.into_values().filter_map(|details| details.history);
+    let longest = others.min_by_key(|history| history.oldest_index)?;
+    let last = Index(longest.oldest_index.0.checked_sub(1)?);
+    match removed.map(|history| history.oldest_index) {
+        Some(first) if first <= last => Some(format!(
+            "only machine {name} is known to have the history from {first} to {last}; keep its data directory or its backup to read that"
+        )),
+        None if longest.limit == HistoryLimit::Fetching => Some(format!(
+            "machine {name} may be the only one with the history up to {last}, which is still being fetched; keep its data directory or its backup to read that"
+        )),
+        _ => None,
+    }
 }
 
 /// How far a machine is with the erasures, each of which is named by its command.
@@ -44,6 +66,9 @@ pub struct ErasureStatus {
     pub backup: Option<Index>,
     /// Why that backup is not clean, if an operator has to act.
     pub backup_obstacle: Option<String>,
+    /// The time until it cleans its files, if it has postponed that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub due_seconds: Option<u64>,
 }
 
 /// The age of a continuous backup.
@@ -56,4 +81,26 @@ pub struct BackupAge {
     pub interval_seconds: u64,
     /// Whether no backup has succeeded since the machine's start.
     pub pending: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_is_lost_only_if_no_other_machine_has_it() {
+        let lost = |machines: &[(&str, u64)], limit| {
+            let details = machines.iter().map(|&(name, oldest)| {
+                let oldest_index = Index(oldest);
+                let history = HistoryStatus { oldest_index, limit, ..HistoryStatus::default() };
+                (name.to_owned(), Details { history: Some(history.into()), ..Details::default() })
+            });
+            history_lost_with("a", details.collect()).unwrap_or_default()
+        };
+        assert!(lost(&[("a", 1), ("b", 9), ("c", 5)], HistoryLimit::Disk).contains("#1 to #4"));
+        assert_eq!(lost(&[("a", 5), ("b", 9), ("c", 5)], HistoryLimit::Disk), "");
+        assert_eq!(lost(&[("a", 5)], HistoryLimit::Disk), "");
+        assert_eq!(lost(&[("b", 9)], HistoryLimit::Disk), "");
+        assert!(lost(&[("b", 9)], HistoryLimit::Fetching).contains("up to #8"));
+    }
 }

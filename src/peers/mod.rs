@@ -34,7 +34,7 @@ pub use client::Peers;
 pub(crate) use client::is_from_expected;
 pub use connection_slots::{ConnectionSlot, ConnectionSlots};
 pub use conversation::{Conversation, Part};
-pub use details::{BackupAge, Details, ErasureStatus};
+pub use details::{BackupAge, Details, ErasureStatus, history_lost_with};
 pub use encoding::{decode_entries, encode_entries, split_entries};
 pub use error::CallError;
 pub use frame::{Frame, FrameError, MAX_BYTES, VERSION as PROTOCOL_VERSION};

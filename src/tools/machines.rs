@@ -1,6 +1,7 @@
 //! `etcd machine`: lists and changes the machines of a running cluster.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use etcd_follow::{Client, ClientError, Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -8,8 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{RequestError, ask};
 use super::table;
-use crate::peers::Details;
+use crate::peers::{Details, history_lost_with};
 use crate::util::printable::Printable;
+
+/// How long a removal waits to learn which history the machines have.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a machine command fails.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +105,32 @@ pub async fn list(client: &mut Client, out: &mut impl Write) -> Result<(), Machi
     });
     let titles = ["NAME", "ID", "ROLE", "PEERS", "CLIENTS", "INDEX", "LAG"];
     Ok(table::write(out, titles, rows)?)
+}
+
+/// Removes a machine, and warns if history leaves the cluster with it.
+///
+/// # Errors
+///
+/// As [`change`].
+pub async fn remove(
+    client: &mut Client,
+    name: &str,
+    out: &mut impl Write,
+) -> Result<(), MachineError> {
+    // A removed machine no longer responds.
+    let lost = tokio::time::timeout(DETAILS_TIMEOUT, lost_history(client.clone(), name)).await;
+    change(client, MachineChange::Remove, name, out).await?;
+    if let Ok(Some(warning)) = lost {
+        tracing::warn!("{}", Printable(warning));
+    }
+    Ok(())
+}
+
+async fn lost_history(mut client: Client, name: &str) -> Option<String> {
+    let request = Request::new(Method::GET, "/v1/machines?detail=true&verbose=true");
+    let response = ask(&mut client, request).await.ok()?;
+    let rows: Vec<MachineRow> = serde_json::from_slice(&response.body).ok()?;
+    history_lost_with(name, rows.into_iter().filter_map(|it| Some((it.name, it.status?))).collect())
 }
 
 /// Makes a machine the leader, promotes it, or removes it.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use bytesize::ByteSize;
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_follow::{Client, Method, Request, Response};
 use etcd_log::Index;
 use serde::Serialize;
@@ -17,6 +17,7 @@ use super::keys::KeyError;
 use super::machines::MachineRow;
 use super::table;
 use crate::peers::{BackupAge, Details};
+use crate::retention::{HistoryLimit, HistoryStatus};
 use crate::util::printable::Printable;
 
 const DAY: i64 = 24 * 3600;
@@ -121,13 +122,16 @@ impl ClusterStatus {
         let leader = machines.iter().find(|it| is_leader(it) && outage.is_none());
         let newest = machines.iter().filter(|it| it.status.is_some()).max_by_key(|it| it.index);
         let details = machines.iter().filter_map(|it| it.status.as_ref());
+        let shortfalls = machines.iter().filter_map(|machine| {
+            Some(format!("{}: {}", machine.name, history_of(machine)?.shortfall.as_ref()?))
+        });
         Ok(Self {
             cluster: response.cluster().unwrap_or_default().to_string(),
             health,
             reported_by: response.url,
             leader: leader.map(|leader| leader.name.clone()),
             authentication: newest.and_then(|it| Some(it.status.as_ref()?.authentication)),
-            warnings: details.flat_map(|it| it.warnings.clone()).collect(),
+            warnings: details.flat_map(|it| it.warnings.clone()).chain(shortfalls).collect(),
             machines,
             problems,
         })
@@ -180,6 +184,7 @@ impl ClusterStatus {
         let now = Utc::now();
         table::write(out, titles, self.machines.iter().map(|machine| cells(machine, now)))?;
         write_erasure(&self.machines, out)?;
+        write_history(&self.machines, out)?;
         if !self.problems.is_empty() || !self.warnings.is_empty() {
             writeln!(out)?;
         }
@@ -211,9 +216,47 @@ fn write_erasure(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()>
             (Some(done), None) => format!(", backup not clean yet{}", so_far(done)),
             (Some(done), Some(why)) => format!(", backup not clean{}: {why}", so_far(done)),
         };
-        writeln!(out, "  {}: {files}{}", Printable(&machine.name), Printable(backup))?;
+        let due =
+            status.due_seconds.map(|due| format!("; cleaning is due in {}", duration_text(due)));
+        let due = due.unwrap_or_default();
+        writeln!(out, "  {}: {files}{}{due}", Printable(&machine.name), Printable(backup))?;
     }
     Ok(())
+}
+
+/// Writes how far back each machine can read, unless none reports that.
+fn write_history(machines: &[MachineRow], out: &mut dyn Write) -> io::Result<()> {
+    if machines.iter().all(|machine| history_of(machine).is_none()) {
+        return Ok(());
+    }
+    writeln!(out, "\nhistory")?;
+    for machine in machines.iter().filter(|machine| machine.role != "unstarted") {
+        let text = history_of(machine).map_or_else(|| "not reported".to_owned(), history_text);
+        writeln!(out, "  {}: {}", Printable(&machine.name), Printable(text))?;
+    }
+    Ok(())
+}
+
+fn history_of(machine: &MachineRow) -> Option<&HistoryStatus> {
+    machine.status.as_ref()?.history.as_deref()
+}
+
+fn history_text(history: &HistoryStatus) -> String {
+    let limit = match history.limit {
+        HistoryLimit::None => "complete",
+        HistoryLimit::Retain => &format!("limited by --retain {}", history.retain),
+        HistoryLimit::Disk => "limited by the disk",
+        HistoryLimit::Backup => "kept until the backup has it",
+        HistoryLimit::Fetching => "fetching older history",
+        HistoryLimit::Unavailable => "no older history is available",
+    };
+    // Rounded up, so that a read at the printed time succeeds.
+    let time = history.oldest_time.and_then(|time| {
+        let fraction = i64::from(time.timestamp_subsec_nanos() > 0);
+        DateTime::from_timestamp(time.timestamp() + fraction, 0)
+    });
+    let time = time.map(|time| format!(" at {}", time.to_rfc3339_opts(SecondsFormat::Secs, true)));
+    format!("since {}{}, {limit}", history.oldest_index, time.unwrap_or_default())
 }
 
 /// Lists the machines with their details.
@@ -337,6 +380,22 @@ mod tests {
                              "clientUrl": "", "status": status});
         let now = "2026-01-10T00:00:00Z".parse().unwrap();
         problems_of(&serde_json::from_value(machine).unwrap(), now)
+    }
+
+    #[test]
+    fn postponed_cleaning_and_the_start_of_the_history_are_shown() {
+        let erasure = json!({"newest": 57, "done": 41, "dueSeconds": 18_000});
+        let history =
+            json!({"oldestIndex": 9, "oldestTime": "2026-01-10T00:00:00.2Z", "limit": "disk"});
+        let machine = json!({"name": "one", "id": "1", "role": "leader", "peerUrl": "",
+                             "clientUrl": "", "status": {"erasure": erasure, "history": history}});
+        let machines = [serde_json::from_value(machine).unwrap()];
+        let mut out = Vec::new();
+        write_erasure(&machines, &mut out).unwrap();
+        write_history(&machines, &mut out).unwrap();
+        let expected = "\nerasure #57\n  one: in progress (#41 is done); cleaning is due in 5h\n\
+                        \nhistory\n  one: since #9 at 2026-01-10T00:00:01Z, limited by the disk\n";
+        assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 
     #[test]

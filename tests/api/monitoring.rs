@@ -11,7 +11,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use crate::support::cluster::Cluster;
-use crate::support::{Server, WAIT_TIMEOUT, agent};
+use crate::support::{Server, WAIT_TIMEOUT, agent, eventually};
 
 /// Parses the text format. Returns the type of each metric and the value of each line.
 fn read(text: &str) -> (BTreeMap<&str, &str>, BTreeMap<&str, f64>) {
@@ -78,6 +78,9 @@ fn metrics_used_by_alerts_and_dashboard_exist() {
     cluster.server(leader).put("/v1/keys/a", &[("value", "x")]);
     let dir = TempDir::new().unwrap();
     let secured = Server::start_with(dir.path(), &["-c", "0", "-s", "0", "--peer-auto-tls"]);
+    eventually("the history has a start", || {
+        cluster.server(leader).get("/metrics").body.contains("etcd_log_oldest_time_seconds")
+    });
     let metrics = [cluster.server(leader), &secured].map(|server| server.get("/metrics").body);
     let types: BTreeMap<_, _> = metrics.iter().flat_map(|text| read(text).0).collect();
     for file in ["alerts.yml", "dashboard.json"] {

@@ -14,6 +14,7 @@ mod following;
 mod forged_messages;
 mod founding;
 mod handover;
+mod history_reports;
 mod join_tokens;
 mod last_release;
 mod lasting_faults;

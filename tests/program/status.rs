@@ -99,7 +99,8 @@ fn backup_has_no_age_until_one_has_succeeded() {
     let to = format!("--backup-to={}/backups", obstacle.display());
     let args = ["-c", "0", "-s", "0", "--backup-interval=1s", &to];
     let server = Server::start_with(&dir.path().join("data"), &args);
-    let cell = || text(&["-u", &server.url], 0).split_whitespace().nth_back(1).unwrap().to_owned();
+    let row = || text(&["-u", &server.url], 0).lines().nth(6).unwrap().to_owned();
+    let cell = || row().split_whitespace().nth_back(1).unwrap().to_owned();
     assert_eq!(cell(), "pending");
     std::fs::remove_file(&obstacle).unwrap();
     eventually("the backup has an age", || cell().ends_with('s'));
