@@ -1,7 +1,7 @@
 // The machines of the cluster, in the header and in the overview, with size and rates.
 
 import { ask } from "./api.js";
-import { el, head } from "./dom.js";
+import { el, faint, head, time } from "./dom.js";
 
 const ROLES = {
   leader: "orders all writes",
@@ -11,6 +11,22 @@ const ROLES = {
   unstarted: "was added, and has not started yet",
   unreachable: "does not respond",
 };
+
+/** Shows how far back a machine can read, what limits that, and when it removes erased values from its files. */
+function past({ history, erasure }) {
+  if (!history) return "–";
+  const { oldestIndex, oldestTime, limit, retain, shortfall } = history;
+  const limits = {
+    none: "complete",
+    retain: `limited by --retain ${retain}`,
+    disk: "limited by the disk",
+    backup: "kept until the backup has it",
+    fetching: "fetching older history",
+  };
+  const due = erasure?.dueSeconds;
+  return [oldestTime ? time(oldestTime) : `#${oldestIndex}`, faint("div", limits[limit] ?? "no older history is available"),
+    shortfall && el("b", {}, shortfall), due >= 0 && faint("div", `cleaning of erased values is due in ${Math.ceil(due / 60)} min`)];
+}
 
 export function size(count) {
   const unit = Math.min(Math.floor(Math.log2(Math.max(count, 1)) / 10), 4);
@@ -40,7 +56,7 @@ export class Cluster {
     this.changes = fact("Changes");
     this.requests = fact("Requests", "Requests to this machine");
     this.element = el("div", { id: "cluster" }, this.facts,
-      el("table", { className: "list" }, head("Machine", "Role", "Lag", "Address"), this.rows));
+      el("table", { className: "list" }, head("Machine", "Role", "Lag", "Address", "History since"), this.rows));
   }
 
   /** Reloads the machines, and the numbers of the overview while it is visible. */
@@ -50,7 +66,7 @@ export class Cluster {
 
   async machines() {
     try {
-      const machines = await (await ask("GET", "/v1/machines", { detail: true })).json();
+      const machines = await (await ask("GET", "/v1/machines", { detail: true, verbose: this.element.isConnected })).json();
       this.list.replaceChildren(...machines.map(({ name, role, lag, clientUrl }) =>
         el("li", { className: role, title: `${clientUrl}: ${ROLES[role] ?? role}` },
           el("b", {}, name), ` ${role}`, lag > 0 ? ` · lag ${lag.toLocaleString()}` : "")));
@@ -60,10 +76,11 @@ export class Cluster {
     }
   }
 
-  machine({ name, role, lag, index, clientUrl }) {
+  machine({ name, role, lag, index, clientUrl, status }) {
     const delay = lag === undefined ? "–" : lag === 0 ? "none" : `${lag.toLocaleString()} commands`;
     return el("tr", {}, el("td", {}, el("b", {}, name)), el("td", {}, el("span", { className: `role ${role}`, title: ROLES[role] ?? null }, role)),
-      el("td", { title: index === undefined ? null : `has applied #${index}` }, delay), el("td", { className: "key" }, clientUrl));
+      el("td", { title: index === undefined ? null : `has applied #${index}` }, delay), el("td", { className: "key" }, clientUrl),
+      el("td", {}, past(status ?? {})));
   }
 
   /** Reads size and rates from the metrics of this machine, which some users may not read. */

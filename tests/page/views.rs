@@ -48,6 +48,7 @@ fn cluster_is_shown_with_roles_sizes_and_latest_changes() {
         ));
     }
     window.until("document.querySelectorAll('#cluster tbody tr').length === 3");
+    window.until("document.querySelector('#cluster td time + div')?.textContent === 'complete'");
     window.until("document.querySelector('#cluster .facts').textContent.match(/Data\\d+ B/)");
     window.until("document.querySelector('#children tbody tr time')");
     window.until(&format!("{EVENTS}.includes('/app/port')"));
