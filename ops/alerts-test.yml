@@ -91,6 +91,25 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="EtcdDiskFull", alertstate="firing", instance="a", severity="page"}', value: 1}
 
+  - name: a retention that does not fit, until the volume is enlarged
+    interval: 1m
+    input_series:
+      - {series: 'etcd_log_retain_fits{instance="a"}', values: '1x9 0x29 1x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="EtcdRetainDoesNotFit", alertstate="firing", instance="a", severity="ticket"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 45m, exp_samples: []}
+
+  - name: a damaged sealed file that is fetched again
+    interval: 1m
+    input_series:
+      - {series: 'etcd_log_is_damaged{instance="a"}', values: '0x9 1x4 0x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: []}
+
   - name: a slow disk
     interval: 1m
     input_series:

@@ -36,6 +36,14 @@ groups:
           summary: "the disk of {{ $labels.instance }} is nearly full, and writes are rejected"
           todo: "Free some space, or restart the machine with a lower --retain. Writes are accepted again automatically."
 
+      - alert: EtcdRetainDoesNotFit
+        expr: etcd_log_retain_fits == 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is too small for its --retain, and writes will be rejected once it is full"
+          todo: "Enlarge the volume, or restart the machine with a lower --retain or without it. For the sizes, run etcd status."
+
       - alert: EtcdDiskSlow
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.25
         for: 10m
@@ -46,10 +54,11 @@ groups:
 
       - alert: EtcdArchiveDamaged
         expr: etcd_log_is_damaged == 1
+        for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "a sealed file of {{ $labels.instance }} is damaged: its old history cannot be read"
-          todo: "Current keys are intact. The log of the machine names the file: restore it from a copy. Without a copy, remove the machine from the cluster, and let it join again with an empty directory."
+          todo: "Current keys are intact. The machine fetches the file from another one by itself, but has not succeeded yet: start those that are down. If none has that history, restore the file from a copy; the log of the machine names it."
 
       - alert: EtcdGuessing
         expr: rate(etcd_auth_failures_total[5m]) > 1

@@ -102,4 +102,6 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
+            # At least 6 times the data and 400 MiB, so this is for up to 3 GiB of data. The history takes
+            # what fits. With ETCD_RETAIN, add 3 times its size.
             storage: 20Gi
