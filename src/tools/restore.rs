@@ -73,11 +73,6 @@ pub enum RestoreError {
         /// The IDs of the clusters.
         clusters: String,
     },
-    /// The backup lacks the history before the point in time.
-    #[error(
-        "--at requires a backup with all history, and this one begins with command {0}; restore it without --at, start the machine, and restore the keys there (POST /v1/restore/KEY with at=)"
-    )]
-    Late(Index),
     /// The snapshot cannot be read, or has what this store cannot hold.
     #[error("cannot restore {}", path.display())]
     Snapshot {
@@ -128,6 +123,13 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
     NewMachine::check_unused(&restore.into)?;
     let mut skipped = Vec::new();
     for found in &all {
+        // A duration would count from another end there.
+        if matches!(restore.at, Some(PointInTime::Ago(_)))
+            && found.last < newest
+            && skipped.iter().any(|(_, error)| !is_of_backup(error))
+        {
+            break;
+        }
         let mut attempts = FetchAttempts::begin(&*destination, &found.folder);
         let restored = loop {
             match restore_from(&*destination, found, newest, restore) {
@@ -143,7 +145,9 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
                 }
                 return Ok(report(&restored, &restore.into, out)?);
             }
-            Err(error) if is_of_backup(&error) => skipped.push((&found.folder, error)),
+            Err(error) if is_of_backup(&error) || lacks_point(&error, found, newest) => {
+                skipped.push((&found.folder, error))
+            }
             Err(error) => return Err(error),
         }
     }
@@ -157,12 +161,26 @@ fn is_of_backup(error: &RestoreError) -> bool {
         error,
         RestoreError::Log(_)
             | RestoreError::Backup(BackupError::Log(_) | BackupError::Io(_))
-            | RestoreError::Tool(ToolError::Log(_) | ToolError::Replay(_) | ToolError::Recovery(_))
+            | RestoreError::Tool(
+                ToolError::Log(_)
+                    | ToolError::Replay(_)
+                    | ToolError::Recovery(_)
+                    | ToolError::NoStart(_)
+            )
     );
     let is_of_kind = is_of_kind || matches!(error, RestoreError::Backup(it) if it.is_missing());
     let causes = successors(Some(error as &dyn Error), |&error| error.source());
     let refused = causes.filter_map(|error| Some(error.downcast_ref::<io::Error>()?.kind()));
     is_of_kind && !refused.into_iter().any(|kind| DISK_FULL.contains(&kind))
+}
+
+/// Returns whether an error is that of a backup without the point in time, which another one may have.
+fn lacks_point(error: &RestoreError, found: &BackupSeries, newest: Index) -> bool {
+    match error {
+        RestoreError::Tool(ToolError::NoLongerKept { .. }) => true,
+        RestoreError::Tool(ToolError::NotReached { .. }) => found.last < newest,
+        _ => false,
+    }
 }
 
 /// Creates a machine from one backup. `newest` is the last command in any of the backups.
@@ -175,6 +193,7 @@ fn restore_from(
 ) -> Result<RestoredMachine, RestoreError> {
     let machine = NewMachine::create(&restore.into, "restored")?;
     let fetched = machine.dir.drafts();
+    fs::create_dir_all(&fetched).map_err(IoError::at("create", &fetched))?;
     fetch(destination, &found.folder, &fetched, Purpose::Keep, &restore.identities)?;
     unstarted::mark(machine.dir.path())?;
     let cluster = NewCluster::Replacement { reached: newest };
@@ -193,7 +212,7 @@ fn restore_from(
 }
 
 /// Returns the backups of the only cluster, those with the latest commands first. For a point in
-/// time, only those with the complete history.
+/// time, those that may reach it with the complete history precede all others.
 fn best_first(
     mut all: Vec<BackupSeries>,
     restore: &Restore,
@@ -204,23 +223,18 @@ fn best_first(
         let clusters = format!("{} clusters: {}", clusters.len(), clusters.join(", "));
         return Err(RestoreError::Clusters { destination: restore.from.clone(), clusters });
     }
-    if let Some(at) = restore.at {
-        let newest =
-            all.iter().max_by_key(|found| found.last).map(|found| (found.first, found.last));
-        let (begins, last) = newest.expect("`found` returns at least one");
-        all.retain(|found| found.first == Index(1));
-        let requested = match at {
-            PointInTime::Index(index) => index.min(last),
-            // A duration before now counts from the end of the newest backup.
-            PointInTime::Ago(_) => last,
-            PointInTime::Time(_) | PointInTime::Revision(_) => Index(0),
-        };
-        if all.iter().all(|found| found.last < requested) {
-            return Err(RestoreError::Late(begins));
-        }
-    }
-    // Among equals, prefer the one with the longest history.
-    all.sort_by_key(|found| (Reverse(found.last), found.first));
+    let last = all.iter().map(|found| found.last).max().unwrap_or_default();
+    let needed = restore.at.map(|at| match at {
+        PointInTime::Index(index) => index.min(last),
+        // A duration before now counts from the end of the newest backup.
+        PointInTime::Ago(_) => last,
+        PointInTime::Time(_) | PointInTime::Revision(_) => Index(0),
+    });
+    all.sort_by_key(|found| {
+        let is_whole = found.first == Index(1) && needed.is_some_and(|needed| found.last >= needed);
+        // Among equals, prefer the one with the longest history.
+        (!is_whole, Reverse(found.last), found.first)
+    });
     Ok(all)
 }
 

@@ -223,15 +223,8 @@ fn backup_keeps_history_that_the_log_has_deleted() {
     let (is_made, printed) = run(&["backup", "make", text(&late), "-d", text(dir.path())]);
     assert!(is_made, "{printed}");
     let restore = ["restore", text(&late), "-d", text(&whole)];
-    let at = last.to_string();
-    let (is_restored, printed) = run(&[&restore[..], &["--at", &at]].concat());
-    assert!(
-        !is_restored
-            && printed.contains(
-                "--at requires a backup with all history, and this one begins with command #"
-            ),
-        "{printed}"
-    );
+    let (is_restored, printed) = run(&[&restore[..], &["--at", "3"]].concat());
+    assert!(!is_restored && printed.contains("3 is no longer kept"), "{printed}");
     let (is_restored, printed) = run(&restore);
     assert!(is_restored, "{printed}");
     let server = Server::start_with(&whole, &ANY_PORTS);
@@ -269,27 +262,20 @@ fn backup_has_a_gap_only_where_history_was_deleted_without_backup() {
     assert!(table.contains(&format!(" 1 to {early} ")), "{table}");
     let (is_good, printed) = run(&["backup", "verify", text(target)]);
     assert!(is_good, "{printed}");
-    // The backup with all history ends before this point, and the later one does not have all
-    // history.
-    for at in [&*last.to_string(), "-0s"] {
-        let restore = ["restore", text(target), "-d", text(&restored), "--at", at];
-        let (is_restored, printed) = run(&restore);
-        assert!(
-            !is_restored
-                && printed.contains(
-                    "--at requires a backup with all history, and this one begins with command #"
-                ),
-            "{printed}"
-        );
-    }
+    let in_gap = (early + 1).to_string();
+    let (is_restored, printed) =
+        run(&["restore", text(target), "-d", text(&restored), "--at", &in_gap]);
+    assert!(!is_restored && printed.contains("is no longer kept"), "{printed}");
+    let [early, last] = [early, last].map(|index| index.to_string());
     // The end of the earlier backup must not pass for the newest state.
     let now = chrono::Utc::now().to_rfc3339();
-    let restore = ["restore", text(target), "-d", text(&restored), "--at", &now];
-    let (is_restored, printed) = run(&restore);
-    let ends = format!("is not reached; the newest command is #{early}");
-    assert!(!is_restored && printed.contains(&ends), "{printed}");
-    let at = early.to_string();
-    for (at, value) in [(&["--at", &at][..], "x"), (&[], "y")] {
+    for (at, value) in [
+        (&["--at", &early][..], "x"),
+        (&["--at", &last], "y"),
+        (&["--at", "-0s"], "y"),
+        (&["--at", &now], "y"),
+        (&[], "y"),
+    ] {
         let restore = ["restore", text(target), "-d", text(&restored)];
         let (is_restored, printed) = run(&[&restore, at].concat());
         assert!(is_restored && (at.is_empty() || printed.contains("machine node ")), "{printed}");

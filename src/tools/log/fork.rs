@@ -5,6 +5,8 @@
 //! ```
 //!
 //! The result equals an import of an export up to that point. The original log is not changed.
+//!
+//! A restore also accepts a log that lacks its beginning. The new one then begins at the same checkpoint.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -16,7 +18,7 @@ use etcd_projections::Position;
 use super::ToolError;
 use super::progress::Progress;
 use super::source::{LogPath, Source};
-use super::walk::{Read, Walk};
+use super::walk::{Read, Walk, check_start};
 use crate::storage::data_dir::Identity;
 use crate::tools::new_cluster::{LogWriter, NewCluster, NewMachine, report_founder};
 use crate::util::point_in_time::{Bound, PointInTime};
@@ -62,17 +64,27 @@ pub(in crate::tools) fn fork_into(
     cluster: NewCluster,
 ) -> Result<(Identity, Position), ToolError> {
     let source = &Source::open(&fork.from)?;
-    if let Some(opened) = source.directory().filter(|opened| opened.log.first() > RaftIndex(0)) {
+    let shortened = source.directory().filter(|opened| opened.log.first() > RaftIndex(0));
+    if let (Some(opened), NewCluster::Copy) = (shortened, cluster) {
         return Err(ToolError::NoBeginning(opened.log.first()));
     }
     let bound = Some(source.bound(fork.at)?);
+    let (walk, mut log) = match shortened {
+        Some(opened) => {
+            let base = opened.start(1)?;
+            check_start(base.state.position(), Some(fork.at), bound)?;
+            let log = LogWriter::begin_after(&machine.dir, machine.identity.node, &base)?;
+            (opened.walk_from(base), log)
+        }
+        None => (source.walk(1)?, machine.begin_log()?),
+    };
+    let joined = walk.state().machines().iter().next().map(|machine| Arc::clone(&machine.name));
     machine.identity.name =
-        fork.name.as_deref().map(Arc::from).map_or_else(|| first_name(source), Ok)?;
-    let mut walk = source.walk(1)?.shown(Progress::of("fork", source));
+        fork.name.as_deref().map(Arc::from).or(joined).map_or_else(|| first_name(source), Ok)?;
+    let mut walk = walk.shown(Progress::of("fork", source));
     if fork.is_outdated {
         walk = walk.reject_times_after_end();
     }
-    let mut log = machine.begin_log()?;
     copy(&mut walk, bound, &mut log)?;
     if walk.position().index == Index(0) {
         return Err(ToolError::BeforeAll(fork.at));

@@ -130,7 +130,7 @@ impl Opened {
     }
 
     /// Returns the empty state; or that of the oldest checkpoint, if the log lacks its beginning.
-    fn start(&self, ring: usize) -> Result<Checkpoint, ToolError> {
+    pub(super) fn start(&self, ring: usize) -> Result<Checkpoint, ToolError> {
         let first = self.log.first();
         if first == RaftIndex(0) {
             return Ok(Checkpoint::empty(State::new(ring)));
@@ -144,9 +144,13 @@ impl Opened {
 
     /// Starts a replay of the committed entries, with a ring of `ring` events.
     pub(super) fn walk(&self, ring: usize) -> Result<Walk, ToolError> {
-        let start = self.start(ring)?;
+        Ok(self.walk_from(self.start(ring)?))
+    }
+
+    /// Starts a replay of the committed entries after a state.
+    pub(super) fn walk_from(&self, start: Checkpoint) -> Walk {
         let next = start.applied.map_or(RaftIndex(0), |id| id.index.next());
-        Ok(Walk::new(start.state.with_log_end(self.log.last_command()), self.reads(next)))
+        Walk::new(start.state.with_log_end(self.log.last_command()), self.reads(next))
     }
 
     /// Reads the committed entries from one on.

@@ -14,6 +14,7 @@ use etcd_log::{
 };
 
 use crate::server::end_process;
+use crate::storage::checkpoint::{Checkpoint, CheckpointStore};
 use crate::storage::data_dir::DataDir;
 use crate::tools::log::ToolError;
 
@@ -50,6 +51,22 @@ impl LogWriter {
         let index = log.last.map_or(RaftIndex(0), |id| id.index.next());
         let next = LogId { term: term.unwrap_or(Term(0)).next(), node, index };
         Ok(Self { wal, failure, next, chunk: Vec::new(), bytes: 0 })
+    }
+
+    /// Begins a new log whose history starts at a checkpoint, which it writes.
+    pub(crate) fn begin_after(
+        dir: &DataDir,
+        node: NodeId,
+        base: &Checkpoint,
+    ) -> Result<Self, ToolError> {
+        let mut log = Self::open(dir, node)?;
+        if let Some(upto) = base.applied {
+            CheckpointStore::new(dir.checkpoints(), 1).write(base)?;
+            log.write(Write::Install { upto, index: base.state.position().index })?;
+            log.next = LogId { term: upto.term.next(), node, index: upto.index.next() };
+        }
+        log.begin(None)?;
+        Ok(log)
     }
 
     /// Begins the term, before the first batch. `registered` is this machine, if the log has it.
