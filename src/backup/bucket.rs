@@ -9,25 +9,26 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path as FilePath;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::thread;
 
-use bytes::Bytes;
 use etcd_log::IoError;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use object_store::{
-    ClientConfigKey, Error, ObjectStore as _, ObjectStoreExt as _, PutMode, PutOptions, PutPayload,
+    ClientConfigKey, ClientOptions, Error, HeaderMap, HeaderValue, ObjectStore as _,
+    ObjectStoreExt as _, PutMode,
 };
 use tokio::runtime::Builder;
 
 use super::BackupError;
-use super::store::{BackupStore, StoredFile};
+use super::bases::{hash_of, hash_of_file};
+use super::store::{BackupStore, Sink, StoredFile};
 
 /// The maximum length of an error message of a bucket, in characters. It may be a page of XML.
 const MAX_MESSAGE_CHARS: usize = 200;
 
-/// The timeout of a request, long enough for a file of 64 MiB. Requests without any response are
+/// The timeout of a request, long enough for one part of a file. Requests without any response are
 /// retried within it.
 const TIMEOUT: &str = "2 minutes";
 
@@ -41,7 +42,7 @@ static WARNED: Once = Once::new();
 #[derive(Debug)]
 pub(super) struct Bucket {
     url: String,
-    store: AmazonS3,
+    pub(super) store: AmazonS3,
     /// The prefix of all object names.
     prefix: Path,
 }
@@ -51,12 +52,20 @@ impl Bucket {
     pub(super) fn open(url: &str) -> Result<Self, BackupError> {
         // Fails if a provider is installed already, which is fine.
         let _chosen = rustls::crypto::ring::default_provider().install_default();
-        let failed = |error: Error| BackupError::Bucket { url: url.to_owned(), error };
-        let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
-        let store = configured(std::env::vars_os()).map_err(failed)?;
-        let store = store.with_url(url).with_config(timeout, TIMEOUT).build().map_err(failed)?;
+        let store = client(url, AmazonS3Builder::new())?;
         let path = url.trim_start_matches("s3://").split_once('/').map_or("", |(_, path)| path);
         Ok(Self { url: url.to_owned(), store, prefix: Path::from(path) })
+    }
+
+    /// Returns a client whose requests fail if the object exists. The library has no other way to complete an
+    /// upload in parts on that condition.
+    pub(super) fn only_new(&self) -> Result<AmazonS3, BackupError> {
+        let mut headers = HeaderMap::new();
+        headers.insert("if-none-match", HeaderValue::from_static("*"));
+        let builder = AmazonS3Builder::new()
+            .with_client_options(ClientOptions::new().with_default_headers(headers))
+            .with_credentials(Arc::clone(self.store.credentials()));
+        client(&self.url, builder)
     }
 
     fn path(&self, name: &str) -> Path {
@@ -67,7 +76,7 @@ impl Bucket {
 
     /// Runs a request on a thread of its own, and blocks until it ends. The caller may be inside an
     /// async task, where a nested runtime would panic.
-    fn wait<T: Send>(
+    pub(super) fn wait<T: Send>(
         &self,
         asked: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<T, BackupError> {
@@ -85,16 +94,25 @@ impl Bucket {
     }
 }
 
+fn client(url: &str, builder: AmazonS3Builder) -> Result<AmazonS3, BackupError> {
+    let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
+    configured(builder, std::env::vars_os())
+        .and_then(|builder| builder.with_url(url).with_config(timeout, TIMEOUT).build())
+        .map_err(|error| BackupError::Bucket { url: url.to_owned(), error })
+}
+
 /// Reads the access configuration from the environment.
 ///
 /// # Errors
 ///
 /// If the endpoint has no TLS, and `AWS_ALLOW_HTTP` forbids that.
 fn configured(
+    mut builder: AmazonS3Builder,
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<AmazonS3Builder, Error> {
     let allow_http = AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp);
-    let (mut builder, mut is_forbidden, mut plain) = (AmazonS3Builder::new(), false, None);
+    let mut is_forbidden = false;
+    let mut plain = None;
     for (name, value) in variables {
         let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
         let key = name.starts_with("AWS_").then(|| name.to_ascii_lowercase().parse());
@@ -154,27 +172,24 @@ impl BackupStore for Bucket {
     }
 
     fn put(&self, name: &str, file: &FilePath) -> Result<(), BackupError> {
-        let bytes = Bytes::from(fs::read(file).map_err(IoError::at("read", file))?);
-        let path = self.path(name);
-        let put = async {
-            let options = PutOptions::from(PutMode::Create);
-            let payload = PutPayload::from(bytes.clone());
-            match self.store.put_opts(&path, payload, options).await {
-                Err(Error::AlreadyExists { .. }) => {
-                    let there = self.store.get(&path).await?.bytes().await?;
-                    Ok(there == bytes)
-                }
-                put => put.map(|_| true),
-            }
+        let is_ours = match self.upload(&self.path(name), file, PutMode::Create) {
+            Err(BackupError::Bucket {
+                error:
+                    Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. },
+                ..
+            }) => hash_of(|sink| self.read(name, sink))? == hash_of_file(file)?,
+            stored => return stored,
         };
-        let is_ours = self.wait(put)?;
         let name = || format!("{}/{name}", self.url).into();
         if is_ours { Ok(()) } else { Err(BackupError::Other(name())) }
     }
 
     fn replace(&self, name: &str, file: &FilePath) -> Result<(), BackupError> {
-        let payload = PutPayload::from(fs::read(file).map_err(IoError::at("read", file))?);
-        self.wait(self.store.put(&self.path(name), payload)).map(drop)
+        self.upload(&self.path(name), file, PutMode::Overwrite)
+    }
+
+    fn read(&self, name: &str, sink: Sink<'_>) -> Result<(), BackupError> {
+        self.download(&self.path(name), sink)
     }
 
     fn read_text(&self, name: &str) -> Result<Option<String>, BackupError> {
@@ -186,10 +201,11 @@ impl BackupStore for Bucket {
     }
 
     fn get(&self, name: &str, to: &FilePath) -> Result<(), BackupError> {
-        let path = self.path(name);
-        let bytes = self.wait(async { self.store.get(&path).await?.bytes().await })?;
         let mut file = File::create_new(to).map_err(IoError::at("create", to))?;
-        file.write_all(&bytes).map_err(IoError::at("write", to))?;
+        let mut write = |part: &[u8]| file.write_all(part).map_err(IoError::at("write", to));
+        self.read(name, &mut write).inspect_err(|_| {
+            let _removed = fs::remove_file(to);
+        })?;
         Ok(file.sync_all().map_err(IoError::at("sync", to))?)
     }
 
@@ -208,7 +224,8 @@ mod tests {
 
     fn allows_http(variables: &[(&str, &str)]) -> Result<bool, String> {
         let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
-        let builder = configured(variables).map_err(|error| reason(&error))?;
+        let builder =
+            configured(AmazonS3Builder::new(), variables).map_err(|error| reason(&error))?;
         let key = AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp);
         Ok(builder.get_config_value(&key).as_deref() == Some("true"))
     }

@@ -1,33 +1,23 @@
-//! The task that carries a machine's erasures over to its continuous backup. It runs beside the one that
-//! copies, so new commands are backed up however long it takes.
+//! Carrying a machine's erasures over to its continuous backup.
 
-use std::fs;
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use etcd_log::{Index, IoError};
+use etcd_log::{Index, NodeId, RaftIndex};
 
 use super::BackupError;
 use super::encryption::{Identities, Recipient};
-use super::erase::SeriesEraser;
-use super::layout::commands_of;
+use super::layout::Series;
+use super::series::StoredSeries;
 use super::store::BackupUrl;
-use super::task::BackupTask;
+use super::task::{BackupTask, in_empty_dir, name_of};
 use crate::erasure::{EraseError, Pace, Progress};
-use crate::storage::checkpoint::parse_name;
-use crate::util::blocking::blocking;
-use crate::util::error_chain::ErrorChain;
+use crate::storage::checkpoint::CheckpointFile;
 use crate::util::lock::lock;
-
-/// The longest interval at which the task looks for work.
-const INTERVAL: Duration = Duration::from_secs(10);
-
-/// How many times as long as a failed attempt the pause after it is.
-const PAUSE_FACTOR: u32 = 10;
 
 /// How far a continuous backup is with the erasures.
 #[derive(Clone, Debug, Default)]
 pub struct Cleanliness {
-    /// The newest erasure whose values have left it.
+    /// The newest erasure whose values have left it, and the backups of removed machines beside it.
     pub done: Index,
     /// Whether its files are being replaced. A further erasure would make that start again.
     pub is_rewriting: bool,
@@ -41,71 +31,53 @@ impl BackupTask {
         self.always.as_ref().map(|_| lock(&self.cleanliness).clone())
     }
 
-    /// Removes erased values from the continuous backup, until `must_stop` holds.
-    pub async fn keep_clean(self, must_stop: impl Fn() -> bool + Clone + Send + 'static) {
-        let Some((url, interval)) = self.always.clone() else { return };
-        while !must_stop() {
-            let (task, url, log) = (self.clone(), url.clone(), self.log.clone());
-            let (mut pace, begun) = (
-                Pace::new(move || log.state().last, must_stop.clone()),
-                tokio::time::Instant::now(),
-            );
-            let obstacle = match blocking(move || task.clean(&url, &mut pace)).await {
-                Ok(()) | Err(BackupError::Erase(EraseError::Waiting(_) | EraseError::Stopped)) => {
-                    None
-                }
-                Err(error) => Some(ErrorChain(&error).to_string()),
-            };
-            let before = std::mem::replace(&mut lock(&self.cleanliness).obstacle, obstacle.clone());
-            if let (Some(why), None) = (&obstacle, before) {
-                tracing::warn!("the backup still has erased values: {why}");
-            }
-            let pause = obstacle.map_or(Duration::ZERO, |_| begun.elapsed() * PAUSE_FACTOR);
-            if !must_stop() {
-                tokio::time::sleep(interval.min(INTERVAL) + pause).await;
+    /// Cleans all series of this machine, the newest first. Then fails if that of a removed one is not clean.
+    pub(super) fn clean(
+        &self,
+        url: &BackupUrl,
+        progress: &Progress,
+        members: &BTreeSet<NodeId>,
+        pace: &mut Pace,
+    ) -> Result<(), BackupError> {
+        let (cluster, node) = self.of;
+        let destination = url.open()?;
+        let drafts = self.drafts.join("erase");
+        let place = StoredSeries { destination: &*destination, folder: "", drafts: &drafts };
+        let mut all = self.all_series(&*destination)?;
+        all.retain(|series| series.node == node || !members.contains(&series.node));
+        all.sort_by_key(|series| series.node == node);
+        let newest = all.last().copied().filter(|series| series.node == node);
+        let mut unclean: Vec<(Series, Index)> = Vec::new();
+        for series in all.into_iter().rev() {
+            let stored = StoredSeries { folder: &series.folder(cluster), ..place };
+            let done = stored.done()?;
+            if done < progress.done && (Some(series) == newest || !stored.is_empty()?) {
+                unclean.push((series, done));
             }
         }
-    }
-
-    /// Cleans all series of this machine, the newest first.
-    fn clean(&self, url: &BackupUrl, pace: &mut Pace) -> Result<(), BackupError> {
-        let progress = Progress::read(&self.checkpoints);
-        if progress.done <= lock(&self.cleanliness).done {
-            return Ok(());
-        }
-        let (destination, drafts) = (url.open()?, self.drafts.join("erase"));
-        let own = self.own_series(&*destination)?.into_iter().rev();
-        let folders: Vec<_> = own.map(|series| series.folder(self.of.0)).collect();
-        let all = folders.iter().map(|folder| SeriesEraser {
-            destination: &*destination,
-            folder,
-            drafts: &drafts,
-        });
-        let done = all.clone().map(SeriesEraser::done).collect::<Result<Vec<_>, _>>()?;
-        // An operator may have cleaned them.
-        lock(&self.cleanliness).done = done.iter().copied().min().unwrap_or_default();
-        for (age, series) in all.enumerate() {
-            if done[age] >= progress.done {
-                continue;
+        // An operator may have cleaned or deleted some.
+        let done = unclean.iter().map(|(_, done)| *done).min();
+        lock(&self.cleanliness).done = done.unwrap_or(progress.done);
+        for (series, _) in unclean {
+            let stored = StoredSeries { folder: &series.folder(cluster), ..place };
+            let location = url.below(stored.folder);
+            let ends_before = stored.commands()?.is_none_or(|(_, last)| last < progress.done);
+            if series.node != node {
+                let advice = if ends_before { "" } else { ", or run etcd backup erase" };
+                return Err(BackupError::OfRemoved(location, advice));
             }
-            let last = series.files()?.last().and_then(|file| commands_of(&file.name));
-            if last.is_none_or(|(_, last)| last < progress.done) {
-                let ended = BackupError::EndsBefore(url.below(series.folder), progress.done);
-                return Err(if age == 0 {
-                    EraseError::Waiting("the next backup").into()
-                } else {
-                    ended
-                });
+            if ends_before && Some(series) == newest {
+                return Err(EraseError::Waiting("the next backup").into());
             }
-            if Recipient::of_series(&*destination, series.folder)?.is_some() {
+            if ends_before {
+                return Err(BackupError::EndsBefore(location, progress.done));
+            }
+            if Recipient::of_series(&*destination, stored.folder)?.is_some() {
                 return Err(BackupError::Encrypted(url.clone()));
             }
-            let _removed = fs::remove_dir_all(&drafts);
-            fs::create_dir_all(&drafts).map_err(IoError::at("create", &drafts))?;
             lock(&self.cleanliness).is_rewriting = true;
-            let cleaned = self.clean_series(series, &progress, pace);
+            let cleaned = in_empty_dir(&drafts, || self.clean_series(stored, progress, pace));
             lock(&self.cleanliness).is_rewriting = false;
-            fs::remove_dir_all(&drafts).map_err(IoError::at("remove", &drafts))?;
             cleaned?;
         }
         lock(&self.cleanliness).done = progress.done;
@@ -114,29 +86,64 @@ impl BackupTask {
 
     fn clean_series(
         &self,
-        series: SeriesEraser<'_>,
+        series: StoredSeries<'_>,
         progress: &Progress,
         pace: &mut Pace,
     ) -> Result<(), BackupError> {
-        let bases = series.destination.list(&format!("{}/checkpoints", series.folder))?;
-        let mut bases = bases.iter().filter_map(|file| parse_name(file.name.as_ref()));
+        series.remove_before_start()?;
+        let checkpoints = series.destination.list(&format!("{}/checkpoints", series.folder))?;
+        let bytes = series.files()?.iter().chain(&checkpoints).map(|file| file.bytes).sum();
+        let has_space = self.checkpoints.disk().has_space_besides_reserve(bytes);
         if let Some(since) = progress.first_redacted_after(series.done()?)
             && since >= self.log.first()
-            && bases.all(|base| base.raft_index < since)
         {
-            // Entries that a later erasure has redacted must not precede the originals after this one.
-            return series.copy_again(&self.log, (since, progress.done), || {
-                pace.pause()?;
-                let is_same = !progress.is_rewriting
-                    && !progress.is_mixed
-                    && Progress::read(&self.checkpoints) == *progress;
-                is_same.then_some(()).ok_or(EraseError::Waiting("a later erasure"))
-            });
+            let mut outdated = series.checkpoints()?;
+            outdated.retain(|file| file.raft_index >= since && file.index < progress.done);
+            let spare = series.spare_bases()?;
+            let own = self.checkpoints.list()?;
+            // A base that moves delays retention, so that is the last resort.
+            let is_replaceable = |file: &CheckpointFile| {
+                spare.iter().any(|base| base.index == file.index)
+                    && (!has_space || own.iter().any(|own| own.raft_index == file.raft_index))
+            };
+            if outdated.iter().all(is_replaceable) {
+                return self.copy_redacted(series, since, &outdated, progress, pace);
+            }
         }
-        let bytes = series.files()?.iter().map(|file| file.bytes).sum();
-        if !self.checkpoints.disk().has_space_besides_reserve(bytes) {
+        if !has_space {
             return Err(BackupError::NoSpaceToErase);
         }
         series.redact(&Identities::default(), pace).map(drop)
+    }
+
+    /// Replaces the entries from `since` on by those of the machine, and each outdated base by its next checkpoint.
+    fn copy_redacted(
+        &self,
+        series: StoredSeries<'_>,
+        since: RaftIndex,
+        outdated: &[CheckpointFile],
+        progress: &Progress,
+        pace: &mut Pace,
+    ) -> Result<(), BackupError> {
+        // What a later erasure has redacted must not precede the originals after this one.
+        let mut before_store = || {
+            pace.pause()?;
+            let is_same = !progress.is_rewriting
+                && !progress.is_mixed
+                && Progress::read(&self.checkpoints) == *progress;
+            is_same.then_some(()).ok_or(EraseError::Waiting("a later erasure"))
+        };
+        series.copy_again(&self.log, (since, progress.done), &mut before_store)?;
+        let mut end = progress.done;
+        for base in outdated.iter().rev() {
+            let own = self.checkpoints.list()?;
+            let next = own.iter().find(|own| own.raft_index >= base.raft_index && own.index < end);
+            let held = next.map(|file| self.hold(file, series)).transpose()?.flatten();
+            before_store()?;
+            series.remove_base(&name_of(&base.path))?;
+            held.map_or(Ok(()), |held| self.store_base(&held, series, progress.done))?;
+            end = base.index;
+        }
+        series.finish(progress.done)
     }
 }

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::{fmt, iter};
@@ -16,10 +16,13 @@ use etcd_log::{DurableFile, IoError, write_durably};
 
 use super::BackupError;
 use super::store::BackupStore;
-use crate::util::files::paths_in;
+use crate::util::files::{if_found, paths_in};
 
 /// The file of a series that names its recipient.
 const RECIPIENT: &str = "recipient";
+
+/// The file in the data directory of a machine that was last started with a recipient.
+const OF_MACHINE: &str = "backup-recipient";
 
 /// A public key.
 #[derive(Clone)]
@@ -50,6 +53,22 @@ impl Recipient {
             .map(|text| text.parse::<Self>())
             .transpose()
             .map_err(invalid)?)
+    }
+
+    /// Returns the file with the recipient of a stopped machine, if it had one.
+    pub(crate) fn file_in(data_dir: &Path) -> Option<PathBuf> {
+        Some(data_dir.join(OF_MACHINE)).filter(|path| path.exists())
+    }
+
+    /// Writes or removes that file.
+    pub(crate) fn record(recipient: Option<&Self>, data_dir: &Path) -> Result<(), IoError> {
+        let path = data_dir.join(OF_MACHINE);
+        match recipient {
+            Some(recipient) => write_durably(&path, |mut file| writeln!(file, "{recipient}")),
+            None => {
+                if_found(fs::remove_file(&path)).map(drop).map_err(IoError::at("remove", &path))
+            }
+        }
     }
 
     /// Marks a series as encrypted for this recipient.

@@ -24,7 +24,8 @@ use super::BackupError;
 use super::encryption::{Identities, Recipient, encrypted};
 use super::fetch::{Purpose, fetch};
 use super::layout::{commands_of, split_replaced};
-use super::store::{BackupStore, StoredFile};
+use super::series::StoredSeries;
+use super::store::StoredFile;
 use crate::erasure::{EraseError, Pace, Pass};
 use crate::storage::checkpoint::CheckpointStore;
 use crate::util::files::paths_in;
@@ -32,15 +33,7 @@ use crate::util::files::paths_in;
 /// The inode, the length and the time of the last change of a file.
 type Stamp = (u64, u64, i64, i64);
 
-/// A series, and an empty local directory to work in. Its methods block.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SeriesEraser<'s> {
-    pub(crate) destination: &'s dyn BackupStore,
-    pub(crate) folder: &'s str,
-    pub(crate) drafts: &'s Path,
-}
-
-impl SeriesEraser<'_> {
+impl StoredSeries<'_> {
     /// Returns the newest erasure whose values have left the series.
     pub(super) fn done(self) -> Result<Index, BackupError> {
         let text = self.destination.read_text(&format!("{}/erased", self.folder))?;
@@ -53,18 +46,15 @@ impl SeriesEraser<'_> {
         for StoredFile { name, .. } in split_replaced(self.destination.list(&archive)?).1 {
             self.destination.remove(&format!("{archive}/{name}"))?;
         }
+        self.remove_before_start()?;
         self.destination.clear_up(&archive)?;
         self.destination.clear_up(&format!("{}/checkpoints", self.folder))?;
+        self.destination.clear_up(&format!("{}/bases", self.folder))?;
         self.destination.write_text(
             &format!("{}/erased", self.folder),
             &erasure.0.to_string(),
             self.drafts,
         )
-    }
-
-    /// Returns the sealed files, oldest first.
-    pub(super) fn files(self) -> Result<Vec<StoredFile>, BackupError> {
-        Ok(split_replaced(self.destination.list(&format!("{}/archive", self.folder))?).0)
     }
 
     /// Copies the entries from `since` up to an erasure again. `before_store` is called for each file.
@@ -86,7 +76,7 @@ impl SeriesEraser<'_> {
             self.destination.replace(&name, new.path())?;
             fs::remove_file(&old).map_err(IoError::at("remove", &old))?;
         }
-        self.finish(erasure)
+        Ok(())
     }
 
     /// Carries out the erasures that the series contains. Returns the newest one; 0 if there is none.
@@ -100,35 +90,70 @@ impl SeriesEraser<'_> {
         // Files are encrypted again only for a key that the operator has.
         recipient.as_ref().map(|recipient| identities.of(recipient)).transpose()?;
         fetch(self.destination, self.folder, self.drafts, Purpose::Read, identities)?;
-        let before = [self.stamps("archive")?, self.stamps("checkpoints")?];
+        let archive = self.stamps("archive")?;
+        let checkpoints = self.stamps("checkpoints")?;
         let newest = redact_directory(self.drafts, done, pace)?;
-        let after = [self.stamps("archive")?, self.stamps("checkpoints")?];
-        for (before, after) in before.iter().zip(&after) {
-            // First, and from the oldest: the file after them may be trimmed.
-            for name in before.keys().filter(|name| !after.contains_key(*name)) {
-                self.destination.remove(&format!("{}/{name}", self.folder))?;
-            }
-            for (name, _) in
-                after.iter().rev().filter(|(name, stamp)| before.get(*name) != Some(stamp))
-            {
-                let store = |file: &Path| {
-                    self.destination.replace(&format!("{}/{name}", self.folder), file)
-                };
-                encrypted(recipient.as_ref(), &self.drafts.join(name), self.drafts, store)?;
-                pace.pause()?;
-            }
-        }
+        self.store_changes("archive", &archive, recipient.as_ref(), pace)?;
+        self.store_changes("checkpoints", &checkpoints, recipient.as_ref(), pace)?;
         if newest > done {
+            self.check_bases(newest)?;
             self.finish(newest)?;
+            // Only from here on does the machine see that the erasure is done, and add no base from before it.
+            if let Err(error) = self.check_bases(newest) {
+                return self.finish(done).and(Err(error));
+            }
         }
         Ok(newest)
+    }
+
+    /// Carries the changes of the fetched files of a kind over to the series.
+    fn store_changes(
+        self,
+        kind: &str,
+        before: &BTreeMap<String, Stamp>,
+        recipient: Option<&Recipient>,
+        pace: &mut Pace,
+    ) -> Result<(), BackupError> {
+        let after = self.stamps(kind)?;
+        // First, and from the oldest: the file after them may be trimmed.
+        for name in before.keys().filter(|name| !after.contains_key(*name)) {
+            self.destination.remove(&self.path(kind, name))?;
+        }
+        let changed = after.iter().rev().filter(|(name, stamp)| before.get(*name) != Some(stamp));
+        for (name, _) in changed {
+            // The machine may have shortened the series since it was fetched.
+            if !self.start()?.keeps(name) {
+                break;
+            }
+            encrypted(recipient, &self.drafts.join(kind).join(name), self.drafts, |file| {
+                if kind == "checkpoints" {
+                    // First, since the previous hash would confirm a guess at the erased values.
+                    self.update_record(name, file)?;
+                }
+                self.destination.replace(&self.path(kind, name), file)
+            })?;
+            pace.pause()?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the machine has added a base from before an erasure since the series was fetched.
+    fn check_bases(self, erasure: Index) -> Result<(), BackupError> {
+        let fetched = self.drafts.join("checkpoints");
+        let kept = self.start()?.0..erasure;
+        let mut files = self.checkpoints()?.into_iter().filter(|file| kept.contains(&file.index));
+        if files.all(|file| fetched.join(file.path).exists()) {
+            Ok(())
+        } else {
+            Err(BackupError::Changed)
+        }
     }
 
     /// Returns the fetched files of a kind, each with numbers that change when it is replaced.
     fn stamps(self, kind: &str) -> Result<BTreeMap<String, Stamp>, IoError> {
         let stamps = paths_in(&self.drafts.join(kind))?.into_iter().map(|path| {
             let found = fs::symlink_metadata(&path).map_err(IoError::at("read", &path))?;
-            let name = format!("{kind}/{}", path.file_name().unwrap_or_default().display());
+            let name = path.file_name().unwrap_or_default().display().to_string();
             Ok((name, (found.ino(), found.len(), found.ctime(), found.ctime_nsec())))
         });
         stamps.collect()

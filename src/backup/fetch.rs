@@ -11,6 +11,7 @@ use std::path::Path;
 use etcd_log::IoError;
 
 use super::BackupError;
+use super::bases::Start;
 use super::encryption::{Identities, Recipient};
 use super::layout::split_replaced;
 use super::store::{BackupStore, StoredFile};
@@ -40,7 +41,7 @@ impl Purpose {
     }
 }
 
-/// Makes the files of a backup available in a new directory, decrypted.
+/// Makes the files of a backup available in an empty directory, decrypted.
 pub(crate) fn fetch(
     destination: &dyn BackupStore,
     folder: &str,
@@ -54,7 +55,7 @@ pub(crate) fn fetch(
     // far as they do. Its newest file is copied because it may be replaced meanwhile.
     for (kind, newest_is_for) in [("checkpoints", purpose), ("archive", Purpose::Keep)] {
         let (from, into) = (format!("{folder}/{kind}"), into.join(kind));
-        fs::create_dir_all(&into).map_err(IoError::at("create", &into))?;
+        fs::create_dir(&into).map_err(IoError::at("create", &into))?;
         let mut fetched = BTreeSet::new();
         let mut fetch_new = |mut files: Vec<StoredFile>| {
             files.retain(|file| fetched.insert(file.name.clone()));
@@ -94,7 +95,9 @@ fn list(
     folder: &str,
     kind: &str,
 ) -> Result<Vec<StoredFile>, BackupError> {
-    let files = destination.list(&format!("{folder}/{kind}"))?;
+    let start = Start::of(destination, folder)?;
+    let mut files = destination.list(&format!("{folder}/{kind}"))?;
+    files.retain(|file| start.keeps(&file.name));
     Ok(if kind == "archive" { split_replaced(files).0 } else { files })
 }
 

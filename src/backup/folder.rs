@@ -5,14 +5,11 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{MetadataExt as _, fchown, symlink};
 use std::path::{Path, PathBuf};
 
-use etcd_log::{DurableFile, IoError, create_dir_durably, write_durably};
+use etcd_log::{DurableFile, IoError, create_dir_durably, sync_dir, write_durably};
 
 use super::BackupError;
-use super::store::{BackupStore, StoredFile};
+use super::store::{BackupStore, PIECE_BYTES, Sink, StoredFile, read_pieces};
 use crate::util::files::if_found;
-
-/// The buffer size for comparing files, in bytes.
-const PIECE_BYTES: usize = 64 << 10;
 
 /// How many times a directory is listed until two lists in a row are the same.
 const MAX_LISTS: usize = 1000;
@@ -122,6 +119,10 @@ impl BackupStore for Folder {
         Ok(if_found(fs::read_to_string(&path)).map_err(IoError::at("read", &path))?)
     }
 
+    fn read(&self, name: &str, sink: Sink<'_>) -> Result<(), BackupError> {
+        Ok(read_pieces(&self.path.join(name), sink)?)
+    }
+
     fn get(&self, name: &str, to: &Path) -> Result<(), BackupError> {
         let path = self.path.join(name);
         let mut from = File::open(&path).map_err(IoError::at("read", &path))?;
@@ -144,10 +145,14 @@ impl BackupStore for Folder {
 
     fn remove(&self, name: &str) -> Result<(), BackupError> {
         let path = self.path.join(name);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => Ok(removed.map_err(IoError::at("remove", &path))?),
+        if if_found(fs::remove_file(&path)).map_err(IoError::at("remove", &path))?.is_some() {
+            sync_dir(path.parent().unwrap_or(&self.path))?;
         }
+        Ok(())
+    }
+
+    fn remove_if_empty(&self, folder: &str) {
+        let _removed = fs::remove_dir(self.path.join(folder));
     }
 }
 

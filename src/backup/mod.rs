@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! log ─▶ copier ─▶ a sealed file ─▶ URL/CLUSTER/MACHINE/archive/…-….sealed
-//!                                                      /checkpoints/…    if the log lacks its start
+//!                                                      /checkpoints/…    if the log lacks its start, or will lose it
 //! ```
 //!
 //! A backup has the layout of a machine's archive, so all log tools can read it. Each machine
@@ -12,6 +12,7 @@
 //!
 //! Not here: what is copied (`etcd_log::Copier`), and how a machine is restored (`tools::restore`).
 
+mod bases;
 #[cfg(feature = "s3")]
 mod bucket;
 mod clean;
@@ -21,8 +22,13 @@ mod fetch;
 mod folder;
 mod layout;
 mod resume;
+mod retain;
+mod series;
 mod store;
 mod task;
+#[cfg(feature = "s3")]
+mod transfer;
+mod upkeep;
 
 use std::io;
 use std::path::PathBuf;
@@ -35,9 +41,9 @@ use crate::util::error_chain::ErrorChain;
 
 pub use clean::Cleanliness;
 pub use encryption::{Identities, InvalidRecipient, Recipient};
-pub(crate) use erase::SeriesEraser;
 pub(crate) use fetch::{FetchAttempts, Purpose, fetch};
 pub use layout::{Series, commands_of, split_replaced};
+pub(crate) use series::StoredSeries;
 pub use store::{BackupStore, BackupUrl, InvalidUrl, StoredFile};
 pub use task::{BackupStatus, BackupTask};
 
@@ -103,6 +109,15 @@ pub enum BackupError {
     /// The machine cannot hold a copy of the backup.
     #[error("it is larger than the free disk space; run etcd backup erase on another computer")]
     NoSpaceToErase,
+    /// The machine cannot hold the encrypted copy of a checkpoint.
+    #[error("the disk has no space for an encrypted copy of a checkpoint")]
+    NoSpaceToEncrypt,
+    /// A series has got a checkpoint with erased values while it was cleaned.
+    #[error("its machine has added a checkpoint meanwhile; run this command again")]
+    Changed,
+    /// A series has erased values, and no machine that removes them.
+    #[error("{0} is the backup of a removed machine; delete it{1}")]
+    OfRemoved(String, &'static str),
 }
 
 impl BackupError {

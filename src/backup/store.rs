@@ -1,7 +1,8 @@
 //! Backup destinations: their URLs, and the operations that each kind provides.
 
 use std::fmt;
-use std::io;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::SystemTime;
@@ -10,6 +11,12 @@ use etcd_log::IoError;
 
 use super::BackupError;
 use super::folder::Folder;
+
+/// The buffer size for reading files, in bytes.
+pub(super) const PIECE_BYTES: usize = 64 << 10;
+
+/// Receives the bytes of a file, piece by piece.
+pub(super) type Sink<'s> = &'s mut dyn FnMut(&[u8]) -> Result<(), IoError>;
 
 /// The URL of a backup destination: a path, `file:///backups`, or `s3://bucket/prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +103,13 @@ pub trait BackupStore: fmt::Debug + Send + Sync {
         Ok(std::fs::remove_file(&draft).map_err(IoError::at("remove", &draft))?)
     }
 
+    /// Reads a file without holding all of it.
+    ///
+    /// # Errors
+    ///
+    /// If the file does not exist or cannot be read, or the sink fails.
+    fn read(&self, name: &str, sink: Sink<'_>) -> Result<(), BackupError>;
+
     /// Copies a file to a new local path.
     ///
     /// # Errors
@@ -123,12 +137,26 @@ pub trait BackupStore: fmt::Debug + Send + Sync {
         Ok(())
     }
 
-    /// Deletes a file, if it exists.
+    /// Deletes a file durably, if it exists.
     ///
     /// # Errors
     ///
     /// If the file cannot be deleted.
     fn remove(&self, name: &str) -> Result<(), BackupError>;
+
+    /// Tries to delete an empty directory. Buckets have none.
+    fn remove_if_empty(&self, _folder: &str) {}
+}
+
+/// Passes a local file to a sink.
+pub(super) fn read_pieces(path: &Path, sink: Sink<'_>) -> Result<(), IoError> {
+    let file = File::open(path).map_err(IoError::at("read", path))?;
+    let mut file = BufReader::with_capacity(PIECE_BYTES, file);
+    while !file.fill_buf().map_err(IoError::at("read", path))?.is_empty() {
+        sink(file.buffer())?;
+        file.consume(file.buffer().len());
+    }
+    Ok(())
 }
 
 impl BackupUrl {

@@ -9,13 +9,14 @@ use etcd_log::{
     ClusterId, CopiedFile, Copier, Index, IoError, LogError, LogReader, NodeId, RaftIndex,
 };
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::clean::Cleanliness;
 use super::encryption::{Recipient, encrypted};
-use super::erase::SeriesEraser;
 use super::layout::{Series, first_of};
 use super::resume::{Resumed, resume, resume_encrypted};
+use super::series::StoredSeries;
 use super::store::{BackupStore, BackupUrl};
 use super::{BackupError, remove};
 use crate::erasure::Progress;
@@ -23,11 +24,12 @@ use crate::metrics::Metrics;
 use crate::storage::checkpoint::{CheckpointFile, CheckpointStore, leads_into};
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
+use crate::util::files::if_found;
 use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
 
 /// The interval between warnings that a backup is behind.
-const WARNING_INTERVAL: Duration = Duration::from_hours(1);
+pub(super) const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
 /// A task that backs up the log of a machine. Clones share the lock for single backups.
 #[derive(Clone, Debug)]
@@ -45,6 +47,10 @@ pub struct BackupTask {
     /// The destination of continuous backups, and their interval. If all machines are lost, so are
     /// the writes of about one interval.
     pub always: Option<(BackupUrl, Duration)>,
+    /// The age up to which the continuous backup keeps history; `None` keeps all.
+    pub retain: Option<Duration>,
+    /// Makes the continuous backup copy at once.
+    pub wake: Arc<Notify>,
     /// Allows one backup on demand at a time.
     pub turn: Arc<Mutex<()>>,
     /// The public key for which the files are encrypted, if they are.
@@ -163,7 +169,7 @@ impl BackupTask {
                     is_behind = true;
                 }
             }
-            tokio::time::sleep_until(begun + interval).await;
+            let _woken = tokio::time::timeout_at(begun + interval, self.wake.notified()).await;
         }
     }
 
@@ -175,7 +181,14 @@ impl BackupTask {
         }
         fs::create_dir_all(&self.drafts).map_err(IoError::at("create", &self.drafts))?;
         let destination = url.open()?;
-        let mut copier = Copier::new(self.log.clone(), self.drafts.clone());
+        // The base must fit the copier, while retention and fetched history move the start of the log.
+        let (first, mut copier) = loop {
+            let first = self.log.first();
+            let copier = Copier::new(self.log.clone(), self.drafts.clone());
+            if first == self.log.first() {
+                break (first, copier);
+            }
+        };
         copier.clear_up()?;
         let mut series = self
             .own_series(&*destination)?
@@ -209,7 +222,7 @@ impl BackupTask {
             resumed => resumed?,
         };
         if files.newest.is_none() {
-            self.begin_series(&*destination, &folder)?;
+            self.begin_series(&*destination, &folder, first)?;
         }
         Ok(ActiveBackup { destination, folder, copier, task: self.clone(), files })
     }
@@ -219,16 +232,31 @@ impl BackupTask {
         &self,
         destination: &dyn BackupStore,
     ) -> Result<Vec<Series>, BackupError> {
-        let (cluster, node) = self.of;
-        let all = destination.folders(&cluster.to_string())?;
-        let own = all.iter().filter_map(|name| Series::parse(name)).filter(|it| it.node == node);
-        let mut own: Vec<_> = own.collect();
-        own.sort();
+        let mut own = self.all_series(destination)?;
+        own.retain(|series| series.node == self.of.1);
         Ok(own)
     }
 
-    /// Stores what precedes the first sealed file of a series.
-    fn begin_series(&self, destination: &dyn BackupStore, folder: &str) -> Result<(), BackupError> {
+    /// Returns the cluster's backups at a destination, by machine and oldest first.
+    pub(super) fn all_series(
+        &self,
+        destination: &dyn BackupStore,
+    ) -> Result<Vec<Series>, BackupError> {
+        let names = destination.folders(&self.of.0.to_string())?;
+        let mut all: Vec<_> = names.iter().filter_map(|name| Series::parse(name)).collect();
+        all.sort();
+        Ok(all)
+    }
+
+    /// Stores what precedes the first sealed file of a series, which begins with the entry `first`.
+    fn begin_series(
+        &self,
+        destination: &dyn BackupStore,
+        folder: &str,
+        first: RaftIndex,
+    ) -> Result<(), BackupError> {
+        let series = StoredSeries { destination, folder, drafts: &self.drafts };
+        series.forget_bases()?;
         if let Some(recipient) = &self.recipient {
             recipient.claim(destination, folder, &self.drafts)?;
         }
@@ -240,9 +268,9 @@ impl BackupTask {
             }
         }
         if erased > Index(0) {
-            SeriesEraser { destination, folder, drafts: &self.drafts }.finish(erased)?;
+            series.finish(erased)?;
         }
-        self.put_base(destination, folder)
+        self.put_base(series, first)
     }
 
     fn put(
@@ -255,16 +283,39 @@ impl BackupTask {
     }
 
     /// Stores the checkpoint that the log continues from, if the log lacks its oldest entries.
-    fn put_base(&self, destination: &dyn BackupStore, folder: &str) -> Result<(), BackupError> {
-        let first = self.log.first();
+    fn put_base(&self, series: StoredSeries<'_>, first: RaftIndex) -> Result<(), BackupError> {
         if first == RaftIndex(0) {
             return Ok(());
         }
-        let leads = |file: &CheckpointFile| leads_into(file, first);
-        let found = self.checkpoints.list()?.into_iter().filter(leads);
-        let mut good = found.filter(|file| self.checkpoints.verify(&file.path).is_ok());
-        let CheckpointFile { path, .. } = good.next().ok_or(BackupError::NoStart(first))?;
-        self.put(destination, &format!("{folder}/checkpoints/{}", name_of(&path)), &path)
+        let drafts = self.drafts.join("base");
+        in_empty_dir(&drafts, || {
+            for file in self.checkpoints.list()?.iter().filter(|file| leads_into(file, first)) {
+                if let Some(path) = self.pin(file, &drafts)?
+                    && self.checkpoints.verify(&path).is_ok()
+                {
+                    let name = series.path("checkpoints", &name_of(&path));
+                    return self.put(series.destination, &name, &path);
+                }
+            }
+            Err(BackupError::NoStart(first))
+        })
+    }
+
+    /// Returns a path of a checkpoint that the machine neither deletes nor replaces; `None` if it is deleted.
+    pub(super) fn pin(
+        &self,
+        file: &CheckpointFile,
+        dir: &Path,
+    ) -> Result<Option<PathBuf>, IoError> {
+        let from = &file.path;
+        if self.end.is_some() {
+            return Ok(Some(from.clone()));
+        }
+        let to = dir.join(name_of(from));
+        // A copy onto an earlier link would empty the checkpoint.
+        if_found(fs::remove_file(&to)).map_err(IoError::at("remove", &to))?;
+        let pinned = fs::hard_link(from, &to).or_else(|_| fs::copy(from, &to).map(drop));
+        Ok(if_found(pinned).map_err(IoError::at("copy", from))?.map(|()| to))
     }
 }
 
@@ -311,6 +362,18 @@ fn is_over(until: Option<Instant>) -> bool {
     until.is_some_and(|until| Instant::now() >= until)
 }
 
-fn name_of(path: &Path) -> String {
+/// Creates a directory for the duration of some work.
+pub(super) fn in_empty_dir(
+    dir: &Path,
+    work: impl FnOnce() -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
+    let _removed = fs::remove_dir_all(dir);
+    fs::create_dir_all(dir).map_err(IoError::at("create", dir))?;
+    let done = work();
+    fs::remove_dir_all(dir).map_err(IoError::at("remove", dir))?;
+    done
+}
+
+pub(super) fn name_of(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }

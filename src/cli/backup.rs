@@ -3,12 +3,13 @@
 use std::error::Error;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use etcd_log::IoError;
+use etcd_log::{IoError, Retain};
 
 use super::output::{is_closed_pipe, wait};
-use super::values::secret;
+use super::values::{parse_life, secret};
 use crate::backup::{BackupUrl, Identities, Recipient};
 use crate::tools::backup::{self, BackupCommandError};
 use crate::util::text_file;
@@ -105,4 +106,17 @@ impl BackupCommand {
             done => Ok(done?),
         }
     }
+}
+
+/// Parses an age. It refuses `6m`: taking months for minutes would delete almost all history.
+pub(super) fn parse_backup_age(text: &str) -> Result<Duration, &'static str> {
+    if text == "forever" {
+        return Ok(Duration::MAX);
+    }
+    let age = match text.parse() {
+        Ok(Retain::Age(age)) => Some(age),
+        _ if text.contains(['m', 'M']) => None,
+        _ => parse_life(text).ok().map(Duration::from_secs),
+    };
+    age.filter(|age| !age.is_zero()).ok_or("expected an age like 90d, 12h or 2w, or forever")
 }

@@ -12,6 +12,7 @@ use etcd_log::{LogFormat, MemberRole, Retain};
 use etcd_projections::{WatchRing, machine_key};
 use tracing::level_filters::LevelFilter;
 
+use super::backup::parse_backup_age;
 use super::etcd_settings::{EtcdArgs, HAS_NETWORK, parse_switch};
 use super::output::LineFormat;
 use super::retain_arg::RetainArg;
@@ -199,6 +200,12 @@ pub(super) struct ServeArgs {
     #[arg(help_heading = "Storage")]
     backup_interval: Duration,
 
+    /// Keep this much history in that backup: an
+    /// age (90d, 12h, 2w), or forever
+    #[arg(long, value_name = "AGE", default_value = "forever", value_parser = parse_backup_age, requires = "backup_to")]
+    #[arg(help_heading = "Storage", verbatim_doc_comment)]
+    backup_retain: Duration,
+
     /// Encrypt backups for this public key
     /// of age (etcd backup keygen)
     #[arg(long, value_name = "KEY", value_parser = secret::<Recipient>(), verbatim_doc_comment)]
@@ -364,6 +371,7 @@ impl ServeArgs {
             segment_bytes: self.segment_bytes,
             retain,
             backup_to: self.backup_to.map(|to| (to, self.backup_interval)),
+            backup_retain: Some(self.backup_retain).filter(|age| *age < Duration::MAX),
             backup_recipient: self.backup_recipient,
             timing,
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },

@@ -137,10 +137,7 @@ impl Node {
         let node = Self { inner: Arc::new(inner) };
         task::spawn(node.clone().log_cluster_events());
         task::spawn(node.clone().enforce_retention());
-        if let Some(backup) = node.inner.backup_task.clone() {
-            let shutdown = node.shutdown();
-            task::spawn(backup.keep_clean(move || shutdown.has_begun()));
-        }
+        node.maintain_backup();
         node
     }
 

@@ -6,6 +6,7 @@
 mod accounts;
 pub mod assemble;
 mod auto_compaction;
+mod backup;
 mod certificate_authority;
 mod client;
 mod cluster_events;

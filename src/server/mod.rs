@@ -322,7 +322,7 @@ impl Server {
             data_dir,
             &identity,
             (&wal, &checkpoints),
-            options.backup_to,
+            (options.backup_to, options.backup_retain),
             options.backup_recipient,
         );
         task::spawn(backup.clone().run(metrics.clone()));
@@ -444,11 +444,14 @@ fn backup_task(
     data_dir: &DataDir,
     identity: &Identity,
     (wal, checkpoints): (&Wal, &CheckpointStore),
-    always: Option<(BackupUrl, Duration)>,
+    (always, retain): (Option<(BackupUrl, Duration)>, Option<Duration>),
     recipient: Option<Recipient>,
 ) -> BackupTask {
     // No erasure would find the values in what the last process has left.
     let _removed = std::fs::remove_dir_all(data_dir.drafts());
+    if let Err(error) = Recipient::record(recipient.as_ref(), data_dir.path()) {
+        tracing::warn!("cannot record whether backups are encrypted: {}", ErrorChain(&error));
+    }
     BackupTask {
         log: wal.reader(),
         checkpoints: checkpoints.clone(),
@@ -456,6 +459,8 @@ fn backup_task(
         of: (identity.cluster, identity.node),
         end: None,
         always,
+        retain,
+        wake: Arc::default(),
         turn: Arc::default(),
         recipient,
         cleanliness: Arc::default(),

@@ -166,6 +166,8 @@ pub struct Options {
     pub retain: Option<Retain>,
     /// The URL of the backup, and its interval.
     pub backup_to: Option<(BackupUrl, Duration)>,
+    /// The age up to which that backup keeps history; `None` keeps all.
+    pub backup_retain: Option<Duration>,
     /// The public key for which all backups are encrypted.
     pub backup_recipient: Option<Recipient>,
     /// The heartbeat interval and the election timeout.

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -10,16 +9,17 @@ use std::time::{Duration, SystemTime};
 use bytesize::ByteSize;
 use chrono::{DateTime, SecondsFormat, Utc};
 use etcd_follow::{Method, Request};
-use etcd_log::{Index, IoError};
+use etcd_log::Index;
 
 use super::accounts::{AccountError, ask_for};
 use super::client::admin_client;
 use super::log::{LogPath, Opened, ToolError, verify};
+use super::scratch_dir::ScratchDir;
 use super::starting::{self, NotRunning};
 use super::table;
 use crate::backup::{
     BackupError, BackupStatus, BackupStore, BackupTask, BackupUrl, FetchAttempts, Identities,
-    Purpose, Recipient, Series, SeriesEraser, commands_of, fetch,
+    Purpose, Recipient, Series, StoredSeries, commands_of, fetch,
 };
 use crate::erasure::Pace;
 use crate::storage::checkpoint::CheckpointStore;
@@ -100,13 +100,23 @@ pub async fn back_up(
     let to = to.absolute()?;
     let status = match Opened::open(dir) {
         Ok(opened) => {
+            if let (None, Some(file)) = (&recipient, Recipient::file_in(dir)) {
+                tracing::warn!(
+                    "this backup is not encrypted, unlike those of the running machine; give --recipient the key in {}",
+                    file.display()
+                );
+            }
+            // The data directory comes first: a container may have no other place to write to.
+            let scratch = tempfile::tempfile_in(dir).is_err().then(private_dir).transpose()?;
             let task = BackupTask {
                 log: opened.log.clone(),
                 checkpoints: CheckpointStore::new(dir.join("checkpoints"), 1),
-                drafts: dir.join(DataDir::DRAFTS),
+                drafts: scratch.as_ref().map_or(dir, ScratchDir::path).join(DataDir::DRAFTS),
                 of: (identity.cluster, identity.node),
                 end: Some(opened.settled.end),
                 always: None,
+                retain: None,
+                wake: Arc::default(),
                 turn: Arc::default(),
                 recipient,
                 cleanliness: Arc::default(),
@@ -188,6 +198,7 @@ pub fn verify_all(
                 let path = near.clone();
                 Ok(verify(&LogPath { path, without_end: false }, (false, false), out)?)
             });
+            drop(private);
             match verified {
                 Err(
                     error @ (BackupCommandError::Output(_)
@@ -232,7 +243,7 @@ pub fn erase_all(
         let mut newest = Index(0);
         for BackupSeries { folder, .. } in cluster {
             let (location, drafts) = (from.below(folder), private_dir()?);
-            let series = SeriesEraser { destination: &*destination, folder, drafts: drafts.path() };
+            let series = StoredSeries { destination: &*destination, folder, drafts: drafts.path() };
             let done = series.redact(identities, &mut Pace::unlimited()).and_then(|done| {
                 if done < newest {
                     Err(BackupError::EndsBefore("it".to_owned(), newest))
@@ -240,6 +251,8 @@ pub fn erase_all(
                     Ok(done)
                 }
             });
+            let near = drafts.path().to_owned();
+            drop(drafts);
             match done {
                 Ok(Index(0)) => {
                     writeln!(out, "{location}: contains no erasure, and keeps all its values")?;
@@ -250,9 +263,8 @@ pub fn erase_all(
                 }
                 Err(error) => {
                     bad += 1;
-                    let why = ErrorChain(&error)
-                        .to_string()
-                        .replace(&*drafts.path().to_string_lossy(), &location);
+                    let why =
+                        ErrorChain(&error).to_string().replace(&*near.to_string_lossy(), &location);
                     writeln!(out, "{location}: not clean: {why}")?;
                 }
             }
@@ -261,13 +273,8 @@ pub fn erase_all(
     if bad > 0 { Err(BackupCommandError::NotClean(bad, all.len())) } else { Ok(()) }
 }
 
-/// Returns a temporary directory that other users cannot read.
-fn private_dir() -> Result<tempfile::TempDir, BackupError> {
-    let dir = tempfile::Builder::new()
-        .prefix("etcd-")
-        .permissions(fs::Permissions::from_mode(0o700))
-        .tempdir();
-    Ok(dir.map_err(IoError::at("create a directory in", &std::env::temp_dir()))?)
+fn private_dir() -> Result<ScratchDir, BackupError> {
+    Ok(ScratchDir::create()?)
 }
 
 /// Returns the backups at a URL: all of a destination, those of a cluster (`URL/CLUSTER`), or one
@@ -284,7 +291,8 @@ pub(super) fn found(
             continue;
         };
         let (first, last) = (*first, *last);
-        let bytes = files.iter().map(|file| file.bytes).sum();
+        let checkpoints = destination.list(&format!("{folder}/checkpoints"))?;
+        let bytes = files.iter().chain(&checkpoints).map(|file| file.bytes).sum();
         let written = files.iter().map(|file| file.written).max().unwrap_or(SystemTime::UNIX_EPOCH);
         all.push(BackupSeries { cluster, machine, folder, first, last, bytes, written });
     }

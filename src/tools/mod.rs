@@ -17,6 +17,7 @@ mod new_cluster;
 mod previous_tls;
 pub mod quotas;
 pub mod restore;
+mod scratch_dir;
 mod starting;
 pub mod status;
 mod table;

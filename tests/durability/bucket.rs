@@ -5,9 +5,13 @@
 //! ```
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::thread;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use tempfile::TempDir;
 
 use crate::support::port::kept_port;
@@ -50,9 +54,49 @@ impl Bucket {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
-    fn start_machine(&self, data: &Path, target: &str) -> Server {
-        let mut command = etcd(&["-c", "0", "-s", "0", "--backup-to", target, "-d"]);
+    fn start_machine(&self, data: &Path, target: &str, flags: &[&str]) -> Server {
+        let mut command =
+            etcd(&[flags, &["-c", "0", "-s", "0", "--backup-to", target, "-d"]].concat());
         Server::start_command(self.admit(command.arg(data).args(["--backup-interval", "100ms"])))
+    }
+
+    /// Returns the response to an unsigned request.
+    fn get(&self, query: &str) -> String {
+        let response = agent(WAIT_TIMEOUT).get(format!("{}/backups?{query}", self.address)).call();
+        response.unwrap().body_mut().read_to_string().unwrap()
+    }
+
+    /// Returns the address of a proxy that creates each object just before its second part arrives.
+    fn with_rival(&self) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = format!("http://{}", listener.local_addr().unwrap());
+        let address = self.address.clone();
+        thread::spawn(move || {
+            for mut client in listener.incoming().flatten() {
+                let mut line = Vec::new();
+                let mut byte = [0];
+                while byte != *b"\n" && client.read_exact(&mut byte).is_ok() {
+                    line.extend(byte);
+                }
+                let line = String::from_utf8(line).unwrap();
+                if let Some((request, _)) = line.split_once("?partNumber=2") {
+                    agent(WAIT_TIMEOUT)
+                        .put(request.replace("PUT ", &address))
+                        .send("rival")
+                        .unwrap();
+                }
+                let mut server = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
+                server.write_all(line.as_bytes()).unwrap();
+                let back = (server.try_clone().unwrap(), client.try_clone().unwrap());
+                for (mut from, mut to) in [back, (client, server)] {
+                    thread::spawn(move || {
+                        let _ended = io::copy(&mut from, &mut to);
+                        to.shutdown(Shutdown::Write)
+                    });
+                }
+            }
+        });
+        proxy
     }
 
     fn signal(&self, signal: &str) {
@@ -81,7 +125,7 @@ fn backup_catches_up_after_the_bucket_was_unreachable() {
     let (data, found) = (dir.path().join("data"), dir.path().join("found"));
     let bucket = Bucket::start();
     let target = "s3://backups/etcd";
-    let server = bucket.start_machine(&data, target);
+    let server = bucket.start_machine(&data, target, &[]);
     let set = |key: &str| {
         let reply = server.put(&format!("/v1/keys/{key}"), &[("value", "x")]);
         assert_eq!(reply.status, 200);
@@ -114,7 +158,7 @@ fn backup_catches_up_after_the_bucket_was_unreachable() {
 #[test]
 fn erased_value_leaves_the_bucket() {
     let (dir, bucket, target) = (TempDir::new().unwrap(), Bucket::start(), "s3://backups/etcd");
-    let server = bucket.start_machine(&dir.path().join("data"), target);
+    let server = bucket.start_machine(&dir.path().join("data"), target, &[]);
     for value in ["hunter2", "rotated"] {
         server.put("/v1/keys/password", &[("value", value)]);
     }
@@ -131,4 +175,56 @@ fn erased_value_leaves_the_bucket() {
         bucket.run(&["status", "-u", &server.url]).contains("backup clean")
     });
     assert_eq!(values_in_backup("after"), [false, true]);
+}
+
+/// Writes so many times 750 kB that do not compress.
+fn fill(server: &Server, count: usize) {
+    let mut bytes = vec![0; 750_000];
+    for key in 0..count {
+        getrandom::fill(&mut bytes).unwrap();
+        let request = agent(WAIT_TIMEOUT).put(format!("{}/v1/keys/{key}", server.url));
+        let body = format!("value={}", BASE64_URL_SAFE_NO_PAD.encode(&bytes));
+        let response = request.content_type("application/x-www-form-urlencoded").send(body);
+        assert_eq!(response.unwrap().status(), 200);
+    }
+}
+
+#[test]
+fn large_file_goes_in_parts_and_never_replaces_that_of_another_writer() {
+    let dir = TempDir::new().unwrap();
+    let bucket = Bucket::start();
+    let server = Server::start(dir.path());
+    fill(&server, 13);
+    server.stop("-TERM");
+    let make = |target| ["backup", "make", target, "-d", dir.path().to_str().unwrap()];
+    let made = bucket.run(&make("s3://backups/alone"));
+    let listed = bucket.get("prefix=alone").replace("&quot;", "\"");
+    assert!(listed.contains("-2\"</ETag>"), "the tag counts the parts: {made}{listed}");
+    let verified = bucket.run(&["backup", "verify", "s3://backups/alone"]);
+    assert!(verified.contains("good: "), "{verified}");
+
+    let mut command = etcd(&make("s3://backups/raced"));
+    let raced = bucket.admit(&mut command).env("AWS_ENDPOINT", bucket.with_rival()).output();
+    let printed = String::from_utf8(raced.unwrap().stderr).unwrap();
+    assert!(printed.contains("another process writes to this backup"), "{printed}");
+    assert!(bucket.get("prefix=raced").contains("<Size>5</Size>"));
+    assert!(!bucket.get("uploads").contains("<Upload>"), "the parts are deleted");
+}
+
+#[test]
+fn old_history_leaves_the_bucket() {
+    let dir = TempDir::new().unwrap();
+    let bucket = Bucket::start();
+    let target = "s3://backups/etcd";
+    let flags = ["--backup-retain", "1s", "--checkpoint-bytes", "1MiB"];
+    let server = bucket.start_machine(dir.path(), target, &flags);
+    eventually("the first file is deleted", || {
+        fill(&server, 1);
+        let list = bucket.run(&["backup", "list", target]);
+        list.contains("COMMANDS") && !list.contains(" 1 to ")
+    });
+    server.kill();
+    let restored = dir.path().join("restored");
+    let printed = bucket.run(&["restore", target, "--at", "-1s", "-d", restored.to_str().unwrap()]);
+    assert!(printed.contains("restored up to index"), "{printed}");
 }

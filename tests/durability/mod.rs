@@ -4,6 +4,7 @@
 mod archive;
 mod backup;
 mod backup_erasure;
+mod backup_upkeep;
 #[cfg(feature = "s3")]
 mod bucket;
 mod checkpoint_damage;

@@ -118,7 +118,7 @@ fn verify_checkpoints(opened: &Opened, walk: &mut Walk) -> Result<CheckpointCoun
         while let Some(file) = ahead.next_if(|file| Some(file.raft_index) <= entry) {
             let checkpoint = store.read(&file.path)?;
             if Some(file.raft_index) == entry {
-                compare(file, &checkpoint, walk.state())?;
+                compare(file, &checkpoint, walk.state(), !opened.has_segments())?;
                 found.compared += 1;
             } else {
                 found.before += 1;
@@ -185,7 +185,12 @@ impl Verification {
     }
 }
 
-fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Result<(), ToolError> {
+fn compare(
+    file: &CheckpointFile,
+    found: &Checkpoint,
+    expected: &State,
+    is_backup: bool,
+) -> Result<(), ToolError> {
     let (summary, truth) = (found.state.snapshot_header(), expected.snapshot_header());
     if summary.position != truth.position {
         let (found, expected) = (shown(summary.position), shown(truth.position));
@@ -212,7 +217,9 @@ fn compare(file: &CheckpointFile, found: &Checkpoint, expected: &State) -> Resul
     let mut truth = expected.tree().entries();
     for (key, node) in found.state.tree().entries() {
         let expected = truth.next();
-        if !expected.as_ref().is_some_and(|it| it.0 == key && agree(node, it.1)) {
+        // In a backup, an erasure replaces all sealed files before the checkpoints.
+        let agrees = |other| agree(node, other) || (is_backup && agree(other, node));
+        if !expected.as_ref().is_some_and(|it| it.0 == key && agrees(it.1)) {
             let expected =
                 expected.map_or("nothing".to_owned(), |(key, _)| format!("another key, {key}"));
             return Err(differs(file, "node", format!("at {key}"), expected));

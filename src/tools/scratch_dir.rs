@@ -1,0 +1,93 @@
+//! Temporary directories for the plain contents of backups. They are also removed if a signal ends the program.
+
+use std::fs::{self, Permissions};
+use std::future::poll_fn;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::task::Poll;
+use std::{env, io, process, thread};
+
+use etcd_log::IoError;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::util::files::if_found;
+use crate::util::lock::lock;
+
+/// The signals that ask a program to end.
+const SIGNALS: [SignalKind; 4] =
+    [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
+
+/// How often a removal is tried while the command still adds files.
+const MAX_REMOVALS: usize = 1000;
+
+/// The directories that exist; `None` until signals are handled.
+static EXISTING: Mutex<Option<Vec<PathBuf>>> = Mutex::new(None);
+
+/// A temporary directory that other users cannot read. After a signal, dropping it blocks until the program has
+/// ended, so the errors that its removal causes are not reported.
+pub(super) struct ScratchDir(PathBuf);
+
+impl ScratchDir {
+    pub(super) fn create() -> Result<Self, IoError> {
+        Self::register().map_err(IoError::at("create a directory in", &env::temp_dir()))
+    }
+
+    fn register() -> io::Result<Self> {
+        let mut existing = lock(&EXISTING);
+        if existing.is_none() {
+            handle_signals()?;
+        }
+        let existing = existing.get_or_insert_default();
+        let private = Permissions::from_mode(0o700);
+        let path = tempfile::Builder::new().prefix("etcd-").permissions(private).tempdir()?.keep();
+        existing.push(path.clone());
+        Ok(Self(path))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        let mut existing = lock(&EXISTING);
+        let _removed = fs::remove_dir_all(&self.0);
+        existing.get_or_insert_default().retain(|path| *path != self.0);
+    }
+}
+
+fn handle_signals() -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let mut signals = Vec::new();
+    for kind in SIGNALS.into_iter().filter(|kind| !is_ignored(*kind)) {
+        let _entered = runtime.enter();
+        signals.push((kind, signal(kind)?));
+    }
+    let received = poll_fn(move |context| {
+        let mut all = signals.iter_mut();
+        let kind = all.find_map(|(kind, it)| it.poll_recv(context).is_ready().then_some(*kind));
+        kind.map_or(Poll::Pending, Poll::Ready)
+    });
+    thread::Builder::new().spawn(move || remove_all_and_exit(runtime.block_on(received))).map(drop)
+}
+
+/// Returns whether the program was started to ignore a signal, as by `nohup`. Only Linux tells that.
+fn is_ignored(kind: SignalKind) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (kind.as_raw_value() - 1)) != 0)
+}
+
+#[expect(clippy::exit, reason = "the command may be blocked in a read")]
+fn remove_all_and_exit(kind: SignalKind) {
+    let existing = lock(&EXISTING);
+    for path in existing.iter().flatten() {
+        if !(0..MAX_REMOVALS).any(|_| if_found(fs::remove_dir_all(path)).is_ok()) {
+            tracing::warn!("cannot remove {}, which may have decrypted files", path.display());
+        }
+    }
+    process::exit(128 + kind.as_raw_value());
+}
