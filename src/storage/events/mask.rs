@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use etcd_log::{Index, KeyRange};
-use etcd_projections::Erasures;
+use etcd_projections::{Erasures, Position};
 
 use super::index::EventSpan;
+use super::reader::Gap;
 use super::record::{Record, RecordKind};
 use super::store::EventStore;
 use crate::util::lock::lock;
@@ -36,15 +37,22 @@ impl EventStore {
         Arc::clone(&lock(&self.masks).pending)
     }
 
-    /// Removes the erased values from a record that was read.
-    pub(super) fn hide(&self, mask: &Erasures, record: &mut Record) {
-        let RecordKind::Change(change) = &mut record.kind else { return };
+    /// Removes the erased values from a record that was read. Fails if a gap hides whether its value was replaced.
+    pub(super) fn hide(&self, mask: &Erasures, record: &mut Record) -> Result<(), Gap> {
+        let RecordKind::Change(change) = &mut record.kind else { return Ok(()) };
         let event = change.event();
-        let Some(erasure) = mask.of_event(event) else { return };
+        let Some(erasure) = mask.of_event(event) else { return Ok(()) };
         let later = EventSpan { after: event.number, upto: erasure.upto.event };
-        // Beyond a gap, the value may have been replaced.
+        let next_change = || self.first_change(&KeyRange::of(&event.key), later, || false);
         let is_replaced = event.change.value().is_some_and(|value| !value.is_erased())
-            && self.first_change(&KeyRange::of(&event.key), later, || false) != Ok(None);
+            && next_change().map_err(|_| self.gap_after(record.position))?.is_some();
         *change = change.erase(&erasure.command, is_replaced);
+        Ok(())
+    }
+
+    /// Returns where the records that follow a position end.
+    fn gap_after(&self, position: Position) -> Gap {
+        let mut ends = self.ranges().into_iter().map(|range| range.end);
+        Gap { at: ends.find(|end| *end >= position).unwrap_or(position) }
     }
 }

@@ -130,10 +130,13 @@ impl EventReader {
     fn load(&mut self) -> Result<bool, Gap> {
         let mask = self.store.mask();
         let is_loaded = if self.is_forward { self.load_forward() } else { self.load_backward() }?;
-        for (_, record) in &mut self.rest {
-            self.store.hide(&mask, record);
+        let hidden = self.rest.iter_mut().try_for_each(|(_, it)| self.store.hide(&mask, it));
+        if hidden.is_err() {
+            // The next call loads the block again.
+            self.rest.clear();
+            self.end = self.reached;
         }
-        Ok(is_loaded)
+        hidden.map(|()| is_loaded)
     }
 
     fn load_forward(&mut self) -> Result<bool, Gap> {
