@@ -13,10 +13,10 @@ use etcd_projections::Refusal;
 use tokio::time::Instant;
 
 use super::range::{Query, ResponseLimits, range_of};
+use super::txn;
 use super::wire::{RangeRequest, Request, TxnRequest};
-use super::{error, txn};
 use crate::api::transport::grpc::Failure;
-use crate::node::{Client, Freshness, PastError, TxnError, TxnReceipt};
+use crate::node::{Client, Freshness, TxnError, TxnReceipt};
 
 /// The revision that replaces an unreadable one.
 const NEVER: i64 = i64::MAX;
@@ -44,23 +44,24 @@ pub(super) async fn execute(
     let empty = Txn::of(Vec::new());
     let current = client.evaluate(&empty, reads, Freshness::Linearizable, timeout).await?.revision;
     let uncompacted = client.compacted().unwrap_or_default()..current;
-    let mut has_unreadable = false;
+    let mut failure = None;
     for read in ranges(request) {
         let revision = txn::past_revision(read).filter(|it| uncompacted.contains(it));
         if let Some(revision) = revision
-            && is_gone(client, read, revision, left()).await?
+            && let Err(error) =
+                try_read(client, read, revision, left().saturating_sub(timeout / 2)).await
         {
             read.revision = NEVER;
-            has_unreadable = true;
+            failure.get_or_insert(error);
         }
     }
-    match client.execute(txn::convert(request)?, reads, left()).await {
-        Err(TxnError::Refused(Refusal::FutureRevision(revision)))
-            if has_unreadable && revision.0 == NEVER.unsigned_abs() =>
+    match (client.execute(txn::convert(request)?, reads, left()).await, failure) {
+        (Err(TxnError::Refused(Refusal::FutureRevision(revision))), Some(failure))
+            if revision.0 == NEVER.unsigned_abs() =>
         {
-            Err(error::COMPACTED)
+            Err(failure)
         }
-        executed => Ok(executed?),
+        (executed, _) => Ok(executed?),
     }
 }
 
@@ -75,19 +76,15 @@ fn ranges(request: &mut TxnRequest) -> Vec<&mut RangeRequest> {
     reads.collect()
 }
 
-/// Returns whether a read needs a value that is erased, or no longer kept.
-async fn is_gone(
+/// Fails as a read would.
+async fn try_read(
     client: &Client,
     read: &RangeRequest,
     revision: Revision,
     timeout: Duration,
-) -> Result<bool, Failure> {
-    let Some(range) = range_of(&read.key, &read.range_end) else { return Ok(false) };
+) -> Result<(), Failure> {
+    let Some(range) = range_of(&read.key, &read.range_end) else { return Ok(()) };
     let query = Query::of(read)?;
     let respond = |view| query.respond_from(&view, false, ResponseLimits::LARGE.bytes).map(drop);
-    match client.read_at_revision(revision, &range, timeout, respond).await {
-        Ok(()) => Ok(false),
-        Err(PastError::Erased(_) | PastError::Gone { .. }) => Ok(true),
-        Err(error) => Err(error.into()),
-    }
+    Ok(client.read_at_revision(revision, &range, timeout, respond).await?)
 }
