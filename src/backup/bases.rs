@@ -44,7 +44,16 @@ pub(super) struct Start(pub(super) Index);
 impl Start {
     pub(super) fn of(destination: &dyn BackupStore, folder: &str) -> Result<Self, BackupError> {
         let text = destination.read_text(&format!("{folder}/start"))?;
-        Ok(Self(Index(text.and_then(|text| text.trim().parse().ok()).unwrap_or(0))))
+        let Some(index) = text.and_then(|text| text.trim().parse().ok()).map(Index) else {
+            return Ok(Self(Index(0)));
+        };
+        // A damaged number must not make all files needless.
+        let files = destination.list(&format!("{folder}/checkpoints"))?;
+        let is_base = files
+            .iter()
+            .filter_map(|file| parse_name(file.name.as_ref()))
+            .any(|it| it.index == index);
+        Ok(Self(if is_base { index } else { Index(0) }))
     }
 
     /// Returns whether a file is needed. A sealed file that ends with the last command of the base is: entries

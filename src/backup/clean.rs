@@ -92,8 +92,8 @@ impl BackupTask {
     ) -> Result<(), BackupError> {
         series.remove_before_start()?;
         let checkpoints = series.destination.list(&format!("{}/checkpoints", series.folder))?;
-        let bytes = series.files()?.iter().chain(&checkpoints).map(|file| file.bytes).sum();
-        let has_space = self.checkpoints.disk().has_space_besides_reserve(bytes);
+        let bytes: u64 = series.files()?.iter().chain(&checkpoints).map(|file| file.bytes).sum();
+        let has_space = |bytes| self.checkpoints.disk().has_space_besides_reserve(bytes);
         if let Some(since) = progress.first_redacted_after(series.done()?)
             && since >= self.log.first()
         {
@@ -101,16 +101,17 @@ impl BackupTask {
             outdated.retain(|file| file.raft_index >= since && file.index < progress.done);
             let spare = series.spare_bases()?;
             let own = self.checkpoints.list()?;
-            // A base that moves delays retention, so that is the last resort.
+            // A base that moves delays retention, but a copy of the series must not crowd the volume.
             let is_replaceable = |file: &CheckpointFile| {
                 spare.iter().any(|base| base.index == file.index)
-                    && (!has_space || own.iter().any(|own| own.raft_index == file.raft_index))
+                    && (!has_space(4 * bytes)
+                        || own.iter().any(|own| own.raft_index == file.raft_index))
             };
             if outdated.iter().all(is_replaceable) {
                 return self.copy_redacted(series, since, &outdated, progress, pace);
             }
         }
-        if !has_space {
+        if !has_space(bytes) {
             return Err(BackupError::NoSpaceToErase);
         }
         series.redact(&Identities::default(), pace).map(drop)

@@ -146,7 +146,7 @@ pub fn restore(restore: &Restore, out: &mut impl Write) -> Result<(), RestoreErr
                 return Ok(report(&restored, &restore.into, out)?);
             }
             Err(error) if is_of_backup(&error) || lacks_point(&error, found, newest) => {
-                skipped.push((&found.folder, error))
+                skipped.push((&found.folder, error));
             }
             Err(error) => return Err(error),
         }
@@ -211,8 +211,8 @@ fn restore_from(
     Ok(RestoredMachine { identity, position, tls })
 }
 
-/// Returns the backups of the only cluster, those with the latest commands first. For a point in
-/// time, those that may reach it with the complete history precede all others.
+/// Returns the backups of the only cluster, those with the latest commands first. One that ends
+/// earlier may have values that were erased since.
 fn best_first(
     mut all: Vec<BackupSeries>,
     restore: &Restore,
@@ -223,18 +223,8 @@ fn best_first(
         let clusters = format!("{} clusters: {}", clusters.len(), clusters.join(", "));
         return Err(RestoreError::Clusters { destination: restore.from.clone(), clusters });
     }
-    let last = all.iter().map(|found| found.last).max().unwrap_or_default();
-    let needed = restore.at.map(|at| match at {
-        PointInTime::Index(index) => index.min(last),
-        // A duration before now counts from the end of the newest backup.
-        PointInTime::Ago(_) => last,
-        PointInTime::Time(_) | PointInTime::Revision(_) => Index(0),
-    });
-    all.sort_by_key(|found| {
-        let is_whole = found.first == Index(1) && needed.is_some_and(|needed| found.last >= needed);
-        // Among equals, prefer the one with the longest history.
-        (!is_whole, Reverse(found.last), found.first)
-    });
+    // Among equals, prefer the one with the longest history.
+    all.sort_by_key(|found| (Reverse(found.last), found.first));
     Ok(all)
 }
 

@@ -238,6 +238,16 @@ fn damaged_base_replaces_no_history() {
 }
 
 #[test]
+fn damaged_start_hides_no_file() {
+    let home = Home::new(false);
+    let (server, base) = home.with_base();
+    server.kill();
+    fs::write(base.ancestors().nth(2).unwrap().join("start"), "9000000").unwrap();
+    assert!(home.run("backup list place").contains(" 1 to "));
+    home.run("backup verify place");
+}
+
+#[test]
 fn series_before_a_gap_goes_once_the_next_one_covers_the_age() {
     let home = Home::new(false);
     let (server, base) = home.with_base();
