@@ -47,6 +47,7 @@ fn number(name: &str) -> Option<u64> {
 /// order of tasks.
 pub(crate) fn in_own_process(run: impl FnOnce()) {
     if env::var_os(ALONE).is_some() {
+        marks::print_if_asked();
         run();
     } else if let Err(log) = run_in_child(thread::current().name().unwrap(), TWICE) {
         panic!("{log}");
