@@ -102,7 +102,7 @@ impl Consensus {
     /// Returns until when slow disks hold up an election that this machine shares with others.
     fn voting_until(&self) -> Option<Instant> {
         self.unsynced
-            .voting_until(self.timing.election.1)
+            .voting_until(self.timing.election.1 * 2)
             .filter(|_| self.is_voter(self.me) && !self.is_alone())
     }
 
