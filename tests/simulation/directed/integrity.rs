@@ -77,6 +77,8 @@ fn damaged_leader_stops_and_not_the_other_machines() {
         simulation.run_until("there is a checkpoint with a key", |this| {
             this.world.stored(&damaged).has_checkpoint()
         });
+        // Its digest differs only once it has applied a change to the damaged state.
+        simulation.write(&damaged, LONG).unwrap();
         for name in simulation.names.clone() {
             simulation.crash(&name);
         }
