@@ -80,7 +80,7 @@ impl EventStore {
 }
 
 impl<E: From<IoError>> FileEraser<'_, E> {
-    /// Returns whether it has ended before the oldest file, because the older ones need no change.
+    /// Returns whether it has ended before the expired files, because those need no change.
     fn run(&mut self) -> Result<bool, E> {
         let (mut reached, mut has_gap) = (last_covered(self.erasures), false);
         loop {
@@ -91,7 +91,7 @@ impl<E: From<IoError>> FileEraser<'_, E> {
                 let removed = self.store.files().remove(start);
                 removed.map_or(Ok(()), |_| run.file.remove())?;
             } else if start.index < self.floor && self.replaced.is_empty() {
-                return Ok(true);
+                return Ok(self.store.files().is_after_expired(start));
             }
             reached = start.event;
         }

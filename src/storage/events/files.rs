@@ -245,6 +245,13 @@ impl Files {
         referring.map(|(run, block)| (run.file.clone(), *block)).collect()
     }
 
+    /// Returns whether the expired files certainly have no value of the file that begins at a position, or of a
+    /// later one. They do have such values once deleted history has been fetched again.
+    pub(super) fn is_after_expired(&self, start: Position) -> bool {
+        let expired = self.expired.base.iter().chain(&self.expired.files);
+        expired.map(Run::revision).max() < self.run_before(start).map(|(_, run)| run.revision())
+    }
+
     /// Returns the start of the next file after a position.
     pub(super) fn next_start(&self, position: Position) -> Option<Position> {
         let next = self.runs.keys().find(|start| **start > position);
