@@ -154,6 +154,7 @@ impl Past {
                     }
                 };
                 self.gaps.note_stored();
+                self.kept.restored.notify_one();
                 let mut missing = self.missing_parts(&events).await.into_iter();
                 if missing.any(|part| part.range.start == range.start) {
                     self.gaps.note_unfillable(range, why, sources);

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_log::LogStorage;
+use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until};
 
 use super::handle::Past;
@@ -37,6 +38,8 @@ pub(super) struct Kept {
     pub(super) is_short_of_space: AtomicBool,
     /// Whether history before the base is on its way.
     pub(super) is_fetching: AtomicBool,
+    /// Notified when events were restored, by which the directory grows without any write.
+    pub(super) restored: Notify,
 }
 
 /// The keeper of a running machine. Clones share it.
@@ -89,6 +92,7 @@ impl<L: LogStorage> KeeperTask<L> {
             tokio::select! {
                 biased;
                 () = self.stored.checkpoints.until_added() => {}
+                () = past.kept.restored.notified(), if is_tight => {}
                 () = is_written, if is_tight => {}
                 () = sleep_until(past.consensus.next_beat(INTERVAL)) => {}
             }
