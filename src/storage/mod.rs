@@ -15,7 +15,7 @@ pub mod lock;
 pub mod log_stream;
 pub mod machine_storage;
 pub mod other_etcd;
-pub(crate) mod recovery;
+pub mod recovery;
 pub mod restored_file;
 mod stocktaking;
 pub(crate) mod unstarted;

@@ -63,7 +63,11 @@ pub enum RecoveryError {
 ///
 /// Every checkpoint was made from committed entries of this log. So a checkpoint that is ahead of
 /// the log, or contradicts its entries, proves that the log has lost entries or was replaced.
-pub(crate) fn start_state(
+///
+/// # Errors
+///
+/// Then, or if no checkpoint replaces the entries that are deleted.
+pub fn start_state(
     data_dir: &DataDir,
     checkpoints: &CheckpointStore,
     wal: &Wal,

@@ -32,6 +32,7 @@ use tokio::time::Instant;
 use super::client::KEYS;
 use super::config::Config;
 use super::dice::Dice;
+use super::links::Links;
 use super::log::{Disk, SimLog};
 use super::members::is_replica;
 use super::processes::Failure;
@@ -45,7 +46,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(1);
 const PORT: u16 = 7001;
 
 /// The start of every simulation, since 1970.
-const EPOCH: Duration = Duration::from_secs(1_373_500_000);
+pub(crate) const EPOCH: Duration = Duration::from_secs(1_373_500_000);
 
 /// Everything a machine has on disk, and its clock.
 #[derive(Debug)]
@@ -242,7 +243,7 @@ pub(crate) async fn run(world: World, name: String, through: Vec<String>) -> Res
         Err(error) => return Err(error),
     };
     world.up(&name, &node, &consensus);
-    tokio::spawn(listen(world.clone(), address, node.clone()));
+    tokio::spawn(listen(world.links().clone(), address, node.clone()));
     let serving = serve(&world, &name, &node);
     tokio::select! {
         failure = consensus.failure() => {
@@ -329,7 +330,7 @@ pub(crate) async fn run_copy(
             return if why.contains("another process") { Ok(()) } else { Err(error) };
         }
     };
-    tokio::spawn(listen(world.clone(), stored.address(&host), node.clone()));
+    tokio::spawn(listen(world.links().clone(), stored.address(&host), node.clone()));
     let introduced = async {
         node.introduce().await;
         world.note(format_args!("{host} has registered the address of {of}"));
@@ -348,7 +349,7 @@ pub(crate) async fn run_copy(
 }
 
 /// Describes a machine as the members list has it.
-fn described(name: &str, address: &str) -> Machine {
+pub(crate) fn described(name: &str, address: &str) -> Machine {
     // Derived from the name, because no name is used twice.
     let node = NodeId(name.bytes().fold(7, |id, byte| id * 31 + u64::from(byte)));
     Machine {
@@ -398,8 +399,8 @@ async fn serve(world: &World, name: &Arc<str>, node: &Node) {
 }
 
 /// Accepts connections of other machines.
-async fn listen(world: World, address: String, node: Node) {
-    let mut accepted = world.links().listen(address);
+pub(crate) async fn listen(links: Links, address: String, node: Node) {
+    let mut accepted = links.listen(address);
     while let Some(stream) = accepted.recv().await {
         let node = node.clone();
         tokio::spawn(async move {

@@ -23,6 +23,7 @@
 //! exactly repeatable; all others are the same for the same seed.
 //!
 //! The tests in `seeds` run drawn configurations. Those in `directed` inject one chosen fault each.
+//! `year` uses the same processes and links for a cluster that grows old.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stderr, reason = "a failure prints the command that repeats it")]
 
@@ -55,6 +56,7 @@ mod timeout;
 mod users;
 mod v3;
 mod world;
+mod year;
 
 use std::time::Duration;
 

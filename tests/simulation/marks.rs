@@ -27,21 +27,21 @@ impl<S: Subscriber> Layer<S> for Counter {
     }
 }
 
-/// Prints the log lines of this process, if `SIM_LOG_LEVEL` is set. Returns whether it is.
-pub(crate) fn print_if_asked() -> bool {
+/// Counts the marks that this process reaches. With `SIM_LOG_LEVEL`, prints the log lines instead.
+pub(crate) fn count_in(world: &World) {
+    if !print_log_lines() {
+        let product = Targets::new().with_target("etcd", Level::DEBUG);
+        tracing_subscriber::registry().with(Counter(world.clone())).with(product).init();
+    }
+}
+
+/// Prints the log lines of this process if `SIM_LOG_LEVEL` is set. Returns whether it is.
+pub(crate) fn print_log_lines() -> bool {
     let Ok(level) = env::var("SIM_LOG_LEVEL") else { return false };
     let lines = tracing_subscriber::fmt::layer().without_time().with_writer(io::stderr);
     let shown = level.parse::<Targets>().unwrap().with_target("simulation", Level::ERROR);
     tracing_subscriber::registry().with(lines).with(shown).init();
     true
-}
-
-/// Counts the marks that this process reaches, unless its log lines are printed.
-pub(crate) fn count_in(world: &World) {
-    if !print_if_asked() {
-        let product = Targets::new().with_target("etcd", Level::DEBUG);
-        tracing_subscriber::registry().with(Counter(world.clone())).with(product).init();
-    }
 }
 
 /// Returns the message of each mark in the sources, by its file and line.

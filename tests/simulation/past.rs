@@ -188,7 +188,7 @@ async fn history(world: &World, name: &str, node: &Client) -> Option<Vec<Arc<Tre
     let key = KeyPath::root();
     let query = HistoryQuery { key, recursive: true, from: None, to: None, reverse: false };
     loop {
-        match history_once(node, query.clone()).await {
+        match history_once(node, query.clone(), Freshness::Stale).await {
             Ok(events) => return Some(events),
             Err(PastError::NotStored { .. } | PastError::Unavailable(_)) => {
                 tokio::time::sleep(PAUSE).await;
@@ -201,12 +201,12 @@ async fn history(world: &World, name: &str, node: &Client) -> Option<Vec<Arc<Tre
     }
 }
 
-async fn history_once(
+pub(crate) async fn history_once(
     node: &Client,
     query: HistoryQuery,
+    freshness: Freshness,
 ) -> Result<Vec<Arc<TreeEvent>>, PastError> {
-    let (mut found, mut events) =
-        (Vec::new(), node.history(query, Freshness::Stale, TIMEOUT).await?);
+    let (mut found, mut events) = (Vec::new(), node.history(query, freshness, TIMEOUT).await?);
     while let Some(chunk) = events.next().await? {
         found.extend(chunk);
     }

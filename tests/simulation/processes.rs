@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, RngSeed, Runtime, UnhandledPanic};
 use tokio::task::JoinHandle;
 
-/// The length of a turn.
+/// The usual length of a turn.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 
 /// An error with which a process ends. It fails the simulation.
@@ -23,6 +23,7 @@ type Program = Box<dyn Fn() -> BoxFuture<'static, Result<(), Failure>>>;
 #[derive(Default)]
 pub(crate) struct Processes {
     seed: u64,
+    tick: Duration,
     elapsed: Duration,
     programs: BTreeMap<String, Program>,
     running: BTreeMap<String, Process>,
@@ -37,7 +38,20 @@ struct Process {
 
 impl Processes {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, ..Self::default() }
+        Self { seed, tick: TICK, ..Self::default() }
+    }
+
+    /// Changes the length of a turn.
+    pub(crate) fn with_tick(self, tick: Duration) -> Self {
+        Self { tick, ..self }
+    }
+
+    /// Lets time pass as if all processes were paused.
+    pub(crate) fn skip(&mut self, time: Duration) {
+        self.elapsed += time;
+        for process in self.running.values_mut() {
+            process.missed += time;
+        }
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
@@ -79,7 +93,7 @@ impl Processes {
         let mut ended = Vec::new();
         for (name, process) in &mut self.running {
             if is_paused(name) {
-                process.missed += TICK;
+                process.missed += self.tick;
                 continue;
             }
             let _span = tracing::error_span!("host", name, at = ?self.elapsed).entered();
@@ -88,13 +102,13 @@ impl Processes {
                 if !missed.is_zero() {
                     tokio::time::advance(missed).await;
                 }
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(self.tick).await;
             });
             if process.main.is_finished() {
                 ended.push(name.clone());
             }
         }
-        self.elapsed += TICK;
+        self.elapsed += self.tick;
         ended.iter().try_for_each(|name| {
             let result = self.running.remove(name).unwrap().main.now_or_never().unwrap();
             result.unwrap().map_err(|error| format!("{name} has failed: {error:?}"))

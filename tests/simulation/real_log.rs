@@ -86,7 +86,7 @@ impl RealDisk {
 }
 
 /// Aborts the process: a panic on a thread of the log would go unnoticed.
-fn fail(error: &etcd_log::LogError) -> ! {
+pub(crate) fn fail(error: &etcd_log::LogError) -> ! {
     eprintln!("the log failed: {error:?}");
     std::process::abort();
 }

@@ -36,9 +36,9 @@ const MIN_COUNTS: [(&str, usize); 9] = [
 ];
 
 /// The environment variable that is set in a child process.
-const ALONE: &str = "SIM_ALONE";
+pub(crate) const ALONE: &str = "SIM_ALONE";
 
-fn number(name: &str) -> Option<u64> {
+pub(crate) fn number(name: &str) -> Option<u64> {
     let text = env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
@@ -47,7 +47,7 @@ fn number(name: &str) -> Option<u64> {
 /// order of tasks.
 pub(crate) fn in_own_process(run: impl FnOnce()) {
     if env::var_os(ALONE).is_some() {
-        marks::print_if_asked();
+        marks::print_log_lines();
         run();
     } else if let Err(log) = run_in_child(thread::current().name().unwrap(), TWICE) {
         panic!("{log}");
@@ -55,7 +55,7 @@ pub(crate) fn in_own_process(run: impl FnOnce()) {
 }
 
 /// Runs a test in a child process, and returns its standard error.
-fn run_in_child(test: &str, seed: u64) -> Result<String, String> {
+pub(crate) fn run_in_child(test: &str, seed: u64) -> Result<String, String> {
     let mut child = Command::new(env::current_exe().unwrap());
     child.args([test, "--exact", "--nocapture"]).env(ALONE, "1").env("SIM_SEED", seed.to_string());
     let output = child.output().unwrap();
@@ -63,6 +63,16 @@ fn run_in_child(test: &str, seed: u64) -> Result<String, String> {
     // A name that matches no test succeeds, too.
     let has_passed = String::from_utf8_lossy(&output.stdout).contains(" 1 passed");
     if output.status.success() && has_passed { Ok(log) } else { Err(log) }
+}
+
+/// Runs as many seeds at a time as there are cores.
+pub(crate) fn on_all_cores(seeds: impl Iterator<Item = u64> + Send, run: impl Fn(u64) + Sync) {
+    let seeds = Mutex::new(seeds);
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| std::iter::from_fn(|| seeds.lock().unwrap().next()).for_each(&run));
+        }
+    });
 }
 
 fn run_seed(seed: u64) -> Result<String, String> {
@@ -113,18 +123,10 @@ struct Totals {
 impl Totals {
     /// Runs seeds on all cores, and continues after failures.
     fn of(seeds: impl Iterator<Item = u64> + Send) -> Self {
-        let seeds = Mutex::new(seeds);
         let totals = Mutex::new(Self::default());
-        let run_some = || {
-            for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
-                let result = run_seed(seed);
-                totals.lock().unwrap().add(seed, result);
-            }
-        };
-        thread::scope(|scope| {
-            for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-                scope.spawn(run_some);
-            }
+        on_all_cores(seeds, |seed| {
+            let result = run_seed(seed);
+            totals.lock().unwrap().add(seed, result);
         });
         totals.into_inner().unwrap()
     }

@@ -16,6 +16,7 @@ use etcd_log::IoError;
 use etcd_projections::Position;
 use prometheus::Histogram;
 
+use super::FILE_BYTES;
 use super::block::{BlockBuilder, BlockPlace};
 use super::block_cache::Caching;
 use super::decoding::Entry;
@@ -25,7 +26,6 @@ use super::pending::{Batch, NextBlock};
 use super::record::Record;
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
-use super::{FILE_BYTES, MIN_FILE_BYTES};
 use crate::storage::disk_space::DiskSpace;
 use crate::util::error_chain::ErrorChain;
 use crate::util::rate_limit::RateLimit;
@@ -214,7 +214,7 @@ impl Recorder {
         open.end += u64::from(written?.length);
         self.store.note_written(true);
         self.store.note_upkeep();
-        let share = (self.store.files().kept_bytes() / 16).max(MIN_FILE_BYTES);
+        let share = (self.store.files().kept_bytes() / 16).max(self.store.min_file_bytes);
         let is_long = open.end >= self.file_bytes.min(share);
         self.open = Some(open);
         if is_long {
@@ -268,6 +268,7 @@ fn agrees(stored: Entry<'_>, applied: &Record) -> bool {
 mod tests {
     use etcd_log::Index;
 
+    use super::*;
     use crate::storage::events::fixtures::{fixed_history, open, push, recorder};
 
     /// Repeated attempts must not fill the directory.

@@ -15,6 +15,7 @@ use etcd_projections::Position;
 use prometheus::Histogram;
 use tokio::sync::Notify;
 
+use super::MIN_FILE_BYTES;
 use super::block::BlockPlace;
 use super::block_cache::{BlockCache, Caching};
 use super::expired::Expired;
@@ -50,6 +51,8 @@ pub struct EventStore {
     is_failing: Arc<AtomicBool>,
     /// Records how long it takes to write a block.
     pub(super) write_times: Option<Histogram>,
+    /// The least size at which a file is closed.
+    pub(super) min_file_bytes: u64,
 }
 
 /// The result of adding records.
@@ -125,7 +128,14 @@ impl EventStore {
             verified,
             is_failing,
             write_times: None,
+            min_file_bytes: MIN_FILE_BYTES,
         })
+    }
+
+    /// Returns a store that closes its files from this size on, for a simulation in which all sizes are smaller.
+    #[must_use]
+    pub fn with_min_file_bytes(self, min_file_bytes: u64) -> Self {
+        Self { min_file_bytes, ..self }
     }
 
     /// Returns a store that records how long it takes to write each block.

@@ -1,0 +1,239 @@
+//! The machines and their time, which passes only while the test waits for something, or skips it.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use etcd::node::Client;
+use etcd::security::Principal;
+use etcd_log::{Retain, Wal};
+use futures_util::FutureExt as _;
+
+use super::LARGE_VOLUME;
+use super::host::{Host, Serving};
+use super::threads::Threads;
+use super::volume::{Volume, bytes_in};
+use crate::config::Config;
+use crate::dice::Dice;
+use crate::links::Links;
+use crate::machine::EPOCH;
+use crate::processes::Processes;
+
+/// The length of a turn, and so the latency of links and disks.
+const TICK: Duration = Duration::from_millis(25);
+
+/// The interval at which the directories are measured.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The share of a volume at which a kubelet evicts, and how long a directory may exceed it without a setting.
+/// Here a replay takes no time, so a machine notices its events only with its next plan.
+const MAX_PERCENT: u64 = 85;
+const MAX_TIME_OVER: Duration = Duration::from_millis(1500);
+
+/// The timeout of a request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The simulated time within which anything must happen. The longest timers of a machine take a minute.
+const PATIENCE: Duration = Duration::from_mins(3);
+
+/// What the operator gives each machine.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    pub(super) retain: Option<Retain>,
+    pub(super) volume_bytes: u64,
+    pub(super) has_backup: bool,
+}
+
+pub(super) struct Cluster {
+    pub(super) setup: Setup,
+    processes: Processes,
+    hosts: BTreeMap<String, Arc<Host>>,
+    pub(super) volumes: BTreeMap<String, Volume>,
+    /// When a machine crashes and starts again, whatever it does then.
+    pub(super) next_crash: Option<Duration>,
+    /// The largest share of its volume that a directory has had.
+    pub(super) peak_percent: u64,
+    links: Links,
+    threads: Threads,
+    dice: Dice,
+    added: usize,
+    measured: Duration,
+}
+
+impl Cluster {
+    pub(super) fn new(seed: u64, setup: Setup) -> Self {
+        Self {
+            setup,
+            processes: Processes::new(seed).with_tick(TICK),
+            hosts: BTreeMap::new(),
+            volumes: BTreeMap::new(),
+            next_crash: None,
+            peak_percent: 0,
+            links: Links::new(Arc::new(Config::default()), Dice::new(seed)),
+            threads: Threads::default(),
+            dice: Dice::new(!seed),
+            added: 0,
+            measured: Duration::ZERO,
+        }
+    }
+
+    /// The time since 1970.
+    pub(super) fn now(&self) -> Duration {
+        EPOCH + self.processes.elapsed()
+    }
+
+    /// The names of the running machines.
+    pub(super) fn names(&self) -> Vec<String> {
+        self.hosts.keys().cloned().collect()
+    }
+
+    /// Adds an empty volume, and returns the name of its machine.
+    pub(super) fn add(&mut self) -> String {
+        self.added += 1;
+        let name = format!("m{:02}", self.added);
+        self.volumes.insert(name.clone(), Volume::new());
+        name
+    }
+
+    pub(super) fn start(&mut self, name: &str) {
+        let volume = &self.volumes[name];
+        volume.set_size(self.setup.volume_bytes);
+        let host = Arc::new(Host {
+            name: name.to_owned(),
+            data: volume.data(),
+            retain: self.setup.retain,
+            backup: self.setup.has_backup.then(|| volume.backup()),
+            others: self.volumes.keys().filter(|it| *it != name).cloned().collect(),
+            links: self.links.clone(),
+            seed: self.dice.number(),
+            now: self.now(),
+            wal: OnceLock::new(),
+            serving: OnceLock::new(),
+        });
+        let program = Arc::downgrade(&host);
+        self.processes.host(name, move || program.upgrade().unwrap().run());
+        self.hosts.insert(name.to_owned(), host);
+    }
+
+    pub(super) fn crash(&mut self, name: &str) {
+        self.processes.crash(name);
+        if let Some(wal) = self.hosts.remove(name).unwrap().wal.get() {
+            wal.close().unwrap();
+        }
+    }
+
+    /// Waits until a machine serves clients.
+    pub(super) fn serving(&mut self, name: &str) -> &Serving {
+        self.until(|it| it.hosts[name].serving.get().map(drop).ok_or((name, "does not start")));
+        self.hosts[name].serving.get().unwrap()
+    }
+
+    pub(super) fn client(&mut self, name: &str) -> Client {
+        self.serving(name).node.client(Principal::Owner)
+    }
+
+    pub(super) fn wal(&mut self, name: &str) -> Wal {
+        self.serving(name);
+        self.hosts[name].wal.get().unwrap().clone()
+    }
+
+    /// Sends a request to a machine, and again until it succeeds.
+    pub(super) fn request<T, E, F>(&mut self, name: &str, send: impl Fn(Client) -> F) -> T
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+        T: Send + 'static,
+        E: Debug + Send + 'static,
+    {
+        self.until(|cluster| {
+            let request = send(cluster.client(name)).boxed();
+            let task = cluster.serving(name).runtime.spawn(request);
+            let deadline = cluster.now() + PATIENCE;
+            while !task.is_finished() {
+                assert!(cluster.now() < deadline, "{name} does not respond");
+                cluster.step();
+            }
+            let response =
+                task.now_or_never().unwrap().map_err(|_| format!("{name} has crashed"))?;
+            response.map_err(|error| format!("{name} responds with {error:?}"))
+        })
+    }
+
+    /// Lets time pass until an attempt succeeds.
+    pub(super) fn until<T, E: Debug>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Self) -> Result<T, E>,
+    ) -> T {
+        let begun = self.now();
+        loop {
+            let error = match attempt(self) {
+                Ok(result) => return result,
+                Err(error) => error,
+            };
+            let waited = self.now().saturating_sub(begun);
+            assert!(waited < PATIENCE, "after {waited:?}: {error:?}");
+            self.run(TICK + waited / 4);
+        }
+    }
+
+    pub(super) fn run(&mut self, time: Duration) {
+        let end = self.now() + time;
+        while self.now() < end {
+            self.step();
+        }
+    }
+
+    /// Lets a long time pass at once. The processes stay, with all that they remember.
+    pub(super) fn skip(&mut self, time: Duration) {
+        // A process that was just started reads its clock first.
+        self.step();
+        self.volumes.values().for_each(|volume| volume.date_files(self.now()));
+        self.processes.skip(time);
+        self.next_crash = self.next_crash.map(|at| at + time);
+        self.step();
+    }
+
+    fn step(&mut self) {
+        let now = self.now();
+        if self.next_crash.take_if(|at| *at <= now).is_some() {
+            let name = self.dice.pick(&self.names()).clone();
+            eprintln!("  {name} crashes");
+            self.crash(&name);
+            self.start(&name);
+        }
+        self.links.deliver(self.processes.elapsed());
+        self.processes.step(|_| false).unwrap();
+        self.threads.wait_until_idle();
+        if now >= self.measured + MEASURE_INTERVAL {
+            self.measured = now;
+            self.check_sizes();
+        }
+    }
+
+    fn check_sizes(&mut self) {
+        if self.setup.volume_bytes == LARGE_VOLUME {
+            return;
+        }
+        for (name, volume) in &mut self.volumes {
+            let percent = 100 * bytes_in(&volume.data()) / self.setup.volume_bytes;
+            let is_over = percent >= MAX_PERCENT && self.setup.retain.is_none();
+            volume.time_over =
+                if is_over { volume.time_over + MEASURE_INTERVAL } else { Duration::ZERO };
+            assert!(
+                percent < 100 && volume.time_over <= MAX_TIME_OVER,
+                "{name} takes {percent} % of its volume"
+            );
+            self.peak_percent = self.peak_percent.max(percent);
+        }
+    }
+}
+
+impl Drop for Cluster {
+    /// Closes the logs before their files go.
+    fn drop(&mut self) {
+        for name in self.names() {
+            eprintln!("{name} ends with {}", self.volumes[&name].describe());
+            self.crash(&name);
+        }
+    }
+}

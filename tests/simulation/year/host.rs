@@ -1,0 +1,192 @@
+//! A machine with all its files, assembled as in a server process. Its sizes are a 128th of the defaults.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use etcd::backup::{BackupTask, BackupUrl};
+use etcd::consensus::{Environment, NodeIdentity, Timing};
+use etcd::metrics::Metrics;
+use etcd::node::Node;
+use etcd::node::assemble::{self, NodeParts, StartPoint};
+use etcd::retention::Settings;
+use etcd::server::join::{Accepted, Applicant, join};
+use etcd::storage::backfill::BackfillSource;
+use etcd::storage::checkpoint::{CheckpointDistance, CheckpointStore};
+use etcd::storage::clock_file::ClockFile;
+use etcd::storage::data_dir::{DataDir, Identity};
+use etcd::storage::disk_space::{DiskSpace, Reserve};
+use etcd::storage::events::EventStore;
+use etcd::storage::machine_storage::MachineStorage;
+use etcd::storage::recovery::start_state;
+use etcd::util::clock::Clock;
+use etcd_log::{LogFormat, LogStorage as _, LogTime, Machine, Retain, Wal, WalOptions};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::volume::measure;
+use crate::links::Links;
+use crate::machine::{described, listen};
+use crate::processes::Failure;
+use crate::real_log::fail;
+
+/// What stands for a mebibyte.
+pub(super) const MIB: u64 = 8 << 10;
+
+pub(super) const SEGMENT: u64 = 8 * MIB;
+pub(super) const RESERVE: u64 = 64 * MIB;
+
+/// The least log between two checkpoints.
+pub(super) const DISTANCE: u64 = 64 * MIB;
+
+/// The number of events in memory, and so in a checkpoint.
+const RING: usize = 8;
+
+const HEARTBEAT: Duration = Duration::from_millis(250);
+const BACKUP_INTERVAL: Duration = Duration::from_secs(2);
+
+/// One start of a machine.
+pub(super) struct Host {
+    pub(super) name: String,
+    pub(super) data: PathBuf,
+    pub(super) retain: Option<Retain>,
+    pub(super) backup: Option<PathBuf>,
+    /// The names of the other machines.
+    pub(super) others: Vec<String>,
+    pub(super) links: Links,
+    pub(super) seed: u64,
+    /// Its clock at the start.
+    pub(super) now: Duration,
+    pub(super) wal: OnceLock<Wal>,
+    pub(super) serving: OnceLock<Serving>,
+}
+
+/// A machine that serves clients.
+pub(super) struct Serving {
+    pub(super) node: Node,
+    pub(super) backup: BackupTask,
+    pub(super) runtime: Handle,
+}
+
+fn address(name: &str) -> String {
+    format!("{name}:7001")
+}
+
+impl Host {
+    /// Runs until the machine crashes or is removed.
+    pub(super) async fn run(self: Arc<Self>) -> Result<(), Failure> {
+        let environment = self.environment();
+        let dir = DataDir::open(&self.data)?;
+        let identity = self.identify(&dir, &environment.hints).await?;
+        let parts = self.parts(&dir, &identity, environment)?;
+        let backup = parts.backup_task.clone().unwrap();
+        tokio::spawn(backup.clone().run(parts.environment.metrics.clone()));
+        let (node, consensus) = Box::pin(assemble::start(parts)).await?;
+        tokio::spawn(listen(self.links.clone(), address(&self.name), node.clone()));
+        tokio::spawn(async move {
+            node.introduce().await;
+            node.until_in_role().await;
+            self.serving.get_or_init(|| Serving { node, backup, runtime: Handle::current() });
+        });
+        tokio::select! {
+            failure = consensus.failure() => Err(failure.into()),
+            () = consensus.until_removed() => Ok(()),
+        }
+    }
+
+    fn environment(&self) -> Environment {
+        let started = Instant::now();
+        let now = self.now;
+        let election = (4 * HEARTBEAT, 8 * HEARTBEAT);
+        Environment {
+            network: self.links.of(&self.name),
+            hints: self.others.iter().map(|name| address(name)).collect(),
+            timing: Timing { heartbeat: HEARTBEAT, election, seed: Some(self.seed) },
+            clock: Clock::new(move || {
+                LogTime((now + started.elapsed()).as_nanos().try_into().unwrap())
+            }),
+            metrics: Metrics::default(),
+        }
+    }
+
+    fn described(&self) -> Machine {
+        described(&self.name, &address(&self.name))
+    }
+
+    /// Returns the stored identity, or creates a cluster, or joins one.
+    async fn identify(&self, dir: &DataDir, through: &[String]) -> Result<Identity, Failure> {
+        if let Some(known) = dir.identity()? {
+            return Ok(known);
+        }
+        let machine = self.described();
+        let mut identity = Identity { node: machine.node, ..Identity::founder(&self.name) };
+        if !through.is_empty() {
+            let applicant = Applicant { machine, reads: LogFormat::NEWEST, is_replica: false };
+            let accepted = join(&applicant, through, self.links.of(&self.name)).await?;
+            let Accepted::Joined(cluster) = accepted else { panic!("no member was added") };
+            identity = Identity { cluster, joined: true, ..identity };
+        }
+        dir.claim(&identity, LogFormat::FIRST)?;
+        Ok(identity)
+    }
+
+    fn parts(
+        &self,
+        dir: &DataDir,
+        identity: &Identity,
+        environment: Environment,
+    ) -> Result<NodeParts<Wal>, Failure> {
+        let (log, _) = Wal::open(&WalOptions {
+            segment_bytes: SEGMENT.try_into()?,
+            cache_bytes: SEGMENT.try_into()?,
+            retain: Retain::Forever,
+            ..WalOptions::new(dir.wal(), dir.archive(), identity.node, Arc::new(|it| fail(&it)))
+        })?;
+        let filled = self.wal.get_or_init(|| log.clone()).clone();
+        let checkpoints = CheckpointStore::new(dir.checkpoints(), RING);
+        let (checkpoint, file) = start_state(dir, &checkpoints, &log, RING)?;
+        let events =
+            EventStore::open(&dir.events(), identity.cluster, checkpoint.state.position())?;
+        let starts_after =
+            checkpoint.applied.min(log.reader().last_archived().max(log.state().purged));
+        let reserve = Reserve { free: RESERVE, ballast: RESERVE };
+        let disk = DiskSpace::watch_with(self.data.clone(), reserve, measure);
+        let checkpoints = checkpoints.with_disk(disk.clone());
+        let retention = Settings { retain: self.retain, segment_bytes: SEGMENT };
+        Ok(NodeParts {
+            identity: NodeIdentity {
+                cluster: identity.cluster,
+                machine: Machine { node: identity.node, ..self.described() },
+                reads: LogFormat::NEWEST,
+                creates_cluster: !identity.joined,
+            },
+            environment,
+            backup_task: Some(BackupTask {
+                log: log.reader(),
+                checkpoints: checkpoints.clone(),
+                drafts: dir.drafts(),
+                of: (identity.cluster, identity.node),
+                end: None,
+                always: self.backup.clone().map(|to| (BackupUrl::Folder(to), BACKUP_INTERVAL)),
+                retain: None,
+                wake: Arc::default(),
+                turn: Arc::default(),
+                recipient: None,
+                cleanliness: Arc::default(),
+                copied: Arc::default(),
+            }),
+            stored: MachineStorage { log, checkpoints, disk },
+            start: StartPoint { checkpoint, file, starts_after },
+            backfill: BackfillSource(Arc::new(move || Some(Box::new(filled.backfill()?)))),
+            checkpoint_distance: CheckpointDistance::Growing {
+                min_bytes: DISTANCE,
+                retain: retention.policy(),
+            },
+            retention,
+            events: Some(events.with_min_file_bytes(4 * MIB)),
+            clock_file: Some(ClockFile::of(&self.data)),
+            peer_auto_tls: None,
+            data_limit: u64::MAX,
+        })
+    }
+}
