@@ -129,9 +129,16 @@ impl Planner<'_> {
         if start.0 >= missing.end {
             return Some(Fetch::GiveUp("it is beyond the retention, or too large for the disk"));
         }
+        // It would be spare beside the leader's, but cannot go while the log is mixed: history would go instead.
+        let is_spare = |point: &Point| {
+            offer.points.last() == Some(point)
+                && point.entry > start.0
+                && point.log_after < self.spacing.step / 4
+        };
         // A checkpoint may be redacted, so it must not precede the original entries of this machine.
         let is_new = |point: &Point| {
             missing.contains(&point.entry)
+                && !is_spare(point)
                 && point.entry >= has.memory.deleted_before
                 && has.points.iter().all(|own| own.entry != point.entry)
         };
