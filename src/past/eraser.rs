@@ -158,7 +158,12 @@ impl<L: LogStorage> Eraser<L> {
         }
         while past.published.until_erasure_after(past.erased()).await {
             self.postpone().await;
+            let had_gap = past.log.missing().is_some();
             let failure = self.pass().await.err().map(|error| ErrorChain(&error).to_string());
+            if failure.is_some() && !had_gap && past.log.missing().is_some() {
+                // A checkpoint from the leader has replaced the log meanwhile.
+                continue;
+            }
             lock(&past.erasure.failure).clone_from(&failure);
             if let Some(why) = failure {
                 tracing::warn!("cannot remove erased values from the files, trying again: {why}");
