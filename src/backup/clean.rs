@@ -42,14 +42,14 @@ impl BackupTask {
         let (cluster, node) = self.of;
         let destination = url.open()?;
         let drafts = self.drafts.join("erase");
-        let place = StoredSeries { destination: &*destination, folder: "", drafts: &drafts };
+        let template = StoredSeries { destination: &*destination, folder: "", drafts: &drafts };
         let mut all = self.all_series(&*destination)?;
         all.retain(|series| series.node == node || !members.contains(&series.node));
         all.sort_by_key(|series| series.node == node);
         let newest = all.last().copied().filter(|series| series.node == node);
         let mut unclean: Vec<(Series, Index)> = Vec::new();
         for series in all.into_iter().rev() {
-            let stored = StoredSeries { folder: &series.folder(cluster), ..place };
+            let stored = StoredSeries { folder: &series.folder(cluster), ..template };
             let done = stored.done()?;
             if done < progress.done && (Some(series) == newest || !stored.is_empty()?) {
                 unclean.push((series, done));
@@ -59,7 +59,7 @@ impl BackupTask {
         let done = unclean.iter().map(|(_, done)| *done).min();
         lock(&self.cleanliness).done = done.unwrap_or(progress.done);
         for (series, _) in unclean {
-            let stored = StoredSeries { folder: &series.folder(cluster), ..place };
+            let stored = StoredSeries { folder: &series.folder(cluster), ..template };
             let location = url.below(stored.folder);
             let ends_before = stored.commands()?.is_none_or(|(_, last)| last < progress.done);
             if series.node != node {

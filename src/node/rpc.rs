@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use etcd_log::{Check, ClusterId, Command, LogTime, MemberRole, NodeId, RaftIndex};
+use std::sync::Arc;
+
+use etcd_log::{Check, ClusterId, Command, LogId, LogTime, MemberRole, NodeId, RaftIndex};
 
 use super::handle::{Inner, Node};
 use crate::consensus::{CheckpointHeader, Role};
@@ -48,10 +50,7 @@ impl Handler for Node {
                 consensus.take_over(incoming.from, vote, last).await
             }
             Request::PreVote { last, address } => {
-                members.check_candidate(incoming.from, &address).await?;
-                // A machine with a suspicious entry counts as one with an empty log.
-                let is_suspect = consensus.leader_validation.suspects(incoming.from);
-                Ok(consensus.pre_vote(last.filter(|_| !is_suspect)))
+                self.pre_vote(incoming.from, last, &address).await
             }
             Request::Checkpoint { vote, applied, index, event, bytes } => {
                 let offer = CheckpointHeader { applied, index, event, bytes };
@@ -70,9 +69,7 @@ impl Handler for Node {
             Request::Founding => Err(PeerRefusal::OtherCluster(self.cluster())),
             Request::KnownAuthorities => self.known_authorities().await,
             // On a peer port with TLS, these requests are answered before they get here.
-            Request::Admit { .. } | Request::Authorities { .. } => {
-                Err(PeerRefusal::Impossible("secrets are only sent over TLS".to_owned()))
-            }
+            Request::Admit { .. } | Request::Authorities { .. } => Err(without_tls()),
             Request::Leave { name, by } => {
                 self.logging_lost_history(&name, Box::pin(members.handle_leave(&name, by))).await
             }
@@ -118,6 +115,19 @@ impl Node {
         } else {
             Err(PeerRefusal::UnknownMachine)
         }
+    }
+
+    async fn pre_vote(
+        &self,
+        from: NodeId,
+        last: Option<LogId>,
+        address: &Arc<str>,
+    ) -> Result<Response, PeerRefusal> {
+        let Inner { consensus, members, .. } = &*self.inner;
+        members.check_candidate(from, address).await?;
+        // A machine with a suspicious entry counts as one with an empty log.
+        let is_suspect = consensus.leader_validation.suspects(from);
+        Ok(consensus.pre_vote(last.filter(|_| !is_suspect)))
     }
 
     /// Gives a response that takes long, unless the machine shuts down.
@@ -212,4 +222,8 @@ impl Node {
         let ahead = ahead.as_millis();
         tracing::warn!("clock of leader {name} is {ahead} ms ahead of this machine's clock");
     }
+}
+
+fn without_tls() -> PeerRefusal {
+    PeerRefusal::Impossible("secrets are only sent over TLS".to_owned())
 }

@@ -250,7 +250,7 @@ impl Planner<'_> {
                 memory.deleted_before = RaftIndex(0);
             }
             Some(Step::ShedEvents) => {
-                memory.events_bytes = memory.events_bytes.max(has.events_bytes)
+                memory.events_bytes = memory.events_bytes.max(has.events_bytes);
             }
             _ => {}
         }

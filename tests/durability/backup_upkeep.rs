@@ -355,9 +355,9 @@ fn read_only_directory_is_backed_up() {
         etcd(&[])
     };
     make.args(["backup", "make", "copy", "-d", "data"]).env("TMPDIR", home.path("tmp"));
-    let made = make.current_dir(&home.dir).output().unwrap();
+    let output = make.current_dir(&home.dir).output().unwrap();
     assert!(chmod("u+w").unwrap().success());
-    assert!(made.status.success(), "{made:?}");
+    assert!(output.status.success(), "{output:?}");
     home.run("backup verify copy");
     assert_eq!(fs::read_dir(home.path("tmp")).unwrap().count(), 0);
 }

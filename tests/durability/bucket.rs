@@ -197,9 +197,9 @@ fn large_file_goes_in_parts_and_never_replaces_that_of_another_writer() {
     fill(&server, 13);
     server.stop("-TERM");
     let make = |target| ["backup", "make", target, "-d", dir.path().to_str().unwrap()];
-    let made = bucket.run(&make("s3://backups/alone"));
+    let printed = bucket.run(&make("s3://backups/alone"));
     let listed = bucket.get("prefix=alone").replace("&quot;", "\"");
-    assert!(listed.contains("-2\"</ETag>"), "the tag counts the parts: {made}{listed}");
+    assert!(listed.contains("-2\"</ETag>"), "the tag counts the parts: {printed}{listed}");
     let verified = bucket.run(&["backup", "verify", "s3://backups/alone"]);
     assert!(verified.contains("good: "), "{verified}");
 
