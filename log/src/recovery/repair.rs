@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, SegmentSize};
 use crate::error::LogError;
 use crate::files::IoError;
 use crate::recovery::scanned::{Scanned, WholeSegment};
@@ -10,7 +10,12 @@ use crate::segments::segment;
 
 /// Removes what okaywal would misread after the last commit of each segment, syncs the newest
 /// segment, and deletes superfluous spare segments.
-pub(crate) fn repair(disk: &dyn Disk, dir: &Path, scanned: &Scanned) -> Result<(), LogError> {
+pub(crate) fn repair(
+    disk: &dyn Disk,
+    dir: &Path,
+    scanned: &Scanned,
+    size: SegmentSize,
+) -> Result<(), LogError> {
     let spare = scanned.spare.iter().skip(segment::MAX_SPARE);
     for path in scanned.blank.iter().chain(spare) {
         disk.remove(path).map_err(IoError::at("remove", path))?;
@@ -22,6 +27,7 @@ pub(crate) fn repair(disk: &dyn Disk, dir: &Path, scanned: &Scanned) -> Result<(
         if is_active || segment.has_more {
             end_segment(disk, segment, is_active)?;
         }
+        pad_with_hole(disk, segment, size.allocated.into())?;
     }
     Ok(disk.sync_dir(dir).map_err(IoError::at("sync", dir))?)
 }
@@ -38,4 +44,16 @@ fn end_segment(disk: &dyn Disk, segment: &WholeSegment, is_active: bool) -> Resu
         file.write_at(&[0], end).map_err(IoError::at("write", path))?;
     }
     Ok(file.sync().map_err(IoError::at("sync", path))?)
+}
+
+/// Extends a segment whose last commit has exceeded its size, without taking space. okaywal would fill it with
+/// zeros up to twice that size.
+fn pad_with_hole(disk: &dyn Disk, segment: &WholeSegment, size: u64) -> Result<(), IoError> {
+    let (path, padded) = (&segment.file.path, (segment.length as u64).next_multiple_of(size));
+    if padded > size && path.metadata().is_ok_and(|file| file.len() < padded) {
+        disk.open(path)
+            .and_then(|mut file| file.set_len(padded))
+            .map_err(IoError::at("extend", path))?;
+    }
+    Ok(())
 }

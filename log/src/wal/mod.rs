@@ -22,6 +22,7 @@ mod writer;
 use std::fmt;
 use std::fs;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -99,7 +100,7 @@ impl Wal {
         let archive = scanned.join(&options.archive)?;
         make_dir(&**disk, dir)?;
         make_dir(&**disk, &options.archive)?;
-        repair(&**disk, dir, &scanned)?;
+        repair(&**disk, dir, &scanned, options.segment_size())?;
         archive.clear_up(&**disk)?;
         let recovered = scanned.recovered.clone();
         let tail = std::mem::take(&mut scanned.tail);
@@ -286,7 +287,7 @@ impl LogStorage for Wal {
 
     fn segment_bytes(&self) -> u64 {
         let files = fs::read_dir(self.reader.dir()).into_iter().flatten().flatten();
-        files.flat_map(|file| file.metadata()).map(|file| file.len()).sum()
+        files.flat_map(|file| file.metadata()).map(|file| file.len().min(file.blocks() * 512)).sum()
     }
 
     fn limit_spare_segments(&self, bytes: u64) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -86,9 +87,9 @@ pub(super) fn measure(data: &Path) -> io::Result<(u64, u64)> {
 
 pub(super) fn bytes_in(dir: &Path) -> u64 {
     let bytes = |entry: fs::DirEntry| {
-        entry
-            .metadata()
-            .map_or(0, |it| if it.is_dir() { bytes_in(&entry.path()) } else { it.len() })
+        entry.metadata().map_or(0, |it| {
+            if it.is_dir() { bytes_in(&entry.path()) } else { it.len().min(it.blocks() * 512) }
+        })
     };
     fs::read_dir(dir).into_iter().flatten().flatten().map(bytes).sum()
 }
