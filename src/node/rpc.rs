@@ -1,8 +1,7 @@
 //! Responses to the requests of other machines.
 
-use std::time::Duration;
-
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_log::{Check, ClusterId, Command, LogId, LogTime, MemberRole, NodeId, RaftIndex};
 

@@ -1,10 +1,11 @@
 //! Opens the log at the start, and logs what was recovered.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytesize::ByteSize;
-use etcd_log::{Index, Notice, Recovered, Retain, Wal, WalOptions};
+use etcd_log::{Index, LogError, Notice, Recovered, Retain, Wal, WalOptions};
 
 use super::error::{ServeError, end_process};
 use super::join::warn_of_missing_list;
@@ -13,6 +14,7 @@ use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::retention::retain_text;
 use crate::storage::data_dir::{DataDir, Identity};
+use crate::storage::keeper::free_without_log;
 use crate::util::error_chain::ErrorChain;
 
 /// Opens the log, and logs truncated or unreadable parts.
@@ -30,7 +32,7 @@ pub(crate) fn open_log(
     );
     let on_fatal = Arc::new(|error| end_process(&error));
     let metrics = metrics.clone();
-    let (wal, recovered) = Wal::open(&WalOptions {
+    let options = WalOptions {
         must_exist,
         segment_bytes: options.segment_bytes,
         // The keeper deletes history, since that depends on the checkpoints.
@@ -38,7 +40,14 @@ pub(crate) fn open_log(
         on_notice: Arc::new(|notice| log_notice(&notice)),
         on_commit: Arc::new(move |took| metrics.committed(took)),
         ..WalOptions::new(data_dir.wal(), data_dir.archive(), identity.node, on_fatal)
-    })?;
+    };
+    let (wal, recovered) = loop {
+        match Wal::open(&options) {
+            Err(LogError::Io(error))
+                if error.source.kind() == ErrorKind::StorageFull && free_without_log(data_dir) => {}
+            opened => break opened?,
+        }
+    };
     if let Some(path) = &recovered.unreadable_high_water {
         tracing::warn!(
             "cannot read {}: the loss of the last write would go unnoticed",

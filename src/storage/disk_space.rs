@@ -43,7 +43,7 @@ const LONG_INTERVAL: Duration = Duration::from_secs(1);
 const AMPLE_BYTES: u64 = 16 << 30;
 
 /// The name of the ballast file.
-const BALLAST: &str = "ballast";
+pub(super) const BALLAST: &str = "ballast";
 
 /// The disk space that is kept free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

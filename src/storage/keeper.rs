@@ -6,11 +6,15 @@
 //!
 //! It works without Raft, so that it can free a full disk before Raft writes to it.
 
+use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use etcd_log::{Index, LogError, LogStorage, LogTime, RaftIndex, Retain};
 
 use super::checkpoint::{CheckpointDistance, CheckpointError, CheckpointFile};
+use super::data_dir::DataDir;
+use super::disk_space::BALLAST;
 use super::events::EventStore;
 use super::machine_storage::MachineStorage;
 use super::stocktaking::{GrantFile, Stocktaking};
@@ -18,6 +22,7 @@ use crate::retention::{
     Cause, Inventory, Memory, Offers, Plan, Point, Settings, Step, Unerasable, plan,
 };
 use crate::util::error_chain::ErrorChain;
+use crate::util::files::paths_in;
 use crate::util::rate_limit::RateLimit;
 
 /// The interval between equal log lines.
@@ -217,6 +222,24 @@ impl<L: LogStorage> Keeper<L> {
         }
         self.expired = oldest;
     }
+}
+
+/// Deletes one file that no history depends on, when the disk is too full to open the log and make a plan.
+/// Returns whether there was one.
+pub(crate) fn free_without_log(dir: &DataDir) -> bool {
+    let with_extension = |dir: PathBuf, extension: &str| {
+        let paths = paths_in(&dir).unwrap_or_default().into_iter();
+        // Of event files, the newest has no value that another one refers to.
+        paths.filter(|path| path.extension().is_some_and(|it| it == extension)).max()
+    };
+    let file = Some(dir.path().join(BALLAST))
+        .filter(|ballast| ballast.exists())
+        .or_else(|| with_extension(dir.checkpoints(), "tmp"))
+        .or_else(|| with_extension(dir.events(), "events"));
+    file.is_some_and(|path| {
+        tracing::warn!("no disk space to open the log: deleting {}", path.display());
+        fs::remove_file(path).is_ok()
+    })
 }
 
 /// Returns the entry before one that is not the first.

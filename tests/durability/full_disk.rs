@@ -220,3 +220,19 @@ fn upgrade_on_a_disk_without_a_free_block_keeps_etcd_out() {
     let _server = Server::start_with(&disk.data(), &ARGS);
     assert!(guards.iter().all(|path| path.is_file()));
 }
+
+#[test]
+fn log_that_needs_space_to_open_gets_that_of_the_ballast() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    assert!(Server::start_with(&disk.data(), &ARGS).stop("-TERM").0.success());
+    // Opening allocates the rest of the segment again.
+    File::options()
+        .write(true)
+        .open(disk.data().join("wal/wal-1"))
+        .unwrap()
+        .set_len(64 << 10)
+        .unwrap();
+    disk.fill();
+    let server = Server::start_with(&disk.data(), &ARGS);
+    assert!(server.startup_log.iter().any(|line| line.contains("no disk space to open the log")));
+}
