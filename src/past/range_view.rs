@@ -43,7 +43,7 @@ enum Since {
     Nothing,
     /// The only key of the range, which was this before.
     Key(Option<KeyState>),
-    Keys(EventStore, ChangedKeys),
+    Keys(Box<EventStore>, ChangedKeys),
 }
 
 /// A key of the revision.
@@ -70,7 +70,10 @@ impl RangeView {
         let span = EventSpan { after: last, upto: view.position.event };
         let (is_late, failed) = (|| deadline.check().is_err(), |error| failed(events, error));
         let since = if !range.is_one_key() {
-            Since::Keys(events.clone(), events.changed_keys(&range, span, is_late).map_err(failed)?)
+            Since::Keys(
+                Box::new(events.clone()),
+                events.changed_keys(&range, span, is_late).map_err(failed)?,
+            )
         } else if view.tree.keys_in(&range).any(|now| now.revisions.modified <= revision) {
             Since::Nothing
         } else {

@@ -52,7 +52,7 @@ impl Machine {
     fn write(&mut self, files: u64, interval: Duration) {
         for _ in 0..files {
             let (start, has) = (self.end(), &mut self.has);
-            has.now = has.now.plus_seconds(interval.as_secs().try_into().unwrap());
+            has.now = has.now.plus_seconds(interval.as_secs());
             has.sealed.iter_mut().for_each(|file| file.age += interval);
             has.sealed.push(LogPart {
                 entries: start..start.next(),

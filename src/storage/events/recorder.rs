@@ -268,7 +268,6 @@ fn agrees(stored: Entry<'_>, applied: &Record) -> bool {
 mod tests {
     use etcd_log::Index;
 
-    use super::*;
     use crate::storage::events::fixtures::{fixed_history, open, push, recorder};
 
     /// Repeated attempts must not fill the directory.
