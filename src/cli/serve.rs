@@ -201,7 +201,7 @@ pub(super) struct ServeArgs {
     backup_interval: Duration,
 
     /// Keep this much history in that backup: an
-    /// age (90d, 12h, 2w), or forever
+    /// age (90d, 2w), or forever
     #[arg(long, value_name = "AGE", default_value = "forever", value_parser = parse_backup_age, requires = "backup_to")]
     #[arg(help_heading = "Storage", verbatim_doc_comment)]
     backup_retain: Duration,
