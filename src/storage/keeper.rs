@@ -45,6 +45,13 @@ pub(crate) struct Situation {
     pub(crate) data_bytes: u64,
 }
 
+impl Situation {
+    /// Returns whether Raft has let go of the entries that a step deletes.
+    fn allows(&self, step: &Step) -> bool {
+        !matches!(step, Step::Shorten { before, .. } if self.purged < Some(last_before(*before)))
+    }
+}
+
 /// Why a plan cannot be made or carried out.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeepError {
@@ -54,7 +61,7 @@ pub(crate) enum KeepError {
     Checkpoint(#[from] CheckpointError),
 }
 
-/// The only one that deletes sealed files and checkpoints.
+/// Makes the plans of a machine, and carries out their steps.
 #[derive(Debug)]
 pub(crate) struct Keeper<L> {
     stored: MachineStorage<L>,
@@ -107,11 +114,12 @@ impl<L: LogStorage> Keeper<L> {
             let inventory = self.inventory(now)?;
             let plan = plan(&self.settings, &inventory, None);
             self.memory = plan.memory;
-            let Some(step) = plan.step.as_ref().filter(|_| plan.step != last) else {
+            let is_due = |step: &&Step| plan.step != last && now.allows(step);
+            let Some(step) = plan.step.as_ref().filter(is_due) else {
                 self.settle(&plan, &inventory.points);
                 return Ok((plan, inventory.points));
             };
-            self.carry_out(step, now)?;
+            self.carry_out(step)?;
             last = plan.step;
         }
     }
@@ -175,7 +183,7 @@ impl<L: LogStorage> Keeper<L> {
         }
     }
 
-    fn carry_out(&mut self, step: &Step, now: &Situation) -> Result<(), KeepError> {
+    fn carry_out(&mut self, step: &Step) -> Result<(), KeepError> {
         let MachineStorage { log, checkpoints, .. } = &self.stored;
         match *step {
             Step::RemoveCheckpoints(ref entries) => {
@@ -183,7 +191,7 @@ impl<L: LogStorage> Keeper<L> {
             }
             Step::CutLog(upto) => log.trim(upto)?,
             Step::Shorten { before, base, cause, .. } => {
-                if now.purged < Some(last_before(before)) || !self.stocktaking.verify(base.entry) {
+                if !self.stocktaking.verify(base.entry) {
                     return Ok(());
                 }
                 if cause == Cause::Disk && self.disk_notice.is_due() {
