@@ -25,7 +25,7 @@ pub struct Plan {
     pub restores_events: bool,
     /// By how many bytes the directory can grow before something has to go.
     pub headroom: u64,
-    /// What operators are told.
+    /// The status for operators.
     pub status: HistoryStatus,
     /// What the next plan has to know.
     pub memory: Memory,
