@@ -19,6 +19,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
+use crate::archive::opening::LostFooter;
 use crate::error::LogError;
 use crate::reader::LogReader;
 use crate::recovery::high_water::{self, Found};
@@ -102,7 +103,7 @@ fn open_once(
         scanned.add_segment(segment, bytes, last_commit, &mut None)?;
     }
     scanned.finish(dir, mark)?;
-    let archive = scanned.join(archive)?;
+    let archive = scanned.join(archive, LostFooter::Refuse)?;
     archive.pin_oldest(max_open_files)?;
     let Scanned { tail, recovered, .. } = scanned;
     Ok((LogReader::with_copies(dir, archive, tail, copies), recovered))

@@ -22,6 +22,7 @@ use tokio::task::spawn_blocking;
 
 use crate::archive::Archive;
 use crate::archive::damaged::DamagedFiles;
+use crate::archive::opening::LostFooter;
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
 use crate::recovery::scan;
@@ -75,7 +76,7 @@ impl LogReader {
     ) -> Result<(Self, Recovered), LogError> {
         // Nothing is cached, so memory use does not depend on the size of the log.
         let mut scanned = scan::scan(dir, 0, Some(visit))?;
-        let archive = scanned.join(archive)?;
+        let archive = scanned.join(archive, LostFooter::Refuse)?;
         let Scanned { tail, recovered, .. } = scanned;
         Ok((Self::new(dir, archive, tail), recovered))
     }

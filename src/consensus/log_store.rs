@@ -61,8 +61,8 @@ impl<L: LogStorage> LogStore<L> {
         let state = self.log.state();
         let purged =
             self.starts_after.map_or(state.purged, |LogStart(upto)| upto.max(state.missing));
-        // Forgotten history is gone for Raft, too.
-        [purged, state.forgotten].into_iter().flatten().max_by_key(|id| id.index)
+        // Forgotten history is gone for Raft, too. Its term may be unknown, so it loses a tie.
+        [state.forgotten, purged].into_iter().flatten().max_by_key(|id| id.index)
     }
 
     /// Records the log format of entries in the data directory, before they are written.

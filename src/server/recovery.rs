@@ -42,7 +42,7 @@ pub(crate) fn open_log(
         ..WalOptions::new(data_dir.wal(), data_dir.archive(), identity.node, on_fatal)
     };
     let (wal, recovered) = loop {
-        match Wal::open(&options) {
+        match Wal::open_despite_damage(&options) {
             Err(LogError::Io(error))
                 if error.source.kind() == ErrorKind::StorageFull && free_without_log(data_dir) => {}
             opened => break opened?,

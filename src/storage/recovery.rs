@@ -83,6 +83,12 @@ pub fn start_state(
     }
     let first = wal.first();
     let newest = checkpoints.newest(|file| checkpoint::leads_into(file, first))?;
+    let replayed = newest.as_ref().map_or(first, |(_, file)| file.raft_index.next());
+    let (intact, _) = wal.intact_since();
+    if replayed < intact {
+        // The replay needs a damaged file. Reading it names the damage.
+        wal.entries(RaftIndex(intact.0 - 1)..intact, 0)?;
+    }
     let Some((checkpoint, file)) = newest else {
         if first > RaftIndex(0) {
             return Err(RecoveryError::NoStart { dir: data_dir.checkpoints(), first });

@@ -11,20 +11,20 @@
 //! is a backup.
 
 pub(crate) mod damaged;
+pub(crate) mod opening;
 pub(crate) mod retention;
 pub(crate) mod sealed;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use self::opening::{Opening, list};
 use self::sealed::{Predecessor, Sealed, SealedReader};
 use crate::disk::Disk;
-use crate::error::{Damage, Gap, LogError};
+use crate::error::LogError;
 use crate::files::IoError;
 use crate::types::{Entry, Index, LogId, RaftIndex};
 
@@ -51,79 +51,13 @@ struct Contents {
 }
 
 impl Archive {
-    /// Opens the archive of a directory, which need not exist. Checks all footers, and that each
-    /// file follows the one before it.
-    ///
-    /// Files up to the entry `forgotten` are left out: they only wait for their removal, and may be
-    /// damaged. Unchained ones that lead into the log stay, since they may have been fetched again.
-    /// `is_copy` says that there are no segments; such an archive may begin at any entry.
+    /// Opens the archive of a directory, which need not exist.
     ///
     /// # Errors
     ///
     /// If a file is missing, damaged, written by a later version, or cannot be read.
-    pub(crate) fn open(
-        dir: &Path,
-        forgotten: Option<LogId>,
-        is_copy: bool,
-    ) -> Result<Self, LogError> {
-        let mut files: VecDeque<Arc<Sealed>> = VecDeque::new();
-        let mut next = (RaftIndex(0), Index(1));
-        let kept_from = forgotten.map_or(RaftIndex(0), |upto| upto.index.next());
-        // Damage found before the first file that is kept.
-        let mut damage = None;
-        let mut earlier = Vec::new();
-        let mut listed = list(dir)?;
-        if is_copy {
-            // While a copy is being made, a longer file with the same first command replaces the
-            // newest one. For a moment both exist.
-            let firsts: Vec<_> = listed.iter().map(|(_, first, _)| *first).collect();
-            let mut next = firsts.iter().skip(1);
-            listed.retain(|(_, first, last)| next.next() != Some(first) || last < first);
-        }
-        for (path, first, last) in listed {
-            let sealed = match Sealed::open(&path, next) {
-                Ok(sealed) => sealed,
-                Err(error @ LogError::Damage(_)) if forgotten.is_some() && files.is_empty() => {
-                    damage.get_or_insert(error);
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            // This file shows whether the damaged one before it is still needed.
-            match damage.take() {
-                Some(error) if sealed.footer.first > kept_from => return Err(error),
-                Some(_) | None => {}
-            }
-            if sealed.footer.last.index < kept_from {
-                earlier.push(sealed);
-                continue;
-            }
-            check_name(&sealed, first, last, next)?;
-            if let Some(before) = files.back() {
-                check_order(&sealed, before, next)?;
-            }
-            next = (sealed.footer.last.index.next(), sealed.footer.index.next());
-            files.push_back(Arc::new(sealed));
-        }
-        if let Some(error) = damage {
-            return Err(error);
-        }
-        if let Some(oldest) = files.front().filter(|_| !is_copy) {
-            let (found, expected) = (oldest.footer.first, kept_from);
-            if found > expected {
-                let command = if forgotten.is_some() { oldest.footer.before } else { Index(0) };
-                let next = (expected, command.next());
-                let (found, expected) = (format!("entry {found}"), format!("entry {expected}"));
-                return Err(Gap::before(&oldest.path, found, expected, next));
-            }
-        }
-        while let Some(file) = earlier.pop_if(|file| {
-            let first = files.front().map_or(kept_from, |next| next.footer.first);
-            !file.footer.is_chained() && file.footer.last.index.next() == first
-        }) {
-            files.push_front(Arc::new(file));
-        }
-        Ok(Self::with_files(dir, files))
+    pub(crate) fn open(dir: &Path, opening: &Opening<'_>) -> Result<Self, LogError> {
+        Ok(Self::with_files(dir, opening.files(dir)?))
     }
 
     fn with_files(dir: &Path, files: VecDeque<Arc<Sealed>>) -> Self {
@@ -343,60 +277,6 @@ impl fmt::Debug for Archive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Archive").field("dir", &self.shared.dir).finish_non_exhaustive()
     }
-}
-
-/// Lists the sealed files of a directory, oldest first, with the first and last command in their
-/// names.
-fn list(dir: &Path) -> Result<Vec<(PathBuf, Index, Index)>, LogError> {
-    let mut files = Vec::new();
-    let entries = match fs::read_dir(dir) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(files),
-        Err(error) => return Err(IoError::at("list", dir)(error).into()),
-    };
-    for entry in entries {
-        let path = entry.map_err(IoError::at("list", dir))?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let Some(commands) = name.strip_suffix(".sealed") else { continue };
-        let numbers = commands.split_once('-').and_then(|(first, last)| {
-            Some((Index(first.parse().ok()?), Index(last.parse().ok()?)))
-        });
-        let Some((first, last)) = numbers else { return Err(LogError::Stray(path)) };
-        files.push((path, first, last));
-    }
-    files.sort_by_key(|(_, first, last)| (*first, *last));
-    Ok(files)
-}
-
-/// Checks that a file contains the commands that its name states.
-fn check_name(
-    file: &Sealed,
-    first: Index,
-    last: Index,
-    next: (RaftIndex, Index),
-) -> Result<(), LogError> {
-    let (from, to) = (file.footer.before.next(), file.footer.index);
-    // An erasure may have trimmed the file.
-    if to == last && (from == first || (from > first && !file.footer.is_chained())) {
-        return Ok(());
-    }
-    let what = format!("file holds commands {from} to {to}");
-    Err(Damage::at(&file.path, 0, next, what))
-}
-
-/// Checks that a file follows the one before it and begins with the entry and command `next`.
-fn check_order(file: &Sealed, before: &Sealed, next: (RaftIndex, Index)) -> Result<(), LogError> {
-    let begins = (file.footer.first, file.footer.before.next());
-    if begins != next {
-        let shown = |(entry, command)| format!("entry {entry} and command {command}");
-        return Err(Gap::before(&file.path, shown(begins), shown(next), next));
-    }
-    let is_chained = file.footer.is_chained() && before.footer.is_chained();
-    if is_chained && file.footer.previous != Some(before.hash) {
-        let what = format!("file does not follow {}", before.path.display());
-        return Err(Damage::at(&file.path, 0, next, what));
-    }
-    Ok(())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

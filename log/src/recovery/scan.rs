@@ -22,6 +22,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::archive::Archive;
+use crate::archive::opening::{LostFooter, Opening};
 use crate::error::{Damage, Gap, LogError};
 use crate::files::IoError;
 use crate::recovery::high_water::{self, HighWaterMark};
@@ -131,8 +132,13 @@ impl Scanned {
     }
 
     /// Opens the archive, and checks that the segments continue it without a gap.
-    pub(crate) fn join(&mut self, dir: &Path) -> Result<Archive, LogError> {
-        let archive = Archive::open(dir, self.tail.forgotten(), self.whole.is_empty())?;
+    pub(crate) fn join(
+        &mut self,
+        dir: &Path,
+        lost_footer: LostFooter,
+    ) -> Result<Archive, LogError> {
+        let tail = (!self.whole.is_empty()).then_some(&self.tail);
+        let archive = Archive::open(dir, &Opening { tail, lost_footer })?;
         let Some(last) = archive.last() else {
             self.check_start(None, Index(0))?;
             return Ok(archive);

@@ -393,6 +393,16 @@ impl Tail {
         (RaftIndex(self.first().0 + at as u64), self.index_before(at))
     }
 
+    /// Returns the entry at which an archive with this last command can end, if the segments continue it.
+    pub(crate) fn last_entry_of(&self, command: Index) -> Option<LogId> {
+        let last = if command > self.index_before {
+            self.id(self.find(command).0)
+        } else {
+            self.released.filter(|_| command == self.index_before)
+        };
+        last.filter(|_| self.missing.is_none())
+    }
+
     /// The index of the last command before a slot.
     fn index_before(&self, at: usize) -> Index {
         if at == 0 { self.index_before } else { self.slots[at - 1].index }

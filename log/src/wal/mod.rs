@@ -34,6 +34,7 @@ use self::backfill::Backfill;
 use self::options::WalOptions;
 use self::pruner::{EvenClock, Pruner};
 use self::writer::{Request, Submitter, Writer};
+use crate::archive::opening::LostFooter;
 use crate::disk::Disk;
 use crate::disk::real::RealDisk;
 use crate::error::LogError;
@@ -85,9 +86,27 @@ impl Wal {
         Self::open_on(&Arc::new(RealDisk), options)
     }
 
+    /// Like [`Self::open`], but a sealed file whose footer is damaged or cut off only counts as a
+    /// [damaged file](LogStorage::damaged_file), which can be [repaired](LogStorage::repair).
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`]; also if nothing tells which entries it had, because the next file is damaged too.
+    pub fn open_despite_damage(options: &WalOptions) -> Result<(Self, Recovered), LogError> {
+        Self::open_with(&Arc::new(RealDisk), options, LostFooter::Infer)
+    }
+
     pub(crate) fn open_on<D: Disk + 'static>(
         disk: &Arc<D>,
         options: &WalOptions,
+    ) -> Result<(Self, Recovered), LogError> {
+        Self::open_with(disk, options, LostFooter::Refuse)
+    }
+
+    fn open_with<D: Disk + 'static>(
+        disk: &Arc<D>,
+        options: &WalOptions,
+        lost_footer: LostFooter,
     ) -> Result<(Self, Recovered), LogError> {
         let dir = &options.dir;
         let mut scanned = scan::scan(dir, options.cache_bytes, None)?;
@@ -97,7 +116,7 @@ impl Wal {
         if let Some(found) = scanned.recovered.node.filter(|node| *node != options.node) {
             return Err(LogError::Foreign { dir: dir.clone(), found, expected: options.node });
         }
-        let archive = scanned.join(&options.archive)?;
+        let archive = scanned.join(&options.archive, lost_footer)?;
         make_dir(&**disk, dir)?;
         make_dir(&**disk, &options.archive)?;
         repair(&**disk, dir, &scanned, options.segment_size())?;
@@ -105,6 +124,9 @@ impl Wal {
         let recovered = scanned.recovered.clone();
         let tail = std::mem::take(&mut scanned.tail);
         let reader = LogReader::new(dir, archive, tail);
+        for file in reader.archive().sealed().iter().filter(|file| file.is_inferred()) {
+            reader.damaged().suspect(file);
+        }
         let disk: Arc<dyn Disk> = Arc::<D>::clone(disk);
         Ok((Self::start(options, &disk, &scanned, reader)?, recovered))
     }

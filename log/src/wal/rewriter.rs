@@ -89,10 +89,24 @@ impl Rewriter<'_> {
         self.exclusively(|| {
             let file = archive.file_of(first).ok_or(MISFIT)?;
             let previous = first.0.checked_sub(1).and_then(|it| archive.file_of(RaftIndex(it)));
-            let time = previous.map(|it| it.footer.time).unwrap_or_default();
+            let time = previous.as_ref().map(|it| it.footer.time).unwrap_or_default();
             let from = Predecessor { before: file.footer.before, time, ..file.as_predecessor() };
-            let sealed = self.write_fetched(from, entries)?;
-            let ends = |it: &Sealed| (it.footer.first, it.footer.last, it.footer.index);
+            let sealed = if file.is_inferred() && previous.is_none() {
+                // The oldest file may be trimmed, and then has fewer commands than its name says.
+                let entries = entries.collect::<Result<Vec<_>, _>>()?;
+                let commands = entries.iter().map(Entry::commands).sum();
+                let before = Index(file.footer.index.0.saturating_sub(commands)).max(from.before);
+                self.write_fetched(
+                    Predecessor { before, ..from },
+                    &mut entries.into_iter().map(Ok),
+                )?
+            } else {
+                self.write_fetched(from, entries)?
+            };
+            let ends = |it: &Sealed| {
+                let id = Some(it.footer.last).filter(|_| !file.is_inferred());
+                (it.footer.first, it.footer.last.index, it.footer.index, id)
+            };
             if ends(&sealed) != ends(&file) {
                 return Err(MISFIT);
             }

@@ -136,7 +136,7 @@ impl Host {
         identity: &Identity,
         environment: Environment,
     ) -> Result<NodeParts<Wal>, Failure> {
-        let (log, _) = Wal::open(&WalOptions {
+        let (log, _) = Wal::open_despite_damage(&WalOptions {
             segment_bytes: SEGMENT.try_into()?,
             cache_bytes: SEGMENT.try_into()?,
             retain: Retain::Forever,

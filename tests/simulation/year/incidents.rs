@@ -62,10 +62,10 @@ impl Year {
 
     /// Each machine misses an erasure, and so continues from a checkpoint of the leader.
     fn rolling_restart(&mut self) {
-        for name in self.cluster.names() {
+        for (at, name) in (self.dice.below(2)..).zip(self.cluster.names()) {
             self.cluster.crash(&name);
             self.write(SEGMENT);
-            if self.dice.one_in(2) {
+            if at % 2 == 0 {
                 self.erase();
             } else {
                 self.compact();
@@ -131,7 +131,7 @@ impl Year {
         let name = self.any_machine();
         let place = self.dice.below(1000);
         let has_erasure = self.dice.one_in(2);
-        let wal = self.cluster.wal(&name);
+        let mut wal = self.cluster.wal(&name);
         // The other machines need not have older ones.
         self.model.release(self.cluster.setup, self.cluster.now() + DAY / 24);
         let Some(promised) = self.model.writes.get(self.model.promised) else { return };
@@ -143,8 +143,16 @@ impl Year {
         let path = file.sealed.as_ref().unwrap();
         let mut bytes = fs::read(path).unwrap();
         let middle = bytes.len() / 2;
-        bytes[middle] ^= 1;
-        fs::write(path, bytes).unwrap();
+        // A start cannot do without the files after the newest checkpoint.
+        if place % 2 == 1 && wal.state().purged.map(|id| id.index) > Some(file.entries.end) {
+            self.cluster.crash(&name);
+            fs::write(path, &bytes[..middle]).unwrap();
+            self.cluster.start(&name);
+            wal = self.cluster.wal(&name);
+        } else {
+            bytes[middle] ^= 1;
+            fs::write(path, bytes).unwrap();
+        }
         eprintln!("  damaged {} of {name}", path.display());
         if has_erasure {
             self.erase();

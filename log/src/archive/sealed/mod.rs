@@ -30,7 +30,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::error::{Damage, LogError};
 use crate::files::IoError;
 use crate::segments::frame::MAX_PAYLOAD;
-use crate::types::{Digest, Index, LogTime, Membership, RaftIndex};
+use crate::types::{Digest, Index, LogId, LogTime, Membership, RaftIndex};
 
 use footer::Footer;
 pub(crate) use reader::SealedReader;
@@ -41,6 +41,9 @@ pub const FORMAT: u32 = 1;
 
 /// The format version of sealed files that are not part of the hash chain.
 pub const UNCHAINED_FORMAT: u32 = 2;
+
+/// Stands for the hash of a damaged footer.
+const UNKNOWN_HASH: Digest = Digest(0);
 
 const MAGIC: &[u8; 8] = b"etcdseal";
 const END: &[u8; 8] = b"sealends";
@@ -71,7 +74,7 @@ pub(crate) struct Predecessor {
     pub(crate) previous: Option<Digest>,
 }
 
-/// A sealed file whose footer has been verified.
+/// A sealed file whose footer has been verified, or inferred.
 #[derive(Clone, Debug)]
 pub(crate) struct Sealed {
     pub(crate) path: PathBuf,
@@ -102,6 +105,36 @@ impl Sealed {
         let entry_bytes = footer.entry_bytes();
         let footer = Footer { blocks: Vec::new(), ..footer };
         Self { path, bytes, entry_bytes, hash, footer, pinned: None }
+    }
+
+    /// Describes a file whose footer is damaged, by its first entry, and its last entry and command. Each read
+    /// of it fails.
+    pub(crate) fn inferred(
+        path: PathBuf,
+        Predecessor { before, time, membership, .. }: Predecessor,
+        first: RaftIndex,
+        (last, index): (LogId, Index),
+    ) -> Result<Self, IoError> {
+        let (_, bytes) = footer::open_file(&path)?;
+        let footer = Footer {
+            format: UNCHAINED_FORMAT,
+            first,
+            last,
+            before,
+            index,
+            time,
+            membership,
+            previous: None,
+            nonce: Some(UNKNOWN_HASH),
+            content: UNKNOWN_HASH,
+            blocks: Vec::new(),
+        };
+        Ok(Self::new(path, bytes, UNKNOWN_HASH, footer))
+    }
+
+    /// Returns whether its footer is [inferred](Self::inferred).
+    pub(crate) fn is_inferred(&self) -> bool {
+        self.hash == UNKNOWN_HASH
     }
 
     /// Returns this file under another path.

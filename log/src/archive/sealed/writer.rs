@@ -8,7 +8,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::footer::{Block, Footer};
 use super::{
-    BLOCK_BYTES, END, FORMAT, HEADER, MAGIC, Predecessor, Sealed, UNCHAINED_FORMAT, draft, path,
+    BLOCK_BYTES, END, FORMAT, HEADER, MAGIC, Predecessor, Sealed, UNCHAINED_FORMAT, UNKNOWN_HASH,
+    draft, path,
 };
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, LogError};
@@ -77,7 +78,7 @@ impl<'d> SealedWriter<'d> {
             content: Digest::default(),
             blocks: Vec::new(),
         };
-        Ok(Self {
+        let writer = Self {
             disk,
             dir: dir.to_owned(),
             file,
@@ -88,7 +89,9 @@ impl<'d> SealedWriter<'d> {
             footer,
             raw: Vec::new(),
             block: None,
-        })
+        };
+        // The damaged file before it may be restored from a copy.
+        if from.previous == Some(UNKNOWN_HASH) { writer.unchained() } else { Ok(writer) }
     }
 
     /// Leaves the file out of the hash chain.
