@@ -32,15 +32,13 @@ pub(super) struct HeldCheckpoint {
 }
 
 impl BackupTask {
-    /// Applies the retention to the continuous backup, whose last command is `last`. A logged time after `now`
-    /// counts as `now`. Blocks.
+    /// Applies the retention to the continuous backup, whose last command is `last`, at the time `end`. Blocks.
     ///
     /// # Errors
     ///
     /// If the destination fails, or a checkpoint cannot be read. Each step can be repeated.
-    pub fn apply_retention(&self, last: Index, now: LogTime) -> Result<(), BackupError> {
+    pub(super) fn apply_retention(&self, last: Index, end: LogTime) -> Result<(), BackupError> {
         let (Some((url, _)), Some(age)) = (&self.always, self.retain) else { return Ok(()) };
-        let Some(end) = self.time_of(last)?.map(|end| end.min(now)) else { return Ok(()) };
         let destination = url.open()?;
         let mut own = self.own_series(&*destination)?;
         let Some(folder) = own.pop().map(|series| series.folder(self.of.0)) else { return Ok(()) };

@@ -11,8 +11,8 @@ use super::retain::before;
 use super::store::BackupUrl;
 use super::task::{BackupTask, WARNING_INTERVAL};
 use crate::erasure::{EraseError, Pace, Progress};
+use crate::retention::AgeClock;
 use crate::util::blocking::blocking;
-use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
@@ -34,25 +34,28 @@ struct Upkeep {
     members: BTreeSet<NodeId>,
     /// The end of the backup when retention was last applied.
     retained: LogTime,
-    /// The system time at the start. Counting on from it, a clock that jumps ahead deletes nothing.
-    started: (LogTime, Instant),
+    ages: AgeClock,
+    started: Instant,
     warning_limit: RateLimit,
 }
 
 impl BackupTask {
-    /// Removes erased values and old history from the continuous backup, until `must_stop` holds.
+    /// Removes erased values and old history from the continuous backup, until `must_stop` holds. Ages count on
+    /// from a time that is `reached`.
     pub async fn maintain(
         self,
+        reached: LogTime,
         members: impl Fn() -> BTreeSet<NodeId>,
         must_stop: impl Fn() -> bool + Clone + Send + 'static,
     ) {
         let Some((url, interval)) = self.always.clone() else { return };
         let mut upkeep = Upkeep {
+            ages: AgeClock::new(self.retain.unwrap_or_default(), reached),
             task: self,
             url,
             members: BTreeSet::new(),
             retained: LogTime(0),
-            started: (Clock::default().now(), Instant::now()),
+            started: Instant::now(),
             warning_limit: RateLimit::every(WARNING_INTERVAL),
         };
         while !must_stop() {
@@ -72,7 +75,7 @@ impl Upkeep {
     /// Returns how much longer than usual the pause before the next round is.
     fn round(&mut self, members: BTreeSet<NodeId>, pace: &mut Pace) -> Duration {
         // Retention comes first, since an erasure may have to read all that it leaves. It needs the first copy.
-        let is_starting = lock(&self.task.copied).0 == 0 && self.started.1.elapsed() < INTERVAL;
+        let is_starting = lock(&self.task.copied).0 == 0 && self.started.elapsed() < INTERVAL;
         if is_starting && self.task.retain.is_some() {
             return Duration::ZERO;
         }
@@ -109,13 +112,12 @@ impl Upkeep {
         let Some(age) = self.task.retain else { return Ok(()) };
         // Only what this process has copied or compared counts: the files may be those of another one.
         let last = *lock(&self.task.copied);
-        let elapsed = u64::try_from(self.started.1.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        let now = LogTime(self.started.0.0.saturating_add(elapsed));
         let is_due = |end: &LogTime| before(*end, age / RETENTION_ROUNDS) > self.retained;
-        let Some(end) = self.task.time_of(last)?.map(|end| end.min(now)).filter(is_due) else {
+        let Some(end) = self.task.time_of(last)?.map(|end| self.ages.trusted(end)).filter(is_due)
+        else {
             return Ok(());
         };
         self.retained = end;
-        self.task.apply_retention(last, now)
+        self.task.apply_retention(last, end)
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_log::{LogId, LogStorage};
+use etcd_log::{LogId, LogStorage, LogTime, RaftIndex};
 use etcd_projections::State;
 use tokio::sync::mpsc;
 
@@ -85,7 +85,8 @@ pub async fn start<L: LogStorage>(
     let checkpoint = std::mem::replace(&mut parts.start.checkpoint, nothing);
     let write_times = parts.environment.metrics.event_writes();
     parts.events = parts.events.map(|events| events.timed(write_times));
-    let keeper = busy(true, || keeper(&parts, &checkpoint));
+    let reached = reached_time(&parts, &checkpoint);
+    let keeper = busy(true, || keeper(&parts, &checkpoint, reached));
     let NodeParts { identity, environment, stored, start, .. } = &parts;
     let StartPoint { file, starts_after, .. } = start;
     let current = Checkpoints::new(stored.checkpoints.clone(), &checkpoint, file.as_ref());
@@ -128,18 +129,30 @@ pub async fn start<L: LogStorage>(
     parts.events = parts.events.filter(|_| stores_events);
     let clock_file = parts.clock_file.take();
     let node = Node::start(parts, keeper, consensus.clone(), peers, reader, log_clock);
+    node.maintain_backup(reached);
     if let Some(file) = clock_file {
         task::spawn(node.clone().store_clock(file, stored_clock));
     }
     Ok((node, consensus))
 }
 
+/// Returns a time that both the log and the clock have reached. A new machine has only its clock.
+fn reached_time<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint) -> LogTime {
+    let (log, now) = (&parts.stored.log, parts.environment.clock.now());
+    let after = |id: Option<LogId>| id.map_or(0, |id| id.index.next().0);
+    let read = |at| log.entries(RaftIndex(at)..RaftIndex(at + 1), 0).ok()?.pop();
+    let mut newest_first = (after(start.applied)..after(log.state().last)).rev().map_while(read);
+    let last = newest_first.find_map(|entry| Some(entry.batch()?.time));
+    let logged = last.unwrap_or(start.state.position().time);
+    if logged == LogTime(0) { now } else { logged.min(now) }
+}
+
 /// Returns the keeper of the files. On a full disk, it first makes room for what Raft writes at its start.
-fn keeper<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint) -> Keeper<L> {
+fn keeper<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint, reached: LogTime) -> Keeper<L> {
     let NodeParts { stored, events, retention, checkpoint_distance, .. } = parts;
-    let now = parts.environment.clock.now();
+    let time = (parts.environment.clock.clone(), reached);
     let mut keeper =
-        Keeper::new(stored.clone(), events.clone(), *retention, *checkpoint_distance, now);
+        Keeper::new(stored.clone(), events.clone(), *retention, *checkpoint_distance, time);
     if stored.disk.is_low() {
         let applied = start.applied.map(|id| id.index);
         let situation = Situation {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use etcd_log::Index;
+use etcd_log::{Index, LogTime};
 
 use super::handle::Node;
 use crate::util::task;
 
 impl Node {
     /// Starts the tasks that erase in the continuous backup and shorten it, if there is one.
-    pub(super) fn maintain_backup(&self) {
+    pub(super) fn maintain_backup(&self, reached: LogTime) {
         let backup = self.inner.backup_task.clone();
         let Some(backup) = backup.filter(|backup| backup.always.is_some()) else { return };
         let published = self.inner.published.clone();
@@ -25,6 +25,6 @@ impl Node {
         let published = self.inner.published.clone();
         let members = move || published.machines().iter().map(|machine| machine.node).collect();
         let shutdown = self.shutdown();
-        task::spawn(backup.maintain(members, move || shutdown.has_begun()));
+        task::spawn(backup.maintain(reached, members, move || shutdown.has_begun()));
     }
 }

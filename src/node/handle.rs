@@ -137,7 +137,6 @@ impl Node {
         let node = Self { inner: Arc::new(inner) };
         task::spawn(node.clone().log_cluster_events());
         task::spawn(node.clone().enforce_retention());
-        node.maintain_backup();
         node
     }
 

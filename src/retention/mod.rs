@@ -11,6 +11,7 @@
 //!
 //! Not here: looking at the files (`storage::stocktaking`), and carrying out a plan (`storage::keeper`).
 
+mod age_clock;
 mod fetch;
 mod inventory;
 mod plan;
@@ -20,6 +21,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use age_clock::AgeClock;
 pub use fetch::{Fetch, Offer, Offers};
 pub use inventory::{Inventory, LogPart, Memory, Point, Settings, Unerasable, Volume};
 pub use plan::{Cause, Plan, Step, plan};

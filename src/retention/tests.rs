@@ -182,6 +182,17 @@ fn other_program_takes_no_history() {
 }
 
 #[test]
+fn spare_checkpoints_go_before_history() {
+    let mut machine = Machine::new(None, 20 * MIB, 4 << 30);
+    machine.write(100, DAY);
+    let headroom = machine.tidy().headroom;
+    let points = machine.has.points.len();
+    machine.has.segment_bytes += headroom + 1;
+    assert_eq!(machine.tidy().status.oldest_index, Index(1));
+    assert_eq!(machine.has.points.len(), points - 1);
+}
+
+#[test]
 fn upgraded_directory_keeps_its_size_unless_writes_would_be_refused() {
     let mut old = Machine::new(Some(Retain::Forever), 20 * MIB, 1 << 40);
     old.write(300, DAY);

@@ -19,8 +19,9 @@ use super::events::EventStore;
 use super::machine_storage::MachineStorage;
 use super::stocktaking::{GrantFile, Stocktaking};
 use crate::retention::{
-    Cause, Inventory, Memory, Offers, Plan, Point, Settings, Step, Unerasable, plan,
+    AgeClock, Cause, Inventory, Memory, Offers, Plan, Point, Settings, Step, Unerasable, plan,
 };
+use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
 use crate::util::rate_limit::RateLimit;
@@ -69,6 +70,9 @@ pub(crate) struct Keeper<L> {
     settings: Settings,
     distance: CheckpointDistance,
     stocktaking: Stocktaking,
+    clock: Clock,
+    /// Only for a retention by age.
+    ages: Option<AgeClock>,
     memory: Memory,
     grant: GrantFile,
     /// The command before which events are deleted.
@@ -78,13 +82,13 @@ pub(crate) struct Keeper<L> {
 }
 
 impl<L: LogStorage> Keeper<L> {
-    /// Takes over the files, at a time of the machine's clock.
+    /// Takes over the files, whose ages count on from a time that is `reached`.
     pub(crate) fn new(
         stored: MachineStorage<L>,
         events: Option<EventStore>,
         settings: Settings,
         distance: CheckpointDistance,
-        now: LogTime,
+        (clock, reached): (Clock, LogTime),
     ) -> Self {
         let grant = GrantFile::read(&stored.checkpoints);
         let mut keeper = Self {
@@ -92,7 +96,12 @@ impl<L: LogStorage> Keeper<L> {
             events,
             settings,
             distance,
-            stocktaking: Stocktaking::new(now),
+            stocktaking: Stocktaking::default(),
+            clock,
+            ages: match settings.retain {
+                Some(Retain::Age(age)) => Some(AgeClock::new(age, reached)),
+                _ => None,
+            },
             memory: Memory { granted: grant.bytes, ..Memory::default() },
             grant,
             expired: Index(0),
@@ -143,8 +152,8 @@ impl<L: LogStorage> Keeper<L> {
         let is_usable = |file: &CheckpointFile| {
             Some(file.raft_index) <= now.applied && !now.wrong.contains(&file.raft_index)
         };
-        let needs_ages = matches!(self.settings.retain, Some(Retain::Age(_)));
-        let files = self.stocktaking.inventory(&self.stored, is_usable, needs_ages)?;
+        let time = self.ages.as_mut().map(|ages| ages.trusted(self.clock.now()));
+        let files = self.stocktaking.inventory(&self.stored, is_usable, time)?;
         let values = files.points.first().map_or(0, |base| base.bytes);
         let sizes =
             self.events.as_ref().map(|events| (events.bytes(), events.lasting_bytes(values)));

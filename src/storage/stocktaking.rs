@@ -27,14 +27,12 @@ const RETRY: Duration = Duration::from_mins(1);
 const FIRST_ENTRIES: u64 = 64;
 
 /// What is known of the checkpoints of a machine.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Stocktaking {
     /// By the first entry after each.
     checkpoints: BTreeMap<RaftIndex, Known>,
     /// The time of the first batch of all.
     first_time: Option<LogTime>,
-    /// The machine's clock at the start. Later changes of it are ignored.
-    started: (LogTime, Instant),
 }
 
 #[derive(Debug)]
@@ -57,18 +55,13 @@ enum Condition {
 }
 
 impl Stocktaking {
-    /// Begins at a time of the machine's clock.
-    pub(crate) fn new(now: LogTime) -> Self {
-        Self { checkpoints: BTreeMap::new(), first_time: None, started: (now, Instant::now()) }
-    }
-
-    /// Describes the log, the checkpoints that are `is_usable`, and the volume. The ages of files are left
-    /// out, unless it `needs_ages`.
+    /// Describes the log, the checkpoints that are `is_usable`, and the volume. The ages of files count up to
+    /// `now`, and are left out without it.
     pub(crate) fn inventory(
         &mut self,
         stored: &MachineStorage<impl LogStorage>,
         is_usable: impl Fn(&CheckpointFile) -> bool,
-        needs_ages: bool,
+        now: Option<LogTime>,
     ) -> Result<Inventory, CheckpointError> {
         let MachineStorage { log, checkpoints, disk } = stored;
         // Before the log: a fetched checkpoint is added after the entries that follow it.
@@ -76,7 +69,7 @@ impl Stocktaking {
         let (files, state) = (log.files(), log.state());
         let sealed = files.iter().filter_map(|file| {
             let path = file.sealed.as_ref()?;
-            let age = if needs_ages { self.age(path) } else { Duration::ZERO };
+            let age = now.and_then(|now| age(path, now)).unwrap_or_default();
             Some(LogPart { entries: file.entries.clone(), bytes: file.bytes, age })
         });
         let sealed: Vec<_> = sealed.collect();
@@ -181,14 +174,6 @@ impl Stocktaking {
             .is_ok()
     }
 
-    /// Returns how long ago a file was written. One of unknown age counts as new.
-    fn age(&self, path: &Path) -> Duration {
-        let (then, since) = self.started;
-        let now = UNIX_EPOCH + Duration::from_nanos(then.0) + since.elapsed();
-        let written = fs::metadata(path).and_then(|metadata| metadata.modified());
-        written.ok().and_then(|written| now.duration_since(written).ok()).unwrap_or_default()
-    }
-
     fn first_time(&mut self, log: &impl LogStorage) -> LogTime {
         self.first_time = self.first_time.or_else(|| {
             let read = |at| log.entries(RaftIndex(at)..RaftIndex(at + 1), 0).ok()?.pop();
@@ -196,6 +181,12 @@ impl Stocktaking {
         });
         self.first_time.unwrap_or_default()
     }
+}
+
+/// Returns how long before a time a file was written, if that is known.
+fn age(path: &Path, now: LogTime) -> Option<Duration> {
+    let written = fs::metadata(path).ok()?.modified().ok()?;
+    (UNIX_EPOCH + Duration::from_nanos(now.0)).duration_since(written).ok()
 }
 
 /// Sets the size of the log after each point.

@@ -4,7 +4,11 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use etcd::storage::clock_file::{ClockFile, ClockReading};
+use etcd::util::clock::Clock;
+use etcd_log::LogTime;
 use memchr::memmem;
 use tempfile::TempDir;
 
@@ -117,7 +121,7 @@ impl Home {
     fn expire(&self) -> (Server, String) {
         let server = self.start("--backup-retain 1h");
         // Ages the base, before another one can be added.
-        std::thread::sleep(std::time::Duration::from_secs(1));
+        std::thread::sleep(Duration::from_secs(1));
         self.back_up(&server, "clock", "tick");
         assert!(self.run("backup list place").contains(" 1 to "), "nothing is an hour old");
         server.kill();
@@ -238,6 +242,33 @@ fn damaged_base_replaces_no_history() {
 }
 
 #[test]
+fn one_start_with_the_clock_far_ahead_deletes_nothing() {
+    const YEAR: Duration = Duration::from_hours(365 * 24);
+    let home = Home::new(false);
+    fs::create_dir(home.path("data")).unwrap();
+    let (clock, wall) = (ClockFile::of(&home.path("data")), Clock::default().now());
+    let log = LogTime(wall.0 - u64::try_from(YEAR.as_nanos()).unwrap());
+    clock.write(Some(ClockReading { wall, log })).unwrap();
+    home.with_base().0.kill();
+    clock.write(None).unwrap();
+    let sealed = files(&home.path("data/archive"));
+    for path in &sealed {
+        File::open(path).unwrap().set_modified(SystemTime::now() - YEAR).unwrap();
+    }
+    let oldest = [&sealed[0], &home.stored("archive")[0]];
+
+    let flags = "--retain 30d --backup-retain 30d";
+    let server = home.start(flags);
+    home.back_up(&server, "other", "3");
+    // The machine and the backup each apply their retention before an erasure is done.
+    home.erase("/other");
+    assert_eq!(oldest.map(|it| it.exists()), [true, true]);
+    server.kill();
+    let _confirming = home.start(flags);
+    eventually("the year counts", || oldest.iter().all(|it| !it.exists()));
+}
+
+#[test]
 fn damaged_start_hides_no_file() {
     let home = Home::new(false);
     let (server, base) = home.with_base();
@@ -306,6 +337,14 @@ fn draft_loses_an_erased_value_before_the_next_backup_is_due() {
     set(&server, "password", "rotated");
     home.run("erase /password -d data");
     eventually("the draft is cleared", is_clean);
+
+    set(&server, "password", SECRET);
+    server.kill();
+    let server = home.start("");
+    eventually("the draft has the value again", || !is_clean());
+    server.kill();
+    let _without_backup = home.start_with("");
+    assert!(is_clean());
 }
 
 #[test]
