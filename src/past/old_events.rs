@@ -197,6 +197,8 @@ pub(super) struct EventSource {
     from: Index,
     /// Where the last part ended.
     reached: Option<Position>,
+    /// A missing event after the cursor, without which the last read could not tell what is erased.
+    lacked: Option<Cursor>,
     /// When the throttle permits the next read.
     free_at: Option<Instant>,
     wanted: Wanted,
@@ -204,7 +206,7 @@ pub(super) struct EventSource {
 
 impl EventSource {
     pub(super) fn new(past: Past, prefix: KeyPath, from: Index, wanted: Wanted) -> Self {
-        Self { past, prefix, from, reached: None, free_at: None, wanted }
+        Self { past, prefix, from, reached: None, lacked: None, free_at: None, wanted }
     }
 
     /// Returns the next part from the cursor on, waiting for it if necessary.
@@ -218,7 +220,7 @@ impl EventSource {
             }
             // Another machine may not know of an erasure yet.
             if self.wanted != Wanted::Events || self.past.has_erased(&self.prefix, cursor) {
-                self.until_stored_here(cursor).await?;
+                self.until_stored_here(self.lacked.unwrap_or(cursor)).await?;
                 continue;
             }
             let Self { past, prefix, from, .. } = self;
@@ -281,10 +283,13 @@ impl EventSource {
             let mut reader = events.after(after, interest);
             // The first event may be all that a watch of the v1 API waits for.
             let chunk = if is_range { reader.next_many(max_bytes) } else { reader.next(max_bytes) };
-            chunk.ok().flatten()
+            chunk
+                .map_err(|gap| (gap.at > after).then(|| Cursor::Number(gap.at.event.next())))
+                .transpose()
         };
         let (chunk, work) = blocking(|| with_cpu_time(reading)).await;
-        let (chunk, newest) = (chunk?, past.published.index());
+        self.lacked = if let Some(Err(lacked)) = chunk { lacked } else { None };
+        let (chunk, newest) = (chunk?.ok()?, past.published.index());
         // Simulated time does not pass during the work, so a simulation stays deterministic.
         let work = work.min(begun.elapsed());
         let rest = past.limits.throttle.rest_after(work, chunk.stored.len(), newest);

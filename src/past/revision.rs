@@ -125,7 +125,17 @@ impl Past {
         }
         // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
         let may_arrive = self.is_fetching();
-        let oldest = self.position_before_present(events)?;
+        let oldest = match self.position_before_present(events) {
+            Ok(oldest) => oldest,
+            // A recent revision does not wait for the oldest events.
+            Err(not_stored) => {
+                let start = events.ranges().pop().map_or(end, |last| last.start);
+                let found = events.position_at_revision(revision, start, newest);
+                return found
+                    .filter(|found| *found > start && found.index >= self.oldest())
+                    .ok_or(not_stored);
+            }
+        };
         let is_kept = |found: Position| oldest.index == Index(0) || found.index > oldest.index;
         match events.position_at_revision(revision, oldest, newest) {
             Some(found) if is_kept(found) || is_enough(found) => Ok(found),

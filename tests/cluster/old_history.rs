@@ -34,6 +34,7 @@ fn write_history(server: &Server) {
 /// Returns the number of changes that a machine reads, unless it asks to retry.
 fn changes(server: &Server) -> Option<usize> {
     let reply = server.get("/v1/history/cfg");
+    assert!(matches!(reply.status, 200 | 503), "{}", reply.body);
     (reply.status == 200).then(|| reply.body.lines().count())
 }
 
@@ -157,6 +158,43 @@ fn damaged_files_are_fetched_from_another_machine() {
 }
 
 #[test]
+fn truncated_files_are_fetched_from_another_machine() {
+    let (mut cluster, kept) = old_cluster(2);
+    // This trims the oldest file, and leaves a checkpoint after the newest.
+    erase(cluster.server(0), 2);
+    cluster.kill(1);
+    let sealed = files(&cluster, 1, "archive", "sealed");
+    for path in [0, 2, sealed.len() - 1].map(|at| &sealed[at]) {
+        fs::write(path, &fs::read(path).unwrap()[..100]).unwrap();
+    }
+    fs::remove_dir_all(cluster.dir(1).join("events")).unwrap();
+    cluster.launch(1, &[]);
+    cluster.wait(1);
+    eventually("no file is damaged", || cluster.server(1).get("/readyz").status == 200);
+    until_reads(cluster.server(1), kept);
+    assert_clean(&cluster.dir(1));
+    verify(&mut cluster, 1);
+}
+
+#[test]
+fn lone_machine_serves_until_a_truncated_file_is_restored() {
+    let (mut cluster, kept) = old_cluster(1);
+    cluster.kill(0);
+    let path = &files(&cluster, 0, "archive", "sealed")[1];
+    let copy = fs::read(path).unwrap();
+    fs::write(path, "").unwrap();
+    cluster.launch(0, &[]);
+    cluster.wait(0);
+    set(cluster.server(0), "/cfg", "later");
+    let ready = cluster.server(0).get("/readyz").body;
+    assert!(ready.contains(path.file_name().unwrap().to_str().unwrap()), "{ready}");
+    fs::write(path, copy).unwrap();
+    cluster.restart(0);
+    until_reads(cluster.server(0), kept + 1);
+    verify(&mut cluster, 0);
+}
+
+#[test]
 fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
     let (mut cluster, kept) = old_cluster(2);
     // The next round of inspections is an hour away, or has not come so far.
@@ -168,6 +206,21 @@ fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
     assert_clean(&cluster.dir(1));
     until_reads(cluster.server(1), kept);
     verify(&mut cluster, 1);
+}
+
+#[test]
+fn recent_revision_is_read_while_the_oldest_events_cannot_be_restored() {
+    let (mut cluster, _) = old_cluster(1);
+    damage(&mut cluster, 0, "archive", "sealed");
+    for path in &files(&cluster, 0, "archive", "sealed")[..3] {
+        fs::write(path, "").unwrap();
+    }
+    let server = cluster.server(0);
+    for value in 1..9 {
+        set(server, "/new", &value.to_string());
+    }
+    let reply = server.get(&format!("/v1/keys/new?raw=true&at=rev:{}", CHANGES + 3 + 4));
+    assert_eq!(reply.body, "4");
 }
 
 #[test]

@@ -110,7 +110,8 @@ fn blocks_without_the_key_are_skipped() {
     let (file, blocks) = {
         let files = store.files();
         let (file, _) = files.following(Position::default()).unwrap();
-        (file, files.blocks(Position::default()).to_vec())
+        let blocks = files.blocks(Position::default(), &file).unwrap().to_vec();
+        (file, blocks)
     };
     let others = blocks.iter().filter(|block| {
         expected.iter().all(|it| it.position <= block.before || it.position > block.after)

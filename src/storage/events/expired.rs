@@ -141,7 +141,12 @@ impl EventStore {
             let Some(block) = self.open_block(&file, &place, Caching::Bypass) else { continue };
             let entries = (0..block.decoded.heads().len()).map(|at| block.decoded.entry(at));
             let references = entries.filter_map(|entry| entry.previous());
-            needed.extend(references.filter(|reference| reference.revision <= newest));
+            // History that was fetched again can be older than the expired files.
+            needed.extend(
+                references.filter(|it| {
+                    it.revision <= newest && !self.files().keeps_revision(it.revision)
+                }),
+            );
         }
         let path = self.dir.join(format!("base-{:016x}.{BASE}", NodeId::random().0));
         let draft = path.with_extension(DRAFT);

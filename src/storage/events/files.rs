@@ -140,9 +140,9 @@ impl Files {
             .is_some()
     }
 
-    /// Returns the blocks of the file that begins at a position.
-    pub(super) fn blocks(&self, start: Position) -> &[BlockPlace] {
-        self.runs.get(&start).map_or(&[], |run| &run.blocks)
+    /// Returns the blocks of the file that begins at a position; `None` if it is no longer kept.
+    pub(super) fn blocks(&self, start: Position, file: &EventFile) -> Option<&[BlockPlace]> {
+        self.runs.get(&start).filter(|run| run.file.is(file)).map(|run| &*run.blocks)
     }
 
     /// Returns the block with the record after a position.
@@ -230,6 +230,12 @@ impl Files {
                 (revision < run.revision() || (revision == run.revision() && run.after() == next))
                     && run.with_revision(revision).len() <= MAX_REFERRED_BLOCKS
             })
+    }
+
+    /// Returns whether one kept file has all values of a revision.
+    pub(super) fn keeps_revision(&self, revision: Revision) -> bool {
+        let run = self.runs.values().find(|run| revision < run.revision());
+        run.is_some_and(|run| (Revision(1)..revision).contains(&run.blocks[0].revisions.after))
     }
 
     /// Notes that a value of a revision is lost.

@@ -208,8 +208,10 @@ impl Recorder {
             self.store.files().add_block(source, open.start, &open.file, *block)
         });
         if !is_added {
+            let is_dropped = open.end > HEADER as u64
+                && self.store.files().blocks(open.start, &open.file).is_none();
             open.undo_block();
-            return written.map(|_| false);
+            return if is_dropped { Ok(false) } else { written.map(|_| false) };
         }
         open.end += u64::from(written?.length);
         self.store.note_written(true);
@@ -239,7 +241,9 @@ impl Recorder {
 
     fn close(&mut self) {
         let Some(open) = self.open.take() else { return };
-        let blocks = self.store.files().blocks(open.start).to_vec();
+        let blocks = self.store.files().blocks(open.start, &open.file).map(<[_]>::to_vec);
+        // An expired file keeps its values.
+        let Some(blocks) = blocks else { return };
         if let Err(error) = open.file.close(&blocks) {
             // The file is scanned when it is opened.
             tracing::debug!(
@@ -269,6 +273,22 @@ mod tests {
     use etcd_log::Index;
 
     use crate::storage::events::fixtures::{fixed_history, open, push, recorder};
+    use crate::storage::events::test_store::{TestStore, put};
+
+    #[test]
+    fn file_that_is_shed_while_it_is_written_costs_no_later_event() {
+        let mut test = TestStore::new(1 << 20);
+        test.flush(Index(0));
+        test.store.shed();
+        let shed = test.state.position();
+        // These take the place of its descriptor.
+        for name in 0..40 {
+            test.store.open_files.named(&test.store.dir.join(name.to_string())).create().unwrap();
+        }
+        test.apply(vec![put("/a", "1")]);
+        test.flush(Index(0));
+        assert_eq!(test.oldest(), shed);
+    }
 
     /// Repeated attempts must not fill the directory.
     #[test]
