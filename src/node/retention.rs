@@ -34,6 +34,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct Enforced {
     upto: Position,
+    /// A position that it has yet to reach, and its revision.
+    noted: (Position, Revision),
     erased_at: Option<Instant>,
 }
 
@@ -103,9 +105,16 @@ impl Node {
         if enforced.erased_at.is_some_and(|last| last.elapsed() < pause) {
             return Ok(());
         }
+        if enforced.noted.0 <= enforced.upto {
+            let now = self.current();
+            enforced.noted = (now.state.position(), now.state.tree().revision());
+        }
         let now = self.time(&self.current());
-        let outlived =
-            self.inner.past.outlived(setting.clone(), enforced.upto, now, TIMEOUT).await?;
+        let outlived = self
+            .inner
+            .past
+            .outlived(setting.clone(), enforced.upto, enforced.noted, now, TIMEOUT)
+            .await?;
         let is_current = self.current().state.tree().retention().contains(&setting);
         let Some((upto, has_values)) = outlived.filter(|_| is_current) else { return Ok(()) };
         if has_values {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
-use etcd_log::{EraseBound, Index, KeyPath, KeyRange, LogTime};
+use etcd_log::{EraseBound, Index, KeyPath, KeyRange, LogTime, Revision};
 use etcd_projections::{KeyChange, Position, Retention, compacted};
 
 use super::deadline::Deadline;
@@ -86,10 +86,13 @@ impl Past {
 
     /// Returns the position up to which changes are compacted and older than a retention, and whether they may
     /// have replaced a value after `since`. Returns `None` if nothing is compacted.
+    ///
+    /// If the history is shorter than the lag of compaction, an earlier position that was `noted` has to do.
     pub(crate) async fn outlived(
         &self,
         retention: Retention,
         since: Position,
+        (noted, noted_revision): (Position, Revision),
         now: LogTime,
         timeout: Duration,
     ) -> Result<Option<(Position, bool)>, PastError> {
@@ -101,17 +104,21 @@ impl Past {
                 PointInTime::Time(then),
                 Reached::new(view.position, now),
             )?;
-            let end = past
-                .last_event_of(&events, revision, (view.position, view.tree.revision()), |_| false)?
-                .min(old);
+            let newest = (view.position, view.tree.revision());
+            let end = old.min(match past.last_event_of(&events, revision, newest, |_| false) {
+                Err(PastError::Gone { .. }) if noted_revision <= revision => noted,
+                found => found?,
+            });
             let erased = retention.erased_upto(&view.tree.erasures()).unwrap_or_default();
             drop(view);
-            let oldest = past.position_before_all(&events)?;
+            let oldest = past.oldest();
             // Checkpoints and backups outlast the history that could be searched.
-            if since.index.max(erased) < oldest.index {
+            if since.index.max(erased).next() < oldest {
                 return Ok(Some((end, true)));
             }
-            let between = oldest.max(since)..end;
+            let start =
+                if since.index >= oldest { since } else { past.position_before_present(&events)? };
+            let between = start..end;
             let search = Deadline::after(timeout / 2);
             let found = visit_replaced(&events, &retention.range, between, search, |_| {
                 ControlFlow::Break(())

@@ -231,6 +231,28 @@ fn retention_reaches_values_whose_history_is_deleted() {
 }
 
 #[test]
+fn retention_erases_when_the_history_is_shorter_than_the_lag_of_compaction() {
+    let dir = TempDir::new().unwrap();
+    let server = start(dir.path(), &[&SMALL[..], &["--retain", "0B"]].concat());
+    set(&server, "/db/password", MARKER);
+    set(&server, "/db/password", "rotated");
+    run(&["retain", "/db/", "0", "-u", &server.url]);
+    eventually("the leader erases", || {
+        let read: String = v3(&server, "kv/put", r#"{"key":"YQ=="}"#).collect();
+        let put: serde_json::Value = serde_json::from_str(&read).unwrap();
+        let later = set(&server, "/other", "x");
+        eventually("that revision is deleted", || {
+            set(&server, "/other", &"x".repeat(20_000));
+            server.get(&format!("/v1/keys/other?at={later}")).status == 410
+        });
+        let revision = &put["header"]["revision"];
+        v3(&server, "kv/compaction", &format!(r#"{{"revision":{revision}}}"#)).for_each(drop);
+        try_run(&["status", "-u", &server.url]).1.contains(": done")
+    });
+    assert_clean(dir.path());
+}
+
+#[test]
 fn backup_with_more_history_than_the_machine_is_cleaned_too() {
     let (dir, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let server = with_longer_backup(&dir, &place);
