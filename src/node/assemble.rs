@@ -150,9 +150,15 @@ fn reached_time<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint) -> LogT
 /// Returns the keeper of the files. On a full disk, it first makes room for what Raft writes at its start.
 fn keeper<L: LogStorage>(parts: &NodeParts<L>, start: &Checkpoint, reached: LogTime) -> Keeper<L> {
     let NodeParts { stored, events, retention, checkpoint_distance, .. } = parts;
-    let time = (parts.environment.clock.clone(), reached);
-    let mut keeper =
-        Keeper::new(stored.clone(), events.clone(), *retention, *checkpoint_distance, time);
+    let clock = parts.environment.clock.clone();
+    let mut keeper = Keeper::new(
+        stored.clone(),
+        events.clone(),
+        *retention,
+        *checkpoint_distance,
+        clock,
+        reached,
+    );
     if stored.disk.is_low() {
         let applied = start.applied.map(|id| id.index);
         let situation = Situation {

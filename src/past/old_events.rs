@@ -283,13 +283,18 @@ impl EventSource {
             let mut reader = events.after(after, interest);
             // The first event may be all that a watch of the v1 API waits for.
             let chunk = if is_range { reader.next_many(max_bytes) } else { reader.next(max_bytes) };
-            chunk
-                .map_err(|gap| (gap.at > after).then(|| Cursor::Number(gap.at.event.next())))
-                .transpose()
+            Some((after, chunk))
         };
-        let (chunk, work) = blocking(|| with_cpu_time(reading)).await;
-        self.lacked = if let Some(Err(lacked)) = chunk { lacked } else { None };
-        let (chunk, newest) = (chunk?.ok()?, past.published.index());
+        let (read, work) = blocking(|| with_cpu_time(reading)).await;
+        self.lacked = None;
+        let chunk = match read? {
+            (_, Ok(chunk)) => chunk?,
+            (after, Err(gap)) => {
+                self.lacked = (gap.at > after).then(|| Cursor::Number(gap.at.event.next()));
+                return None;
+            }
+        };
+        let newest = past.published.index();
         // Simulated time does not pass during the work, so a simulation stays deterministic.
         let work = work.min(begun.elapsed());
         let rest = past.limits.throttle.rest_after(work, chunk.stored.len(), newest);

@@ -88,7 +88,8 @@ impl<L: LogStorage> Keeper<L> {
         events: Option<EventStore>,
         settings: Settings,
         distance: CheckpointDistance,
-        (clock, reached): (Clock, LogTime),
+        clock: Clock,
+        reached: LogTime,
     ) -> Self {
         let grant = GrantFile::read(&stored.checkpoints);
         let mut keeper = Self {

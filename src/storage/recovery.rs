@@ -113,8 +113,7 @@ fn agrees(checkpoint: &Checkpoint, wal: &Wal) -> Result<bool, LogError> {
     }
     match wal.entries(applied.index..applied.index.next(), 0) {
         Ok(entry) => Ok(entry.first().is_some_and(|entry| entry.id == applied)),
-        // The replay does not need this entry, and the footer of its damaged file confirms its
-        // position.
+        // The replay does not need this entry, and its damaged file confirms its position.
         Err(_) if wal.sealed_upto(applied.index).is_some() => Ok(true),
         Err(error) => Err(error),
     }

@@ -140,8 +140,12 @@ fn machine_with_a_longer_retention_fetches_what_it_had_deleted() {
     until_reads(cluster.server(1), CHANGES);
     assert_clean(&cluster.dir(1));
     let sealed = files(&cluster, 1, "archive", "sealed");
-    cluster.restart(1);
+    cluster.kill(1);
+    fs::write(&sealed[1], "").unwrap();
+    cluster.launch(1, &[]);
+    cluster.wait(1);
     assert!(sealed.iter().all(|path| path.exists()), "a start keeps the fetched files");
+    cluster.wait_for_log(1, "replaced a damaged sealed file");
     verify(&mut cluster, 1);
 }
 

@@ -47,10 +47,16 @@ impl Opening<'_> {
         for (path, first, last) in self.listed(dir)? {
             let sealed = match Sealed::open(&path, next_after(&files)) {
                 Err(error @ LogError::Damage(_)) => {
-                    let (commands, is_followed) = ((first, last), unreadable.is_some());
-                    let file =
-                        unreadable.unwrap_or(Unreadable { path, commands, error, is_followed });
-                    unreadable = Some(Unreadable { is_followed, ..file });
+                    if let Some(before) = &mut unreadable {
+                        before.is_followed = true;
+                    } else {
+                        unreadable = Some(Unreadable {
+                            path,
+                            commands: (first, last),
+                            error,
+                            is_followed: false,
+                        });
+                    }
                     continue;
                 }
                 opened => opened?,
@@ -58,18 +64,15 @@ impl Opening<'_> {
             // This file shows whether the unreadable one before it is still needed.
             let is_forgotten = files.is_empty()
                 && (RaftIndex(1)..=self.kept_from()).contains(&sealed.footer.first);
-            if let Some(file) = unreadable.take().filter(|_| !is_forgotten) {
+            if let Some(file) = unreadable.take() {
                 let before = files.back().or(earlier.last()).map(Arc::as_ref);
-                // The term is not known, but is at least that of the file before.
-                let id = before.map(|it| it.footer.last).unwrap_or_default();
-                let end = sealed
-                    .footer
-                    .first
-                    .0
-                    .checked_sub(1)
-                    .map(|it| LogId { index: RaftIndex(it), ..id });
-                let inferred = self.infer(file, before, end)?;
-                push(&mut files, inferred)?;
+                let inferred = self.infer(file, before, last_between(before, &sealed));
+                if is_forgotten {
+                    let may_be_fetched = before.is_some_and(|it| !it.footer.is_chained());
+                    earlier.extend(inferred.ok().filter(|_| may_be_fetched).map(Arc::new));
+                } else {
+                    push(&mut files, inferred?)?;
+                }
             }
             if sealed.footer.last.index < self.kept_from() {
                 earlier.push(Arc::new(sealed));
@@ -79,7 +82,9 @@ impl Opening<'_> {
             }
         }
         if let Some(file) = unreadable {
-            let end = self.tail.and_then(|tail| tail.last_entry_of(file.commands.1));
+            // If the segments still have all of it, they must not be released for its sake.
+            let tail = self.tail.filter(|tail| file.commands.0 <= tail.index_before_first());
+            let end = tail.and_then(|tail| tail.last_entry_of(file.commands.1));
             let inferred =
                 self.infer(file, files.back().or(earlier.last()).map(Arc::as_ref), end)?;
             push(&mut files, inferred)?;
@@ -144,6 +149,12 @@ impl Opening<'_> {
         let next = (expected, command.next());
         Err(Gap::before(&oldest.path, format!("entry {found}"), format!("entry {expected}"), next))
     }
+}
+
+/// Returns the last entry of the file between two others. Its term is not known, but is at least that of the first.
+fn last_between(before: Option<&Sealed>, after: &Sealed) -> Option<LogId> {
+    let index = RaftIndex(after.footer.first.0.checked_sub(1)?);
+    Some(LogId { index, ..before.map(|it| it.footer.last).unwrap_or_default() })
 }
 
 /// Returns the entry and the command that follow some files.

@@ -91,7 +91,8 @@ impl Wal {
     ///
     /// # Errors
     ///
-    /// As [`Self::open`]; also if nothing tells which entries it had, because the next file is damaged too.
+    /// As [`Self::open`]; also if nothing tells which entries it had, as when the next file is
+    /// damaged too, or if the segments still have all of them.
     pub fn open_despite_damage(options: &WalOptions) -> Result<(Self, Recovered), LogError> {
         Self::open_with(&Arc::new(RealDisk), options, LostFooter::Infer)
     }
