@@ -30,6 +30,7 @@ fn write(server: &Server) {
 #[test]
 fn retention_that_does_not_fit_is_a_warning() {
     let mut cluster = Cluster::start_with_first_args(1, &["--retain=100TB"]);
+    cluster.wait_for_log(0, " needs about ");
     cluster.add();
     eventually("both machines report their history", || {
         let status = status(cluster.server(1));
@@ -87,7 +88,12 @@ fn recovery_names_the_commands_that_were_not_fetched() {
         status(cluster.server(leader)).matches(": done").count() == 2
     });
     cluster.launch(away, &[]);
+    cluster.wait(away);
     eventually("it lacks history", || status(cluster.server(leader)).contains(", fetching older"));
+    for path in ["/v1/history/a?", "/v1/keys/a?at=8&"] {
+        let reply = cluster.server(away).get(&format!("{path}timeout=1"));
+        assert_eq!(reply.status, 503, "{path}: {}", reply.body);
+    }
     cluster.kill(away);
     let warned = warnings(&["recover", "--force-new-cluster", "-d", dir.to_str().unwrap()]);
     assert!(warned.contains("lacks the commands #") && warned.contains("is lost"), "{warned}");

@@ -204,6 +204,8 @@ fn directory_that_the_last_release_has_filled_recovers_by_itself() {
         });
     }
     check(&server, 100);
+    let log = [server.startup_log.clone(), server.new_log_lines()].concat().concat();
+    assert!(log.contains("the oldest history makes room for the newest"), "{log}");
     assert!(server.stop("-TERM").0.success());
     verify(&disk.data());
 }

@@ -1,5 +1,6 @@
 //! Compares the responses and the files of the machines with the model.
 
+use std::fs;
 use std::path::Path;
 
 use etcd::node::{Freshness, HistoryQuery, PastError, PointInTime};
@@ -111,6 +112,15 @@ impl Year {
             let serving = cluster.serving(name);
             let done = serving.node.erased();
             let backup = serving.backup.cleanliness();
+            // The operator follows the advice for the part of a backup before a gap.
+            let obstacle = backup.as_ref().and_then(|it| it.obstacle.as_deref());
+            if let Some((series, _)) =
+                obstacle.and_then(|it| it.split_once(" ends before the erasure"))
+                && self.model.overtaken.contains(name)
+                && Path::new(series).exists()
+            {
+                fs::remove_dir_all(series).unwrap();
+            }
             let is_done = done >= last && backup.as_ref().is_none_or(|it| it.done >= last);
             is_done
                 .then_some(())

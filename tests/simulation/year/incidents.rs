@@ -52,12 +52,16 @@ impl Year {
     fn long_absence(&mut self) {
         let name = self.any_machine();
         self.cluster.crash(&name);
+        let had = self.model.writes.len();
         self.burst();
         if self.dice.one_in(2) {
             self.erase();
         }
         self.skip(DAY * *self.dice.pick(&[1, 10]));
         self.start(&name);
+        if had < self.model.promised {
+            self.model.overtaken.insert(name);
+        }
     }
 
     /// Each machine misses an erasure, and so continues from a checkpoint of the leader.
@@ -143,8 +147,13 @@ impl Year {
         let path = file.sealed.as_ref().unwrap();
         let mut bytes = fs::read(path).unwrap();
         let middle = bytes.len() / 2;
-        // A start cannot do without the files after the newest checkpoint.
-        if place % 2 == 1 && wal.state().purged.map(|id| id.index) > Some(file.entries.end) {
+        // A start needs the files after the newest checkpoint, and learns from its neighbours what one had.
+        let state = wal.state();
+        let inner_end = state.purged.min(wal.reader().last_archived()).map(|id| id.index);
+        if place % 2 == 1
+            && state.oldest.0 < file.entries.start
+            && Some(file.entries.end) < inner_end
+        {
             self.cluster.crash(&name);
             fs::write(path, &bytes[..middle]).unwrap();
             self.cluster.start(&name);

@@ -17,6 +17,7 @@ mod cluster;
 mod host;
 mod incidents;
 mod model;
+mod postponed;
 mod threads;
 mod volume;
 mod writes;
@@ -79,11 +80,15 @@ impl Year {
         Self { cluster, model: Model::default(), dice, keys: data_bytes / VALUE_BYTES }
     }
 
-    fn run(mut self, incidents: Vec<Incident>) {
+    fn begin(&mut self) {
         self.complete();
         let range = KeyRange::with_prefix(&key(BRIEF));
         self.propose(&Command::Retain { range, seconds: Some(BRIEF_AGE.as_secs()) });
         self.write(self.data_bytes());
+    }
+
+    fn run(mut self, incidents: Vec<Incident>) {
+        self.begin();
         self.period(INCIDENTS[0]);
         for incident in incidents {
             self.period(incident);

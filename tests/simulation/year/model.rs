@@ -36,6 +36,8 @@ pub(super) struct Model {
     current: BTreeMap<KeyPath, usize>,
     /// The first write that each machine must be able to read.
     pub(super) promised: usize,
+    /// The machines that were away for longer than the retention, so that their backups may have a gap.
+    pub(super) overtaken: BTreeSet<String>,
     /// The number of writes before the last erasure.
     pub(super) erased: usize,
     /// The number of writes before the last restore. The files of a backup are not scaled down, so one may have
