@@ -38,9 +38,9 @@ pub enum WatchError {
     /// The event is not stored, because the event store cannot be opened or written.
     #[error("this machine stores no events")]
     NoStore,
-    /// The next change has a value that is erased.
-    #[error("a value of the next change is erased")]
-    Erased {
+    /// The next change of a range is no longer kept, or has a value that is erased.
+    #[error("the next change can no longer be read")]
+    Unreadable {
         /// The revision from which a new watch misses no readable change.
         next: Revision,
     },

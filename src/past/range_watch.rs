@@ -22,6 +22,7 @@ use super::old_events::{EventSource, OldEvents, WaitingBytes, Wanted};
 use crate::replica::Permit;
 use crate::state::watch_hub::Listener;
 use crate::storage::events::Interest;
+use crate::util::blocking::blocking;
 
 /// The number of changes after which no further commit is added to those that are returned together.
 const MANY_CHANGES: usize = 1000;
@@ -261,6 +262,17 @@ impl RangeWatch {
     ///
     /// If that is no longer kept, or cannot be read.
     pub async fn read_store(&mut self) -> Result<(), WatchError> {
+        match self.read_part().await {
+            Err(gone @ WatchError::Gone { .. }) => {
+                let past = self.past.clone();
+                let next = blocking(move || past.first_kept_revision()).await;
+                Err(next.map_or(gone, |next| WatchError::Unreadable { next }))
+            }
+            read => read,
+        }
+    }
+
+    async fn read_part(&mut self) -> Result<(), WatchError> {
         let Some(cursor) = self.cursor.map(Cursor::Number) else {
             self.cursor = Some(last_before(&self.past, self.first).await?.next());
             return Ok(());

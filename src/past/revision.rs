@@ -55,6 +55,12 @@ impl Past {
         self.before_revision(events, revision, end_of(view))
     }
 
+    /// Returns the first revision whose changes are all kept, if they are stored. Blocks on disk reads.
+    pub(super) fn first_kept_revision(&self) -> Option<Revision> {
+        let events = self.events.as_ref()?;
+        events.first_revision_from(self.position_before_present(events).ok()?.event.next())
+    }
+
     /// Returns the position before the changes of a revision, as a point in time.
     pub(super) fn start_of_revision(
         &self,

@@ -5,6 +5,8 @@ use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::path::PathBuf;
 
+use serde_json::{Value, json};
+
 use super::erasing::{MARKER, assert_clean, files_with_marker, run, set, until_status, v3};
 use crate::support::cluster::Cluster;
 use crate::support::require::releases;
@@ -225,6 +227,20 @@ fn recent_revision_is_read_while_the_oldest_events_cannot_be_restored() {
     }
     let reply = server.get(&format!("/v1/keys/new?raw=true&at=rev:{}", CHANGES + 3 + 4));
     assert_eq!(reply.body, "4");
+}
+
+#[test]
+fn watch_of_deleted_history_names_the_first_kept_revision() {
+    let (cluster, kept) = old_cluster(1);
+    let watch = |revision: usize| {
+        let request = json!({"create_request": {"key": "L2NmZw==", "start_revision": revision}});
+        let line = v3(cluster.server(0), "watch", &request.to_string()).nth(1).unwrap();
+        serde_json::from_str::<Value>(&line).unwrap()["result"].take()
+    };
+    // The revisions of the key begin at 3.
+    let first = 3 + CHANGES - kept;
+    assert_eq!(watch(3)["compact_revision"], first.to_string());
+    assert_eq!(watch(first)["events"][0]["kv"]["mod_revision"], first.to_string());
 }
 
 #[test]

@@ -209,7 +209,7 @@ pub(super) fn end_reason(watch: &mut Watch, error: &WatchError) -> Option<String
         WatchError::Gone { cursor, oldest } => history_expired(*cursor, *oldest),
         WatchError::Restored { cursor, first } => before_restore(*cursor, *first),
         WatchError::Denied(denied) => not_permitted(denied),
-        WatchError::Erased { .. } => unreachable!("the v1 API marks erased values"),
+        WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),
         WatchError::NoStore => "This Machine Stores No Events".to_owned(),
         WatchError::Log(error) => {
             tracing::error!("cannot read the log for a stream: {}", ErrorChain(error));

@@ -84,7 +84,7 @@ pub(super) fn problem(error: WatchError) -> Problem {
         }
         WatchError::Shutdown => Unavailable::NoLeader.into(),
         WatchError::Denied(denied) => denied.into(),
-        WatchError::Erased { .. } => unreachable!("the v1 API marks erased values"),
+        WatchError::Unreadable { .. } => unreachable!("only watches of etcd v3 end so"),
         WatchError::NoStore => Problem::past("Watch", PastError::NoStore),
         WatchError::Log(error) => {
             tracing::error!("cannot read the log for a watch: {}", ErrorChain(&error));

@@ -118,9 +118,9 @@ impl From<WatchError> for Failure {
         match error {
             WatchError::Shutdown => STOPPED,
             WatchError::Denied(denied) => denied.into(),
-            WatchError::Erased { .. } | WatchError::Gone { .. } | WatchError::Restored { .. } => {
-                COMPACTED
-            }
+            WatchError::Unreadable { .. }
+            | WatchError::Gone { .. }
+            | WatchError::Restored { .. } => COMPACTED,
             WatchError::Log(_) | WatchError::NoStore => NOT_STORED,
         }
     }

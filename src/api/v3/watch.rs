@@ -392,7 +392,7 @@ fn canceled(client: &Client, id: i64, error: &WatchError) -> Result<WatchRespons
             let cancel_reason = error::PERMISSION_DENIED.to_string();
             Ok(WatchResponse { watch_id: id, canceled: true, cancel_reason, ..Default::default() })
         }
-        WatchError::Erased { next } => Ok(is_compacted(id, *next)),
+        WatchError::Unreadable { next } => Ok(is_compacted(id, *next)),
         // Only this response makes a client read its keys again. It takes any other for a normal
         // end.
         WatchError::Gone { .. }

@@ -45,7 +45,7 @@ impl<'s> WatchResponses<'s> {
         loop {
             let after_erased = options.truncate_at_erased(&mut changes);
             if let Some(next) = after_erased.filter(|_| changes.is_empty()) {
-                return Err(WatchError::Erased { next });
+                return Err(WatchError::Unreadable { next });
             }
             *sent = changes.last().map_or(*sent, KeyChange::revision);
             let header = header(self.client, *sent);
@@ -67,7 +67,7 @@ impl<'s> WatchResponses<'s> {
             }
             if !continues {
                 watch.release_returned();
-                return after_erased.map_or(Ok(true), |next| Err(WatchError::Erased { next }));
+                return after_erased.map_or(Ok(true), |next| Err(WatchError::Unreadable { next }));
             }
             changes = watch.next().await?;
         }
