@@ -115,6 +115,8 @@ impl StoredSeries<'_> {
         pace: &mut Pace,
     ) -> Result<(), BackupError> {
         let after = self.stamps(kind)?;
+        // A signal removes the fetched files, which must not count as deleted by the pass.
+        pace.check()?;
         // First, and from the oldest: the file after them may be trimmed.
         for name in before.keys().filter(|name| !after.contains_key(*name)) {
             self.destination.remove(&self.path(kind, name))?;
@@ -177,4 +179,30 @@ fn redact_directory(dir: &Path, done: Index, pace: &mut Pace) -> Result<Index, E
     }
     log.close()?;
     Ok(pending.last().max(done))
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::backup::BackupUrl;
+
+    #[test]
+    fn files_that_a_signal_has_removed_stay_in_the_backup() {
+        let (place, drafts) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let stored = place.path().join("series/archive/1-9.sealed");
+        fs::create_dir_all(stored.parent().unwrap()).unwrap();
+        fs::write(&stored, "entries").unwrap();
+        let destination = BackupUrl::Folder(place.path().to_owned()).open().unwrap();
+        let series =
+            StoredSeries { destination: &*destination, folder: "series", drafts: drafts.path() };
+        let fetched = BTreeMap::from([("1-9.sealed".to_owned(), Stamp::default())]);
+        let store = |is_interrupted: bool| {
+            let mut pace = Pace::new(|| None, move || is_interrupted);
+            series.store_changes("archive", &fetched, None, &mut pace)
+        };
+        assert!(store(true).is_err() && stored.exists());
+        assert!(store(false).is_ok() && !stored.exists(), "the pass has deleted it");
+    }
 }

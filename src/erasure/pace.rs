@@ -35,11 +35,6 @@ impl Pace {
         Self { last_entry: Box::new(last_entry), must_stop: Box::new(must_stop), begun }
     }
 
-    /// Returns a pace without pauses.
-    pub fn unlimited() -> Self {
-        Self::new(|| None, || false)
-    }
-
     /// Pauses if the log was written during the last piece of work.
     ///
     /// # Errors
@@ -57,6 +52,11 @@ impl Pace {
             }
         }
         self.begun = (Instant::now(), (self.last_entry)());
+        self.check()
+    }
+
+    /// Fails if the work has to stop.
+    pub(crate) fn check(&self) -> Result<(), EraseError> {
         if (self.must_stop)() { Err(EraseError::Stopped) } else { Ok(()) }
     }
 }

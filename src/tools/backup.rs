@@ -14,7 +14,7 @@ use etcd_log::Index;
 use super::accounts::{AccountError, ask_for};
 use super::client::admin_client;
 use super::log::{LogPath, Opened, ToolError, verify};
-use super::scratch_dir::ScratchDir;
+use super::scratch_dir::{ScratchDir, is_interrupted};
 use super::starting::{self, NotRunning};
 use super::table;
 use crate::backup::{
@@ -244,13 +244,15 @@ pub fn erase_all(
         for BackupSeries { folder, .. } in cluster {
             let (location, drafts) = (from.below(folder), private_dir()?);
             let series = StoredSeries { destination: &*destination, folder, drafts: drafts.path() };
-            let done = series.redact(identities, &mut Pace::unlimited()).and_then(|done| {
-                if done < newest {
-                    Err(BackupError::EndsBefore("it".to_owned(), newest))
-                } else {
-                    Ok(done)
-                }
-            });
+            let done = series.redact(identities, &mut Pace::new(|| None, is_interrupted)).and_then(
+                |done| {
+                    if done < newest {
+                        Err(BackupError::EndsBefore("it".to_owned(), newest))
+                    } else {
+                        Ok(done)
+                    }
+                },
+            );
             let near = drafts.path().to_owned();
             drop(drafts);
             match done {

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::{env, io, process, thread};
 
@@ -23,6 +24,13 @@ const MAX_REMOVALS: usize = 1000;
 
 /// The directories that exist; `None` until signals are handled.
 static EXISTING: Mutex<Option<Vec<PathBuf>>> = Mutex::new(None);
+
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether a signal has arrived. Until then, no file has been removed because of one.
+pub(super) fn is_interrupted() -> bool {
+    IS_INTERRUPTED.load(Ordering::SeqCst)
+}
 
 /// A temporary directory that other users cannot read. After a signal, dropping it blocks until the program has
 /// ended, so the errors that its removal causes are not reported.
@@ -83,6 +91,7 @@ fn is_ignored(kind: SignalKind) -> bool {
 
 #[expect(clippy::exit, reason = "the command may be blocked in a read")]
 fn remove_all_and_exit(kind: SignalKind) {
+    IS_INTERRUPTED.store(true, Ordering::SeqCst);
     let existing = lock(&EXISTING);
     for path in existing.iter().flatten() {
         if !(0..MAX_REMOVALS).any(|_| if_found(fs::remove_dir_all(path)).is_ok()) {
