@@ -155,11 +155,11 @@ impl StoredSeries<'_> {
 
     /// Deletes the bases and the start of a series that begins again.
     pub(super) fn forget_bases(self) -> Result<(), BackupError> {
-        self.names("bases")?.iter().try_for_each(|name| self.remove_base(name))?;
+        // First: it counts only while its base exists.
         if self.start()?.0 > Index(0) {
             self.destination.remove(&format!("{}/start", self.folder))?;
         }
-        Ok(())
+        self.names("bases")?.iter().try_for_each(|name| self.remove_base(name))
     }
 }
 
