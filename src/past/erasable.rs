@@ -87,7 +87,7 @@ impl Past {
     /// Returns the position up to which changes are compacted and older than a retention, and whether they may
     /// have replaced a value after `since`. Returns `None` if nothing is compacted.
     ///
-    /// If the history is shorter than the lag of compaction, an earlier position that was `noted` has to do.
+    /// If the history is shorter than the retention or the lag of compaction, an earlier position that was `noted` has to do.
     pub(crate) async fn outlived(
         &self,
         retention: Retention,
@@ -99,11 +99,11 @@ impl Past {
         let then = LogTime(now.0.saturating_sub(retention.seconds.saturating_mul(1_000_000_000)));
         self.look(timeout, move |past, Present { events, view }, _| {
             let Some(revision) = compacted(&view.tree) else { return Ok(None) };
-            let old = past.position_at(
-                &events,
-                PointInTime::Time(then),
-                Reached::new(view.position, now),
-            )?;
+            let reached = Reached::new(view.position, now);
+            let old = match past.position_at(&events, PointInTime::Time(then), reached) {
+                Err(PastError::Gone { .. }) if noted.time <= then => noted,
+                found => found?,
+            };
             let newest = (view.position, view.tree.revision());
             let end = old.min(match past.last_event_of(&events, revision, newest, |_| false) {
                 Err(PastError::Gone { .. }) if noted_revision <= revision => noted,

@@ -232,11 +232,21 @@ fn retention_reaches_values_whose_history_is_deleted() {
 
 #[test]
 fn retention_erases_when_the_history_is_shorter_than_the_lag_of_compaction() {
+    retain_with_a_short_history("0");
+}
+
+#[test]
+fn retention_erases_when_the_history_is_shorter_than_its_age() {
+    retain_with_a_short_history("4s");
+}
+
+/// Writes so much that the history is short, until the leader has erased by a setting with this age.
+fn retain_with_a_short_history(age: &str) {
     let dir = TempDir::new().unwrap();
     let server = start(dir.path(), &[&SMALL[..], &["--retain", "0B"]].concat());
     set(&server, "/db/password", MARKER);
     set(&server, "/db/password", "rotated");
-    run(&["retain", "/db/", "0", "-u", &server.url]);
+    run(&["retain", "/db/", age, "-u", &server.url]);
     eventually("the leader erases", || {
         let read: String = v3(&server, "kv/put", r#"{"key":"YQ=="}"#).collect();
         let put: serde_json::Value = serde_json::from_str(&read).unwrap();
