@@ -168,7 +168,8 @@ impl Host {
                 of: (identity.cluster, identity.node),
                 end: None,
                 always: self.backup.clone().map(|to| (BackupUrl::Folder(to), BACKUP_INTERVAL)),
-                retain: None,
+                // A restore must then still have all that is promised.
+                retain: if let Some(Retain::Age(age)) = self.retain { Some(age) } else { None },
                 wake: Arc::default(),
                 turn: Arc::default(),
                 recipient: None,
