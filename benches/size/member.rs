@@ -26,7 +26,7 @@ pub(crate) struct Member {
     dir: PathBuf,
     /// The address for other members.
     peer: String,
-    url: String,
+    pub(crate) url: String,
     command: Command,
     process: KillOnDrop,
     pub(crate) client: Client,
