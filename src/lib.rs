@@ -71,6 +71,7 @@
 //! | `retention` | what is kept of the history, and what is fetched | no I/O; nothing else decides on a deletion |
 //! | `tls` | certificates, and who is on the other side of a connection | a revoked certificate ends its connections |
 //! | `metrics` | Prometheus metrics | no key, value or user in a label |
+//! | `memory` | the pools of memory, and what each uses | readers are ended before the machine is |
 //! | `decode` | values as people read them: fields, lines, Kubernetes objects | bounded on any input |
 //! | `util` | shared helpers | |
 
@@ -87,6 +88,8 @@ pub mod decode;
 pub mod erasure;
 #[doc(hidden)]
 pub mod members;
+#[doc(hidden)]
+pub mod memory;
 #[doc(hidden)]
 pub mod metrics;
 #[doc(hidden)]

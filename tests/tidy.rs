@@ -31,6 +31,7 @@ use imports::Order;
 const FOLDERS: Order<'_> = &[
     &["util"],
     &["decode"],
+    &["memory"],
     &["metrics"],
     &["tls"],
     &["retention"],

@@ -140,7 +140,11 @@ impl Request {
     }
 
     pub(crate) fn is_write(&self) -> bool {
-        !matches!(self.method, Method::GET | Method::HEAD)
+        let is_preview = self.path.split_once('?').is_some_and(|(route, query)| {
+            route.starts_with("/v1/restore")
+                && query.split('&').any(|field| field == "dry_run=true")
+        });
+        !is_preview && !matches!(self.method, Method::GET | Method::HEAD)
     }
 
     /// Adds an `Idempotency-Key` if the request takes one, and has none.

@@ -80,7 +80,7 @@ pub use keys::expiry::ExpiryIndex;
 pub use keys::lease_clock::LeaseClock;
 pub use keys::leases::{Lease, Leases};
 pub use keys::staged::{Staged, StagedPart};
-pub use keys::tree::{KeyRef, KeyTree, KeyedEntry, TreeEntry};
+pub use keys::tree::{KeyRef, KeyTree, KeyedEntry, TreeEntry, client_ranges};
 pub use keys::watch_ring::WatchRing;
 pub use model::cluster_value::ClusterValue;
 pub use model::commit::{Commit, StepResult, Success, TxnResult};

@@ -27,7 +27,7 @@ use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
 
 /// The routes that are counted separately; the last one stands for all others.
-const ROUTES: [&str; 35] = [
+pub(super) const ROUTES: [&str; 35] = [
     "/v1/keys",
     "/v1/testAndSet",
     "/v1/list",

@@ -39,7 +39,6 @@ use super::transport::full_flag::FullFlag;
 use super::transport::grpc::Failure;
 use super::transport::http1::Http1;
 use super::transport::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
-use super::transport::memory_budget::MemoryBudget;
 use super::transport::protocol_detection::{HANDSHAKE, close_with, first_byte, raw_error};
 use super::transport::socket::{Socket, Wire};
 use super::v1::idempotency::RequestIdUse;
@@ -192,8 +191,6 @@ pub struct ClientPort {
     pub has_page: bool,
     /// The use of `X-Request-Id` in writes.
     pub request_id_use: RequestIdUse,
-    /// The memory for requests and responses, which the clones of this configuration share.
-    pub memory: MemoryBudget,
 }
 
 impl Default for ClientPort {
@@ -207,7 +204,6 @@ impl Default for ClientPort {
             watch_progress_interval: Duration::from_mins(10),
             has_page: false,
             request_id_use: RequestIdUse::default(),
-            memory: MemoryBudget::default(),
         }
     }
 }
@@ -266,7 +262,7 @@ impl Clients {
 
     /// Returns the state for a new connection.
     pub(super) fn new_connection(&self) -> Arc<ConnectionState> {
-        ConnectionState::new(self.port.config.memory.clone())
+        ConnectionState::new(self.port.node.memory().clone())
     }
 
     /// Returns the flags that are set while other clients wait for the slot of this connection.

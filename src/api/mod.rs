@@ -40,6 +40,15 @@ pub use peer_port::{PeerPort, serve_peers};
 pub use same_origin::{Origin, SameOrigin};
 pub use starting::{Stage, Startup};
 pub use transport::limits::Limits;
-pub use transport::memory_budget::MemoryBudget;
 pub use v1::idempotency::RequestIdUse;
 pub(crate) use v3::{MAX_STEPS as MAX_TXN_STEPS, REQUEST_BYTES as V3_REQUEST_BYTES};
+
+/// Returns the routes of the client port, as metrics name them.
+pub fn routes() -> impl Iterator<Item = &'static str> {
+    access_log::ROUTES.into_iter()
+}
+
+/// Returns the methods of gRPC that the client port serves.
+pub fn methods() -> impl Iterator<Item = &'static str> {
+    v3::METHODS.iter().map(|(method, ..)| *method)
+}

@@ -91,7 +91,7 @@ fn in_pieces(body: Body, connection: &Arc<ConnectionState>) -> Body {
     match body {
         Either::Left(whole) if whole.size_hint().lower() > PIECE_BYTES as u64 => {
             let bytes = whole.into_inner().unwrap_or_default();
-            Either::Right(StreamBody::new(pieces_of(bytes, Arc::clone(connection), ())))
+            Either::Right(StreamBody::new(pieces_of(bytes, Arc::clone(connection))))
         }
         body => body,
     }

@@ -19,13 +19,13 @@ use super::transport::connection_budget::ConnectionBudget;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
 use super::transport::http1::{HandlerResult, Http1};
-use super::transport::memory_budget::MemoryBudget;
 use super::transport::protocol_detection::{
     HANDSHAKE, HANDSHAKE_FAILURE, close_with, first_byte, raw_error,
 };
 use super::transport::response;
 use super::transport::socket::{Socket, Wire, prepare};
 use super::v1::problem::Problem;
+use crate::memory::Memory;
 use crate::node::{Node, Shutdown};
 use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, PeerRefusal, Request,
@@ -141,7 +141,7 @@ async fn serve_connection(
         (Some(_), _) if port.accepts_plain() => {
             let caller = PeerCaller::of(&stream);
             let (socket, state) =
-                (Socket::new(Wire::Plain(stream)), ConnectionState::new(MemoryBudget::of(0)));
+                (Socket::new(Wire::Plain(stream)), ConnectionState::new(Memory::of(0)));
             let http1 = Http1 { socket, state, full_flags: vec![], accepts_http2: false };
             http1
                 .serve(

@@ -28,7 +28,6 @@ use super::error_form::ErrorForm;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
 use super::transport::http1::{HandlerResult, Http1};
-use super::transport::memory_budget::MemoryBudget;
 use super::transport::response::{Body, Response};
 use super::transport::socket::{Socket, Wire};
 use super::v1;
@@ -36,6 +35,7 @@ use super::v1::Probe;
 use super::v1::problem::Problem;
 use super::v1::request::REQUEST_TIMEOUT;
 use super::v3;
+use crate::memory::Memory;
 use crate::metrics::{Metrics, Readings};
 use crate::node::{Node, Shutdown, Visitor};
 use crate::security::Principal;
@@ -134,6 +134,7 @@ impl Startup {
             port: Some(port),
             metrics,
             waiting: Semaphore::new(WAITING),
+            memory: Memory::of(0),
         };
         early.serve(listener, |stage| matches!(stage, Stage::Serving(_))).await;
     }
@@ -154,11 +155,20 @@ struct EarlyPort {
     role: PortRole,
     metrics: Metrics,
     waiting: Semaphore,
+    /// For the requests that arrive before the machine has its own.
+    memory: Memory,
 }
 
 impl EarlyPort {
     fn for_monitoring(startup: Startup, metrics: Metrics) -> Self {
-        Self { startup, port: None, role: PortRole::default(), metrics, waiting: Semaphore::new(0) }
+        Self {
+            startup,
+            port: None,
+            role: PortRole::default(),
+            metrics,
+            waiting: Semaphore::new(0),
+            memory: Memory::of(0),
+        }
     }
 
     async fn serve(self, listener: TcpListener, is_over: impl Fn(&Stage) -> bool) {
@@ -197,8 +207,7 @@ impl EarlyPort {
         let user = self.port.as_ref().and_then(|port| port.certificate_user(session.as_ref()));
         let principal = user.unwrap_or(Principal::Anonymous);
         let visitor = Arc::new(Visitor { address: address.to_canonical(), principal });
-        let memory = self.port.as_ref().map_or_else(|| MemoryBudget::of(0), |it| it.memory.clone());
-        let state = ConnectionState::new(memory);
+        let state = ConnectionState::new(self.memory.clone());
         let handler = |request| {
             self.respond(&state, &visitor, is_etcd_port, request).map(|mut response| {
                 let close = HeaderValue::from_static("close");

@@ -198,11 +198,11 @@ mod tests {
         let series =
             StoredSeries { destination: &*destination, folder: "series", drafts: drafts.path() };
         let fetched = BTreeMap::from([("1-9.sealed".to_owned(), Stamp::default())]);
-        let store = |is_interrupted: bool| {
+        let upload = |is_interrupted: bool| {
             let mut pace = Pace::new(|| None, move || is_interrupted);
             series.store_changes("archive", &fetched, None, &mut pace)
         };
-        assert!(store(true).is_err() && stored.exists());
-        assert!(store(false).is_ok() && !stored.exists(), "the pass has deleted it");
+        assert!(upload(true).is_err() && stored.exists());
+        assert!(upload(false).is_ok() && !stored.exists(), "the pass has deleted it");
     }
 }

@@ -10,7 +10,7 @@ use super::cluster_arg::ClusterArg;
 use super::key_arg::ExactArg;
 use super::keys::{report, run, style};
 use super::secrets_arg::SecretsArg;
-use crate::node::{KeySelection, RestoreQuery, TtlPolicy, Undone};
+use crate::node::{KeySelection, RevertQuery, TtlPolicy, Undone};
 use crate::tools::KeyName;
 use crate::tools::keys;
 use crate::tools::log::DiffQuery;
@@ -119,7 +119,7 @@ impl RevertArgs {
         let from = at.or(self.from).or(first.map(PointInTime::Index)).expect("clap requires one");
         let to = self.to.or(last.map(PointInTime::Index));
         let subtrees = names.iter().map(|name| name.key().clone()).collect();
-        let query = RestoreQuery {
+        let query = RevertQuery {
             keys: KeySelection { subtrees, patterns: selection.patterns },
             undone: at.map_or(Undone::Commands { from, to, by }, Undone::After),
             only_deleted: selection.deleted,

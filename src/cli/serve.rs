@@ -376,7 +376,7 @@ impl ServeArgs {
             timing,
             reserve: Reserve { free: self.disk_reserve, ballast: self.ballast_bytes },
             data_limit: self.data_limit,
-            max_data_limit: None,
+            quota: None,
             of_etcd: EtcdFeatures::default(),
             logs_ready_line: false,
             log_format: LogFormat(self.plays_format),

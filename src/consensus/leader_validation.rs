@@ -232,7 +232,8 @@ mod tests {
             let seconds = Arc::new(AtomicU64::new(1000));
             let read = Arc::clone(&seconds);
             let clock = Clock::new(move || LogTime(read.load(Ordering::Relaxed) * SECOND));
-            let (publisher, reader) = published::channel(State::new(10), None);
+            let (publisher, reader) =
+                published::channel(State::new(10), None, crate::memory::Memory::default());
             let leader_validation = LeaderValidation::new(LogClock::new(clock), reader);
             Self { leader_validation, publisher, seconds }
         }
@@ -260,7 +261,8 @@ mod tests {
 
     #[test]
     fn machine_whose_clock_was_corrected_while_it_was_stopped_expects_to_be_refused() {
-        let reader = || published::channel(State::new(10), None).1;
+        let reader =
+            || published::channel(State::new(10), None, crate::memory::Memory::default()).1;
         for (wall, is_refused) in [(1000, false), (700, true)] {
             // At the last reading, the log clock showed second 1000.
             let (wall, log) = (LogTime(wall * SECOND), LogTime(1000 * SECOND));
@@ -277,7 +279,10 @@ mod tests {
         let (wall, log) = (LogTime(700 * SECOND), LogTime(1000 * SECOND));
         let clock = Clock::new(|| LogTime(1000 * SECOND));
         let clock = LogClock::resumed(clock, Some(ClockReading { wall, log }));
-        let leader = LeaderValidation::new(clock, published::channel(State::new(10), None).1);
+        let leader = LeaderValidation::new(
+            clock,
+            published::channel(State::new(10), None, crate::memory::Memory::default()).1,
+        );
         let next = || [entry(7, Batch::new(leader.clock.now(LogTime(SECOND)), Vec::new()))];
         assert!(!Follower::new().validate(1, 6, &next()));
         assert!(!leader.is_accepted_at(log) && leader.is_accepted_at(LogTime(1250 * SECOND)));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prometheus::core::Collector as _;
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, GaugeVec, IntCounter, IntGauge, Opts};
+use prometheus::{Gauge, GaugeVec, IntCounter, IntGauge, IntGaugeVec, Opts};
 
 /// The readings of a machine.
 #[derive(Debug, Default)]
@@ -30,6 +30,15 @@ impl Readings {
         let gauge = IntGauge::new(name, help).expect(NAMES);
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         self.families.extend(gauge.collect());
+    }
+
+    /// Adds a gauge with a value for each text of a label.
+    pub(crate) fn counts(&mut self, name: &str, help: &str, label: &str, values: &[(&str, u64)]) {
+        let gauges = IntGaugeVec::new(Opts::new(name, help), &[label]).expect(NAMES);
+        for (text, value) in values {
+            gauges.with_label_values(&[text]).set(i64::try_from(*value).unwrap_or(i64::MAX));
+        }
+        self.families.extend(gauges.collect());
     }
 
     /// Adds a counter.

@@ -15,7 +15,9 @@ use crate::consensus::{
     Consensus, ConsensusError, ConsensusOptions, Environment, LeaderValidation, NodeIdentity,
 };
 use crate::erasure::Progress;
+use crate::memory::Memory;
 use crate::peers::Peers;
+use crate::replica::data_limit::Limits;
 use crate::retention::Settings;
 use crate::state::log_clock::LogClock;
 use crate::state::published;
@@ -57,8 +59,10 @@ pub struct NodeParts<L> {
     pub peer_auto_tls: Option<PeerAutoTls>,
     /// The backup of its log; `None` if the log is not on disk.
     pub backup_task: Option<BackupTask>,
-    /// The largest [footprint](State::footprint) that it has the memory for.
-    pub data_limit: u64,
+    /// How much data it takes.
+    pub limits: Limits,
+    /// Its memory.
+    pub memory: Memory,
 }
 
 /// The state from which a machine starts.
@@ -85,6 +89,7 @@ pub async fn start<L: LogStorage>(
     let checkpoint = std::mem::replace(&mut parts.start.checkpoint, nothing);
     let write_times = parts.environment.metrics.event_writes();
     parts.events = parts.events.map(|events| events.timed(write_times));
+    parts.events.iter().for_each(|events| events.use_memory(&parts.memory));
     let reached = reached_time(&parts, &checkpoint);
     let keeper = busy(true, || keeper(&parts, &checkpoint, reached));
     let NodeParts { identity, environment, stored, start, .. } = &parts;
@@ -94,7 +99,8 @@ pub async fn start<L: LogStorage>(
     let metrics = environment.metrics.clone();
     let peers = Peers::with_metrics(identity.machine.node, identity.cluster, network, metrics)
         .with_min_timeout(environment.timing.for_links(Duration::ZERO));
-    let (publisher, reader) = published::channel(checkpoint.state, checkpoint.applied);
+    let (publisher, reader) =
+        published::channel(checkpoint.state, checkpoint.applied, parts.memory.clone());
     let recording = parts.events.as_ref().and_then(|events| record(events, &stored.disk));
     if let Some(events) = &parts.events {
         events.note_erasures(&reader.erasures());
@@ -110,7 +116,8 @@ pub async fn start<L: LogStorage>(
             noted.written(checkpoint, file);
             // The receiver is gone once the engine has stopped.
             let _sent = sender.send(file.clone());
-        });
+        })
+        .using(parts.memory.clone());
     let state_machine = StateMachine::new(checkpoint.membership, publisher, current, writer)
         .of_machine(identity.cluster, identity.reads);
     // Boxed: the future is large, and would enlarge that of every caller.

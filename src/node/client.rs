@@ -19,9 +19,10 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::reads::Freshness;
+use crate::memory::Memory;
 use crate::past::{
-    Diff, HistoryQuery, PastError, PastEvents, PointInTime, Preview, RestoreQuery, RestoreTarget,
-    Restored, Start, TimelinePart, Watch,
+    Diff, HistoryQuery, PastError, PastEvents, PointInTime, Preview, RevertQuery, RevertTarget,
+    Reverted, Start, TimelinePart, TreeView, Watch,
 };
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::permit::Permit;
@@ -43,13 +44,18 @@ pub struct Client {
 }
 
 impl Node {
+    /// Returns the memory of the machine.
+    pub fn memory(&self) -> &Memory {
+        self.inner.published.memory()
+    }
+
     /// Returns a client that acts for a principal.
     pub fn client(&self, principal: Principal) -> Client {
         Client { node: self.clone(), principal, address: None, proposed: Proposed::default() }
     }
 }
 
-impl RestoreTarget for Client {
+impl RevertTarget for Client {
     async fn catch_up(&self, timeout: Duration) -> Result<(), Unavailable> {
         self.node.inner.reads.state(Freshness::Linearizable, timeout).await.map(drop)
     }
@@ -60,8 +66,8 @@ impl RestoreTarget for Client {
 }
 
 /// Returns the permission to read a key and everything that is returned with it.
-fn reading(tree: &KeyTree, key: &KeyPath) -> Permission {
-    match tree.entry(key) {
+fn reading(entry: Option<&TreeEntry>, key: &KeyPath) -> Permission {
+    match entry {
         Some(TreeEntry::Directory) => Permission::ReadBelow(key.clone()),
         Some(TreeEntry::File { .. }) | None => Permission::Read(key.clone()),
     }
@@ -98,7 +104,7 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
-        self.read_permitted(|tree| reading(tree, key), freshness, timeout).await
+        self.read_permitted(|tree| reading(tree.entry(key), key), freshness, timeout).await
     }
 
     /// Returns a state that is fresh enough, if the client has a permission that depends on it.
@@ -123,16 +129,21 @@ impl Client {
     /// If no read permit is free within `timeout`, or the client may not read the key.
     pub async fn lasting_view(&self, key: &KeyPath, timeout: Duration) -> Result<View, ReadError> {
         let view = self.node.inner.reads.views.lasting(timeout).await?;
-        self.permit(reading(&view.tree, key))?;
+        self.permit(reading(view.tree.entry(key), key))?;
         Ok(view)
     }
 
     /// Checks that the client may list a key. One with a value may have keys below it, too.
-    pub(crate) fn permit_listing(&self, tree: &KeyTree, key: &KeyPath) -> Result<(), Denied> {
-        if tree.is_directory(key) {
-            self.permit(Permission::ReadBelow(key.clone()))?;
+    pub(crate) fn permit_listing(&self, view: &TreeView) -> Result<(), Denied> {
+        if view.is_directory() {
+            self.permit(Permission::ReadBelow(view.key().clone()))?;
         }
         Ok(())
+    }
+
+    /// Returns the memory of the machine.
+    pub(crate) fn memory(&self) -> &Memory {
+        self.node.memory()
     }
 
     /// Returns a brief view of a state that the client may read.
@@ -167,18 +178,19 @@ impl Client {
     /// # Errors
     ///
     /// As there, or if the client may not now read the key, and everything that was below it.
-    pub async fn view_at(
+    pub async fn view_at<T>(
         &self,
         moment: PointInTime,
         key: &KeyPath,
         freshness: Freshness,
         timeout: Duration,
-    ) -> Result<View, PastError> {
+        first: impl Fn(&TreeView) -> Result<T, PastError>,
+    ) -> Result<(TreeView, T), PastError> {
         let required = Permission::Read(key.clone());
         let (_, now, left) = self.permit_at(required, &[Some(moment)], freshness, timeout).await?;
-        let view = self.node.inner.past.view_at(moment, key, now, left).await?;
-        self.permit(reading(&view.tree, key))?;
-        Ok(view)
+        let (view, read) = self.node.inner.past.view_at((moment, now), key, left, first).await?;
+        self.permit(reading(view.entry(), key))?;
+        Ok((view, read))
     }
 
     /// Searches past events, as `Past::history`.
@@ -234,14 +246,14 @@ impl Client {
         self.node.inner.past.diff(key, between, now, left).await
     }
 
-    /// Returns what a restore would change, without changing anything.
+    /// Returns what a revert would change, without changing anything.
     ///
     /// # Errors
     ///
-    /// As [`Self::restore`], but permission to read is enough.
-    pub async fn dry_restore(
+    /// As [`Self::revert`], but permission to read is enough.
+    pub async fn preview_revert(
         &self,
-        query: RestoreQuery,
+        query: RevertQuery,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
         // A pattern needs its whole directory. Otherwise a refusal would reveal which keys match.
@@ -250,20 +262,20 @@ impl Client {
         let (moments, freshness) = (query.undone.points(), Freshness::Linearizable);
         let (_, now, left) = self.permit_at(first, &moments, freshness, timeout).await?;
         required.try_for_each(|other| self.permit(other).map(drop))?;
-        self.node.inner.past.dry_restore(query, now, left).await
+        self.node.inner.past.preview_revert(query, now, left).await
     }
 
-    /// Undoes changes of keys, as `Past::restore`.
+    /// Undoes changes of keys, as `Past::revert`.
     ///
     /// # Errors
     ///
     /// As there, or if the client is not `root`.
-    pub async fn restore(
+    pub async fn revert(
         &self,
-        query: RestoreQuery,
+        query: RevertQuery,
         id: Option<RequestId>,
         timeout: Duration,
-    ) -> Result<Restored, PastError> {
+    ) -> Result<Reverted, PastError> {
         // The log decides on permission. This check avoids an expensive computation for a request
         // that it would refuse.
         let (moments, freshness) = (query.undone.points(), Freshness::Linearizable);
@@ -271,7 +283,7 @@ impl Client {
             self.permit_at(Permission::Everything, &moments, freshness, timeout).await?;
         let (_, now, left) = permitted;
         let by = self.author(&self.node.current().state);
-        self.node.inner.past.restore(self, (query, now), id, by, left).await
+        self.node.inner.past.revert(self, (query, now), id, by, left).await
     }
 
     /// Returns the position of the applied state.

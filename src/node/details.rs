@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::Node;
 use crate::backup::BackupTask;
 use crate::peers::{BackupAge, Details, ErasureStatus, Request, Response, history_lost_with};
-use crate::replica::data_limit::Usage;
+use crate::replica::data_limit::{DataLimit, Usage};
 use crate::retention::HistoryStatus;
 use crate::util::task;
 
@@ -121,7 +121,7 @@ impl Node {
 
     /// Describes how full this machine is, if an operator has to act.
     fn data_limit_fault(&self) -> Option<String> {
-        let (footprint, limit) = (self.current().state.footprint(), self.inner.data_limits.own());
+        let DataLimit { used: footprint, max: limit, .. } = self.inner.data_limits.own();
         let sizes = format!("{} of {} used", ByteSize(footprint), ByteSize(limit));
         let has_vote = self.inner.consensus.is_voter(self.inner.consensus.me());
         let fault = match Usage::of(footprint, limit) {

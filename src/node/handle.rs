@@ -79,7 +79,7 @@ impl Node {
     ) -> Self {
         let Environment { hints, metrics, .. } = parts.environment;
         let (shutdown, closes) = latest::channel(false);
-        let data_limits = DataLimits::new(parts.data_limit, consensus.clone(), published.clone());
+        let data_limits = DataLimits::new(parts.limits, consensus.clone(), published.clone());
         task::spawn(data_limits.clone().run(peers.clone(), closes.clone().into()));
         let context = ProposerContext {
             consensus: consensus.clone(),
@@ -103,7 +103,6 @@ impl Node {
             consensus: consensus.clone(),
             peers: peers.clone(),
             shutdown: closes.clone().into(),
-            data_limit: parts.data_limit,
         });
         let members = Members::start(MembersContext {
             identity: parts.identity,
@@ -161,6 +160,7 @@ impl Node {
         timeout: Duration,
         at: &Proposed,
     ) -> Result<Receipt, WriteError> {
+        self.inner.data_limits.admit(&command)?;
         let is_forwarded = || is_renewal(&command) && !self.inner.consensus.leads();
         if !has_space(&self.inner.disk, &command) && !is_forwarded() {
             return Err(WriteError::DiskFull);

@@ -193,6 +193,16 @@ impl Client {
         let is_long = is_restricted || state.tree().leases().len() >= MANY_LEASES;
         Ok(busy(is_long, || state.tree().leases().ids().map(permitted).collect::<Result<_, _>>())?)
     }
+
+    /// Returns the number of leases, as this machine knows it.
+    pub(crate) fn lease_count(&self) -> usize {
+        self.node.current().state.tree().leases().len()
+    }
+
+    /// Returns the number of keys of a lease, as this machine knows it.
+    pub(crate) fn keys_of_lease(&self, id: LeaseId) -> usize {
+        self.node.current().state.tree().leases().key_count(id)
+    }
 }
 
 #[cfg(test)]

@@ -46,11 +46,12 @@ pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 pub use crate::members::{JoinError, JoinPolicy, LeaveError, MemberError, MemberStatus};
 pub use crate::past::{
     CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, Erasable, HistoryQuery,
-    KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup, RangeView,
-    RangeWatch, RestoreQuery, RestoreTarget, Restored, Seen, Start, TimelinePart, TtlPolicy,
-    Undone, Watch, WatchError,
+    Items, KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup,
+    RangeView, RangeWatch, RevertQuery, RevertTarget, Reverted, Seen, Start, Step, TimelinePart,
+    Traversal, TreeView, TtlPolicy, Undone, Watch, WatchError,
 };
 pub use crate::peers::{Details, MemberAction, MemberRefusal};
+pub use crate::replica::data_limit::Limits;
 pub use crate::replica::{ReadError, ReadPermit, Shutdown, Unavailable, View, WriteError};
 
 pub(crate) use accounts::Accounts;

@@ -166,7 +166,8 @@ impl Client {
 
     /// Returns whether writes that add data are refused. Requires no permission.
     pub(crate) fn is_at_data_limit(&self) -> bool {
-        self.node.current().state.footprint() >= self.node.inner.data_limits.lowest().bytes
+        let limit = self.node.inner.data_limits.lowest();
+        limit.used >= limit.max
     }
 
     /// Returns the current alarms, if the client is authenticated.
@@ -180,7 +181,7 @@ impl Client {
     /// not stored: they end as soon as there is space. Requires no permission.
     pub(crate) fn known_alarms(&self) -> Vec<Alarm> {
         let (inner, now) = (&self.node.inner, self.node.current());
-        let reached = inner.data_limits.all().filter(|it| now.state.footprint() >= it.bytes);
+        let reached = inner.data_limits.all().filter(|limit| limit.used >= limit.max);
         let full_disk = inner.disk.is_low().then(|| inner.consensus.me());
         let mut known: Vec<_> = alarms(now.state.tree()).collect();
         for machine in reached.map(|limit| limit.machine).chain(full_disk) {
@@ -193,12 +194,12 @@ impl Client {
     }
 
     /// Returns a size and its limit, in bytes: those of the quota of `/` if that is lower than the data
-    /// limit, and otherwise the footprint and the data limit. Requires no permission.
+    /// limit, and otherwise those of the data limit. Requires no permission.
     pub(crate) fn size_and_limit(&self) -> (u64, u64) {
-        let (now, limit) = (self.node.current(), self.node.inner.data_limits.lowest().bytes);
+        let (now, limit) = (self.node.current(), self.node.inner.data_limits.lowest());
         let mut quotas = now.state.quotas().iter();
-        let lower = quotas.find(|quota| quota.prefix.is_root() && quota.most < limit);
-        lower.map_or((now.state.footprint(), limit), |quota| (quota.used, quota.most))
+        let lower = quotas.find(|quota| quota.prefix.is_root() && quota.most < limit.max);
+        lower.map_or((limit.used, limit.max), |quota| (quota.used, quota.most))
     }
 
     /// Waits for a state that is fresh enough, and checks that the client is `root` in it.

@@ -6,6 +6,7 @@ use etcd_log::LogId;
 use etcd_projections::Quota;
 
 use super::Node;
+use crate::memory::Pool;
 use crate::metrics::{Metrics, Readings};
 use crate::retention::HistoryLimit;
 
@@ -21,6 +22,7 @@ impl Node {
         self.read_server(&mut read);
         self.read_state(&mut read);
         self.read_history(&mut read);
+        self.read_memory(&mut read);
         read
     }
 
@@ -54,6 +56,19 @@ impl Node {
         read.count("etcd_server_proposals_pending", "Requests that wait to be proposed.", waiting);
     }
 
+    /// Reads the pools of the memory.
+    fn read_memory(&self, read: &mut Readings) {
+        let memory = self.memory();
+        memory.measure(Pool::Writes, self.inner.proposer.waiting_bytes() as u64);
+        let shares = Pool::ALL.map(|(pool, name)| (name, memory.plan().share(pool)));
+        let help = "Share of each pool in the memory of the machine, in bytes.";
+        read.counts("etcd_memory_pool_bytes", help, "pool", &shares);
+        let measured = Pool::ALL.into_iter().filter(|(pool, _)| *pool != Pool::Program);
+        let used: Vec<_> = measured.map(|(pool, name)| (name, memory.used(pool))).collect();
+        let help = "Estimated use of each pool, with what it has borrowed, in bytes.";
+        read.counts("etcd_memory_pool_used_bytes", help, "pool", &used);
+    }
+
     /// Reads the metrics of the state.
     fn read_state(&self, read: &mut Readings) {
         let inner = &self.inner;
@@ -70,8 +85,9 @@ impl Node {
         let help = "Size of all keys and values, in bytes.";
         read.count("etcd_mvcc_db_total_size_in_bytes", help, total);
         read.count("etcd_mvcc_db_total_size_in_use_in_bytes", help, total);
-        let limit = inner.data_limits.lowest().bytes;
-        let max = size_at_limit(total, footprint, limit).min(max.unwrap_or(u64::MAX));
+        let lowest = inner.data_limits.lowest();
+        let limit = size_at_limit(footprint, lowest.used, lowest.max);
+        let max = size_at_limit(total, lowest.used, lowest.max).min(max.unwrap_or(u64::MAX));
         let help = "Size of all keys and values at the quota or the data limit, in bytes.";
         read.count("etcd_server_quota_backend_bytes", help, max);
         let help = "Estimated memory of all keys and values, in bytes.";

@@ -84,7 +84,7 @@ impl Handler for Node {
             Request::LogClock => Ok(Response::LogTime(self.time(&self.current()))),
             Request::Status => Ok(Response::Status(members.own_status())),
             Request::Details => Ok(Response::Details(self.details())),
-            Request::DataLimit => Ok(Response::DataLimit { bytes: self.inner.data_limits.own() }),
+            Request::DataLimit => Ok(self.inner.data_limits.response()),
             Request::StateAfter { entry } => {
                 Ok(Response::StateAfter { check: self.state_after(entry).await })
             }

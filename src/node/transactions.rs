@@ -2,6 +2,7 @@
 //! compact.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +15,13 @@ use etcd_projections::{
 
 use super::client::Client;
 use super::reads::Freshness;
-use crate::past::{CommitStream, CommitsError, PastError, RangeView, RangeWatch};
+use crate::past::{CommitStream, CommitsError, PastError, RangeView, RangeWatch, in_turn};
 use crate::replica::error::{ReadError, Unavailable, WriteError};
 use crate::replica::shutdown::Shutdown;
 use crate::replica::view::{ReadPermit, View};
 use crate::state::published::StateGuard;
 use crate::state::recent_commits::Receipt;
+use crate::util::blocking::busy;
 
 /// The identities that each response of the etcd v3 API has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -203,13 +205,27 @@ impl Client {
         Ok(self.node.inner.past.commits(after, self.permit(Permission::Everything)?))
     }
 
-    /// Waits for a permit for a large response.
-    ///
-    /// # Errors
-    ///
-    /// If none is free within `timeout`.
-    pub async fn large_permit(&self, timeout: Duration) -> Result<Option<ReadPermit>, Unavailable> {
-        Ok(self.node.inner.reads.views.lasting(timeout).await?.into_permit())
+    /// Reads from a lasting view of the newest state. `read` may block, and is called again if it was short of memory.
+    pub(crate) async fn read_lasting<T>(
+        &self,
+        timeout: Duration,
+        read: impl Fn(View) -> Result<T, PastError>,
+    ) -> Result<T, PastError> {
+        in_turn(&self.node.inner.reads.views, timeout, |view| ready(busy(true, || read(view))))
+            .await
+    }
+
+    /// Waits for a permit for a large response, with this much memory for it.
+    pub(crate) async fn large_permit(
+        &self,
+        bytes: usize,
+        timeout: Duration,
+    ) -> Result<Option<ReadPermit>, PastError> {
+        self.read_lasting(timeout, |view| {
+            view.hold().add(bytes)?;
+            Ok(view.into_permit(0))
+        })
+        .await
     }
 
     /// Checks permissions in the current state. One that the client lacks may just have been granted

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 
 use super::fill::{ReplayStart, next_entry};
 use super::handle::Past;
+use crate::memory::Pool;
 use crate::replica::Permit;
 use crate::state::recent_commits::Ticket;
 use crate::state::replay::{Replay, ReplayError};
@@ -93,6 +94,9 @@ impl Past {
         sender: &mpsc::Sender<Commits>,
     ) -> Result<(), CommitsError> {
         let _permit = self.limits.replays.acquire().await;
+        let memory = self.published.memory();
+        let bytes = memory.of_replay(&self.published.now().state);
+        let _memory = memory.reserve(Pool::Reads, bytes).await;
         let (end, erased) = (next_entry(self.published.applied()), self.erased());
         let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
         let mut search = BookmarkSearch::new(after, state.state().bookmark());

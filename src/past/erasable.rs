@@ -1,7 +1,6 @@
 //! What an erasure would cover: its bound, and the values before that.
 
 use std::collections::BTreeSet;
-use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use etcd_log::{EraseBound, Index, KeyPath, KeyRange, LogTime, Revision};
@@ -9,12 +8,11 @@ use etcd_projections::{KeyChange, Position, Retention, compacted};
 
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::handle::{Past, Present};
+use super::handle::Past;
 use super::moment::{PointInTime, Reached};
-use crate::storage::events::{EventStore, Interest, Record};
-
-/// The approximate size of the events to read at once.
-const CHUNK_BYTES: usize = 1 << 20;
+use super::reader::Reader;
+use crate::replica::View;
+use crate::storage::events::Interest;
 
 /// The number of keys that are named.
 const MAX_KEYS: usize = 100;
@@ -43,10 +41,10 @@ impl Past {
         now: LogTime,
         timeout: Duration,
     ) -> Result<EraseBound, PastError> {
-        let find = move |past: &Self, Present { events, view }, _| {
-            past.position_at(&events, before, Reached::new(view.position, now))
+        let find = move |past: &Self, reader: Reader, view: View| {
+            past.position_at(&reader.events, before, Reached::new(view.position, now))
         };
-        let Position { index, event, .. } = self.look(timeout, find).await?;
+        let Position { index, event, .. } = self.look(Deadline::after(timeout), find).await?;
         Ok(EraseBound { index, event })
     }
 
@@ -58,27 +56,22 @@ impl Past {
         now: LogTime,
         timeout: Duration,
     ) -> Result<Erasable, PastError> {
-        self.look(timeout, move |past, Present { events, view }, deadline| {
+        self.look(Deadline::after(timeout), move |past, reader, view| {
+            let events = &reader.events;
             let reached = Reached::new(view.position, now);
             let end =
-                before.map_or(Ok(view.position), |it| past.position_at(&events, it, reached))?;
+                before.map_or(Ok(view.position), |it| past.position_at(events, it, reached))?;
             let since = Some(past.oldest()).filter(|oldest| *oldest > Index(1));
             let mut found =
                 Erasable { current: view.tree.count(&range), since, ..Erasable::default() };
             drop(view);
-            visit_replaced(
-                &events,
-                &range,
-                past.position_before_all(&events)?..end,
-                deadline,
-                |key| {
-                    found.values += 1;
-                    if found.keys.insert(key.clone()) && found.keys.len() > MAX_KEYS {
-                        found.has_more_keys = found.keys.pop_last().is_some();
-                    }
-                    ControlFlow::Continue(())
-                },
-            )?;
+            visit_replaced(&reader, &range, (past.position_before_all(events)?, end), |key| {
+                found.values += 1;
+                if found.keys.insert(key.clone()) && found.keys.len() > MAX_KEYS {
+                    found.has_more_keys = found.keys.pop_last().is_some();
+                }
+                true
+            })?;
             Ok(found)
         })
         .await
@@ -97,15 +90,16 @@ impl Past {
         timeout: Duration,
     ) -> Result<Option<(Position, bool)>, PastError> {
         let then = LogTime(now.0.saturating_sub(retention.seconds.saturating_mul(1_000_000_000)));
-        self.look(timeout, move |past, Present { events, view }, _| {
+        self.look(Deadline::after(timeout), move |past, reader, view| {
+            let events = &reader.events;
             let Some(revision) = compacted(&view.tree) else { return Ok(None) };
             let reached = Reached::new(view.position, now);
-            let old = match past.position_at(&events, PointInTime::Time(then), reached) {
+            let old = match past.position_at(events, PointInTime::Time(then), reached) {
                 Err(PastError::Gone { .. }) if noted.time <= then => noted,
                 found => found?,
             };
             let newest = (view.position, view.tree.revision());
-            let end = old.min(match past.last_event_of(&events, revision, newest, |_| false) {
+            let end = old.min(match past.last_event_of(events, revision, newest, |_| false) {
                 Err(PastError::Gone { .. }) if noted_revision <= revision => noted,
                 found => found?,
             });
@@ -117,62 +111,26 @@ impl Past {
                 return Ok(Some((end, true)));
             }
             let start =
-                if since.index >= oldest { since } else { past.position_before_present(&events)? };
-            let between = start..end;
-            let search = Deadline::after(timeout / 2);
-            let found = visit_replaced(&events, &retention.range, between, search, |_| {
-                ControlFlow::Break(())
-            });
-            Ok(Some((end, found != Ok(false))))
+                if since.index >= oldest { since } else { past.position_before_present(events)? };
+            let search = Reader { deadline: Deadline::after(timeout / 2), ..reader };
+            let is_none = visit_replaced(&search, &retention.range, (start, end), |_| false);
+            Ok(Some((end, is_none != Ok(true))))
         })
         .await
     }
-
-    /// Reads the event store on a thread that may block, once it has the events.
-    async fn look<T: Send + 'static>(
-        &self,
-        timeout: Duration,
-        read: impl Fn(&Self, Present, Deadline) -> Result<T, PastError> + Clone + Send + Sync + 'static,
-    ) -> Result<T, PastError> {
-        let (deadline, read) = (Deadline::after(timeout), &read);
-        let attempt = || async move {
-            let (past, present, read) = (self.clone(), self.present(deadline).await?, read.clone());
-            deadline.within(move || read(&past, present, deadline)).await
-        };
-        self.once_stored(deadline, attempt).await
-    }
 }
 
-/// Visits the key of each change that replaces a value which is not erased. Returns whether `visit` has ended that.
+/// Visits the key of each change that replaces a value which is not erased, as [`Reader::visit`].
 fn visit_replaced(
-    events: &EventStore,
+    reader: &Reader,
     range: &KeyRange,
-    between: Range<Position>,
-    deadline: Deadline,
-    mut visit: impl FnMut(&KeyPath) -> ControlFlow<()>,
+    between: (Position, Position),
+    mut visit: impl FnMut(&KeyPath) -> bool,
 ) -> Result<bool, PastError> {
-    let interest = Interest::Range {
-        range: range.clone(),
-        directory: range.directory(),
-        needs_previous: false,
-    };
-    let (mut reader, mut reached) = (events.after(between.start, interest), between.start);
-    while reached < between.end {
-        deadline.check()?;
-        let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
-        let changes = chunk
-            .stored
-            .iter()
-            .take_while(|it| it.position <= between.end)
-            .filter_map(Record::change);
-        for event in changes.filter(|change| !change.is_internal()).map(KeyChange::event) {
-            if event.change.prev().is_some_and(|prev| !prev.is_erased())
-                && visit(&event.key).is_break()
-            {
-                return Ok(true);
-            }
-        }
-        reached = chunk.reached;
-    }
-    Ok(false)
+    let (range, directory) = (range.clone(), range.directory());
+    reader.visit(between, Interest::Range { range, directory, needs_previous: false }, |record| {
+        let event = record.change().filter(|change| !change.is_internal()).map(KeyChange::event);
+        let replaces = event.filter(|it| it.change.prev().is_some_and(|prev| !prev.is_erased()));
+        Ok(replaces.is_none_or(|event| visit(&event.key)))
+    })
 }

@@ -4,6 +4,7 @@ use etcd_log::{Erased, Index, LogTime, Revision};
 use etcd_projections::{Denied, Position, Refusal};
 
 use super::PointInTime;
+use crate::memory::Shortage;
 use crate::replica::{Unavailable, WriteError};
 use crate::storage::events::Gap;
 
@@ -37,7 +38,7 @@ pub enum PastError {
         /// The oldest command that is kept.
         oldest: Index,
     },
-    /// The time to restore is before the first command.
+    /// The time to revert is before the first command.
     #[error("{moment} is before the first command")]
     BeforeFirst {
         /// The requested time.
@@ -63,16 +64,19 @@ pub enum PastError {
         /// The second one.
         to: PointInTime,
     },
-    /// There are more changes than one response may have.
-    #[error("more than {max} bytes changed")]
+    /// The request needs more memory than this machine has for one.
+    #[error("the request needs more than {max} bytes of memory")]
     TooMuch {
         /// The limit in bytes.
-        max: usize,
+        max: u64,
     },
-    /// The restore is large, and another large one is in progress on this machine.
-    #[error("another large restore is in progress")]
-    OtherLargeRestore,
-    /// The restore has more changes than one command may have.
+    /// The request needs more memory than there is at the moment. It is tried again once there is.
+    #[error("the request waits for memory")]
+    Shortage(Shortage),
+    /// The changes of the revert have no room beside the data.
+    #[error("the revert is too large for the data limit")]
+    NoRoomToStage,
+    /// The revert has more changes than one command may have.
     #[error("{found} {what} exceed the limit of one batch, {max}")]
     TooLarge {
         /// What exceeds its limit: bytes or changes.
@@ -90,13 +94,13 @@ pub enum PastError {
         /// The command that changed it.
         index: Index,
     },
-    /// The restore is refused in the current state.
+    /// The revert is refused in the current state.
     #[error("{0}")]
     Refused(Refusal),
     /// No current state is available.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The restore could not be written.
+    /// The revert could not be written.
     #[error(transparent)]
     Write(#[from] WriteError),
 }
@@ -123,5 +127,11 @@ impl From<Denied> for PastError {
 impl From<Gap> for PastError {
     fn from(gap: Gap) -> Self {
         Self::NotStored { at: gap.at }
+    }
+}
+
+impl From<Shortage> for PastError {
+    fn from(shortage: Shortage) -> Self {
+        Self::Shortage(shortage)
     }
 }

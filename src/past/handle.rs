@@ -8,8 +8,6 @@ use etcd_log::{EventNumber, Index, LogStorage, RaftIndex};
 use etcd_projections::Position;
 
 use super::backfill::Fetcher;
-use super::budget::LargeTurn;
-use super::cache::ViewCache;
 use super::confirm::WrongCheckpoints;
 use super::cursor::Cursor;
 use super::deadline::Deadline;
@@ -19,9 +17,11 @@ use super::gaps::{self, Gaps};
 use super::keeper::{KeeperTask, Kept};
 use super::old_events::ReadLimits;
 use super::other_machines::OtherMachines;
+use super::reader::Reader;
 use super::watch::{Start, Watch};
 use crate::backup::BackupTask;
 use crate::consensus::Consensus;
+use crate::memory::{Hold, Pool, Reservation, Shortage};
 use crate::peers::Peers;
 use crate::replica::{Permit, Shutdown, Unavailable, View, Views};
 use crate::state::filter::Filter;
@@ -62,8 +62,6 @@ pub(crate) struct PastOptions<L> {
     pub peers: Peers,
     /// The signal that the machine is shutting down.
     pub shutdown: Shutdown,
-    /// The data limit of this machine, in bytes.
-    pub data_limit: u64,
 }
 
 /// Access to earlier events and states. Clones share it.
@@ -86,18 +84,9 @@ pub struct PastParts {
     pub(super) disk: DiskSpace,
     pub(super) published: StateReader,
     pub(super) views: Views,
-    pub(super) cached_views: ViewCache,
-    pub(super) large_turn: LargeTurn,
-    pub(super) data_limit: u64,
     pub(super) consensus: Consensus,
     pub(super) others: OtherMachines,
     pub(super) shutdown: Shutdown,
-}
-
-/// The current keys, and the event store that leads up to them.
-pub(super) struct Present {
-    pub(super) events: EventStore,
-    pub(super) view: View,
 }
 
 impl Past {
@@ -110,15 +99,12 @@ impl Past {
             gaps: Gaps::default(),
             erasure: ErasureState::default(),
             kept: Kept::default(),
-            limits: ReadLimits::default(),
+            limits: ReadLimits::of(published.memory().clone()),
             log: LogSource::new(log),
             checkpoints,
             wrong_checkpoints: WrongCheckpoints::default(),
             disk,
             views: Views::new(published.clone(), options.clock.clone()),
-            cached_views: ViewCache::default(),
-            large_turn: LargeTurn::default(),
-            data_limit: options.data_limit,
             others: OtherMachines::new(consensus.me(), peers, published.clone()),
             published,
             consensus,
@@ -206,19 +192,43 @@ impl Past {
         (is_gone && !self.is_fetching()).then_some(index.next())
     }
 
-    /// Runs a request about the past. If it needs events that are not stored yet, waits for them
-    /// and runs it again.
+    /// Counts the state of a replay that must not wait for readers.
+    pub(super) fn count_replay(&self) -> Reservation {
+        let memory = self.published.memory();
+        memory.take(Pool::Copies, memory.of_replay(&self.published.now().state))
+    }
+
+    /// Runs a request about the past on a thread that may block, as [`Self::once_stored`].
+    pub(super) async fn look<T: Send + 'static>(
+        &self,
+        deadline: Deadline,
+        read: impl Fn(&Self, Reader, View) -> Result<T, PastError> + Send + Sync + 'static,
+    ) -> Result<T, PastError> {
+        let read = Arc::new(read);
+        self.once_stored(deadline, |reader, view| {
+            let (past, read) = (self.clone(), Arc::clone(&read));
+            deadline.within(move || read(&past, reader, view))
+        })
+        .await
+    }
+
+    /// Runs a request about the past, with the current keys. If it needs events that are not stored yet, or more
+    /// memory, waits for that and runs it again.
     pub(super) async fn once_stored<T, R>(
         &self,
         deadline: Deadline,
-        request: impl Fn() -> R,
+        request: impl Fn(Reader, View) -> R,
     ) -> Result<T, PastError>
     where
         R: Future<Output = Result<T, PastError>>,
     {
+        let events = self.events.as_ref().ok_or(PastError::NoStore)?;
+        let attempt = |view: View| {
+            request(Reader { events: events.clone(), hold: view.hold(), deadline }, view)
+        };
         let mut missing = None;
         loop {
-            match request().await {
+            match in_turn(&self.views, deadline.left(), &attempt).await {
                 Err(error @ PastError::NotStored { .. }) => {
                     missing = Some(error.clone());
                     self.wait_until_stored(error, deadline).await?;
@@ -257,12 +267,29 @@ impl Past {
             None => Err(error),
         }
     }
+}
 
-    /// Returns the current keys, with a permit to read the past.
-    pub(super) async fn present(&self, deadline: Deadline) -> Result<Present, PastError> {
-        let events = self.events.clone().ok_or(PastError::NoStore)?;
-        let view = self.views.lasting(deadline.left()).await?;
-        Ok(Present { events, view })
+/// Reads from a lasting view. A read that runs short of memory drops all that it has, so that it blocks no
+/// other. It begins again once it can have more.
+pub(crate) async fn in_turn<T, R>(
+    views: &Views,
+    timeout: Duration,
+    read: impl Fn(View) -> R,
+) -> Result<T, PastError>
+where
+    R: Future<Output = Result<T, PastError>>,
+{
+    let (deadline, mut bytes) = (Deadline::after(timeout), Hold::BASE_BYTES as u64);
+    loop {
+        match read(views.lasting_with(bytes, deadline.left()).await?).await {
+            Err(PastError::Shortage(Shortage { needed, max })) if needed > max => {
+                return Err(PastError::TooMuch { max });
+            }
+            Err(PastError::Shortage(Shortage { needed, max })) => {
+                bytes = (2 * needed).min(needed.midpoint(max));
+            }
+            result => return result,
+        }
     }
 }
 

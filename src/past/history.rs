@@ -8,9 +8,11 @@ use etcd_projections::{Permission, Position, TreeChange, TreeEvent};
 
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::handle::{Past, Present};
+use super::handle::Past;
 use super::moment::{PointInTime, Reached};
-use crate::replica::Permit;
+use super::reader::Reader;
+use crate::memory::Hold;
+use crate::replica::{Permit, View};
 use crate::storage::events::{EventReader, Interest, Origin, Record};
 use crate::util::blocking::blocking;
 
@@ -49,6 +51,8 @@ pub struct PastEvents {
     source: Option<(Past, Deadline)>,
     /// The permission to read; `None` for internal reads.
     permit: Option<Permit>,
+    /// The memory of the reader.
+    pub(crate) hold: Hold,
 }
 
 impl HistoryQuery {
@@ -110,46 +114,40 @@ impl Past {
         timeout: Duration,
     ) -> Result<PastEvents, PastError> {
         let deadline = Deadline::after(timeout);
-        let find = || self.find_events(query.clone(), now, deadline);
-        let events = self.once_stored(deadline, find).await?;
+        let find =
+            move |past: &Self, reader, view| past.find_events(query.clone(), now, reader, view);
+        let events = self.look(deadline, find).await?;
         Ok(PastEvents { source: Some((self.clone(), deadline)), ..events })
     }
 
-    async fn find_events(
+    fn find_events(
         &self,
         query: HistoryQuery,
         now: LogTime,
-        deadline: Deadline,
+        Reader { events, hold, .. }: Reader,
+        view: View,
     ) -> Result<PastEvents, PastError> {
-        let Present { events, view } = self.present(deadline).await?;
-        let (past, newest, applied) = (self.clone(), view.position, view.applied);
-        let reached = Reached::new(newest, now);
-        let place = view.into_permit();
-        let looking = deadline.within(move || {
-            // The permit is held up to here. After this, only one chunk at a time is in memory.
-            let _permit = place;
-            let begin = match query.from {
-                Some(from) => past.position_before(&events, from, reached)?,
-                None => past.position_before_all(&events)?,
-            };
-            let end = match query.to {
-                Some(to) => past.position_after(&events, to, reached)?,
-                None => newest,
-            };
-            if let (Some(from), Some(to)) = (query.from, query.to)
-                && (end < begin || from.is_number_after(to))
-            {
-                return Err(PastError::Backwards { from, to });
-            }
-            let interest = Interest::Below(query.key.clone());
-            let (reader, end) = if query.reverse {
-                (events.before(end, interest), begin)
-            } else {
-                (events.after(begin, interest), end)
-            };
-            Ok(PastEvents::new(reader, query, end, (newest, applied)))
-        });
-        looking.await
+        let (newest, applied) = (view.position, view.applied);
+        // The permit is held up to the end of this. After that, only one chunk at a time is in memory.
+        let (reached, _permit) = (Reached::new(newest, now), view.into_permit(0));
+        let begin = match query.from {
+            Some(from) => self.position_before(&events, from, reached)?,
+            None => self.position_before_all(&events)?,
+        };
+        let end = query.to.map_or(Ok(newest), |to| self.position_after(&events, to, reached))?;
+        if let (Some(from), Some(to)) = (query.from, query.to)
+            && (end < begin || from.is_number_after(to))
+        {
+            return Err(PastError::Backwards { from, to });
+        }
+        let interest = Interest::Below(query.key.clone());
+        let (reader, end) = if query.reverse {
+            (events.before(end, interest), begin)
+        } else {
+            (events.after(begin, interest), end)
+        };
+        hold.release(Hold::BASE_BYTES - CHUNK_BYTES);
+        Ok(PastEvents { hold, ..PastEvents::new(reader, query, end, (newest, applied)) })
     }
 }
 
@@ -171,6 +169,7 @@ impl PastEvents {
             reached,
             source: None,
             permit: None,
+            hold: Hold::default(),
         }
     }
 

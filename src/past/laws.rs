@@ -1,5 +1,5 @@
-//! Properties of past states and restores, checked for random logs: a past state equals that of a
-//! replay, and a restore brings it back.
+//! Properties of past states and reverts, checked for random logs: a past state equals that of a
+//! replay, and a revert brings it back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,15 +13,18 @@ use proptest::prelude::*;
 use proptest::sample::Index as Any;
 use tempfile::TempDir;
 
-use super::budget::Budget;
 use super::deadline::Deadline;
+use super::diff::{Diff, NetChange};
 use super::history::{HistoryQuery, PastEvents};
-use super::net::{NetChange, net, touched};
-use super::restore::is_untouched;
-use super::restore_plan::{Plan, examined, plan};
-use super::restore_query::{RestoreQuery, TtlPolicy};
-use super::view::take_back;
-use super::{PastError, PointInTime};
+use super::reader::Reader;
+use super::revert::is_untouched;
+use super::revert_plan::Plan;
+use super::revert_query::{RevertQuery, TtlPolicy};
+use super::revert_selection::plan;
+use super::tree_view::{Traversal, TreeView};
+use super::{Items, PastError, PointInTime, Step};
+use crate::memory::Hold;
+use crate::replica::View;
 use crate::storage::events::fixtures::{self, log, prefix};
 use crate::storage::events::{EventStore, Interest, Origin, Record};
 
@@ -33,13 +36,13 @@ struct World {
     states: Vec<(Position, KeyTree)>,
 }
 
-/// A restore in a random log: after which entry, of which key, to which earlier state, and the time
+/// A revert in a random log: after which entry, of which key, to which earlier state, and the time
 /// to live.
-type Restoring = (Any, KeyPath, Any, TtlPolicy);
+type Reverting = (Any, KeyPath, Any, TtlPolicy);
 
 impl World {
-    /// Applies a log command by command, with restores in between.
-    fn of(log: &[Batch], restores: &[Restoring]) -> Self {
+    /// Applies a log command by command, with reverts in between.
+    fn of(log: &[Batch], reverts: &[Reverting]) -> Self {
         let dir = TempDir::new().unwrap();
         let store = fixtures::open(dir.path(), &[]);
         let states = vec![(Position::default(), KeyTree::default())];
@@ -49,7 +52,7 @@ impl World {
             let first = commands.next().cloned().into_iter().collect();
             world.apply(batch.time, first);
             commands.for_each(|command| world.apply(batch.time, vec![command.clone()]));
-            for (_, key, at, ttl) in restores.iter().filter(|it| it.0.index(log.len()) == number) {
+            for (_, key, at, ttl) in reverts.iter().filter(|it| it.0.index(log.len()) == number) {
                 let at = at.index(world.states.len());
                 if let Ok(Plan { command, .. }) = world.plan(key, at, *ttl) {
                     world.apply(batch.time, vec![Command::Restore(command)]);
@@ -72,21 +75,49 @@ impl World {
         }
     }
 
-    /// Returns the keys at a position, valid at and below a key.
-    fn view(&self, then: Position, key: &KeyPath) -> KeyTree {
-        let (now, tree) = self.states.last().unwrap();
-        take_back(&self.store, tree.clone(), (*now, then), key, in_time(), &mut Budget::default())
-            .unwrap()
-            .0
+    fn reader(&self) -> Reader {
+        let deadline = Deadline::after(Duration::from_hours(1));
+        Reader { events: self.store.clone(), hold: Hold::default(), deadline }
+    }
+
+    /// Returns everything at and below a key at a position, as [`shown`].
+    fn shown_at(&self, then: Position, top: &KeyPath) -> Held {
+        let view = |key: &KeyPath| {
+            TreeView::at(self.reader(), View::of(&self.state), key.clone(), then).unwrap()
+        };
+        let owned = |steps: Items<'_, Step<'_>>| -> Vec<_> {
+            steps.filter_map(Result::unwrap).map(|(key, node)| (key, node.into_owned())).collect()
+        };
+        let (mut found, all) = (Held::new(), view(top));
+        let mut waiting = Vec::from_iter(all.entry().map(|node| (top.clone(), node.clone())));
+        while let Some((key, node)) = waiting.pop() {
+            let view = view(&key);
+            assert_eq!(view.entry(), Some(&node), "by itself, and as a child");
+            let children = owned(view.children(Traversal::default()));
+            assert!(children.is_sorted_by_key(|(key, _)| key.name_bytes()));
+            for (at, (child, _)) in children.iter().enumerate() {
+                let from = Traversal { start: child.name_bytes(), ..Traversal::default() };
+                assert_eq!(owned(view.children(from)), children[at..]);
+            }
+            waiting.extend(children);
+            found.insert(key, node);
+        }
+        let mut files = found.clone();
+        files.retain(|key, node| key != top && node.value().is_some());
+        assert_eq!(Held::from_iter(owned(all.files(Traversal::default()))), files);
+        found
+    }
+
+    fn diff(&self, between: (Position, Position), key: &KeyPath) -> Vec<NetChange> {
+        let diff = Diff::of(self.reader(), View::of(&self.state), key.clone(), between).unwrap();
+        diff.changes().map(Result::unwrap).collect()
     }
 
     fn plan(&self, key: &KeyPath, at: usize, ttl: TtlPolicy) -> Result<Plan, PastError> {
         let (then, base) = (self.states[at].0, self.state.position());
         let moment = PointInTime::Index(then.index);
-        let query = RestoreQuery { ttl, ..RestoreQuery::of(key.clone(), moment) };
-        let touched = touched(&self.store, (then, base), key, in_time(), &mut Budget::default())?;
-        let tree = self.view(then, &examined(self.state.tree(), key));
-        plan(&query, &touched, (then, &tree), (base, self.state.tree()))
+        let query = RevertQuery { ttl, ..RevertQuery::of(key.clone(), moment) };
+        plan(&self.reader(), (&query, (then, base)), (base, self.state.tree()))
     }
 
     /// Returns the events between two positions, as a history query does.
@@ -99,11 +130,6 @@ impl World {
             PastEvents::new(self.store.after(from, interest), query, to, (newest, None))
         }
     }
-}
-
-/// A deadline that is never reached.
-fn in_time() -> Deadline {
-    Deadline::after(Duration::from_hours(1))
 }
 
 type Held = BTreeMap<KeyPath, TreeEntry>;
@@ -149,7 +175,7 @@ fn ttl_policy() -> impl Strategy<Value = TtlPolicy> {
     proptest::sample::select(vec![TtlPolicy::Rest, TtlPolicy::Keep, TtlPolicy::Drop])
 }
 
-fn restores() -> impl Strategy<Value = Vec<Restoring>> {
+fn reverts() -> impl Strategy<Value = Vec<Reverting>> {
     proptest::collection::vec((any::<Any>(), prefix(), any::<Any>(), ttl_policy()), 0..4)
 }
 
@@ -175,10 +201,10 @@ proptest! {
 
     /// For every index and time, the past state equals that of a replay.
     #[test]
-    fn past_state_equals_a_replay(log in log(), restores in restores(), key in prefix()) {
-        let world = World::of(&log, &restores);
+    fn past_state_equals_a_replay(log in log(), reverts in reverts(), key in prefix()) {
+        let world = World::of(&log, &reverts);
         for (then, tree) in &world.states {
-            prop_assert_eq!(shown(&world.view(*then, &key), &key), shown(tree, &key), "{:?}", then);
+            prop_assert_eq!(world.shown_at(*then, &key), shown(tree, &key), "{:?}", then);
         }
         let newest = world.state.position();
         for index in 0..=newest.index.0 {
@@ -188,7 +214,7 @@ proptest! {
         for time in (0..=newest.time.0 + 500_000_000).step_by(250_000_000).map(LogTime) {
             let (_, tree) = world.states.iter().rfind(|(at, _)| at.time <= time).unwrap();
             let then = world.store.position_at_time(time).unwrap();
-            prop_assert_eq!(shown(&world.view(then, &key), &key), shown(tree, &key), "{:?}", time);
+            prop_assert_eq!(world.shown_at(then, &key), shown(tree, &key), "{:?}", time);
         }
     }
 
@@ -196,14 +222,14 @@ proptest! {
     #[test]
     fn diff_leads_from_one_state_to_the_other(
         log in log(),
-        restores in restores(),
+        reverts in reverts(),
         key in prefix(),
         (one, other) in any::<(Any, Any)>(),
     ) {
-        let world = World::of(&log, &restores);
+        let world = World::of(&log, &reverts);
         let (one, other) = (one.index(world.states.len()), other.index(world.states.len()));
         let [from, to] = [one.min(other), one.max(other)].map(|at| &world.states[at]);
-        let changes = net(&world.store, (from.0, to.0), &key, in_time()).unwrap();
+        let changes = world.diff((from.0, to.0), &key);
         prop_assert!(changes.is_sorted_by(|left, right| left.key.as_str() < right.key.as_str()));
         let mut held = values(&shown(&from.1, &key));
         for NetChange { key, from, to } in changes {
@@ -219,11 +245,11 @@ proptest! {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn history_leads_to_the_state(
         log in log(),
-        restores in restores(),
+        reverts in reverts(),
         key in prefix(),
         (one, other) in any::<(Any, Any)>(),
     ) {
-        let world = World::of(&log, &restores);
+        let world = World::of(&log, &reverts);
         let (one, other) = (one.index(world.states.len()), other.index(world.states.len()));
         let [from, to] = [one.min(other), one.max(other)].map(|at| &world.states[at]);
         let query = HistoryQuery { key: key.clone(), recursive: true, from: None, to: None, reverse: false };
@@ -275,7 +301,7 @@ proptest! {
         prop_assert_eq!(found, all);
     }
 
-    /// Events at the key, below it or above it that happen while a restore is computed are noticed,
+    /// Events at the key, below it or above it that happen while a revert is computed are noticed,
     /// and no others.
     #[test]
     fn conflicting_events_are_noticed(
@@ -290,21 +316,21 @@ proptest! {
         let query = HistoryQuery { key: root, recursive: true, from: None, to: None, reverse: false };
         let events = collected(world.history(query, base, newest));
         let concerned = events.iter().any(|event| event.key.covers(&key) || key.covers(&event.key));
-        let untouched = is_untouched(&world.store, (base, newest), &key, in_time());
+        let untouched = is_untouched(&world.reader(), (base, newest), &key);
         prop_assert_eq!(untouched, Ok(!concerned));
     }
 
-    /// A restore brings back the past state with one command, and its dry run shows the same
+    /// A revert brings back the past state with one command, and its dry run shows the same
     /// changes.
     #[test]
-    fn restore_brings_back_the_past_state(
+    fn revert_brings_back_the_past_state(
         log in log(),
-        restores in restores(),
+        reverts in reverts(),
         key in prefix(),
         at in any::<Any>(),
         ttl in ttl_policy(),
     ) {
-        let mut world = World::of(&log, &restores);
+        let mut world = World::of(&log, &reverts);
         let at = at.index(world.states.len());
         let (base, (then, tree)) = (world.state.position(), world.states[at].clone());
         let (then_held, before) = (shown(&tree, &key), shown(world.state.tree(), &key));
@@ -322,7 +348,7 @@ proptest! {
         let steps = command.changes.len();
         world.apply(base.time, vec![Command::Restore(command)]);
         let after = shown(world.state.tree(), &key);
-        // The restore is one command, and each of its changes is an event.
+        // The revert is one command, and each of its changes is an event.
         let position = world.state.position();
         prop_assert_eq!(position.index, base.index.next());
         prop_assert_eq!(position.event.0 - base.event.0, steps as u64);
@@ -351,7 +377,7 @@ proptest! {
             ttl != TtlPolicy::Keep || !has_passed || before.get(key) == Some(node)
         });
         prop_assert_eq!(values(&after), values(&expected));
-        let is_left = net(&world.store, (then, position), &key, in_time()).unwrap();
+        let is_left = world.diff((then, position), &key);
         prop_assert!(ttl == TtlPolicy::Keep || is_left.is_empty(), "{is_left:?}");
         for (key, node) in after.iter().filter(|(_, node)| **node != TreeEntry::Directory) {
             let (was, is) = (deadline(&then_held[key]), deadline(node));

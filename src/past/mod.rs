@@ -5,14 +5,14 @@
 //!              ▼
 //! log ─▶ event store ─┬─▶ watch     events from any index on, then the ring, then new ones
 //!                     ├─▶ history   events between two points in time
-//!                     ├─▶ view      the current keys, with the events since then undone
-//!                     ├─▶ range     the keys at a revision, found through the key index
-//!                     ├─▶ diff      the first and the last value of each key
-//!                     └─▶ restore   the difference from now to then, as one command
+//!                     └─▶ reader    the current keys, merged with the key index
+//!                          ├─▶ range_view, tree_view   the keys at a revision, or at a point in time
+//!                          ├─▶ diff                    the first and the last value of each key
+//!                          └─▶ revert                  the difference from now to then, as one command
 //! ```
 //!
-//! The event store is a projection of the log. The cost of a read depends on the number of events at the
-//! requested keys, not on the size of the tree or of the log: blocks without such events are skipped.
+//! The event store is a projection of the log. The cost of a watch or a history depends on the number of
+//! events at the requested keys, not on the size of the tree or of the log: blocks without such events are skipped.
 //! The stream of commits needs more than events, so it replays the log from a checkpoint (`commits`).
 //!
 //! The store has gaps after an upgrade, after damage, and on a new machine. They are filled in the
@@ -23,12 +23,11 @@
 //! Events before the oldest kept entry of the log are gone, even if the store still has them.
 
 mod backfill;
-mod budget;
-mod cache;
 mod commits;
 mod confirm;
 mod cursor;
 mod deadline;
+mod diff;
 mod erasable;
 mod eraser;
 mod error;
@@ -40,38 +39,40 @@ mod keeper;
 #[cfg(test)]
 mod laws;
 mod moment;
-mod net;
 mod old_events;
 mod other_machines;
 mod range_view;
 mod range_watch;
-mod restore;
-mod restore_key;
-mod restore_plan;
-mod restore_query;
-mod restore_selection;
-mod restore_stages;
+mod reader;
+mod revert;
+mod revert_key;
+mod revert_plan;
+mod revert_query;
+mod revert_selection;
+mod revert_stages;
 mod revision;
 mod serve;
 mod throttle;
 mod timeline;
 mod transfer;
-mod view;
+mod tree_view;
 mod watch;
 
 pub use commits::{CommitStream, CommitsError};
 pub use cursor::{Cursor, WatchError};
+pub use diff::{Diff, NetChange};
 pub use erasable::Erasable;
 pub use error::PastError;
 pub use handle::Past;
-pub(crate) use handle::PastOptions;
+pub(crate) use handle::{PastOptions, in_turn};
 pub use history::{HistoryQuery, PastEvents};
 pub use moment::PointInTime;
-pub use net::{Diff, NetChange};
 pub use range_view::RangeView;
 pub use range_watch::{RangeLookup, RangeWatch};
-pub use restore::{Preview, RestoreTarget, Restored};
-pub use restore_key::{Conflict, ConflictReason};
-pub use restore_query::{KeySelection, RestoreQuery, TtlPolicy, Undone};
+pub use reader::Items;
+pub use revert::{Preview, RevertTarget, Reverted};
+pub use revert_key::{Conflict, ConflictReason};
+pub use revert_query::{KeySelection, RevertQuery, TtlPolicy, Undone};
 pub use timeline::TimelinePart;
+pub use tree_view::{Step, Traversal, TreeView};
 pub use watch::{Seen, Start, Watch};

@@ -12,7 +12,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath};
@@ -25,6 +24,7 @@ use super::cursor::{Cursor, WatchError};
 use super::gaps::Unfillable;
 use super::handle::Past;
 use super::throttle::{Throttle, with_cpu_time};
+use crate::memory::{Memory, Pool, Reservation};
 use crate::storage::events::{EventStore, Interest, RecordKind};
 use crate::util::blocking::blocking;
 use crate::util::task;
@@ -39,15 +39,9 @@ const REPLAYS: usize = 2;
 /// decoded again for the next part.
 const PART_BYTES: usize = 1 << 20;
 
-/// The size to read at once while many events wait for their clients.
+/// The size to read at once while many events wait for their clients. A client that does not read holds
+/// its part for as long as it stays connected.
 const SMALL_PART_BYTES: usize = 16 << 10;
-
-/// The total size of the events waiting for clients from which only small parts are read. A client
-/// that does not read holds its part for as long as it stays connected.
-const MANY_BYTES: usize = 64 << 20;
-
-/// The total size from which revisions are cut into small parts as well.
-const TOO_MANY_BYTES: usize = 256 << 20;
 
 /// The size of a revision's changes that a watch returns together at most.
 const REVISION_BYTES: usize = 64 << 20;
@@ -72,42 +66,31 @@ pub(super) struct ReadLimits {
     /// The permits for replays of the log, each of which needs a state of its own.
     pub(super) replays: Semaphore,
     throttle: Throttle,
-    /// The size of the events that were read for watches, and not returned yet.
-    waiting_bytes: Arc<AtomicUsize>,
-}
-
-impl Default for ReadLimits {
-    fn default() -> Self {
-        let (throttle, waiting_bytes) = (Throttle::default(), Arc::default());
-        Self {
-            readers: Semaphore::new(READERS),
-            replays: Semaphore::new(REPLAYS),
-            throttle,
-            waiting_bytes,
-        }
-    }
+    memory: Memory,
 }
 
 impl ReadLimits {
+    pub(super) fn of(memory: Memory) -> Self {
+        let (readers, replays) = (Semaphore::new(READERS), Semaphore::new(REPLAYS));
+        Self { readers, replays, throttle: Throttle::default(), memory }
+    }
+
     /// Counts events that wait for their client.
-    pub(super) fn count(&self, bytes: usize) -> WaitingBytes {
-        let total = Arc::clone(&self.waiting_bytes);
-        total.fetch_add(bytes, Ordering::Relaxed);
-        WaitingBytes { total, bytes }
+    pub(super) fn count(&self, bytes: usize) -> Reservation {
+        self.memory.take(Pool::WatchEvents, bytes)
     }
 
     /// Returns the approximate size to read at once.
     pub(super) fn max_bytes(&self) -> usize {
-        let is_crowded = self.waiting_bytes.load(Ordering::Relaxed) >= MANY_BYTES;
-        if is_crowded { SMALL_PART_BYTES } else { PART_BYTES }
+        if self.revision_bytes() < REVISION_BYTES { SMALL_PART_BYTES } else { PART_BYTES }
     }
 
     /// Returns the size at which the changes of one revision are cut.
     pub(super) fn revision_bytes(&self) -> usize {
-        match self.waiting_bytes.load(Ordering::Relaxed) {
-            ..MANY_BYTES => REVISION_BYTES,
-            MANY_BYTES..TOO_MANY_BYTES => CROWDED_REVISION_BYTES,
-            TOO_MANY_BYTES.. => SMALL_PART_BYTES,
+        match self.memory.room(Pool::WatchEvents) {
+            0 => SMALL_PART_BYTES,
+            _ if self.memory.used(Pool::WatchEvents) < REVISION_BYTES as u64 => REVISION_BYTES,
+            _ => CROWDED_REVISION_BYTES,
         }
     }
 }
@@ -119,42 +102,13 @@ pub(super) struct Part {
     pub(super) changes: Vec<KeyChange>,
     /// The position up to which there are no others. Index and time are 0 if they are not known.
     pub(super) reached: Position,
-    _size: WaitingBytes,
+    _size: Reservation,
 }
 
 impl Part {
     pub(super) fn new(events: Vec<Arc<TreeEvent>>, reached: Position, limits: &ReadLimits) -> Self {
         let bytes = events.iter().map(|event| event.size()).sum();
         Self { events, changes: Vec::new(), reached, _size: limits.count(bytes) }
-    }
-}
-
-/// Counts the size of a part until it is dropped.
-#[derive(Debug)]
-pub(super) struct WaitingBytes {
-    total: Arc<AtomicUsize>,
-    bytes: usize,
-}
-
-impl WaitingBytes {
-    /// Counts further events.
-    pub(super) fn add(&mut self, bytes: usize) {
-        self.total.fetch_add(bytes, Ordering::Relaxed);
-        self.bytes += bytes;
-    }
-
-    /// Counts this size instead.
-    pub(super) fn set(&mut self, bytes: usize) {
-        if bytes != self.bytes {
-            self.total.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
-            self.add(bytes);
-        }
-    }
-}
-
-impl Drop for WaitingBytes {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -332,7 +332,8 @@ mod tests {
 
     /// Returns the numbers of the events received, and how far there are no more.
     async fn receive(sender: Sender) -> Result<(Vec<u64>, EventNumber), EventsError> {
-        let (_publisher, published) = published::channel(State::new(10), None);
+        let (_publisher, published) =
+            published::channel(State::new(10), None, crate::memory::Memory::default());
         let others = OtherMachines::new(NodeId(1), peers_with(sender), published);
         let request = HistoryRequest {
             prefix: KeyPath::clean("/a").unwrap(),

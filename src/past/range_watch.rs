@@ -17,8 +17,9 @@ use etcd_projections::{EventRevisions, KeyChange, Skipped};
 use super::cursor::{Cursor, WatchError};
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::handle::{Past, Present};
-use super::old_events::{EventSource, OldEvents, WaitingBytes, Wanted};
+use super::handle::Past;
+use super::old_events::{EventSource, OldEvents, Wanted};
+use crate::memory::Reservation;
 use crate::replica::Permit;
 use crate::state::watch_hub::Listener;
 use crate::storage::events::Interest;
@@ -50,7 +51,7 @@ pub struct RangeWatch {
     /// Whether the commit of the last of them has further ones; `None` if that is not known yet.
     has_more: Option<bool>,
     /// Their size, and that of the returned ones until they are released.
-    size: WaitingBytes,
+    size: Reservation,
     /// The revision up to which there are no further changes.
     reached: Revision,
     /// Whether the last commit that was returned continues.
@@ -188,7 +189,7 @@ impl RangeWatch {
 
     /// Notes that the returned changes take no memory any more. Asking for the next ones does so too.
     pub fn release_returned(&mut self) {
-        self.size.set(self.read.iter().map(|change| change.event().size()).sum());
+        self.size.set(self.read.iter().map(|change| change.event().size() as u64).sum());
     }
 
     /// Takes the changes of complete commits, until they are many, or a part of a commit that is too
@@ -307,7 +308,7 @@ impl RangeWatch {
     }
 
     fn add(&mut self, change: &KeyChange) {
-        self.size.add(change.event().size());
+        self.size.set(self.size.bytes() + change.event().size() as u64);
         self.read.push(change.clone());
     }
 }
@@ -325,14 +326,10 @@ async fn last_before(past: &Past, first: Revision) -> Result<EventNumber, WatchE
         return Ok(EventNumber(next.0 - 1));
     }
     loop {
-        let deadline = Deadline::after(TIMEOUT);
-        let find = || async move {
-            let Present { events, view } = past.present(deadline).await?;
-            let looking = past.clone();
-            let find = move || looking.position_before_revision(&events, first, &view);
-            deadline.within(find).await
-        };
-        match past.once_stored(deadline, find).await {
+        let found = past.look(Deadline::after(TIMEOUT), move |past, reader, view| {
+            past.position_before_revision(&reader.events, first, &view)
+        });
+        match found.await {
             Ok(found) => return Ok(found.event),
             Err(PastError::Gone { oldest, .. }) => {
                 return Err(WatchError::Gone { cursor: Cursor::Index(oldest), oldest });

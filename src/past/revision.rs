@@ -7,9 +7,10 @@ use etcd_projections::Position;
 
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::handle::{Past, Present};
+use super::handle::Past;
 use super::moment::{PointInTime, last_missing};
 use super::range_view::RangeView;
+use super::reader::Reader;
 use crate::replica::View;
 use crate::storage::events::{EventStore, Interest};
 use crate::util::blocking::busy;
@@ -32,12 +33,12 @@ impl Past {
         read: impl Fn(RangeView) -> Result<T, PastError>,
     ) -> Result<T, PastError> {
         let (deadline, read) = (Deadline::after(timeout), &read);
-        let attempt = || async move {
-            let Present { events, view } = self.present(deadline).await?;
+        let attempt = |reader: Reader, view: View| async move {
             let (past, range) = (self.clone(), range.clone());
             let looking = deadline.within(move || {
-                let last = past.last_event_of(&events, revision, end_of(&view), |_| false)?.event;
-                RangeView::at(&events, view, range, (revision, last), deadline)
+                let last =
+                    past.last_event_of(&reader.events, revision, end_of(&view), |_| false)?;
+                RangeView::at(reader, view, range, (revision, last.event))
             });
             let keys = looking.await?;
             busy(true, || read(keys))

@@ -8,7 +8,7 @@ use etcd_projections::{Position, Skipped};
 
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::handle::{Past, Present};
+use super::handle::Past;
 use super::history::HistoryQuery;
 use super::moment::{PointInTime, Reached};
 
@@ -31,7 +31,7 @@ impl Past {
         timeout: Duration,
     ) -> Result<Vec<TimelinePart>, PastError> {
         let deadline = Deadline::after(timeout);
-        let ends = self.once_stored(deadline, || self.divide(parts, deadline)).await?;
+        let ends = self.divide(parts, deadline).await?;
         if prefix.is_root() || prefix.is_top() {
             let changes = ends.windows(2).map(|two| Some(two[1].event.0 - two[0].event.0));
             return Ok(ends.iter().skip(1).copied().zip(changes).collect());
@@ -41,11 +41,10 @@ impl Past {
 
     /// Returns the positions between the parts, from the oldest to the newest.
     async fn divide(&self, parts: usize, deadline: Deadline) -> Result<Vec<Position>, PastError> {
-        let Present { events, view } = self.present(deadline).await?;
-        let (past, newest) = (self.clone(), view.position);
-        let dividing = deadline.within(move || {
+        let dividing = self.look(deadline, move |past, reader, view| {
+            let (events, newest) = (reader.events, view.position);
             let skipped = Skipped::of(&view.tree).index;
-            let _permit = view.into_permit();
+            let _permit = view.into_permit(0);
             let reached = Reached::new(newest, newest.time);
             let oldest = if skipped < past.oldest() {
                 past.position_before_all(&events)?

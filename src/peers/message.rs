@@ -327,6 +327,9 @@ pub enum Response {
     DataLimit {
         /// The largest footprint that it has the memory for.
         bytes: u64,
+        /// The largest size of all keys and values; only from log format 10 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        quota: Option<u64>,
     },
     /// The digest of the state after the entry.
     StateAfter {

@@ -8,6 +8,9 @@
 //! list the alarms. The limit of a voter that is down still counts: it must be able to return. The
 //! leader applies the limit in `proposer/growth.rs`.
 //!
+//! The quota of etcd's settings counts keys and values alone. It limits the footprint to what those may have, plus
+//! what the state counts besides them at the moment.
+//!
 //! *Limits*: A voter does not count if it runs a version without a limit, or has not responded since
 //! this machine was started.
 
@@ -16,18 +19,24 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use etcd_log::NodeId;
+use etcd_log::{Command, KeyPath, KeyRange, LogFormat, NodeId, Txn, TxnStep};
+use etcd_projections::{KeyTree, KeyedEntry, State};
 use futures_util::future::join_all;
 
+use super::error::WriteError;
 use super::shutdown::Shutdown;
 use crate::consensus::Consensus;
+use crate::memory::{CHANGE_BYTES, MemoryPlan, Pool};
 use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
 use crate::state::published::StateReader;
+use crate::util::blocking::busy;
 use crate::util::lock::lock;
-use crate::util::memory;
 
-/// The memory for what does not grow with the data: the program, its threads, queues and caches.
-const FIXED_BYTES: u64 = 192 << 20;
+/// The first log format in which all machines know the quotas of others.
+const QUOTAS: LogFormat = LogFormat(10);
+
+/// So many keys can always be deleted at once.
+const MIN_DELETIONS: usize = 20_000;
 
 /// The interval at which a machine that has never responded is asked: shorter than an election.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -38,33 +47,56 @@ const ROUNDS: u64 = 5;
 /// How long another machine may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the limit of this process, given its setting and an upper bound, and logs it.
-pub(crate) fn of_this_process(setting: Option<u64>, max: Option<u64>) -> u64 {
-    let memory = memory::limit();
-    let (default, memory) = (default_limit(memory), ByteSize(memory));
-    let limit = setting.unwrap_or(default).min(max.unwrap_or(u64::MAX));
-    tracing::info!("data limit: {}, with {memory} of memory", ByteSize(limit));
-    if limit > default {
-        tracing::warn!(
-            "--data-limit exceeds the {} that are safe with {memory} of memory: the process may run out of it",
-            ByteSize(default)
-        );
+/// How much data a machine takes, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The largest [footprint](State::footprint) that it has the memory for.
+    pub footprint: u64,
+    /// The largest size of all keys and values.
+    pub quota: Option<u64>,
+}
+
+impl Limits {
+    /// Returns the limits of a machine with these settings, and logs them.
+    pub(crate) fn of(plan: &MemoryPlan, setting: Option<u64>, quota: Option<u64>) -> Self {
+        let (default, memory) = (plan.share(Pool::Data), ByteSize(plan.total()));
+        let footprint = setting.unwrap_or(default);
+        tracing::info!("data limit: {}, with {memory} of memory", ByteSize(footprint));
+        if footprint > default {
+            tracing::warn!(
+                "--data-limit exceeds the {} that are safe with {memory} of memory: the process may run out of it",
+                ByteSize(default)
+            );
+        }
+        Self { footprint, quota }
     }
-    limit
+
+    fn applied_to(self, state: &State, machine: NodeId) -> DataLimit {
+        let (footprint, size) = (state.footprint(), state.quotas().total());
+        let of_memory =
+            DataLimit { bytes: self.footprint, machine, used: footprint, max: self.footprint };
+        let Some(quota) = self.quota else { return of_memory };
+        let bytes = self.footprint.min(quota.saturating_add(footprint - size));
+        DataLimit { bytes, ..of_memory.fuller(DataLimit { used: size, max: quota, ..of_memory }) }
+    }
 }
 
-/// Returns the default limit of a machine with this much memory. The data may be there twice: while a
-/// checkpoint is written, it keeps the values that are overwritten, and while one is received, the
-/// previous state is still in use.
-fn default_limit(memory: u64) -> u64 {
-    (memory.saturating_sub(FIXED_BYTES) / 2).max(memory / 8)
-}
-
-/// The data limit of one machine.
+/// The data limit of one machine, for the current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DataLimit {
+    /// The footprint from which writes are refused.
     pub(crate) bytes: u64,
     pub(crate) machine: NodeId,
+    /// The footprint and its limit, or the size and its quota if more of that is used.
+    pub(crate) used: u64,
+    pub(crate) max: u64,
+}
+
+impl DataLimit {
+    fn fuller(self, other: Self) -> Self {
+        let part = |one: Self, of: Self| u128::from(one.used) * u128::from(of.max);
+        if part(other, self) > part(self, other) { other } else { self }
+    }
 }
 
 /// How much of a limit is used.
@@ -100,41 +132,82 @@ impl Usage {
 /// The data limits of all machines, as far as this one knows them. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct DataLimits {
-    own: DataLimit,
+    own: Limits,
     consensus: Consensus,
     published: StateReader,
     /// The last response of each other machine; `None` if its version has no limit.
-    others: Arc<Mutex<BTreeMap<NodeId, Option<u64>>>>,
+    others: Arc<Mutex<BTreeMap<NodeId, Option<Limits>>>>,
     logged: Arc<Mutex<Usage>>,
 }
 
 impl DataLimits {
-    /// Begins with the limit of this machine, in bytes.
-    pub(crate) fn new(bytes: u64, consensus: Consensus, published: StateReader) -> Self {
-        let own = DataLimit { bytes, machine: consensus.me() };
+    /// Begins with the limits of this machine.
+    pub(crate) fn new(own: Limits, consensus: Consensus, published: StateReader) -> Self {
         Self { own, consensus, published, others: Arc::default(), logged: Arc::default() }
     }
 
-    /// Returns the limit of this machine, in bytes.
-    pub(crate) fn own(&self) -> u64 {
-        self.own.bytes
+    /// Returns the limit of this machine.
+    pub(crate) fn own(&self) -> DataLimit {
+        self.own.applied_to(&self.published.now().state, self.consensus.me())
     }
 
-    /// Returns the limits of the voters. Until this machine knows another one, that is its own.
+    /// Returns what another machine is told. Earlier versions know no quota.
+    pub(crate) fn response(&self) -> Response {
+        if self.published.format() < QUOTAS {
+            return Response::DataLimit { bytes: self.own().bytes, quota: None };
+        }
+        Response::DataLimit { bytes: self.own.footprint, quota: self.own.quota }
+    }
+
+    /// Returns the limits of the voters.
     pub(crate) fn all(&self) -> impl Iterator<Item = DataLimit> + use<> {
+        let now = self.published.now();
+        self.of_voters().map(move |(machine, limits)| limits.applied_to(&now.state, machine))
+    }
+
+    /// Until this machine knows another one, it counts as a voter.
+    fn of_voters(&self) -> impl Iterator<Item = (NodeId, Limits)> + use<> {
         let others = lock(&self.others).clone();
         let voters = (!others.is_empty()).then(|| self.consensus.membership().voters);
-        let others = others
-            .into_iter()
-            .filter_map(|(machine, bytes)| Some(DataLimit { bytes: bytes?, machine }));
-        others.chain([self.own]).filter(move |limit| {
-            voters.as_ref().is_none_or(|all| all.iter().any(|it| it.contains(&limit.machine)))
+        let others = others.into_iter().filter_map(|(machine, limits)| Some((machine, limits?)));
+        others.chain([(self.consensus.me(), self.own)]).filter(move |(machine, _)| {
+            voters.as_ref().is_none_or(|all| all.iter().any(|it| it.contains(machine)))
         })
     }
 
-    /// Returns the limit of the cluster.
+    /// Returns the limit of the cluster, with the use of the machine that is fullest.
     pub(crate) fn lowest(&self) -> DataLimit {
-        self.all().min().unwrap_or(self.own)
+        let lower = |one: DataLimit, other: DataLimit| DataLimit {
+            bytes: one.bytes.min(other.bytes),
+            ..one.min(other).fuller(one.max(other))
+        };
+        self.all().reduce(lower).unwrap_or_else(|| self.own())
+    }
+
+    /// Refuses a command whose changes do not fit beside the data. Each takes more memory for a moment than a small
+    /// key frees, and every machine has to apply them at once.
+    pub(crate) fn admit(&self, command: &Command) -> Result<(), WriteError> {
+        let (command, mut ranges) = (command.inner(), Vec::new());
+        match command {
+            Command::Txn(txn) => collect_deletions(txn, &mut ranges),
+            Command::DeleteTree { .. } | Command::RestoreStaged(_) => {}
+            _ => return Ok(()),
+        }
+        if matches!(command, Command::Txn(_)) && ranges.is_empty() {
+            return Ok(());
+        }
+        let state = &self.published.now().state;
+        let limit = self.of_voters().map(|(_, limits)| limits.footprint).min().unwrap_or(u64::MAX);
+        let room = limit.saturating_mul(2).saturating_sub(state.footprint()) / CHANGE_BYTES;
+        let (max, tree) =
+            (usize::try_from(room).unwrap_or(usize::MAX).max(MIN_DELETIONS), state.tree());
+        let changes = match command {
+            Command::RestoreStaged(revert) => state.staged().changes(&revert.scope()).count(),
+            _ if tree.len() <= max => 0,
+            Command::DeleteTree { key } => busy(true, || entries_below(tree, key)),
+            _ => busy(true, || ranges.iter().map(|range| entries_in(tree, range)).sum()),
+        };
+        if changes <= max { Ok(()) } else { Err(WriteError::TooManyDeletions) }
     }
 
     /// Returns whether another machine is known to run a version with a limit.
@@ -143,10 +216,10 @@ impl DataLimits {
     }
 
     /// Logs it if the footprint has crossed a threshold of a limit.
-    pub(crate) fn log_usage(&self, limit: DataLimit) {
-        let footprint = self.published.now().state.footprint();
+    pub(crate) fn log_usage(&self) {
+        let limit = self.lowest();
         let mut logged = lock(&self.logged);
-        let usage = logged.next(footprint, limit.bytes);
+        let usage = logged.next(limit.used, limit.max);
         let before = std::mem::replace(&mut *logged, usage);
         if usage == before {
             return;
@@ -154,7 +227,7 @@ impl DataLimits {
         let machines = self.published.machines();
         let found = machines.iter().find(|machine| machine.node == limit.machine);
         let name = found.map_or_else(|| limit.machine.to_string(), |it| it.name.to_string());
-        let (used, max) = (ByteSize(footprint), ByteSize(limit.bytes));
+        let (used, max) = (ByteSize(limit.used), ByteSize(limit.max));
         let sizes = format!("{used} of {max} used on machine {name}");
         match (before, usage) {
             (_, Usage::Full) => tracing::warn!(
@@ -173,14 +246,14 @@ impl DataLimits {
         let mut timer = self.consensus.idle_timer();
         for round in 0_u64.. {
             let mut members = self.consensus.membership().nodes;
-            members.remove(&self.own.machine);
+            members.remove(&self.consensus.me());
             {
                 let mut others = lock(&self.others);
                 others.retain(|machine, _| members.contains_key(machine));
                 members.retain(|machine, _| round % ROUNDS == 0 || !others.contains_key(machine));
             }
             join_all(members.into_keys().map(|machine| self.ask(&peers, machine))).await;
-            self.log_usage(self.lowest());
+            self.log_usage();
             if !shutdown.allows(timer.next(INTERVAL)).await {
                 return;
             }
@@ -188,24 +261,50 @@ impl DataLimits {
     }
 
     async fn ask(&self, peers: &Peers, machine: NodeId) {
-        let bytes = match peers.ask(machine, &Request::DataLimit, &[], RESPONSE_TIMEOUT).await {
-            Ok(Response::DataLimit { bytes }) => Some(bytes),
+        let limits = match peers.ask(machine, &Request::DataLimit, &[], RESPONSE_TIMEOUT).await {
+            Ok(Response::DataLimit { bytes, quota }) => Some(Limits { footprint: bytes, quota }),
             Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => None,
             Ok(_) | Err(_) => return,
         };
-        lock(&self.others).insert(machine, bytes);
+        lock(&self.others).insert(machine, limits);
     }
+}
+
+/// Adds the ranges that any branch of a transaction deletes, without single keys.
+fn collect_deletions<'t>(txn: &'t Txn, ranges: &mut Vec<&'t KeyRange>) {
+    for step in txn.then.iter().chain(&txn.otherwise) {
+        match step {
+            TxnStep::Delete(range) if !range.is_one_key() => ranges.push(range),
+            TxnStep::Txn(nested) => collect_deletions(nested, ranges),
+            _ => {}
+        }
+    }
+}
+
+fn entries_below(tree: &KeyTree, directory: &KeyPath) -> usize {
+    let with_children = |(key, entry): KeyedEntry<'_>| {
+        1 + if entry.value().is_none() { entries_below(tree, &key) } else { 0 }
+    };
+    tree.entries_in(directory).map(with_children).sum()
+}
+
+/// Counts the keys of a range, and the directories above them: each begins where a key differs from the one before.
+fn entries_in(tree: &KeyTree, range: &KeyRange) -> usize {
+    let keys = tree.keys_in(range).map(|found| found.key.as_bytes());
+    let entries = keys.scan(&b""[..], |before, key| {
+        let shared = std::mem::replace(before, key)
+            .iter()
+            .zip(key)
+            .take_while(|(one, other)| one == other)
+            .count();
+        Some(key[shared..].split(|byte| *byte == b'/').count())
+    });
+    entries.sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn default_limit_leaves_more_than_half_of_the_memory() {
-        let mebibytes = [64, 256, 512, 16_576].map(|memory| default_limit(memory << 20) >> 20);
-        assert_eq!(mebibytes, [8, 32, 160, 8192]);
-    }
 
     #[test]
     fn logged_usage_rises_at_once_and_falls_with_a_margin() {

@@ -23,6 +23,9 @@ pub enum Unavailable {
     /// The maximum of concurrent large responses is reached.
     #[error("too many large responses in progress")]
     Busy,
+    /// Other reads have the memory that this one needs.
+    #[error("no memory for the response")]
+    NoMemory,
     /// More writes arrive than the cluster can process.
     #[error("overloaded")]
     Overloaded,
@@ -56,6 +59,9 @@ pub enum WriteError {
     /// It adds data, and a voter has no memory for more. It was not proposed, and will not be.
     #[error("the data limit is reached")]
     DataLimit,
+    /// It changes more keys than a voter has memory for at once. It was not proposed, and will not be.
+    #[error("too many changes at once: delete or revert in parts")]
+    TooManyDeletions,
     /// Not all machines can read such a command yet. It was not proposed, and will not be.
     #[error("upgrade not finished: {0}")]
     UpgradeNotFinished(Arc<str>),

@@ -3,7 +3,7 @@
 //! A view is a copy of the key tree, which takes O(1) and shares everything that has not changed
 //! since. While it exists, each part of the tree that a write changes is copied once. A view that
 //! lasts long may therefore cost as much as the tree itself, so there are few lasting views, and
-//! each is dropped soon (`api/v1/large.rs`). A view that is dropped before its request waits for
+//! each has a hold (`memory/hold.rs`). A view that is dropped before its request waits for
 //! anything is *brief*, and not counted.
 //!
 //! Reads of history have permits of their own, so that they do not delay listings of the current
@@ -17,8 +17,10 @@ use std::time::Duration;
 use etcd_log::{LogId, LogTime};
 use etcd_projections::{KeyTree, Position, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
 
 use super::error::Unavailable;
+use crate::memory::{Hold, Pool};
 use crate::state::log_clock::LogClock;
 use crate::state::published::{Published, StateReader};
 
@@ -37,28 +39,44 @@ pub struct View {
     /// The time for which expiries are computed.
     pub time: LogTime,
     /// The permit of a lasting view.
-    place: Option<ReadPermit>,
+    permit: Option<ReadPermit>,
 }
 
 /// A permit for a large, lasting response. It may hold memory until the permit is dropped.
-pub type ReadPermit = OwnedSemaphorePermit;
+#[derive(Debug)]
+pub struct ReadPermit {
+    _slot: OwnedSemaphorePermit,
+    /// Its memory.
+    pub hold: Hold,
+}
+
+impl ReadPermit {
+    /// Lets another response begin, and keeps the memory.
+    pub(crate) fn into_hold(self) -> Hold {
+        self.hold
+    }
+}
 
 impl View {
     /// Makes a view of a state that no writer uses.
     pub fn of(state: &State) -> Self {
         let (tree, position) = (state.tree().clone(), state.position());
-        Self { tree, position, applied: None, time: position.time, place: None }
+        Self { tree, position, applied: None, time: position.time, permit: None }
     }
 
-    /// Replaces the keys with those of an earlier position, and keeps the permit. That position's
-    /// time becomes the view's.
-    pub(crate) fn taken_back(self, tree: KeyTree, position: Position) -> Self {
-        Self { tree, position, time: position.time, ..self }
+    /// Replaces the keys, and keeps the permit.
+    pub(crate) fn with(self, tree: KeyTree) -> Self {
+        Self { tree, ..self }
     }
 
-    /// Drops the keys, and keeps the permit.
-    pub(crate) fn into_permit(self) -> Option<ReadPermit> {
-        self.place
+    /// Returns the memory of the reader.
+    pub(crate) fn hold(&self) -> Hold {
+        self.permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default()
+    }
+
+    /// Drops the keys, except for values of this size, and keeps the permit.
+    pub(crate) fn into_permit(self, value_bytes: usize) -> Option<ReadPermit> {
+        self.permit.inspect(|permit| permit.hold.keep_only(value_bytes))
     }
 }
 
@@ -86,17 +104,31 @@ impl Views {
     ///
     /// # Errors
     ///
-    /// If no permit is free within `timeout`.
+    /// If no permit is free within `timeout`, or no memory.
     pub(crate) async fn lasting(&self, timeout: Duration) -> Result<View, Unavailable> {
-        let permit = tokio::time::timeout(timeout, Arc::clone(&self.permits).acquire_owned()).await;
-        let permit = permit.ok().and_then(Result::ok).ok_or(Unavailable::Busy)?;
-        Ok(self.view(&self.published.now(), Some(permit)))
+        self.lasting_with(Hold::BASE_BYTES as u64, timeout).await
     }
 
-    fn view(&self, published: &Published, place: Option<ReadPermit>) -> View {
+    /// As [`Self::lasting`], for a reader that needs this much memory.
+    pub(crate) async fn lasting_with(
+        &self,
+        bytes: u64,
+        timeout: Duration,
+    ) -> Result<View, Unavailable> {
+        let (until, memory) = (Instant::now() + timeout, self.published.memory());
+        let slot = timeout_at(until, Arc::clone(&self.permits).acquire_owned()).await;
+        let slot = slot.ok().and_then(Result::ok).ok_or(Unavailable::Busy)?;
+        let reserved = memory.reserve(Pool::Reads, usize::try_from(bytes).unwrap_or(usize::MAX));
+        let reserved = timeout_at(until, reserved).await.map_err(|_| Unavailable::NoMemory)?;
+        let now = self.published.now();
+        let hold = memory.hold(now.state.tree(), reserved);
+        Ok(self.view(&now, Some(ReadPermit { _slot: slot, hold })))
+    }
+
+    fn view(&self, published: &Published, permit: Option<ReadPermit>) -> View {
         let Published { state, applied } = published;
         let position = state.position();
         let (tree, time) = (state.tree().clone(), self.clock.now(position.time));
-        View { tree, position, applied: *applied, time, place }
+        View { tree, position, applied: *applied, time, permit }
     }
 }

@@ -10,7 +10,7 @@ use super::error::{ServeError, system};
 use super::options::{ListenAddresses, Options};
 use super::security::Security;
 use super::socket_file::SocketFile;
-use crate::api::{ClientPort, ETCD_PORT, MemoryBudget, PeerPort, PortRole, SameOrigin};
+use crate::api::{ClientPort, ETCD_PORT, PeerPort, PortRole, SameOrigin};
 use crate::storage::data_dir::Identity;
 use crate::tls::ReloadableTls;
 use crate::util::error_chain::ErrorChain;
@@ -84,7 +84,6 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
         watch_progress_interval,
         has_page,
         request_id_use,
-        memory: MemoryBudget::default(),
     }
 }
 

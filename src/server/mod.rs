@@ -45,11 +45,12 @@ use tokio::task::{JoinError, JoinSet, block_in_place};
 use crate::api::{self, ClientListener, Stage, Startup};
 use crate::backup::{BackupTask, BackupUrl, Recipient};
 use crate::consensus::{Consensus, Environment, NodeIdentity};
+use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::peers::{Connect, PROTOCOL_VERSION};
-use crate::replica::data_limit;
+use crate::replica::data_limit::Limits;
 use crate::retention::Settings;
 use crate::storage::backfill::BackfillSource;
 use crate::storage::checkpoint::CheckpointStore;
@@ -310,10 +311,9 @@ impl Server {
         let start = || start_state(data_dir, &checkpoints, &wal, options.ring_capacity);
         let (checkpoint, file) = block_in_place(start)?;
         checkpoints.required_format().note(checkpoint.state.format())?;
-        let (from, applied) = (checkpoint.state.position().index, checkpoint.applied);
-        let position = checkpoint.state.position();
+        let (position, applied) = (checkpoint.state.position(), checkpoint.applied);
         let events = block_in_place(|| open_events(data_dir, &identity, position));
-        let has_list = !options.join.is_empty() || !options.may_found;
+        let (from, has_list) = (position.index, !options.join.is_empty() || !options.may_found);
         let (filled, reader) = (wal.clone(), wal.reader());
         let starts_after = applied.min(reader.last_archived().max(reader.state().purged));
         let disk = DiskSpace::watch(data_dir.path().to_owned(), options.reserve);
@@ -326,7 +326,7 @@ impl Server {
             options.backup_recipient,
         );
         task::spawn(backup.clone().run(metrics.clone()));
-        let stored = MachineStorage { log: wal.clone(), checkpoints, disk };
+        let memory = Memory::default();
         let (node, consensus) = assemble::start(NodeParts {
             identity: NodeIdentity {
                 cluster: identity.cluster,
@@ -341,7 +341,7 @@ impl Server {
                 clock: Clock::default(),
                 metrics,
             },
-            stored,
+            stored: MachineStorage { log: wal.clone(), checkpoints, disk },
             start: StartPoint { checkpoint, file, starts_after },
             backfill: BackfillSource(Arc::new(move || Some(Box::new(filled.backfill()?)))),
             retention: Settings {
@@ -353,7 +353,8 @@ impl Server {
             clock_file: Some(ClockFile::of(data_dir.path())),
             peer_auto_tls: security.own(),
             backup_task: Some(backup),
-            data_limit: data_limit::of_this_process(options.data_limit, options.max_data_limit),
+            limits: Limits::of(memory.plan(), options.data_limit, options.quota),
+            memory,
         })
         .await?;
         node.prepare_joins(options.join_policy, FoundingFile::of(data_dir.path()))

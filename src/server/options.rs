@@ -176,8 +176,8 @@ pub struct Options {
     pub reserve: Reserve,
     /// The data limit, in bytes; `None` to derive it from the memory.
     pub data_limit: Option<u64>,
-    /// An upper bound of the data limit, in bytes.
-    pub max_data_limit: Option<u64>,
+    /// The largest size of all keys and values, in bytes.
+    pub quota: Option<u64>,
     /// The features that only settings of etcd enable.
     pub of_etcd: EtcdFeatures,
     /// Whether to log the line that scripts for etcd wait for.

@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use super::filter::Filter;
 use super::recent_commits::{Receipt, RecentCommits, Ticket};
 use super::watch_hub::{Listener, WatchHub};
+use crate::memory::{Memory, Pool};
 use crate::storage::events::{EventWriter, Record};
 
 /// A state, and the last entry applied to it.
@@ -77,6 +78,7 @@ pub struct Publisher {
     commits: RecentCommits,
     hub: WatchHub,
     events: Option<Arc<EventWriter>>,
+    memory: Memory,
 }
 
 /// The reading end.
@@ -86,11 +88,13 @@ pub struct StateReader {
     erasures: watch::Receiver<Arc<Erasures>>,
     commits: RecentCommits,
     hub: WatchHub,
+    memory: Memory,
 }
 
 /// Makes both ends, with the state from which a machine starts.
-pub fn channel(state: State, applied: Option<LogId>) -> (Publisher, StateReader) {
-    let (hub, commits) = (WatchHub::new(state.position().event), RecentCommits::default());
+pub fn channel(state: State, applied: Option<LogId>, memory: Memory) -> (Publisher, StateReader) {
+    memory.note_state(&state);
+    let (hub, commits) = (WatchHub::new(state.position().event), RecentCommits::of(&memory));
     let erasures = watch::Sender::new(Arc::new(state.tree().erasures()));
     let (current, receiver) = watch::channel(Arc::new(Published { state, applied }));
     let reader = StateReader {
@@ -98,8 +102,9 @@ pub fn channel(state: State, applied: Option<LogId>) -> (Publisher, StateReader)
         erasures: erasures.subscribe(),
         commits: commits.clone(),
         hub: hub.clone(),
+        memory: memory.clone(),
     };
-    (Publisher { current, erasures, commits, hub, events: None }, reader)
+    (Publisher { current, erasures, commits, hub, events: None, memory }, reader)
 }
 
 impl Publisher {
@@ -140,6 +145,8 @@ impl Publisher {
             if batch.is_some_and(Batch::has_erasure) {
                 self.note_erasures(state);
             }
+            state.shorten_ring(self.memory.share(Pool::Ring));
+            self.memory.note_state(state);
         };
         if takes_long {
             let mut next = Published::clone(&self.now());
@@ -148,6 +155,7 @@ impl Publisher {
         } else {
             self.current.send_modify(|current| advance(Arc::make_mut(current)));
         }
+        self.memory.note_commits(&receipts.iter().map(|receipt| &*receipt.commit));
         self.hub.wake(receipts.iter().map(|receipt| &*receipt.commit));
         if let Some(events) = self.events.as_ref().filter(|_| !is_stored) {
             events.warn_dropped();
@@ -162,6 +170,8 @@ impl Publisher {
             events.jump(position, self.checked());
         }
         self.note_erasures(&state);
+        self.memory.note_state(&state);
+        self.memory.note_other_state();
         self.current.send_replace(Arc::new(Published { state, applied }));
         self.hub.wake_all(position.event);
     }
@@ -193,6 +203,11 @@ impl StateReader {
     /// Returns the current state.
     pub fn now(&self) -> StateGuard {
         StateGuard::new(&self.current.borrow())
+    }
+
+    /// Returns the memory of the machine.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
     }
 
     /// Returns the erasures, possibly those of a state that is about to be published.
@@ -320,7 +335,7 @@ mod tests {
 
     #[test]
     fn state_without_readers_is_changed_in_place() {
-        let (publisher, reader) = channel(State::new(10), None);
+        let (publisher, reader) = channel(State::new(10), None, Memory::default());
         let before = Arc::as_ptr(&reader.now().published);
         found(&publisher);
         assert_eq!(Arc::as_ptr(&reader.now().published), before);
@@ -328,7 +343,7 @@ mod tests {
 
     #[test]
     fn item_shares_only_an_equal_value() {
-        let (publisher, reader) = channel(State::new(10), None);
+        let (publisher, reader) = channel(State::new(10), None, Memory::default());
         let key = KeyPath::clean("/key").unwrap();
         let set = Command::Set { key: key.clone(), value: "current".into(), ttl: None };
         publisher.apply(LogId::default(), Some(&Batch::new(LogTime(1), vec![set])), false);
@@ -344,7 +359,7 @@ mod tests {
 
     #[test]
     fn held_state_does_not_change() {
-        let (publisher, reader) = channel(State::new(10), None);
+        let (publisher, reader) = channel(State::new(10), None, Memory::default());
         let before = reader.now();
         let digest = before.state.digest();
         found(&publisher);

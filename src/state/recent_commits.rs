@@ -10,11 +10,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use etcd_log::RaftIndex;
 use etcd_projections::{Bookmark, Commit, KeyTree};
 
+use crate::memory::{Memory, Pool};
 use crate::util::lock::lock;
 
 /// The approximate limit of the commits kept. Those of the last entry are always kept. This is enough
 /// for several round trips to the leader.
 const MAX_BYTES: usize = 256 << 20;
+
+/// The limit while the machine has no memory left.
+const MIN_BYTES: usize = 32 << 20;
 
 /// Up to this many entries, one without commands evicts none: their commands may not have read them yet.
 const FEW_ENTRIES: usize = 64;
@@ -43,13 +47,14 @@ impl Receipt {
 }
 
 /// The commits of recent entries. Clones share them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct RecentCommits {
     buffer: Arc<Mutex<Buffer>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Buffer {
+    memory: Memory,
     /// The number of tickets, by the value of `noted` from which on they need entries.
     waiting: BTreeMap<u64, usize>,
     /// The number of entries noted so far.
@@ -75,6 +80,12 @@ pub struct Ticket {
 }
 
 impl RecentCommits {
+    pub(super) fn of(memory: &Memory) -> Self {
+        let (waiting, entries) = Default::default();
+        let buffer = Buffer { memory: memory.clone(), waiting, noted: 0, bytes: 0, entries };
+        Self { buffer: Arc::new(buffer.into()) }
+    }
+
     /// Begins to keep commits.
     pub(super) fn take_ticket(&self) -> Ticket {
         let mut buffer = lock(&self.buffer);
@@ -96,7 +107,12 @@ impl RecentCommits {
         buffer.entries.push_back(AppliedEntry { entry, before, receipts, bytes });
         // The last entry stays: its waiters have not read it yet.
         let kept = if has_commands { 1 } else { FEW_ENTRIES };
-        evict(buffer, |buffer| buffer.bytes > MAX_BYTES && buffer.entries.len() > kept);
+        let max = if buffer.bytes > MIN_BYTES && buffer.memory.is_overdrawn() {
+            MIN_BYTES
+        } else {
+            MAX_BYTES
+        };
+        evict(buffer, |buffer| buffer.bytes > max && buffer.entries.len() > kept);
     }
 }
 
@@ -109,6 +125,7 @@ fn evict(mut buffer: MutexGuard<'_, Buffer>, is_full: impl Fn(&Buffer) -> bool) 
         buffer.bytes -= oldest.bytes;
         evicted.push(oldest);
     }
+    buffer.memory.measure(Pool::Commits, buffer.bytes as u64);
     drop(buffer);
 }
 
@@ -179,7 +196,7 @@ mod tests {
 
     impl Noting {
         fn new() -> Self {
-            Self(RecentCommits::default(), State::new(1), 0)
+            Self(RecentCommits::of(&Memory::of(1 << 30)), State::new(1), 0)
         }
 
         fn apply(&mut self, commands: usize, value: &Arc<str>) {

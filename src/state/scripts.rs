@@ -192,7 +192,8 @@ impl goldenscript::Runner for Runner {
 impl Runner {
     fn new() -> Self {
         let runtime = Builder::new_current_thread().build().expect("a runtime of one thread");
-        let (publisher, reader) = published::channel(State::new(RING), None);
+        let (publisher, reader) =
+            published::channel(State::new(RING), None, crate::memory::Memory::default());
         Self {
             runtime,
             publisher: Some(publisher),

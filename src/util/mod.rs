@@ -10,7 +10,6 @@ pub(crate) mod fuzz;
 pub(crate) mod host_name;
 pub mod key_pattern;
 pub(crate) mod lock;
-pub(crate) mod memory;
 pub(crate) mod network;
 pub(crate) mod path_encoding;
 pub mod point_in_time;

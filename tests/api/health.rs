@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use etcd::api::{self, ClientPort};
 use etcd::consensus::{Environment, NodeIdentity, Timing};
+use etcd::memory::Memory;
 use etcd::metrics::Metrics;
+use etcd::node::Limits;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers::Sockets;
@@ -87,7 +89,8 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
-        data_limit: u64::MAX,
+        limits: Limits { footprint: u64::MAX, quota: None },
+        memory: Memory::of(16 << 30),
     };
     assemble::start(parts).await.unwrap().0
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, list, number};
+use crate::clients::grpc::Grpc;
 use crate::support::cluster::Cluster;
 use crate::support::metrics::Metrics;
 use crate::support::require::{RELEASE_0_5, require};
@@ -219,4 +220,29 @@ fn status_has_the_fields_of_etcd() {
     assert!(number(&full["dbSize"]) >= number(&full["dbSizeQuota"]));
     assert_eq!(run(&server, &["quota", "set", "100KiB"]).0, Some(0));
     assert_eq!(status()["dbSizeQuota"], "102400");
+}
+
+#[test]
+fn quota_of_etcd_counts_keys_and_values_alone() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(
+        dir.path(),
+        &["-c", "0", "-s", "0", "--quota-backend-bytes", "33554432"],
+    );
+    let (mut client, value) = (Grpc::of(&server), "v".repeat(50));
+    for group in 0..600 {
+        assert!(client.put((0..100).map(|key| format!("/services/{group}-{key}/addr")), &value));
+    }
+    let sizes = || {
+        let status = Caller::of(&server.url).succeed("maintenance/status", &json!({}));
+        let metrics = ["etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes"];
+        let sizes = [number(&status["dbSize"]), number(&status["dbSizeQuota"])];
+        assert_eq!(sizes, metrics.map(|name| metric(&server, name)));
+        sizes
+    };
+    assert!(matches!(sizes(), [4_000_000..6_000_000, 33_554_432]), "{:?}", sizes());
+    assert!(alarms(&server).is_empty() && run(&server, &["status"]).0 == Some(0));
+    fill(&server, "/a");
+    assert!((32 * MIB..35 * MIB).contains(&sizes()[0]), "{:?}", sizes());
+    assert_eq!((alarms(&server).len(), put_error(&server)), (1, json!(NO_SPACE)));
 }

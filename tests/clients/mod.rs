@@ -1,6 +1,7 @@
 //! Clients of etcd v3 against real processes: the JSON gateway, calls over HTTP/2, etcdctl, and the same
 //! requests to etcd itself.
 
+mod accidents;
 mod any_bytes;
 mod any_keys;
 mod caller;
@@ -10,10 +11,12 @@ mod connections;
 mod data_limit;
 mod differential;
 mod etcdctl;
+mod every_read;
 mod failover;
 mod gateway;
 mod gateway_forms;
 mod go_client;
+mod grpc;
 mod http2;
 mod jwt;
 mod kubernetes;
@@ -25,6 +28,7 @@ mod locks;
 mod members;
 mod monitoring;
 mod old_revisions;
+mod past_of_release;
 mod permissions;
 mod ports;
 mod probes;

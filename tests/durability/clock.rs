@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use etcd::consensus::{Consensus, Environment, NodeIdentity, Timing};
+use etcd::memory::Memory;
 use etcd::metrics::Metrics;
+use etcd::node::Limits;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::node::{Freshness, Node};
 use etcd::peers::Sockets;
@@ -150,7 +152,8 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
         clock_file: Some(ClockFile::of(dir)),
         peer_auto_tls: None,
         backup_task: None,
-        data_limit: u64::MAX,
+        limits: Limits { footprint: u64::MAX, quota: None },
+        memory: Memory::of(16 << 30),
     }
 }
 

@@ -25,7 +25,8 @@ const ME: NodeId = NodeId(77);
 
 fn state_machine(dir: &TempDir, log: &impl LogStorage) -> StateMachine {
     let start = Checkpoint::empty(State::new(10));
-    let (publisher, _) = published::channel(start.state.clone(), None);
+    let (publisher, _) =
+        published::channel(start.state.clone(), None, etcd::memory::Memory::default());
     let store = CheckpointStore::new(dir.path().join("checkpoints"), 10);
     let (log, disk) = (log.clone(), DiskSpace::default());
     let stored = MachineStorage { log, checkpoints: store.clone(), disk };

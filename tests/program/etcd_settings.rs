@@ -141,7 +141,7 @@ fn flags_have_one_dash_and_the_quota_lowers_the_data_limit() {
     ]);
     let [server] = start_all([command]);
     assert!(server.startup_log.iter().any(|line| line.contains(": machine default (")));
-    assert!(server.get("/metrics").body.contains("\netcd_data_limit_bytes 1048576\n"));
+    assert!(server.get("/metrics").body.contains("\netcd_server_quota_backend_bytes 1048576\n"));
 }
 
 #[test]

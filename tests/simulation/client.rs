@@ -186,6 +186,7 @@ async fn propose(node: &Client, command: Command) -> Option<(Response, Option<u6
             WriteError::Unavailable(_)
             | WriteError::DiskFull
             | WriteError::DataLimit
+            | WriteError::TooManyDeletions
             | WriteError::UpgradeNotFinished(_)
             | WriteError::Denied(_)
             | WriteError::OwnerOnly,

@@ -65,7 +65,7 @@ impl Config {
             timing: Timing { heartbeat, election: (6 * heartbeat, 12 * heartbeat), seed: None },
             ring: *dice.pick(&[1, 5, 20, 1000]),
             checkpoint_bytes: *dice.pick(&[5_000, 20_000, 20_000, 200_000]),
-            data_limit: *dice.pick(&[25_000, 50_000, u64::MAX, u64::MAX, u64::MAX]),
+            data_limit: *dice.pick(&[15_000, 30_000, u64::MAX, u64::MAX, u64::MAX]),
             segment_bytes: dice.one_in(6).then(|| *dice.pick(&[16 << 10, 32 << 10, 128 << 10])),
             max_sync: Duration::from_millis(*dice.pick(&[1, 4, 4, 40])),
             latency_ms: *dice.pick(&[(1, 1), (1, 8), (3, 8), (10, 40)]),

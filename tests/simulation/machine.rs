@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd::consensus::{Environment, NodeIdentity, Timing};
+use etcd::memory::Memory;
 use etcd::metrics::Metrics;
+use etcd::node::Limits;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::peers::{self, Connect};
@@ -455,6 +457,7 @@ fn parts(
         clock_file: Some(ClockFile::of(stored.clock.path())),
         peer_auto_tls: None,
         backup_task: None,
-        data_limit: stored.config.data_limit,
+        limits: Limits { footprint: stored.config.data_limit, quota: None },
+        memory: Memory::of(16 << 30),
     })
 }

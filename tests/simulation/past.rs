@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use etcd::erasure::Progress;
 use etcd::node::{
-    Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RestoreQuery, Restored,
+    Client, Freshness, HistoryQuery, Node, PastError, PointInTime, RevertQuery, Reverted,
     WriteError,
 };
+use etcd::node::{Traversal, TreeView};
 use etcd::security::Principal;
 use etcd_log::{Batch, Command, Entry, Index, KeyPath, RequestId};
 use etcd_projections::{KeyTree, State, TreeEntry, TreeEvent};
@@ -50,12 +51,12 @@ pub(crate) async fn restore_own_directory(world: &World, name: &str, node: &Clie
     }
     let point = PointInTime::Index(at);
     // With leases it is selective, which is another command.
-    let query = RestoreQuery { leases: at.0 % 2 == 0, ..RestoreQuery::of(top.clone(), point) };
+    let query = RevertQuery { leases: at.0 % 2 == 0, ..RevertQuery::of(top.clone(), point) };
     let id: Option<RequestId> = world.dice().one_in(2).then(|| world.unique().parse().unwrap());
-    let restored = node.restore(query.clone(), id.clone(), TIMEOUT).await;
+    let restored = node.revert(query.clone(), id.clone(), TIMEOUT).await;
     if let (Ok(first), Some(id)) = (&restored, id)
-        && let Ok(again) = node.restore(query, Some(id), TIMEOUT).await
-        && again != (Restored { is_repeated: true, ..first.clone() })
+        && let Ok(again) = node.revert(query, Some(id), TIMEOUT).await
+        && again != (Reverted { is_repeated: true, ..first.clone() })
     {
         world.violation(format_args!("{name} restored {top}: {first:?}, and then {again:?}"));
     }
@@ -108,9 +109,13 @@ pub(crate) async fn compare(world: World, name: String, node: Node) {
     let some = (0..POINTS).map(|_| Index(world.dice().number() % (newest.index.0 + 1)));
     for (index, tree) in replayed(&log, &some.collect()) {
         let Some(was) = read_tree(&world, &name, &node, index).await else { return };
-        let stays = |(key, _): &(KeyPath, &TreeEntry)| !crate::erasures::is_erasable(key);
-        let found: Vec<_> = was.entries().filter(stays).collect();
-        let expected: Vec<_> = tree.entries().filter(stays).collect();
+        let stays = |(key, _): &(&KeyPath, &TreeEntry)| !crate::erasures::is_erasable(key);
+        let found: Vec<_> = was.iter().filter(stays).collect();
+        let expected: Entries = tree
+            .files_below(&KeyPath::root())
+            .map(|(key, file)| (key.clone(), file.clone()))
+            .collect();
+        let expected: Vec<_> = expected.iter().filter(stays).collect();
         if found != expected {
             let wrong: Vec<_> = found.iter().filter(|it| !expected.contains(it)).collect();
             let missing: Vec<_> = expected.iter().filter(|it| !found.contains(it)).collect();
@@ -165,12 +170,24 @@ fn replayed(log: &[Arc<Entry>], points: &BTreeSet<Index>) -> BTreeMap<Index, Key
     found
 }
 
+/// Files with their values and deadlines.
+pub(crate) type Entries = BTreeMap<KeyPath, TreeEntry>;
+
+/// Returns the files below the key of a view.
+pub(crate) fn files_of(view: &TreeView) -> Result<Entries, PastError> {
+    let steps = view.files(Traversal::default()).filter_map(Result::transpose);
+    steps.map(|step| step.map(|(key, file)| (key, file.into_owned()))).collect()
+}
+
 /// Reads the tree at an index from a machine. Retries while the log is being read.
-async fn read_tree(world: &World, name: &str, node: &Client, index: Index) -> Option<KeyTree> {
+async fn read_tree(world: &World, name: &str, node: &Client, index: Index) -> Option<Entries> {
     loop {
         let root = KeyPath::root();
-        match node.view_at(PointInTime::Index(index), &root, Freshness::Stale, TIMEOUT).await {
-            Ok(view) => return Some(view.tree),
+        let view = node
+            .view_at(PointInTime::Index(index), &root, Freshness::Stale, TIMEOUT, files_of)
+            .await;
+        match view {
+            Ok((_, files)) => return Some(files),
             Err(PastError::NotStored { .. } | PastError::Unavailable(_)) => {
                 tokio::time::sleep(PAUSE).await;
             }

@@ -1,6 +1,6 @@
 //! Decisions about leases.
 
-use etcd_log::{KeyPath, LeaseChange, LeaseId, LeaseShift, LogTime};
+use etcd_log::{KeyPath, LeaseChange, LeaseId, LeaseShift, LogFormat, LogTime};
 
 use super::Decision;
 use crate::keys::lease_clock::LeaseClock;
@@ -11,19 +11,22 @@ use crate::model::refusal::Refusal;
 use crate::model::system_keys::{lease_key, shifted_key};
 use crate::model::unknown::unknown_variant;
 
-/// The maximum number of leases. A new leader extends all of them with one command.
+/// The maximum number of leases, and the first log format in which only the data limit bounds them.
 const MAX_LEASES: usize = 100_000;
+const UNBOUNDED: LogFormat = LogFormat(10);
 
 /// Decides a change of a lease. A lifetime starts at `time`.
 pub(super) fn decide_lease(
-    leases: Leases<'_>,
+    tree: &KeyTree,
     id: LeaseId,
     change: LeaseChange,
     time: LogTime,
 ) -> Result<Decision<'static>, Refusal> {
+    let leases = tree.leases();
+    let is_full = leases.len() >= MAX_LEASES && tree.format() < UNBOUNDED;
     match (change, leases.get(id)) {
         (LeaseChange::Grant(_), Some(_)) => Err(Refusal::LeaseExists(id)),
-        (LeaseChange::Grant(_), None) if leases.len() >= MAX_LEASES => Err(Refusal::TooManyLeases),
+        (LeaseChange::Grant(_), None) if is_full => Err(Refusal::TooManyLeases),
         (LeaseChange::Grant(ttl), None) => Ok(Decision::Change(leases.start(id, ttl, time))),
         (_, None) => Err(Refusal::LeaseNotFound(id)),
         (LeaseChange::KeepAlive, Some(lease)) => {

@@ -127,7 +127,7 @@ pub(crate) fn decide<'c>(
         Command::Txn(txn) => Decision::Txn(decide_txn(tree, txn)?),
         Command::TakeOver(taken) => Decision::TakeOver(Box::new(decide_take_over(tree, taken)?)),
         Command::Lease { id, change, from } => {
-            decide_lease(tree.leases(), *id, *change, from.map_or(time, |from| from.max(time)))?
+            decide_lease(tree, *id, *change, from.map_or(time, |from| from.max(time)))?
         }
         Command::ExtendLeases { from } => Changes(extend_leases(tree.leases(), *from)?),
         Command::ShiftLeases(shift) => Changes(shift_leases(tree, *shift, time)),

@@ -60,6 +60,11 @@ impl Attachments {
         self.summaries.len()
     }
 
+    /// Returns the number of keys that have a lease.
+    pub(crate) fn keys(&self) -> usize {
+        self.leases.len()
+    }
+
     /// Notes a key of the system.
     pub(crate) fn add(&mut self, recorded: &KeyPath) {
         if let Some(id) = lease_of_key(recorded) {

@@ -39,7 +39,7 @@ use crate::model::position::Position;
 use crate::model::revisions::{EventRevisions, KeyRevisions};
 use crate::model::system_keys::{CLUSTER_KEY, is_reserved};
 
-pub use key_values::KeyRef;
+pub use key_values::{KeyRef, client_ranges};
 
 /// What a key is in the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,6 +168,11 @@ impl KeyTree {
     /// Returns the number of nodes, without the root.
     pub fn len(&self) -> usize {
         self.files.len() + self.directories.len()
+    }
+
+    /// Returns the number of keys that have a lease.
+    pub(crate) fn leased_keys(&self) -> usize {
+        self.attachments.keys()
     }
 
     /// Returns the length of the names of all directories, in bytes.

@@ -127,6 +127,11 @@ impl WatchRing {
         self.changes.len()
     }
 
+    /// Returns the approximate size of the events in memory, in bytes.
+    pub fn size(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns whether the ring is empty.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()

@@ -14,6 +14,11 @@ use super::revisions::KeyRevisions;
 pub struct Key(pub(crate) KeyPath);
 
 impl Key {
+    /// Returns it as the key tree has it.
+    pub fn path(&self) -> &KeyPath {
+        &self.0
+    }
+
     /// Returns the bytes of the key.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()

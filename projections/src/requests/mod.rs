@@ -71,6 +71,11 @@ impl Requests {
     /// The maximum total length of the texts in the results, in bytes.
     pub const MAX_BYTES: usize = 32 << 20;
 
+    /// Returns the total length of the texts in the results, in bytes.
+    pub fn size(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns the record of the first command with this id; `None` if the id is unknown or has
     /// expired at the logged time. `by` is the authenticated user.
     pub fn get(

@@ -15,7 +15,8 @@ use tokio::time::timeout;
 use super::body_timeout::{BodyTimeout, TimedOut};
 use super::connection_state::ConnectionState;
 use super::http2::CALL_WINDOW;
-use super::memory_budget::Reserved;
+use crate::memory::Pool;
+use crate::memory::Reservation;
 
 /// How long a connection may be silent while a body is incomplete, or waits for memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(1);
 const SMALL_BYTES: usize = 4 << 10;
 
 /// A body, and the memory that is reserved for it.
-pub(in crate::api) type ReadBody = (Vec<u8>, Option<Reserved>);
+pub(in crate::api) type ReadBody = (Vec<u8>, Option<Reservation>);
 
 /// Why a body was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,19 +90,20 @@ pub(in crate::api) async fn read(
 pub(super) async fn reserve(
     bytes: usize,
     connection: &ConnectionState,
-) -> Result<Option<Reserved>, BodyError> {
+) -> Result<Option<Reservation>, BodyError> {
     if bytes <= SMALL_BYTES {
         return Ok(None);
     }
     let _buffered = if connection.is_http2.load(Ordering::Relaxed) {
-        let buffered = connection.memory.waiting.try_reserve(bytes.min(CALL_WINDOW as usize));
+        let buffered =
+            connection.memory.try_reserve(Pool::WaitingRequests, bytes.min(CALL_WINDOW as usize));
         Some(buffered.ok_or(BodyError::NoMemory)?)
     } else {
         None
     };
     let mut time = BodyTimeout::new(TIMEOUT, connection);
     // Boxed, since most bodies are small.
-    let reserved = Box::pin(time.wait(connection.memory.requests.reserve(bytes))).await;
+    let reserved = Box::pin(time.wait(connection.memory.reserve(Pool::Requests, bytes))).await;
     reserved.map(Some).map_err(|TimedOut| BodyError::NoMemory)
 }
 
@@ -160,22 +162,22 @@ mod tests {
     use futures_util::future::join_all;
     use tokio::time::Instant;
 
-    use super::super::memory_budget::MemoryBudget;
     use super::*;
+    use crate::memory::Memory;
     use crate::util::timeout;
 
-    /// h2 buffers the window of each request that waits. The smallest budget has 8 MiB for either.
+    /// h2 buffers the window of each request that waits. The smallest plan has 64 MiB for bodies at most.
     #[tokio::test(start_paused = true)]
     async fn few_requests_of_http2_wait_for_memory() {
         timeout::begin();
-        let (connection, begun) = (ConnectionState::new(MemoryBudget::of(0)), Instant::now());
+        let (connection, begun) = (ConnectionState::new(Memory::of(0)), Instant::now());
         connection.is_http2.store(true, Ordering::Relaxed);
         let request = async |_| (reserve(1 << 20, &connection).await, begun.elapsed());
-        let results = join_all((0..17).map(request)).await;
+        let results = join_all((0..77).map(request)).await;
         let results: Vec<_> =
             results.iter().map(|(result, took)| (result.is_ok(), *took)).collect();
-        assert_eq!(results[..8], [(true, Duration::ZERO); 8]);
-        assert_eq!(results[8..16], [(false, TIMEOUT); 8]);
-        assert_eq!(results[16], (false, Duration::ZERO));
+        assert_eq!(results[..64], [(true, Duration::ZERO); 64]);
+        assert_eq!(results[64..76], [(false, TIMEOUT); 12]);
+        assert_eq!(results[76], (false, Duration::ZERO));
     }
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::connection_state::ConnectionState;
+use crate::memory::Pool;
 
 /// The longest time that is counted at once.
 const SLICE: Duration = Duration::from_millis(100);
@@ -90,7 +91,7 @@ impl<'c> BodyTimeout<'c> {
     fn count_connection(&mut self) {
         let new = self.connection.received.load(Ordering::Relaxed) - self.counted;
         self.counted += new;
-        if !self.connection.memory.requests.is_exhausted() {
+        if !self.connection.memory.is_exhausted(Pool::Requests) {
             self.restore(Duration::from_secs(new) / MIN_RATE);
         }
     }
@@ -105,8 +106,8 @@ mod tests {
     use tokio::sync::mpsc;
     use tokio::time::{advance, sleep};
 
-    use super::super::memory_budget::MemoryBudget;
     use super::*;
+    use crate::memory::Memory;
     use crate::util::timeout;
 
     const TIMEOUT: Duration = Duration::from_secs(5);
@@ -122,7 +123,7 @@ mod tests {
     }
 
     fn connection() -> std::sync::Arc<ConnectionState> {
-        ConnectionState::new(MemoryBudget::of(0))
+        ConnectionState::new(Memory::of(0))
     }
 
     async fn receive_on(
@@ -163,8 +164,8 @@ mod tests {
     async fn slow_client_gives_way_when_memory_is_used_up() {
         timeout::begin();
         let (connection, mut reserved) = (connection(), Vec::new());
-        while !connection.memory.requests.is_exhausted() {
-            reserved.push(connection.memory.requests.reserve(LONGEST).await);
+        while !connection.memory.is_exhausted(Pool::Requests) {
+            reserved.push(connection.memory.reserve(Pool::Requests, LONGEST).await);
         }
         for (milliseconds, is_in_time) in [(200, false), (40, true)] {
             let pause = Duration::from_millis(milliseconds);

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::memory_budget::MemoryBudget;
+use crate::memory::{Memory, Pool};
 
 /// The state of a connection.
 #[derive(Debug)]
 pub(in crate::api) struct ConnectionState {
-    pub(super) memory: MemoryBudget,
+    pub(in crate::api) memory: Memory,
     begun: AtomicU64,
     ended: AtomicU64,
     aborted: Notify,
@@ -32,7 +32,7 @@ pub(in crate::api) struct ConnectionState {
 pub(in crate::api) struct InProgress(Arc<ConnectionState>);
 
 impl ConnectionState {
-    pub(in crate::api) fn new(memory: MemoryBudget) -> Arc<Self> {
+    pub(in crate::api) fn new(memory: Memory) -> Arc<Self> {
         Arc::new(Self {
             memory,
             begun: AtomicU64::new(0),
@@ -45,6 +45,11 @@ impl ConnectionState {
             has_calls: AtomicBool::new(false),
             ends_at_half_close: AtomicBool::new(false),
         })
+    }
+
+    /// Waits until there is memory for a large response. It must be made and counted without waiting again.
+    pub(in crate::api) async fn until_room(&self, bytes: usize) {
+        drop(self.memory.reserve(Pool::Responses, bytes).await);
     }
 
     pub(in crate::api) fn begin_request(self: &Arc<Self>) -> InProgress {

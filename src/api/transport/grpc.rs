@@ -27,6 +27,7 @@ use super::connection_state::ConnectionState;
 use super::message_stream::{MessageStream, PIECE_BYTES, Pace, Part, Status};
 use super::response::TruncatedBody;
 use super::slow_readers::PIECE_TIMEOUT;
+use crate::memory::Pool;
 use crate::node::ReadPermit;
 
 /// The content type of requests and responses. Requests may name an encoding after it.
@@ -125,7 +126,9 @@ impl fmt::Display for Failure {
     }
 }
 
-const BUSY: Failure = Failure(Code::ResourceExhausted, "too many responses wait to be read");
+/// Clients repeat a read after this code.
+pub(in crate::api) const NO_MEMORY: Failure =
+    Failure(Code::Unavailable, "etcdserver: no memory for the response; try again");
 const TOO_LARGE: Failure = Failure(Code::ResourceExhausted, "the response is larger than 4 GiB");
 
 /// Returns whether an HTTP/2 request is a gRPC call.
@@ -152,16 +155,15 @@ pub(in crate::api) fn parse_timeout(text: &str) -> Option<Duration> {
     .map(|timeout| timeout.min(MAX_TIMEOUT))
 }
 
-/// Divides a message into others of at most so many bytes, as far as possible. Their encodings must add up to
-/// its own.
-pub(in crate::api) type Split<M> = fn(M, usize) -> Vec<M>;
+/// The encoding of a message, in parts.
+pub(in crate::api) type Parts = Box<dyn Iterator<Item = Bytes> + Send>;
 
-/// Returns the response with a message. A large one has memory and its permit until it is sent, and its
-/// parts are encoded when the client takes them.
+/// Returns the response with a message. A large one has its permit, or else other memory, until it is sent. Its
+/// parts are encoded when the client takes them. Without memory, the call fails as `unsent`.
 pub(in crate::api) async fn respond<M: Message + 'static>(
     message: M,
-    split: Split<M>,
-    permit: Option<ReadPermit>,
+    parts: fn(M) -> Parts,
+    (permit, unsent): (Option<ReadPermit>, Failure),
     connection: &Arc<ConnectionState>,
 ) -> Response<GrpcBody> {
     let length = message.encoded_len();
@@ -174,23 +176,17 @@ pub(in crate::api) async fn respond<M: Message + 'static>(
     if u32::try_from(length).is_err() {
         return failed(TOO_LARGE);
     }
-    let memory = connection.memory.responses.reserve(length);
+    let memory =
+        connection.memory.reserve(Pool::Responses, if permit.is_some() { 0 } else { length });
     let Ok(memory) = tokio::time::timeout(MEMORY_TIMEOUT, memory).await else {
-        return failed(BUSY);
+        return failed(unsent);
     };
-    let parts = split(message, PIECE_BYTES - FRAME_BYTES).into_iter().enumerate();
-    let parts = parts.map(move |(at, part)| {
-        let mut bytes = Vec::with_capacity(FRAME_BYTES + part.encoded_len());
-        if at == 0 {
-            bytes.extend_from_slice(&frame_start(length));
-        }
-        part.encode(&mut bytes).expect("the buffer grows");
-        bytes.into()
-    });
+    let parts = std::iter::once(Bytes::copy_from_slice(&frame_start(length))).chain(parts(message));
+    let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
     stream_response(MessageStream::spawn(Arc::clone(connection), |output| async move {
         let _held = (memory, permit);
-        output.send(FRAME_BYTES + length, parts, Pace::PieceByPiece, PIECE_TIMEOUT).await;
-        Ok(())
+        let sent = output.send(FRAME_BYTES + length, parts, Pace::PieceByPiece, PIECE_TIMEOUT);
+        hold.unless_ended(sent).await.map(drop).ok_or(unsent)
     }))
 }
 

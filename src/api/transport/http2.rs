@@ -134,8 +134,8 @@ async fn until_idle(state: &ConnectionState, full_flags: &[FullFlag]) {
 mod tests {
     use tokio::time::{Instant, timeout};
 
-    use super::super::memory_budget::MemoryBudget;
     use super::*;
+    use crate::memory::Memory;
     use crate::util::timeout;
 
     #[tokio::test(start_paused = true)]
@@ -147,7 +147,7 @@ mod tests {
             (true, true, Some(40)),
             (true, false, None),
         ] {
-            let (state, flags) = (ConnectionState::new(MemoryBudget::of(0)), [FullFlag::default()]);
+            let (state, flags) = (ConnectionState::new(Memory::of(0)), [FullFlag::default()]);
             drop(state.begin_request());
             state.has_calls.store(has_calls, Ordering::Relaxed);
             flags[0].set(is_full);

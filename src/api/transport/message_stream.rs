@@ -22,6 +22,7 @@ use super::connection_state::ConnectionState;
 use super::grpc::{Code, Failure};
 use super::response::TruncatedBody;
 use super::slow_readers::{RESPONSE_TIMEOUT, until_read};
+use crate::memory::Pool;
 use crate::metrics::CountedCall;
 use crate::util::lock::lock;
 use crate::util::task;
@@ -262,12 +263,14 @@ impl<M> ResponseSender<M> {
         }
         // Boxed, since most responses are small.
         Box::pin(async {
-            let _memory = tokio::select! {
-                memory = self.output.connection.memory.responses.reserve(bytes) => memory,
+            let mut memory = tokio::select! {
+                memory = self.output.connection.memory.reserve(Pool::Responses, bytes) => memory,
                 () = self.closed() => return false,
             };
             let mut message = Vec::new();
             (self.encode)(&make(), &[], &mut message);
+            // JSON is longer.
+            memory.set(bytes.max(message.len()) as u64);
             let (length, parts) = (message.len(), std::iter::once(message.into()));
             self.output.send(length, parts, Pace::AtOnce, MESSAGE_TIMEOUT).await
         })
@@ -286,11 +289,11 @@ mod tests {
 
     use futures_util::FutureExt as _;
 
-    use super::super::memory_budget::MemoryBudget;
     use super::*;
+    use crate::memory::Memory;
     use crate::util::timeout;
 
-    /// A quarter of the smallest budget, which is the most that one message reserves.
+    /// A quarter of what the smallest plan has for responses.
     const RESERVED: usize = 16 << 20;
 
     /// Returns a stream whose task sends messages of a length for as long as they are read.
@@ -309,7 +312,7 @@ mod tests {
     #[tokio::test]
     async fn gathered_responses_share_a_piece() {
         timeout::begin();
-        let connection = ConnectionState::new(MemoryBudget::of(0));
+        let connection = ConnectionState::new(Memory::of(0));
         let mut stream = MessageStream::spawn(connection, |output| async move {
             let responses = output.encoding(|length: &usize, _, out| out.extend(vec![0; *length]));
             let mut gathered = Gathered::default();
@@ -329,7 +332,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unread_streams_free_their_memory_and_end_when_they_are_read() {
         timeout::begin();
-        let connection = ConnectionState::new(MemoryBudget::of(0));
+        let connection = ConnectionState::new(Memory::of(0));
         let mut unread = [1, 1, 1, PIECE_BYTES + 1].map(|length| stream_of(&connection, length));
         assert!(matches!(next(&mut unread[3]).await, Ok(Part::Piece { ends_message: false, .. })));
         let (begun, mut read) = (Instant::now(), stream_of(&connection, 1));
@@ -343,7 +346,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn no_message_follows_half_of_one() {
         timeout::begin();
-        let connection = ConnectionState::new(MemoryBudget::of(0));
+        let connection = ConnectionState::new(Memory::of(0));
         let mut stream = MessageStream::spawn(connection, |output| async move {
             let responses = output.encoding(|length: &usize, _, out| out.resize(*length, 0));
             responses.send_large(RESERVED, || 2 * PIECE_BYTES).await;
@@ -359,7 +362,7 @@ mod tests {
     async fn large_message_is_taken_at_its_pace() {
         timeout::begin();
         for (pace, in_one_turn) in [(Pace::AtOnce, 10), (Pace::PieceByPiece, 1)] {
-            let connection = ConnectionState::new(MemoryBudget::of(0));
+            let connection = ConnectionState::new(Memory::of(0));
             let mut stream = MessageStream::spawn(connection, |output| async move {
                 let parts = std::iter::once(vec![0; 10 * PIECE_BYTES].into());
                 output.send(10 * PIECE_BYTES, parts, pace, MESSAGE_TIMEOUT).await;

@@ -13,7 +13,6 @@ pub(super) mod grpc_request;
 pub(super) mod http1;
 pub(super) mod http2;
 pub(super) mod limits;
-pub(super) mod memory_budget;
 pub(super) mod message_stream;
 mod monitor;
 mod parked;

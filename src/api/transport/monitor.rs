@@ -151,14 +151,14 @@ mod tests {
     use tokio::net::TcpStream;
     use tokio::time::timeout;
 
-    use super::super::memory_budget::MemoryBudget;
     use super::super::socket::Wire;
     use super::*;
+    use crate::memory::Memory;
     use crate::tls::testing::{Port, connected};
     use crate::util::timeout;
 
     fn monitor(wire: Wire) -> Monitor {
-        let connection = ConnectionState::new(MemoryBudget::of(0));
+        let connection = ConnectionState::new(Memory::of(0));
         Monitor::new(Socket::new(wire), connection, vec![FullFlag::default()])
     }
 

@@ -104,6 +104,8 @@ impl ParkedResponse {
                 Rest::Response(response) => {
                     let mut response = ready!(response.as_mut().poll(cx));
                     let headers = response.headers_mut();
+                    // The framing follows from the body.
+                    headers.remove(header::CONTENT_LENGTH);
                     if self.is_last {
                         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
                     }
@@ -209,12 +211,12 @@ mod tests {
 
     use super::*;
     use crate::api::transport::connection_state::ConnectionState;
-    use crate::api::transport::memory_budget::MemoryBudget;
     use crate::api::transport::response::{Pieces, TruncatedBody};
+    use crate::memory::Memory;
     use crate::util::timeout;
 
     fn park(response: Response<Body>) -> ParkedResponse {
-        let request = ConnectionState::new(MemoryBudget::of(0)).begin_request();
+        let request = ConnectionState::new(Memory::of(0)).begin_request();
         ParkedResponse::new(Box::pin(async { response }), request, false)
     }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_log::{EventNumber, Index, LogId, Value};
@@ -12,7 +13,9 @@ use hyper::body::Frame;
 use hyper::header::{self, HeaderName, HeaderValue};
 use tokio_stream::Stream;
 
+use super::connection_state::ConnectionState;
 use super::error_code::{ErrorCode, X_ETCD_ERROR};
+use super::slow_readers::{Counted, PIECE_BYTES, counted};
 use super::state_headers::{DescribedState, stateless};
 use crate::node::Node;
 use crate::state::published::Published;
@@ -136,6 +139,22 @@ impl Response {
     /// Creates a response from JSON that already has its newlines.
     pub fn json_lines(body: Vec<u8>) -> Self {
         Self::whole(JSON, body)
+    }
+
+    /// Counts a complete body that is large, until it is sent.
+    pub(in crate::api) fn counted(mut self, connection: &Arc<ConnectionState>) -> Self {
+        let Either::Left(whole) = &mut self.body else { return self };
+        let length = hyper::body::Body::size_hint(whole).lower();
+        if length <= PIECE_BYTES as u64 {
+            return self;
+        }
+        match counted(std::mem::take(whole).into_inner().unwrap_or_default(), connection) {
+            Counted::Whole(bytes) => Self { body: Either::Left(Full::new(bytes)), ..self },
+            Counted::InPieces(pieces) => {
+                Self { body: Either::Right(StreamBody::new(pieces)), ..self }
+                    .with(header::CONTENT_LENGTH, HeaderValue::from(length))
+            }
+        }
     }
 
     /// Creates a response of streamed JSON.

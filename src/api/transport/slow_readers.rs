@@ -1,12 +1,15 @@
 //! Responses that hold memory or a view until the client has read them.
 //!
 //! If the client reads nothing for [`PIECE_TIMEOUT`], or a response is not complete after [`RESPONSE_TIMEOUT`], the
-//! response is abandoned ([`until_read`]). That frees what it holds. Its HTTP/1 connection or its HTTP/2 stream
+//! response is abandoned ([`until_read`]); so is one whose [`Hold`] is ended. That frees what it holds. Its HTTP/1 connection or its HTTP/2 stream
 //! is reset, so the client cannot take a part of it for the whole.
 //!
 //! A large response of the v1 API shows the keys at one index, however long it takes to read. Its writer holds
 //! a lasting view (`replica/view.rs`) and at most two pieces ([`spawn_writer`]).
+//!
+//! One large value, or one large event, may wait for its client for ever, unless others need its memory ([`counted`]).
 
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +17,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use hyper::body::Frame;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::connection_state::ConnectionState;
 use super::response::{Pieces, TruncatedBody};
+use crate::memory::{Hold, Pool, Reservation};
+use crate::util::blocking::blocking;
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -62,12 +68,14 @@ pub(in crate::api) struct PieceSender {
     sender: mpsc::Sender<Option<Vec<u8>>>,
     connection: Arc<ConnectionState>,
     deadline: Option<Instant>,
+    hold: Hold,
 }
 
 /// Returns the pieces that `write` sends as a body, which must be read within `timeout`.
 pub(in crate::api) fn spawn_writer<F>(
     connection: Arc<ConnectionState>,
     timeout: Option<Duration>,
+    hold: Hold,
     write: impl FnOnce(PieceSender) -> F,
 ) -> Pieces
 where
@@ -75,7 +83,7 @@ where
 {
     let (sender, mut pieces) = mpsc::channel(1);
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
-    let output = PieceSender { sender, connection, deadline };
+    let output = PieceSender { sender, connection, deadline, hold };
     let writing = write(output.clone());
     task::spawn(async move {
         tokio::select! {
@@ -92,19 +100,77 @@ where
     Box::pin(pieces.fuse())
 }
 
-/// Returns a complete body in pieces. Something is `held` until they are read or abandoned.
-pub(in crate::api) fn pieces_of(
-    body: Bytes,
-    connection: Arc<ConnectionState>,
-    held: impl Send + 'static,
-) -> Pieces {
-    spawn_writer(connection, Some(RESPONSE_TIMEOUT), move |pieces| async move {
-        let _held = held;
-        for piece in body.chunks(PIECE_BYTES) {
-            pieces.piece(piece.to_vec()).await?;
-        }
-        Ok(())
+/// Returns a complete body in pieces.
+pub(in crate::api) fn pieces_of(body: Bytes, connection: Arc<ConnectionState>) -> Pieces {
+    spawn_writer(connection, Some(RESPONSE_TIMEOUT), Hold::default(), move |output| async move {
+        output.send_copies(&body).await
     })
+}
+
+/// Bytes that count as memory for responses until they are sent.
+pub(in crate::api) enum Counted {
+    /// The connection may keep them for any time.
+    Whole(Bytes),
+    /// They are abandoned if the client reads nothing while other responses wait for memory.
+    InPieces(Pieces),
+}
+
+/// Counts a large body, or a large part of one.
+pub(in crate::api) fn counted(bytes: Bytes, connection: &Arc<ConnectionState>) -> Counted {
+    struct Owner(Bytes, #[expect(dead_code, reason = "it counts until it is dropped")] Reservation);
+    impl AsRef<[u8]> for Owner {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    let memory = &connection.memory;
+    let reserved = memory.take(Pool::Responses, bytes.len());
+    let owner = Owner(bytes, reserved);
+    if memory.used(Pool::Responses) <= memory.plan().share(Pool::Responses) / 2 {
+        return Counted::Whole(Bytes::from_owner(owner));
+    }
+    Counted::InPieces(spawn_writer(
+        Arc::clone(connection),
+        None,
+        Hold::default(),
+        |output| async move {
+            for piece in owner.as_ref().chunks(PIECE_BYTES) {
+                output.until_wanted().await;
+                output.send(Some(piece.to_vec())).await?;
+            }
+            drop(owner);
+            drop(output.sender.reserve().await);
+            Ok(())
+        },
+    ))
+}
+
+/// Returns the pieces that a function writes, which blocks until the client reads them.
+pub(in crate::api) fn written_by(
+    connection: Arc<ConnectionState>,
+    hold: Hold,
+    write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + 'static,
+) -> Pieces {
+    spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| {
+        blocking(move || {
+            let mut out = io::BufWriter::with_capacity(PIECE_BYTES, output);
+            let written = write(&mut out).and_then(|()| io::Write::flush(&mut out));
+            // After a failure, the rest must not wait for the client again.
+            drop(out.into_parts());
+            written.map_err(|_| TruncatedBody)
+        })
+    })
+}
+
+impl io::Write for PieceSender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = Handle::current().block_on(self.send_copies(bytes));
+        sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl PieceSender {
@@ -114,12 +180,37 @@ impl PieceSender {
     ///
     /// If that is not read in time. The response must then end.
     pub(in crate::api) async fn piece(&self, piece: Vec<u8>) -> Result<(), TruncatedBody> {
-        self.send(Some(piece)).await
+        if piece.len() <= 2 * PIECE_BYTES {
+            return self.send(Some(piece)).await;
+        }
+        self.hold.take(piece.capacity());
+        let sent = self.send_copies(&piece).await;
+        self.hold.release(piece.capacity());
+        sent
+    }
+
+    /// Waits until the last piece is read, or other responses wait for memory.
+    async fn until_wanted(&self) {
+        while timeout_at(Instant::now() + PIECE_TIMEOUT, self.sender.reserve()).await.is_err()
+            && !self.connection.memory.is_exhausted(Pool::Responses)
+        {}
+    }
+
+    /// The connection keeps the last pieces of an abandoned response, so they must not share much memory.
+    async fn send_copies(&self, bytes: &[u8]) -> Result<(), TruncatedBody> {
+        for piece in bytes.chunks(PIECE_BYTES) {
+            self.send(Some(piece.to_vec())).await?;
+        }
+        Ok(())
     }
 
     async fn send(&self, piece: Option<Vec<u8>>) -> Result<(), TruncatedBody> {
         let sent =
             until_read(&self.connection, self.sender.send(piece), PIECE_TIMEOUT, self.deadline);
-        sent.await?.map_err(|_| TruncatedBody)
+        let Some(sent) = self.hold.unless_ended(sent).await else {
+            self.connection.abort();
+            return Err(TruncatedBody);
+        };
+        sent?.map_err(|_| TruncatedBody)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
@@ -9,6 +10,8 @@ use hyper::body::Incoming;
 use super::idempotency::RequestIdUse;
 use crate::api::transport::body::{self, BodyError, ReadBody};
 use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::slow_readers::PIECE_BYTES;
+use crate::node::Unavailable;
 
 /// A request to the API. It is passed by reference: each function that took it by value would make
 /// the future of the request larger by its size.
@@ -20,6 +23,20 @@ pub(in crate::api) struct ApiRequest {
 }
 
 impl ApiRequest {
+    /// Waits until there is memory for a response of this size, if it is large.
+    pub(super) async fn until_room(
+        &self,
+        bytes: usize,
+        timeout: Duration,
+    ) -> Result<(), Unavailable> {
+        if bytes <= PIECE_BYTES {
+            return Ok(());
+        }
+        tokio::time::timeout(timeout, self.connection.until_room(bytes))
+            .await
+            .map_err(|_| Unavailable::NoMemory)
+    }
+
     /// Reads a body of at most `max` bytes.
     pub(in crate::api) async fn read_body(&mut self, max: usize) -> Result<ReadBody, BodyError> {
         body::read_or_discard(&mut self.http, max, &self.connection).await

@@ -18,11 +18,11 @@ use super::stream::StreamFormat;
 use super::{admin, below, ignored};
 use crate::api::same_origin::SameOrigin;
 use crate::api::transport::response::{Body, Response};
-use crate::node::{PointInTime, View};
+use crate::node::{PointInTime, TreeView, View};
 
 /// Responds to a request from a fixed state.
-pub async fn respond<B>(state: &State, request: &Request<B>) -> hyper::Response<Body> {
-    let response = handle(state, request).await.map_or_else(Problem::into_response, |response| {
+pub fn respond<B>(state: &State, request: &Request<B>) -> hyper::Response<Body> {
+    let response = handle(state, request).map_or_else(Problem::into_response, |response| {
         conditional_response(response, request.headers())
             .with_ignored(ignored::of_read(request, false))
     });
@@ -35,7 +35,7 @@ fn cluster(state: &State) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }
 
-async fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
+fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Problem> {
     // This is a local tool: only loopback host names, and no web pages of other origins.
     let rules = SameOrigin::new(Vec::new(), Vec::new(), true);
     rules.check(request)?;
@@ -58,10 +58,10 @@ async fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Prob
         let is_deep = fields.flag("recursive")?;
         let subtree = ListingKind::Subtree { children: fields.flag("children")?, format };
         let kind = if is_deep { subtree } else { ListingKind::Children { raw: fields.raw()? } };
-        return read(&view, request::key(path)?, kind, &fields).await;
+        return read(view, request::key(path)?, kind, &fields);
     }
     if let Some(path) = below(path, "/v1/list") {
-        return read(&view, request::key(path)?, ListingKind::Names, &fields).await;
+        return read(view, request::key(path)?, ListingKind::Names, &fields);
     }
     match path {
         "/v1/machines" => {
@@ -73,18 +73,10 @@ async fn handle<B>(state: &State, request: &Request<B>) -> Result<Response, Prob
     }
 }
 
-async fn read(
-    view: &View,
-    key: KeyPath,
-    kind: ListingKind,
-    fields: &Fields,
-) -> Result<Response, Problem> {
-    let key = fields.exact_or(key)?;
+fn read(view: View, key: KeyPath, kind: ListingKind, fields: &Fields) -> Result<Response, Problem> {
+    let view = TreeView::current(view, fields.exact_or(key)?);
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
-    match kind.unlisted(&view.tree, &key, view.position.index, || view.time) {
-        Some(response) => Ok(response),
-        None => Ok(Listing { key, kind, selection }.complete(view).await),
-    }
+    kind.unlisted_in(&view).map_or_else(|| Listing { kind, selection }.complete(&view), Ok)
 }
 
 #[cfg(test)]
@@ -92,11 +84,9 @@ mod tests {
     use etcd_log::{Batch, ClusterId, Command, LogFormat, LogTime};
 
     use super::*;
-    use crate::util::timeout;
 
-    #[tokio::test]
-    async fn response_has_cluster_id_in_every_log_format() {
-        timeout::begin();
+    #[test]
+    fn response_has_cluster_id_in_every_log_format() {
         let mut state = State::new(1);
         for (format, id) in
             [(None, ""), (Some(1), "00000000000000c1"), (Some(2), "00000000000000c1")]
@@ -105,7 +95,7 @@ mod tests {
                 let sync = Command::Sync { cluster: ClusterId(0xc1), format };
                 state.commit(&Batch::new(LogTime(1), vec![sync]));
             }
-            let response = respond(&state, &Request::get("/version").body(()).unwrap()).await;
+            let response = respond(&state, &Request::get("/version").body(()).unwrap());
             assert_eq!(response.headers()["x-etcd-cluster-id"], id);
         }
     }

@@ -1,6 +1,8 @@
 //! `/v1/keys`, `/v1/testAndSet`, `/v1/list`: reading and writing keys.
 
+use etcd_log::Value;
 use etcd_log::{Command, KeyPath, TestAndSet};
+use etcd_projections::TreeEntry;
 use etcd_projections::{Refusal, is_reserved};
 
 use super::api_request::ApiRequest;
@@ -14,7 +16,10 @@ use super::write::Write;
 use super::{conditional, past};
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::PIECE_BYTES;
+use crate::memory::Pool;
 use crate::node::Client;
+use crate::node::Freshness;
 
 /// The fields of a set, with or without a condition.
 const SET: [&str; 8] =
@@ -75,15 +80,29 @@ async fn read(
     }
     let selection = Selection::of(fields, false)?;
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let brief = {
-        let now = client.read_current(&key, fields.freshness()?, timeout).await?;
-        let (tree, index) = (now.state.tree(), now.state.position().index);
-        if let Some(response) = kind.unlisted(tree, &key, index, || client.time(&now)) {
-            return Ok(response.read_from(&now));
-        }
-        client.brief_view(&now)
+    let (mut freshness, mut has_waited) = (fields.freshness()?, false);
+    let brief = loop {
+        let bytes = {
+            let now = client.read_current(&key, freshness, timeout).await?;
+            let (tree, index) = (now.state.tree(), now.state.position().index);
+            let found = (tree.entry(&key), || tree.is_directory(&key));
+            let bytes = found.0.and_then(TreeEntry::value).map_or(0, Value::len);
+            if has_waited
+                || bytes <= PIECE_BYTES
+                || client.memory().room(Pool::Responses) >= bytes as u64
+            {
+                match kind.unlisted(found, &key, index, || client.time(&now)) {
+                    Some(response) => return Ok(response.read_from(&now)),
+                    None => break client.brief_view(&now),
+                }
+            }
+            bytes
+        };
+        Box::pin(request.until_room(bytes, timeout)).await?;
+        // No later state is less fresh than the one that was read.
+        (freshness, has_waited) = (Freshness::Stale, true);
     };
-    Box::pin(Listing { key, kind, selection }.respond(client, brief, request, timeout)).await
+    Box::pin(Listing { kind, selection }.respond(client, (brief, key), request, timeout)).await
 }
 
 /// Sets or deletes a key.

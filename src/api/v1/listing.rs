@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The first two have the format of the first etcd, in one line. A listing shows one state. Short
-//! ones are written directly, others are streamed (`large`).
+//! ones are written directly, others are streamed (`slow_readers`).
 //!
 //! `limit=` and `start=` select a part. `X-Etcd-Next` is the `start=` of the next part, already
 //! encoded for a query. It is relative to the directory: a name, or a path for a subtree.
@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, LogId, LogTime, escape_key, unescape_key};
-use etcd_projections::{KeyTree, KeyedEntry, Position, Refusal, TreeEntry};
+use etcd_projections::{Position, Refusal, TreeEntry};
+use itertools::Itertools as _;
 use percent_encoding::utf8_percent_encode;
 
 use super::api_request::ApiRequest;
@@ -28,29 +29,25 @@ use super::stream::StreamFormat;
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::{Pieces, Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
-use crate::node::{Client, PastError, View};
+use crate::node::{Client, Items, PastError, Step, Traversal, TreeView, View};
+use crate::util::blocking::busy;
 use crate::util::path_encoding::ENCODED;
 
 /// The maximum size of a listing that is written directly.
 const SHORT_BYTES: usize = 64 << 10;
 
-/// The maximum number of steps for it, including skipped nodes, which produce no output.
-const SHORT_STEPS: usize = 4096;
-
-/// The number of steps after which other tasks may run.
+/// The number of steps after which other tasks may run, including skipped nodes, which produce no output.
 const STEPS_AT_ONCE: usize = 4096;
 
 /// The same for a text search, where each value may be a megabyte.
 const SEARCHED_AT_ONCE: usize = 32;
 
-/// A step of the traversal: an entry, or `None` for a skipped node.
-type Step<'a> = Option<KeyedEntry<'a>>;
+/// A complete listing, and the start of the next part.
+type Complete = (Vec<u8>, Option<String>);
 
 /// What is listed, and in which format.
 #[derive(Clone, Debug)]
 pub(super) struct Listing {
-    /// The directory, or the file or directory at the root of a subtree.
-    pub(super) key: KeyPath,
     pub(super) kind: ListingKind,
     pub(super) selection: Selection,
 }
@@ -79,12 +76,12 @@ impl ListingKind {
     /// if there is something to list.
     pub(super) fn unlisted(
         self,
-        tree: &KeyTree,
+        (entry, is_directory): (Option<&TreeEntry>, impl FnOnce() -> bool),
         key: &KeyPath,
         index: Index,
         time: impl FnOnce() -> LogTime,
     ) -> Option<Response> {
-        match (tree.entry(key), self) {
+        match (entry, self) {
             (None, _) => Some(Problem::not_found().into_response()),
             (Some(TreeEntry::File { value, .. }), Self::Children { .. })
                 if let Some(erased) = value.erased() =>
@@ -102,19 +99,23 @@ impl ListingKind {
                 let time = deadline.map_or(LogTime(0), |_| time());
                 Some(Response::json(json::node(key, file, index, time)))
             }
-            (Some(TreeEntry::File { .. }), Self::Names) if !tree.is_directory(key) => {
-                Some(Problem::from(Refusal::NotADirectory(key.clone())).into_response())
-            }
+            (Some(TreeEntry::File { .. }), Self::Names) => (!is_directory())
+                .then(|| Problem::from(Refusal::NotADirectory(key.clone())).into_response()),
             (Some(_), _) => None,
         }
+    }
+
+    /// As [`Self::unlisted`], for the key of a view.
+    pub(super) fn unlisted_in(self, view: &TreeView) -> Option<Response> {
+        let found = (view.entry(), || view.is_directory());
+        self.unlisted(found, view.key(), view.position().0.index, || view.time())
     }
 
     /// Adds the position of the state, and the start of the next part.
     fn described(
         self,
         response: Response,
-        position: Position,
-        applied: Option<LogId>,
+        (position, applied): (Position, Option<LogId>),
         next: Option<&str>,
     ) -> Response {
         let is_subtree = matches!(self, Self::Subtree { .. });
@@ -161,195 +162,141 @@ impl Listing {
     pub(super) async fn respond(
         self,
         client: &Client,
-        brief: View,
+        (brief, key): (View, KeyPath),
         request: &ApiRequest,
         timeout: Duration,
     ) -> Result<Response, Problem> {
-        client.permit_listing(&brief.tree, &self.key)?;
-        if let Some((complete, next)) = self.short(&brief) {
-            let View { position, applied, .. } = brief;
-            return Ok(self.kind.described(
-                Response::json_lines(complete),
-                position,
-                applied,
-                next.as_deref(),
-            ));
+        let brief = TreeView::current(brief, key.clone());
+        client.permit_listing(&brief)?;
+        if let Some(complete) = self.short(&brief).map_err(unread)? {
+            return Ok(self.whole(complete, &brief));
         }
         // Waiting for a lasting view must not keep the old state in memory.
         drop(brief);
-        let view = client.lasting_view(&self.key, timeout).await?;
-        if view.tree.entry(&self.key).is_none() {
+        let view = TreeView::current(client.lasting_view(&key, timeout).await?, key);
+        if view.entry().is_none() {
             return Err(Problem::not_found());
         }
-        client.permit_listing(&view.tree, &self.key)?;
-        Ok(self.streamed(view, request).await)
+        client.permit_listing(&view)?;
+        self.streamed(view, request).await
     }
 
     /// Streams the listing of an existing directory from a lasting view.
-    pub(super) async fn streamed(self, view: View, request: &ApiRequest) -> Response {
-        let next = self.next(&view.tree).await;
-        let (kind, View { position, applied, .. }) = (self.kind, &view);
-        let (position, applied) = (*position, *applied);
+    pub(super) async fn streamed(
+        self,
+        view: TreeView,
+        request: &ApiRequest,
+    ) -> Result<Response, Problem> {
+        let (kind, position, next) = (self.kind, view.position(), self.next(&view).await?);
         let response = Response::pieces(self.pieces(view, Arc::clone(&request.connection)));
-        kind.described(response, position, applied, next.as_deref())
+        Ok(kind.described(response, position, next.as_deref()))
     }
 
     /// Responds with the complete listing, from a view that may be held for any time.
-    pub(super) async fn complete(self, view: &View) -> Response {
-        let next = self.next(&view.tree).await;
-        let (mut out, mut writer) = (Vec::new(), self.writer());
-        for (key, node) in self.entries(&view.tree) {
-            writer.write(&mut out, &key, node, view);
-        }
-        writer.end(&mut out);
-        self.kind.described(Response::json_lines(out), view.position, view.applied, next.as_deref())
+    pub(super) fn complete(&self, view: &TreeView) -> Result<Response, Problem> {
+        let (mut writer, mut out) = (self.writer(view), Vec::new());
+        while !writer.write(&mut out, usize::MAX).map_err(unread)? {}
+        Ok(self.whole((out, writer.next), view))
     }
 
     /// Returns the listing of a lasting view in pieces.
-    pub(super) fn pieces(self, view: View, connection: Arc<ConnectionState>) -> Pieces {
-        slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), |output| {
-            self.write_pieces(view, output)
+    pub(super) fn pieces(self, view: TreeView, connection: Arc<ConnectionState>) -> Pieces {
+        slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), view.hold(), |output| {
+            self.write_pieces(view.lasting(RESPONSE_TIMEOUT), output)
         })
     }
 
-    async fn write_pieces(self, view: View, output: PieceSender) -> Result<(), TruncatedBody> {
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
-        let (mut writer, mut part) = (self.writer(), self.part());
-        for (step, number) in self.steps(&view.tree).zip(1..) {
-            if step.as_ref().map_or(part.left == 0, |(key, _)| !part.takes(key)) {
-                break;
-            }
-            if number % self.steps_at_once() == 0 {
+    async fn write_pieces(self, view: TreeView, output: PieceSender) -> Result<(), TruncatedBody> {
+        let (mut writer, mut piece) = (self.writer(&view), Vec::with_capacity(PIECE_BYTES));
+        while !writer.write(&mut piece, PIECE_BYTES).map_err(|_| TruncatedBody)? {
+            if piece.len() >= PIECE_BYTES {
+                output
+                    .piece(std::mem::replace(&mut piece, Vec::with_capacity(PIECE_BYTES)))
+                    .await?;
+            } else {
                 tokio::task::yield_now().await;
             }
-            let Some((key, node)) = step else { continue };
-            writer.write(&mut piece, &key, node, &view);
-            if piece.len() >= PIECE_BYTES {
-                let next = Vec::with_capacity(PIECE_BYTES);
-                output.piece(std::mem::replace(&mut piece, next)).await?;
-            }
         }
-        writer.end(&mut piece);
+        drop(writer);
         drop(view);
         output.piece(piece).await
     }
 
-    /// Returns the selected entries in order.
-    fn entries<'a>(&self, tree: &'a KeyTree) -> impl Iterator<Item = KeyedEntry<'a>> + use<'a> {
-        let mut part = self.part();
-        self.steps(tree).flatten().take_while(move |(key, _)| part.takes(key))
-    }
-
-    /// Returns the steps of the traversal from the start of the selection.
-    fn steps<'a>(&self, tree: &'a KeyTree) -> Box<dyn Iterator<Item = Step<'a>> + Send + 'a> {
-        let (key, start) = (&self.key, &*unescape_key(&self.selection.start));
-        let ListingKind::Subtree { children, .. } = self.kind else {
-            return Box::new(children_by_name(tree, key, start).map(Some));
-        };
-        match tree.entry(key) {
-            Some(file @ TreeEntry::File { .. }) if !children && !tree.is_directory(key) => {
-                Box::new(std::iter::once(Some((key.clone(), file))))
-            }
-            _ if children => {
-                let children = tree.entries_in_from(key, start);
-                let is_file = |(_, node): &KeyedEntry<'_>| matches!(node, TreeEntry::File { .. });
-                Box::new(children.map(move |child| Some(child).filter(is_file)))
-            }
-            own => {
-                // A directory may have a value, too.
-                let own = own.filter(|node| **node != TreeEntry::Directory && start.is_empty());
-                let own = own.map(|node| Some((key.clone(), node)));
-                let below = tree.files_below_from(key, start);
-                let below = below.map(|(key, node)| Some((key.clone(), node)));
-                let search = self.selection.search.clone();
-                let found = move |(key, node): &KeyedEntry<'_>| match (&search, node) {
-                    (Some(search), TreeEntry::File { value, .. }) => {
-                        key.escaped().contains(&**search) || value.encoded().contains(&**search)
-                    }
-                    (Some(_), TreeEntry::Directory) | (None, _) => true,
-                };
-                Box::new(own.into_iter().chain(below).map(move |step| step.filter(&found)))
-            }
+    /// Returns the complete listing, or `None` if it is not short.
+    pub(super) fn short(&self, view: &TreeView) -> Result<Option<Complete>, PastError> {
+        if self.selection.search.is_some() {
+            return Ok(None);
         }
+        let (mut writer, mut out) = (self.writer(view), Vec::with_capacity(1024));
+        Ok(writer.write(&mut out, SHORT_BYTES)?.then_some((out, writer.next)))
     }
 
-    /// Returns a counter for the entries of the selected part.
-    fn part(&self) -> Part {
-        let limit = self.selection.limit;
-        let unnamed = limit.map(|_| self.key.child(""));
-        Part { left: limit.unwrap_or(usize::MAX), last: None, unnamed }
-    }
-
-    fn steps_at_once(&self) -> usize {
-        if self.selection.search.is_some() { SEARCHED_AT_ONCE } else { STEPS_AT_ONCE }
+    /// Responds with a complete listing.
+    pub(super) fn whole(&self, (lines, next): Complete, view: &TreeView) -> Response {
+        self.kind.described(Response::json_lines(lines), view.position(), next.as_deref())
     }
 
     /// Returns the start of the next part, if there is one.
-    async fn next(&self, tree: &KeyTree) -> Option<String> {
-        let mut part = self.selection.limit.map(|_| self.part())?;
-        for (step, number) in self.steps(tree).zip(1..) {
-            if number % self.steps_at_once() == 0 {
-                tokio::task::yield_now().await;
-            }
-            if let Some((next, _)) = step.filter(|(key, _)| !part.takes(key)) {
-                return self.start_at(&next);
-            }
+    async fn next(&self, view: &TreeView) -> Result<Option<String>, Problem> {
+        if self.selection.limit.is_none() {
+            return Ok(None);
         }
-        None
+        let mut writer = self.writer(view);
+        while !writer.advance(|_, _| true).map_err(unread)? {
+            tokio::task::yield_now().await;
+        }
+        Ok(writer.next)
     }
 
-    /// Returns the `start=` for a part that begins with this entry.
-    fn start_at(&self, next: &KeyPath) -> Option<String> {
-        let above = self.key.as_bytes().len() + usize::from(self.key.parts().next().is_some());
+    fn writer<'a>(&'a self, view: &'a TreeView) -> ListingWriter<'a> {
+        let limit = self.selection.limit;
+        let unnamed = limit.map(|_| view.key().child(""));
+        let part = Part { left: limit.unwrap_or(usize::MAX), last: None, unnamed };
+        let steps = busy(view.is_past(), || self.steps(view));
+        ListingWriter { listing: self, view, steps, part, has_begun: false, next: None }
+    }
+
+    /// Returns the steps of the traversal from the start of the selection.
+    fn steps<'a>(&'a self, view: &'a TreeView) -> Items<'a, Step<'a>> {
+        let Selection { limit, search, shows_leases, .. } = &self.selection;
+        let (start, expected) =
+            (&*unescape_key(&self.selection.start), limit.map(|it| it.saturating_add(2)));
+        let how = Traversal { start, expected, shows_leases: *shows_leases };
+        let own = || std::iter::once(view.own_file(*shows_leases));
+        match self.kind {
+            ListingKind::Children { .. } | ListingKind::Names => view.children(how),
+            ListingKind::Subtree { children: true, .. } => {
+                Box::new(view.children(how).map_ok(|step| step.filter(|it| it.1.value().is_some())))
+            }
+            ListingKind::Subtree { .. } if !view.is_directory() => Box::new(own()),
+            ListingKind::Subtree { .. } => {
+                // A directory may have a value, too.
+                let has_own = start.is_empty() && view.entry().and_then(TreeEntry::value).is_some();
+                let all = has_own.then(own).into_iter().flatten().chain(view.files(how));
+                let Some(text) = search.as_deref() else { return Box::new(all) };
+                Box::new(all.map_ok(move |step| {
+                    step.filter(|(key, file)| {
+                        key.escaped().contains(text)
+                            || file.value().is_some_and(|it| it.encoded().contains(text))
+                    })
+                }))
+            }
+        }
+    }
+
+    /// Returns the `start=` for a part of the listing of a directory that begins with this entry.
+    fn start_at(&self, directory: &KeyPath, next: &KeyPath) -> Option<String> {
+        let above = directory.as_bytes().len() + usize::from(directory.parts().next().is_some());
         // A listing of a single file has no next part.
         let rest = escape_key(next.as_bytes().get(above..)?);
         let start = start_field(&rest, self.selection.has_exact);
         Some(utf8_percent_encode(&start, ENCODED).to_string())
     }
-
-    /// Returns the complete listing and the start of the next part, or `None` if it is not short.
-    pub(super) fn short(&self, view: &View) -> Option<(Vec<u8>, Option<String>)> {
-        if self.selection.search.is_some() {
-            return None;
-        }
-        let (mut out, mut writer) = (Vec::with_capacity(1024), self.writer());
-        let (mut part, mut next) = (self.part(), None);
-        for (step, number) in self.steps(&view.tree).zip(1..) {
-            if number > SHORT_STEPS || out.len() > SHORT_BYTES {
-                return None;
-            }
-            let Some((key, node)) = step else { continue };
-            if !part.takes(&key) {
-                next = self.start_at(&key);
-                break;
-            }
-            writer.write(&mut out, &key, node, view);
-        }
-        writer.end(&mut out);
-        Some((out, next))
-    }
-
-    /// Returns a writer for the listing.
-    fn writer(&self) -> ListingWriter {
-        ListingWriter {
-            kind: self.kind,
-            shows_leases: self.selection.shows_leases,
-            has_begun: false,
-        }
-    }
 }
 
-/// Returns the children of a directory from a name on, sorted by name.
-fn children_by_name<'a>(
-    tree: &'a KeyTree,
-    directory: &KeyPath,
-    start: &[u8],
-) -> impl Iterator<Item = KeyedEntry<'a>> + use<'a> {
-    // The tree sorts `/` in the top, and `//` in the root, by their paths. Their names are empty.
-    let is_special = start.is_empty() && directory.parts().next().is_none();
-    let unnamed = is_special.then(|| directory.child("")).filter(|child| tree.is_directory(child));
-    let named = tree.entries_in_from(directory, if is_special { b"\0" } else { start });
-    unnamed.map(|child| (child, &TreeEntry::Directory)).into_iter().chain(named)
+/// Describes why a view was not read.
+pub(super) fn unread(error: PastError) -> Problem {
+    Problem::past("At", error)
 }
 
 /// Counts the entries of one part of a listing.
@@ -378,53 +325,71 @@ impl Part {
     }
 }
 
-/// Writes the entries of a listing.
-struct ListingWriter {
-    kind: ListingKind,
-    shows_leases: bool,
+/// Traverses a listing, and writes its entries.
+struct ListingWriter<'a> {
+    listing: &'a Listing,
+    view: &'a TreeView,
+    steps: Items<'a, Step<'a>>,
+    part: Part,
     has_begun: bool,
+    /// The start of the next part, once this one is complete.
+    next: Option<String>,
 }
 
-impl ListingWriter {
-    /// Writes an entry.
-    fn write(&mut self, out: &mut Vec<u8>, key: &KeyPath, node: &TreeEntry, view: &View) {
-        out.extend_from_slice(match (self.kind, self.has_begun) {
-            (ListingKind::Children { .. }, false) => b"[",
-            (ListingKind::Children { .. }, true) => b",",
-            (ListingKind::Names, true) => b" ",
-            (ListingKind::Names, false) | (ListingKind::Subtree { .. }, _) => b"",
-        });
-        self.has_begun = true;
-        let index = view.position.index;
-        out.extend(match self.kind {
-            ListingKind::Children { .. } => json::node(key, node, index, view.time),
-            ListingKind::Names => json::child(&escape_key(key.name_bytes()), node),
-            ListingKind::Subtree { format, .. } => {
-                let leased = self.shows_leases.then(|| with_lease_deadline(key, view)).flatten();
-                let node = leased.as_ref().unwrap_or(node);
-                format.line(&json::listed_node(key, node, index, view.time))
+impl ListingWriter<'_> {
+    /// Passes the next entries to a function, until that returns `false`, or other tasks should run. Returns whether
+    /// the part is complete.
+    fn advance(
+        &mut self,
+        mut each: impl FnMut(&KeyPath, &TreeEntry) -> bool,
+    ) -> Result<bool, PastError> {
+        let is_search = self.listing.selection.search.is_some();
+        busy(self.view.is_past(), || {
+            for _ in 0..if is_search { SEARCHED_AT_ONCE } else { STEPS_AT_ONCE } {
+                let Some(step) = self.steps.next() else { return Ok(true) };
+                match step? {
+                    Some((key, _)) if !self.part.takes(&key) => {
+                        self.next = self.listing.start_at(self.view.key(), &key);
+                        return Ok(true);
+                    }
+                    Some((key, node)) if !each(&key, &node) => break,
+                    Some(_) | None => {}
+                }
             }
-        });
+            Ok(false)
+        })
     }
 
-    /// Writes the end of the listing.
-    fn end(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(match (self.kind, self.has_begun) {
+    /// Writes the next entries, up to about this size. Returns whether it has written the end.
+    fn write(&mut self, out: &mut Vec<u8>, max_bytes: usize) -> Result<bool, PastError> {
+        let (kind, mut has_begun) = (self.listing.kind, self.has_begun);
+        let (index, time) = (self.view.position().0.index, self.view.time());
+        let is_complete = self.advance(|key, node| {
+            out.extend_from_slice(match (kind, std::mem::replace(&mut has_begun, true)) {
+                (ListingKind::Children { .. }, false) => b"[",
+                (ListingKind::Children { .. }, true) => b",",
+                (ListingKind::Names, true) => b" ",
+                (ListingKind::Names, false) | (ListingKind::Subtree { .. }, _) => b"",
+            });
+            out.extend(match kind {
+                ListingKind::Children { .. } => json::node(key, node, index, time),
+                ListingKind::Names => json::child(&escape_key(key.name_bytes()), node),
+                ListingKind::Subtree { format, .. } => {
+                    format.line(&json::listed_node(key, node, index, time))
+                }
+            });
+            out.len() <= max_bytes
+        })?;
+        self.has_begun = has_begun;
+        out.extend_from_slice(match (kind, has_begun) {
+            _ if !is_complete => b"",
             (ListingKind::Children { .. }, false) => b"[]\n",
             (ListingKind::Children { .. }, true) => b"]\n",
             (ListingKind::Names, _) => b"\n",
             (ListingKind::Subtree { .. }, _) => b"",
         });
+        Ok(is_complete)
     }
-}
-
-/// Returns a key with the time at which its lease, or its own TTL, ends; `None` if it has no lease.
-fn with_lease_deadline(key: &KeyPath, view: &View) -> Option<TreeEntry> {
-    let found = view.tree.key_ref(key)?;
-    // A view of the past below a directory has today's leases. One that is missing has ended since.
-    let ends = view.tree.leases().get(found.lease?).map_or(view.time, |lease| lease.deadline);
-    let deadline = Some(found.deadline.map_or(ends, |own| own.min(ends)));
-    Some(TreeEntry::File { value: found.value.clone(), deadline })
 }
 
 #[cfg(test)]
@@ -436,7 +401,7 @@ mod tests {
     use super::*;
 
     /// A directory with one file after many empty directories.
-    fn many_empty() -> View {
+    fn many_empty() -> TreeView {
         let key = |path: &str| KeyPath::clean(path).unwrap();
         let mut state = State::new(10);
         let set = |key| Command::Set { key, value: "v".into(), ttl: None };
@@ -446,7 +411,7 @@ mod tests {
             commands.extend([set(key.clone()), Command::Delete { key }]);
         }
         state.commit(&Batch::new(LogTime(1), commands));
-        View::of(&state)
+        TreeView::current(View::of(&state), key("/d"))
     }
 
     /// Skipped nodes take time although they produce no output.
@@ -457,12 +422,12 @@ mod tests {
             let format = StreamFormat::Lines { bookmarks: false };
             let kind = ListingKind::Subtree { children, format };
             let selection = Selection { limit: Some(1), ..Selection::default() };
-            Listing { key: KeyPath::clean("/d").unwrap(), kind, selection }
+            Listing { kind, selection }
         };
         let (children, subtree) = (listing(true), listing(false));
-        assert_eq!(children.entries(&view.tree).count(), 1);
-        assert_eq!(children.short(&view), None);
-        assert_eq!(children.next(&view.tree).now_or_never(), None, "it yields to other tasks");
-        assert_eq!(subtree.steps(&view.tree).count(), 1, "it passes no directories");
+        assert_eq!(children.steps(&view).flatten_ok().count(), 1);
+        assert_eq!(children.short(&view).unwrap(), None);
+        assert!(children.next(&view).now_or_never().is_none(), "it yields to other tasks");
+        assert_eq!(subtree.steps(&view).count(), 1, "it passes no directories");
     }
 }

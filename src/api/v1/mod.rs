@@ -25,7 +25,7 @@ pub mod problem;
 mod pulse;
 mod quotas;
 pub(super) mod request;
-mod restore;
+mod revert;
 mod stream;
 mod subtree;
 mod watch;
@@ -80,7 +80,9 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
 /// Applies the preconditions of a read, and names the fields that had no effect.
 fn finish_read(response: Response, request: &ApiRequest) -> Response {
     let ignored = ignored::of_read(request, !request.body().is_end_stream());
-    conditional_response(response, request.headers()).with_ignored(ignored)
+    conditional_response(response, request.headers())
+        .with_ignored(ignored)
+        .counted(&request.connection)
 }
 
 /// Responds to requests that do not wait for events. Rare routes are boxed, because all others
@@ -124,7 +126,7 @@ async fn respond(client: &Client, request: &mut ApiRequest) -> Result<Response, 
         {
             Err(problem)
         }
-        ("/v1/restore", &Method::POST) => Box::pin(restore::restore(client, key?, request)).await,
+        ("/v1/restore", &Method::POST) => Box::pin(revert::revert(client, key?, request)).await,
         ("/v1/quotas", _) => Box::pin(quotas::route(client, key?, request)).await,
         ("/v1/erase", &Method::POST) => Box::pin(erase::erase(client, key?, request)).await,
         ("/v1/restore" | "/v1/erase", _) => key.and(Err(Problem::method("POST"))),

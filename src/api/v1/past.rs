@@ -9,9 +9,10 @@
 
 use std::sync::Arc;
 
-use etcd_log::{KeyPath, UserName};
-use etcd_projections::TreeEvent;
+use etcd_log::{KeyPath, UserName, Value};
+use etcd_projections::{TreeEntry, TreeEvent};
 use hyper::Request;
+use itertools::Itertools as _;
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
@@ -19,13 +20,12 @@ use super::json;
 use super::listing::{Listing, ListingKind, Selection};
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
-use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::{Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 use crate::node::{
-    Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, ReadPermit,
-    Unavailable,
+    Client, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, Unavailable,
 };
+use crate::util::blocking::busy;
 
 /// The default and the maximum number of parts of a timeline.
 const PARTS: (usize, usize) = (100, 1000);
@@ -41,14 +41,22 @@ pub(super) async fn get(
 ) -> Result<Response, Problem> {
     let selection = Selection::of(fields, matches!(kind, ListingKind::Subtree { .. }))?;
     let timeout = fields.timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    let view = client.view_at(at, &key, fields.freshness()?, timeout).await;
-    let view = view.map_err(|error| Problem::past("At", error))?;
-    let (position, applied) = (view.position, view.applied);
-    if let Some(response) = kind.unlisted(&view.tree, &key, position.index, || view.time) {
+    let listing = Listing { kind, selection };
+    let found =
+        client.view_at(at, &key, fields.freshness()?, timeout, |view| listing.short(view)).await;
+    let (view, short) = found.map_err(|error| Problem::past("At", error))?;
+    let (position, applied) = view.position();
+    request
+        .until_room(view.entry().and_then(TreeEntry::value).map_or(0, Value::len), timeout)
+        .await?;
+    if let Some(response) = kind.unlisted_in(&view) {
         return Ok(response.read_at(position, applied));
     }
-    client.permit_listing(&view.tree, &key)?;
-    Ok(Listing { key, kind, selection }.streamed(view, request).await)
+    client.permit_listing(&view)?;
+    match short {
+        Some(complete) => Ok(listing.whole(complete, &view)),
+        None => listing.streamed(view, request).await,
+    }
 }
 
 /// Returns the events of a key or a subtree.
@@ -79,12 +87,9 @@ pub(super) async fn history(
         None => Response::json_lines(Vec::new()),
         Some(first) => {
             // It holds no view, so it has no timeout.
+            let (connection, hold) = (Arc::clone(&request.connection), lines.events.hold.clone());
             let write = |output| lines.write_pieces(first, output);
-            Response::pieces(slow_readers::spawn_writer(
-                Arc::clone(&request.connection),
-                None,
-                write,
-            ))
+            Response::pieces(slow_readers::spawn_writer(connection, None, hold, write))
         }
     };
     Ok(response.read_at(newest, applied))
@@ -177,12 +182,19 @@ pub(super) async fn diff(
         (fields.point_in_time("to", "To")?, fields.timeout()?.unwrap_or(REQUEST_TIMEOUT));
     let compared =
         client.diff(fields.exact_or(key)?, (from, to), fields.freshness()?, timeout).await;
-    let Diff { changes, position, applied, place } = compared.map_err(|error| {
-        let is_too_much = matches!(error, PastError::TooMuch { .. });
-        Problem::past(if is_too_much { "Diff" } else { field_of(Some(from), &error) }, error)
-    })?;
-    let lines = changes.into_iter().map(|change| change_line(&change));
-    Ok(send_lines(lines, place, Arc::clone(&request.connection)).read_at(position, applied))
+    let diff = compared.map_err(|error| Problem::past(field_of(Some(from), &error), error))?;
+    let (position, applied, connection) =
+        (diff.position, diff.applied, Arc::clone(&request.connection));
+    let pieces = slow_readers::spawn_writer(
+        connection,
+        Some(RESPONSE_TIMEOUT),
+        diff.hold(),
+        |output| async move {
+            let diff = diff.lasting(RESPONSE_TIMEOUT);
+            send_lines(diff.changes().map_ok(|change| change_line(&change)), &output).await
+        },
+    );
+    Ok(Response::pieces(pieces).read_at(position, applied))
 }
 
 /// Returns the kept history in parts, each with its end and its number of changes in a subtree.
@@ -208,25 +220,26 @@ pub(super) fn change_line(NetChange { key, from, to }: &NetChange) -> Vec<u8> {
     json::net_change(key, from.as_ref(), to.as_ref())
 }
 
-/// Streams lines, and holds a permit until the last one is made.
-pub(super) fn send_lines(
-    lines: impl Iterator<Item = Vec<u8>> + Send + 'static,
-    permit: Option<ReadPermit>,
-    connection: Arc<ConnectionState>,
-) -> Response {
-    let write = |output: PieceSender| async move {
+/// Sends lines, which may block on disk reads.
+pub(super) async fn send_lines(
+    mut lines: impl Iterator<Item = Result<Vec<u8>, PastError>>,
+    output: &PieceSender,
+) -> Result<(), TruncatedBody> {
+    loop {
         let mut piece = Vec::new();
-        for line in lines {
-            piece.extend(line);
-            piece.push(b'\n');
-            if piece.len() >= PIECE_BYTES {
-                output.piece(std::mem::take(&mut piece)).await?;
+        let is_last = busy(true, || {
+            while piece.len() < PIECE_BYTES {
+                let Some(line) = lines.next() else { return Ok(true) };
+                piece.extend(line.map_err(|_| TruncatedBody)?);
+                piece.push(b'\n');
             }
+            Ok(false)
+        })?;
+        output.piece(piece).await?;
+        if is_last {
+            return Ok(());
         }
-        drop(permit);
-        output.piece(piece).await
-    };
-    Response::pieces(slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), write))
+    }
 }
 
 /// Returns which of two points in time an error refers to.

@@ -157,13 +157,17 @@ impl Problem {
                 Self::invalid(format!("From {from} Is After To {to}"))
             }
             PastError::TooMuch { max } => {
-                let text = format!("{subject}: More Than {} MiB Changed", max >> 20);
-                let advice = "Choose A Shorter Span Or A Smaller Directory";
+                let text = format!("{subject}: Needs More Than {} MiB Of Memory", max >> 20);
+                let advice =
+                    if subject == "Restore" { IN_PARTS } else { "Choose A Smaller Directory" };
                 Self::new(ErrorCode::TooMuch, format!("{text}; {advice}"))
             }
-            PastError::OtherLargeRestore => Self::unavailable(
-                ErrorCode::Overloaded,
-                "Restore: Another Large One Is In Progress; Retry Later",
+            PastError::Shortage(_) => Unavailable::NoMemory.into(),
+            PastError::NoRoomToStage => Self::new(
+                ErrorCode::DataLimit,
+                format!(
+                    "Data Limit Reached: The Earlier Values Have No Room Beside The Current Ones; {IN_PARTS}"
+                ),
             ),
             PastError::TooLarge { what, found, max } => {
                 let text =
@@ -217,7 +221,7 @@ impl Unavailable {
             Self::NoLeader => ErrorCode::NoLeader,
             Self::NoMajority => ErrorCode::NoMajority,
             Self::NotReached => ErrorCode::Behind,
-            Self::Busy | Self::Overloaded => ErrorCode::Overloaded,
+            Self::Busy | Self::NoMemory | Self::Overloaded => ErrorCode::Overloaded,
             Self::Late => ErrorCode::HistoryUnavailable,
         }
     }
@@ -228,11 +232,16 @@ impl Unavailable {
             Self::NoMajority => "No Majority",
             Self::NotReached => "Index Not Reached",
             Self::Busy => "Too Many Large Responses In Progress",
+            Self::NoMemory => "No Memory For The Response: Retry Later",
             Self::Overloaded => "Overloaded",
             Self::Late => "Reading History Timed Out: Raise timeout=",
         }
     }
 }
+
+/// What to do about a revert that is too large.
+const IN_PARTS: &str =
+    "Revert In Parts, One Directory Or Pattern After The Other, To The Same Index";
 
 /// Describes that a watch starts before the oldest kept event.
 pub(in crate::api) fn history_expired(cursor: Cursor, oldest: Index) -> String {
@@ -416,6 +425,10 @@ impl From<WriteError> for Problem {
             WriteError::DataLimit => Self::new(
                 ErrorCode::DataLimit,
                 "Data Limit Reached: Delete Keys, Or Give The Machines More Memory",
+            ),
+            WriteError::TooManyDeletions => Self::new(
+                ErrorCode::TooMuch,
+                "Too Many Changes At Once For The Memory Of The Machines: Delete Or Revert In Parts",
             ),
             WriteError::UpgradeNotFinished(why) => {
                 Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))

@@ -17,8 +17,8 @@ use hyper::Request;
 use super::api_request::ApiRequest;
 use super::form::{check_form, check_raw};
 use super::problem::Problem;
-use crate::api::transport::memory_budget::Reserved;
 use crate::backup::{BackupUrl, InvalidUrl};
+use crate::memory::Reservation;
 use crate::node::{Freshness, PointInTime, TtlPolicy};
 use crate::security::PASSWORD_BYTES;
 use crate::state::filter::Actions;
@@ -105,7 +105,7 @@ pub(in crate::api) struct Fields {
     /// Whether the fields that select keys may be repeated.
     selects: bool,
     /// The memory that is reserved for the body.
-    _memory: Option<Reserved>,
+    _memory: Option<Reservation>,
 }
 
 impl Fields {

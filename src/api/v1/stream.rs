@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_log::EventNumber;
 use etcd_projections::TreeEvent;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use hyper::body::Frame;
 use hyper::{Request, header};
 use tokio::time::Instant;
@@ -24,7 +24,9 @@ use tokio::time::Instant;
 use super::json;
 use super::problem::{Problem, before_restore, history_expired, not_permitted};
 use super::watch::problem;
-use crate::api::transport::response::Pieces;
+use crate::api::transport::connection_state::ConnectionState;
+use crate::api::transport::response::{Pieces, TruncatedBody};
+use crate::api::transport::slow_readers::{Counted, PIECE_BYTES, counted};
 use crate::node::{Seen, Watch, WatchError};
 use crate::util::error_chain::ErrorChain;
 
@@ -64,6 +66,8 @@ pub(super) struct EventStream {
     format: StreamFormat,
     /// An event that was found before the stream began.
     first: Option<Arc<TreeEvent>>,
+    /// The rest of a large event.
+    rest: Option<Pieces>,
     is_over: bool,
 }
 
@@ -130,7 +134,7 @@ impl StreamFormat {
 impl EventStream {
     /// Creates a stream whose errors are reported in its body.
     pub(super) fn new(watch: Watch, deadline: Option<Instant>, format: StreamFormat) -> Self {
-        Self { watch, deadline, format, first: None, is_over: false }
+        Self { watch, deadline, format, first: None, rest: None, is_over: false }
     }
 
     /// Creates a stream, and reads its first event if it starts in the past. If that event is no
@@ -154,20 +158,45 @@ impl EventStream {
         Ok(stream)
     }
 
-    pub(super) fn into_pieces(self) -> Pieces {
-        Box::pin(stream::unfold(self, |mut stream| async move {
-            let piece = stream.next().await?;
-            Some((Ok(Frame::data(piece)), stream))
+    pub(super) fn into_pieces(self, connection: Arc<ConnectionState>) -> Pieces {
+        Box::pin(stream::unfold((self, connection), |(mut stream, connection)| async move {
+            let piece = stream.next(&connection).await?;
+            Some((piece, (stream, connection)))
         }))
     }
 
     /// Returns the next piece of the body; `None` after the end.
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next(
+        &mut self,
+        connection: &Arc<ConnectionState>,
+    ) -> Option<Result<Frame<Bytes>, TruncatedBody>> {
+        loop {
+            if let Some(rest) = &mut self.rest {
+                match rest.next().await {
+                    None => self.rest = None,
+                    piece => return piece,
+                }
+            }
+            let event = match self.next_event().await? {
+                Ok(event) if event.size() > PIECE_BYTES => event,
+                Ok(event) => return Some(Ok(Frame::data(self.format.event(&event)))),
+                Err(other) => return Some(Ok(Frame::data(other.into()))),
+            };
+            Box::pin(connection.until_room(event.size())).await;
+            match counted(self.format.event(&event), connection) {
+                Counted::Whole(line) => return Some(Ok(Frame::data(line))),
+                Counted::InPieces(pieces) => self.rest = Some(pieces),
+            }
+        }
+    }
+
+    /// Returns the next event, or else another line; `None` after the end.
+    async fn next_event(&mut self) -> Option<Result<Arc<TreeEvent>, Vec<u8>>> {
         if self.is_over {
             return None;
         }
         if let Some(first) = self.first.take() {
-            return Some(self.format.event(&first));
+            return Some(Ok(first));
         }
         let has_bookmarks = self.format != StreamFormat::Lines { bookmarks: false };
         let quiet = has_bookmarks.then(next_heartbeat);
@@ -182,13 +211,13 @@ impl EventStream {
             None => Some(self.watch.next().await),
         };
         let Some(event) = event else {
-            return self.format.bookmark(self.watch.seen()).map(Bytes::from);
+            return self.format.bookmark(self.watch.seen()).map(Err);
         };
         match event {
-            Ok(event) => Some(self.format.event(&event)),
+            Ok(event) => Some(Ok(event)),
             Err(error) => {
                 self.is_over = true;
-                self.last_piece(&error).map(Bytes::from)
+                self.last_piece(&error).map(Err)
             }
         }
     }
@@ -248,7 +277,7 @@ mod tests {
         fn size<T>(_: impl FnOnce(EventStream) -> T) -> usize {
             size_of::<T>()
         }
-        let size = size(|mut stream| async move { stream.next().await });
+        let size = size(|mut stream| async move { stream.next_event().await });
         assert!(size <= 768, "{size} bytes");
     }
 

@@ -23,14 +23,14 @@ use hyper::body::Frame;
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
-use super::listing::{Listing, ListingKind, Selection};
+use super::listing::{Listing, ListingKind, Selection, unread};
 use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use super::stream::{EventStream, StreamFormat};
 use super::watch::{filter, format, last_event_id};
 use super::{json, past};
 use crate::api::transport::response::{Pieces, Response};
-use crate::node::{Client, Start, View};
+use crate::node::{Client, Start, TreeView};
 use crate::state::filter::Filter;
 
 /// Returns all files below a directory, followed by their events if the request asks for a stream.
@@ -44,25 +44,25 @@ pub(super) async fn subtree(
     let filter = filter(fields, key.clone())?;
     let (given, selection) = (fields.timeout()?, Selection::of(fields, true)?);
     let kind = ListingKind::Subtree { children: filter.children, format };
-    let listing = Listing { key, kind, selection };
+    let listing = Listing { kind, selection };
     if let Some(at) = fields.point_in_time("at", "At")? {
         if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
             return Err(Problem::invalid("At And Stream Cannot Be Combined"));
         }
-        return past::get(client, listing.key, at, request, fields, kind).await;
+        return past::get(client, key, at, request, fields, kind).await;
     }
     if format == StreamFormat::ServerSentEvents || fields.flag("stream")? {
         return follow(client, listing, filter, format, request, fields).await;
     }
     let timeout = given.unwrap_or(REQUEST_TIMEOUT);
     let brief = {
-        let now = client.read_current(&listing.key, fields.freshness()?, timeout).await?;
-        if now.state.tree().entry(&listing.key).is_none() {
+        let now = client.read_current(&key, fields.freshness()?, timeout).await?;
+        if now.state.tree().entry(&key).is_none() {
             return Ok(Problem::not_found().into_response().read_from(&now));
         }
         client.brief_view(&now)
     };
-    listing.respond(client, brief, request, timeout).await
+    listing.respond(client, (brief, key), request, timeout).await
 }
 
 /// Streams a listing and the events after it.
@@ -74,6 +74,7 @@ async fn follow(
     request: &ApiRequest,
     fields: &Fields,
 ) -> Result<Response, Problem> {
+    let key = filter.prefix.clone();
     if !listing.selection.is_all() {
         return Err(Problem::invalid("Stream Cannot Be Combined With Limit Or Start"));
     }
@@ -86,23 +87,24 @@ async fn follow(
     if let Some(number) = last_event_id(request)?.or(fields.after()?) {
         let watch = client.watch(filter, Start::After(number), timeout).await?;
         let events = EventStream::begin(watch, deadline, format).await?;
-        return Ok(Response::stream(events.into_pieces(), is_sse));
+        return Ok(Response::stream(events.into_pieces(Arc::clone(&request.connection)), is_sse));
     }
     let brief = {
-        let now = client.read_current(&listing.key, fields.freshness()?, timeout).await?;
-        client.brief_view(&now)
+        let now = client.read_current(&key, fields.freshness()?, timeout).await?;
+        TreeView::current(client.brief_view(&now), key.clone())
     };
-    let position_of = |view: &View| (view.position, view.applied);
-    let ((position, applied), lines) = if let Some((lines, _)) = listing.short(&brief) {
-        (position_of(&brief), once(lines))
-    } else {
-        drop(brief);
-        let view = client.lasting_view(&listing.key, timeout).await?;
-        (position_of(&view), listing.clone().pieces(view, Arc::clone(&request.connection)))
-    };
+    let ((position, applied), lines) =
+        if let Some((lines, _)) = listing.short(&brief).map_err(unread)? {
+            (brief.position(), once(lines))
+        } else {
+            drop(brief);
+            let view = TreeView::current(client.lasting_view(&key, timeout).await?, key.clone());
+            (view.position(), listing.pieces(view, Arc::clone(&request.connection)))
+        };
     let watch = client.watch(filter, Start::After(position.event), timeout).await?;
-    let state = format.line_at(position.event, &json::state(&listing.key, position));
-    let events = EventStream::new(watch, deadline, format).into_pieces();
+    let state = format.line_at(position.event, &json::state(&key, position));
+    let events =
+        EventStream::new(watch, deadline, format).into_pieces(Arc::clone(&request.connection));
     let pieces = lines.chain(once(state)).chain(events);
     let response = Response::stream(Box::pin(pieces), is_sse);
     Ok(response.read_at(position, applied).with_event(Some(position.event)))

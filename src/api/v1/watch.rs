@@ -6,6 +6,7 @@
 //! HEAD does not wait: it returns what GET would return immediately. If there is no event yet, the
 //! headers state the position from which a watch would see the next one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, KeyPath};
@@ -18,8 +19,10 @@ use super::problem::{Problem, before_restore, history_expired};
 use super::request::{Fields, REQUEST_TIMEOUT, event_number};
 use super::stream::{EventStream, StreamFormat};
 use super::{Reply, ignored, json};
+use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::error_code::ErrorCode;
 use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::PIECE_BYTES;
 use crate::node::{Client, PastError, Seen, Start, Unavailable, Watch, WatchError};
 use crate::state::filter::Filter;
 use crate::util::error_chain::ErrorChain;
@@ -47,18 +50,24 @@ pub(super) async fn watch(
     let filter = filter(&fields, fields.exact_or(prefix)?)?;
     let ignored = ignored::of_watch(request, &fields);
     let mut watch = client.watch(filter, start, timeout.unwrap_or(REQUEST_TIMEOUT)).await?;
+    let connection = Arc::clone(&request.connection);
     if streams {
         let stream = EventStream::begin(watch, deadline, format).await?;
-        let response = Response::stream(stream.into_pieces(), server_sent_events);
+        let response = Response::stream(stream.into_pieces(connection), server_sent_events);
         return Ok(Reply::Response(response.with_ignored(ignored)));
     }
-    let response = async move { Ok(one(&mut watch, deadline).await?.with_ignored(ignored)) };
+    let response =
+        async move { Ok(one(&mut watch, deadline, &connection).await?.with_ignored(ignored)) };
     Ok(Reply::Deferred(Box::pin(response)))
 }
 
 /// Waits for one event. After the timeout, or if the machine closes, the response states where to
 /// continue.
-async fn one(watch: &mut Watch, deadline: Option<Instant>) -> Result<Response, Problem> {
+async fn one(
+    watch: &mut Watch,
+    deadline: Option<Instant>,
+    connection: &Arc<ConnectionState>,
+) -> Result<Response, Problem> {
     let event = match deadline {
         Some(deadline) => match tokio::time::timeout_at(deadline, watch.next()).await {
             Ok(event) => event,
@@ -67,7 +76,14 @@ async fn one(watch: &mut Watch, deadline: Option<Instant>) -> Result<Response, P
         None => watch.next().await,
     };
     match event {
-        Ok(event) => Ok(Response::json(json::event(&event)).with_event(Some(event.number))),
+        Ok(event) => {
+            if event.size() > PIECE_BYTES {
+                Box::pin(connection.until_room(event.size())).await;
+            }
+            Ok(Response::json(json::event(&event))
+                .with_event(Some(event.number))
+                .counted(connection))
+        }
         Err(WatchError::Shutdown) => Ok(empty(watch)),
         Err(error) => Err(problem(error)),
     }

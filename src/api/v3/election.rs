@@ -121,7 +121,7 @@ pub(super) async fn observe(
 ) -> Result<(), Failure> {
     let Some(request) = requests.next().await.transpose()? else { return Ok(()) };
     let (queue, _counted) =
-        (WaitQueue::of(&client, &request.name, DEFAULT_TIMEOUT)?, count_watch()?);
+        (WaitQueue::of(&client, &request.name, DEFAULT_TIMEOUT)?, count_watch(&client)?);
     loop {
         tokio::select! {
             is_read = observe_one(&client, &queue, &responses) => if !is_read? {

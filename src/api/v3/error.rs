@@ -7,6 +7,7 @@ use crate::api::transport::grpc::Code::{
     ResourceExhausted, Unauthenticated, Unavailable as IsUnavailable, Unimplemented,
 };
 use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc::NO_MEMORY;
 use crate::node::{PastError, ReadError, TxnError, Unavailable, WatchError, WriteError};
 use crate::security::LoginError;
 
@@ -46,7 +47,7 @@ pub(super) const DUPLICATE_WATCH: &str = "mvcc: duplicate watch ID provided on t
 pub(super) const EMPTY_WATCH: &str = "mvcc: watcher range is empty";
 
 pub(super) const RESPONSE_TOO_LARGE: Failure =
-    Failure(ResourceExhausted, "etcdserver: the response is larger than 256 MiB: use a limit");
+    Failure(ResourceExhausted, "etcdserver: the response is larger than 2 GiB: use a limit");
 
 /// Some keys need log format 9.
 pub(super) const INVALID_KEY: Failure = Failure(
@@ -69,9 +70,13 @@ const REFUSED: Failure = Failure(FailedPrecondition, "etcdserver: request was re
 const NOT_CAPABLE: Failure = Failure(FailedPrecondition, "etcdserver: not capable");
 const NOT_STORED: Failure =
     Failure(IsUnavailable, "etcdserver: history is still being read from the log");
-const NOT_INDEXED: Failure = Failure(
+const TOO_MUCH: Failure = Failure(
     ResourceExhausted,
-    "etcdserver: too many changes since that revision are not indexed yet: read a smaller range, or retry later",
+    "etcdserver: the response needs more memory than this machine has: use a limit",
+);
+const TOO_MANY_DELETIONS: Failure = Failure(
+    InvalidArgument,
+    "etcdserver: too many keys for the memory of the machines: delete them in parts",
 );
 pub(super) const LATE: Failure = Failure(DeadlineExceeded, "context deadline exceeded");
 
@@ -93,6 +98,7 @@ impl From<Unavailable> for Failure {
         match unavailable {
             Unavailable::NoLeader | Unavailable::NoMajority | Unavailable::NotReached => NO_LEADER,
             Unavailable::Busy | Unavailable::Overloaded => TOO_MANY_REQUESTS,
+            Unavailable::NoMemory => NO_MEMORY,
             Unavailable::Late => LATE,
         }
     }
@@ -140,6 +146,7 @@ impl From<WriteError> for Failure {
         match error {
             WriteError::Unavailable(unavailable) => unavailable.into(),
             WriteError::DiskFull | WriteError::DataLimit => NO_SPACE,
+            WriteError::TooManyDeletions => TOO_MANY_DELETIONS,
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
             WriteError::Denied(denied) => denied.into(),
             WriteError::OwnerOnly => PERMISSION_DENIED,
@@ -202,7 +209,7 @@ impl From<PastError> for Failure {
             PastError::Refused(refusal) => refusal.into(),
             PastError::Unavailable(unavailable) => unavailable.into(),
             PastError::Write(error) => error.into(),
-            PastError::TooMuch { .. } => NOT_INDEXED,
+            PastError::TooMuch { .. } => TOO_MUCH,
             _ => NOT_STORED,
         }
     }
@@ -220,6 +227,6 @@ mod tests {
 
     #[test]
     fn too_many_changes_are_no_timeout_and_no_gap() {
-        assert_eq!(Failure::from(PastError::TooMuch { max: 1 }), NOT_INDEXED);
+        assert_eq!(Failure::from(PastError::TooMuch { max: 1 }), TOO_MUCH);
     }
 }

@@ -14,7 +14,7 @@ use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Code, Failure, GrpcBody};
 use crate::api::transport::grpc_request::{self, TOO_MANY_FIELDS};
 use crate::api::transport::response::Response;
-use crate::api::transport::slow_readers::pieces_of;
+use crate::api::transport::slow_readers::written_by;
 use crate::api::v1::problem::Problem;
 use crate::util::text_file::without_mark;
 
@@ -58,8 +58,8 @@ impl Encoding for Protobuf {
         response: Result<Reply<M>, Failure>,
     ) -> Self::Response {
         match response {
-            Ok(Reply { message, split, permit }) => {
-                grpc::respond(message, split, permit, &self.connection).await
+            Ok(Reply { message, parts, permit, unsent }) => {
+                grpc::respond(message, parts, (permit, unsent), &self.connection).await
             }
             Err(failure) => grpc::failed(failure),
         }
@@ -81,12 +81,17 @@ impl Encoding for Json {
         value.and_then(serde_json::from_value).map_err(|error| Err(GatewayError::invalid(error)))
     }
 
-    async fn respond<M: Serialize>(self, response: Result<Reply<M>, Failure>) -> Self::Response {
+    async fn respond<M: Serialize + Send + 'static>(
+        self,
+        response: Result<Reply<M>, Failure>,
+    ) -> Self::Response {
         let Reply { message, permit, .. } = response?;
-        let mut body = line(&message);
-        let Some(permit) = permit else { return Ok(Response::json(body)) };
-        body.push(b'\n');
-        Ok(Response::pieces(pieces_of(body.into(), self.connection, permit)))
+        let Some(permit) = permit else { return Ok(Response::json(line(&message))) };
+        Ok(Response::pieces(written_by(self.connection, permit.hold.clone(), move |out| {
+            let _permit = permit;
+            serde_json::to_writer(&mut *out, &message)?;
+            out.write_all(b"\n")
+        })))
     }
 }
 

@@ -11,7 +11,7 @@ use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
 use super::{Metadata, auth, election, gateway_method, roles, txn, users};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc_request::decode;
-use crate::api::transport::memory_budget::MemoryBudget;
+use crate::memory::Memory;
 use crate::util::fuzz::fuzz;
 
 const WORDS: [&str; 12] =
@@ -22,7 +22,7 @@ fn fuzz_request<M>(valid: &str, next: impl Fn(&M))
 where
     M: Message + Default + DeserializeOwned + Serialize + PartialEq,
 {
-    let json = Json { connection: ConnectionState::new(MemoryBudget::of(0)) };
+    let json = Json { connection: ConnectionState::new(Memory::of(0)) };
     let from_json = |bytes: &[u8]| json.decode::<M>(check(bytes.to_vec()).ok()?).ok();
     let protobuf = from_json(valid.as_bytes()).unwrap().encode_to_vec();
     fuzz(&[valid.as_bytes(), &protobuf], &WORDS, |bytes| {

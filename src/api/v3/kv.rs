@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, Value};
 use etcd_projections::{KeyChange, Permission};
+use prost::Message;
 
 use super::Reply;
 use super::lease::lease_id;
-use super::range::{self, Query, ResponseLimits, guarded_range, key_value, range_of, signed};
+use super::range::{Query, ResponseLimits, guarded_range, key_value, range_of, signed};
 use super::txn_response::Responder;
 use super::wire::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
-use super::{cap_timeout, error, txn, txn_past};
-use crate::api::transport::grpc::Failure;
-use crate::node::{Client, Freshness, PastError, RangeView, ReadPermit};
+use super::{cap_timeout, error, parts, txn, txn_past};
+use crate::api::transport::grpc::{Failure, NO_MEMORY};
+use crate::node::{Client, Freshness, PastError, RangeView, View};
 use crate::state::published::StateGuard;
-use crate::util::blocking::busy;
 
 /// Returns the header of a response.
 #[expect(clippy::unnecessary_wraps, reason = "messages have it as an optional field")]
@@ -57,15 +57,13 @@ pub(super) async fn range(
     };
     let reply = |response, revision, permit| {
         let message = RangeResponse { header: header(client, revision), ..response };
-        Reply { message, split: range::split, permit }
+        Reply { message, parts: parts::of_range, permit, unsent: NO_MEMORY }
     };
     if let Some(response) = response {
         return Ok(reply(response, revision, None));
     }
-    let respond = |view: RangeView| {
-        let response = query.respond_from(&view, range.is_none(), ResponseLimits::LARGE.bytes)?;
-        Ok((response, view.into_permit()))
-    };
+    let respond =
+        |view: RangeView| query.respond_from(view, range.is_none(), ResponseLimits::LARGE.bytes);
     let ((response, permit), revision) =
         read_lasting(client, &request, revision, timeout, respond).await?;
     Ok(reply(response.ok_or(error::RESPONSE_TOO_LARGE)?, revision, permit))
@@ -98,9 +96,13 @@ pub(super) async fn read_lasting<T>(
 ) -> Result<(T, Revision), Failure> {
     let range = guarded_range(&request.key, &request.range_end);
     let Some(requested) = txn::past_revision(request) else {
-        let view = client.lasting_range(&range, timeout).await?;
-        let revision = view.tree.revision();
-        return Ok((busy(true, || read(RangeView::current(view, range)))?, revision));
+        let read = |view: View| {
+            let revision = view.tree.revision();
+            Ok((read(RangeView::current(view, range.clone()))?, revision))
+        };
+        let found = client.read_lasting(timeout, read).await?;
+        client.permit_range(&range)?;
+        return Ok(found);
     };
     let found = client.read_at_revision(requested, &range, timeout, read).await?;
     client.permit_range(&range)?;
@@ -168,8 +170,8 @@ pub(super) async fn delete_range(
     // The keys are deleted, whether a response is possible or not.
     let response = responder.deleted(receipt.changes().count(), request.prev_kv).await;
     let response = response.map_err(|_| error::OUTCOME_UNKNOWN)?;
-    Ok(responder
-        .reply(DeleteRangeResponse { header: header(client, receipt.revision), ..response }))
+    let message = DeleteRangeResponse { header: header(client, receipt.revision), ..response };
+    Ok(Reply { parts: parts::of_deletion, permit: responder.into_permit(), ..message.into() })
 }
 
 /// Executes a transaction.
@@ -196,7 +198,9 @@ pub(super) async fn txn(
     // If the transaction has written, an error must not suggest that it failed.
     let response = responder.txn(&request, &receipt.result).await;
     let response = response.map_err(|it| if has_writes { error::OUTCOME_UNKNOWN } else { it })?;
-    Ok(responder.reply(TxnResponse { header: header(client, receipt.revision), ..response }))
+    let message = TxnResponse { header: header(client, receipt.revision), ..response };
+    let unsent = if has_writes { error::OUTCOME_UNKNOWN } else { NO_MEMORY };
+    Ok(Reply { message, parts: parts::of_txn, permit: responder.into_permit(), unsent })
 }
 
 /// Makes earlier revisions unreadable.
@@ -215,15 +219,8 @@ pub(super) async fn compact(
     ))
 }
 
-/// A message with the permit of a large one, until it is sent.
-impl<M> From<M> for Reply<M> {
+impl<M: Message + 'static> From<M> for Reply<M> {
     fn from(message: M) -> Self {
-        Self::large(message, None)
-    }
-}
-
-impl<M> Reply<M> {
-    pub(super) fn large(message: M, permit: Option<ReadPermit>) -> Self {
-        Self { message, split: |whole, _| vec![whole], permit }
+        Self { message, parts: parts::whole, permit: None, unsent: error::OUTCOME_UNKNOWN }
     }
 }

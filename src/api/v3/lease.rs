@@ -8,6 +8,7 @@ use futures_util::StreamExt as _;
 
 use super::kv::{header, header_only};
 use super::range::signed;
+use super::range::{KEY_BYTES, ResponseLimits};
 use super::wire::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
     LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus,
@@ -18,6 +19,10 @@ use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::node::Client;
+use crate::node::ReadPermit;
+
+/// The memory for a lease in a list, with its encoding.
+const LISTED_LEASE_BYTES: usize = 32;
 
 /// The shortest lifetime, in seconds: a client must be able to extend it in time.
 const MIN_TTL: i64 = 2;
@@ -97,14 +102,19 @@ pub(super) async fn time_to_live(
     request: LeaseTimeToLiveRequest,
     timeout: Duration,
 ) -> Result<Reply<LeaseTimeToLiveResponse>, Failure> {
+    let listed = if request.keys { client.keys_of_lease(lease_id(request.id)) } else { 0 };
+    let permit = permit_for(client, listed * KEY_BYTES, timeout).await?;
     let lease = client.lease(lease_id(request.id), request.keys, cap_timeout(timeout)).await?;
     let (header, id) = (header(client, client.revision()), request.id);
     let Some(lease) = lease else {
         return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }.into());
     };
-    let keys = lease.keys.iter().map(|key| key.as_bytes().to_vec()).collect();
+    let keys: Vec<_> = lease.keys.into_iter().map(|key| key.as_bytes().to_vec()).collect();
+    if let Some(permit) = &permit {
+        permit.hold.take(2 * keys.iter().map(Vec::len).sum::<usize>());
+    }
     let (ttl, granted_ttl) = (signed(lease.left.as_secs()), seconds(lease.ttl));
-    Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }.into())
+    Ok(Reply { permit, ..LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }.into() })
 }
 
 /// Returns the ids of all leases.
@@ -113,7 +123,21 @@ pub(super) async fn leases(
     _request: Empty,
     timeout: Duration,
 ) -> Result<Reply<LeaseLeasesResponse>, Failure> {
+    let permit = permit_for(client, client.lease_count() * LISTED_LEASE_BYTES, timeout).await?;
     let leases = client.leases(cap_timeout(timeout)).await?;
     let leases = leases.into_iter().map(|lease| LeaseStatus { id: id_of(lease) }).collect();
-    Ok(LeaseLeasesResponse { header: header(client, client.revision()), leases }.into())
+    Ok(Reply {
+        permit,
+        ..LeaseLeasesResponse { header: header(client, client.revision()), leases }.into()
+    })
+}
+
+/// Waits for the permit of a response that needs this much memory, if that is much.
+async fn permit_for(
+    client: &Client,
+    bytes: usize,
+    timeout: Duration,
+) -> Result<Option<ReadPermit>, Failure> {
+    let is_large = bytes > ResponseLimits::SMALL.bytes;
+    Ok(if is_large { client.large_permit(bytes, timeout).await? } else { None })
 }

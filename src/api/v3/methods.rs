@@ -21,7 +21,7 @@ macro_rules! methods {
         unary { $($unary:literal $u_kind:ident $u_gateway:tt => $u_handler:expr;)* }
         streams { $($stream:literal $s_kind:ident $s_gateway:tt => $s_handler:path $(, $setting:ident)?;)* }
     ) => {
-        pub(super) const METHODS: &[(&str, MethodKind, &[&str])] = &[
+        pub(in crate::api) const METHODS: &[(&str, MethodKind, &[&str])] = &[
             $(($frequent, $f_kind, &$f_gateway),)*
             $(($unary, $u_kind, &$u_gateway),)*
             $(($stream, $s_kind, &$s_gateway),)*

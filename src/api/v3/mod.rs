@@ -26,6 +26,7 @@ mod maintenance;
 mod message;
 mod metadata;
 mod methods;
+mod parts;
 mod queue;
 mod range;
 mod range_stream;
@@ -49,7 +50,7 @@ use serde::de::DeserializeOwned;
 
 use self::error::REQUEST_TOO_LARGE;
 use self::form::Encoding;
-use super::transport::grpc::{Failure, Split};
+use super::transport::grpc::{Failure, Parts};
 use crate::metrics::CountedCall;
 use crate::node::{Client, ReadPermit};
 
@@ -57,7 +58,7 @@ pub(super) use error::{TOO_MANY_REQUESTS, resumable};
 pub(super) use form::{GatewayError, Protobuf, describe_problem};
 pub(super) use gateway::{gateway, gateway_method, is_gateway, version};
 pub(super) use metadata::Metadata;
-pub(super) use methods::{CallCounters, may_wait, route, route_stream};
+pub(super) use methods::{CallCounters, METHODS, may_wait, route, route_stream};
 pub(super) use streams::{Stream, StreamSettings};
 pub(crate) use txn::MAX_STEPS;
 
@@ -73,8 +74,10 @@ const ETCD_VERSION: &str = "3.6.0";
 /// A message, and the permit of a large one until it is sent.
 pub(super) struct Reply<M> {
     message: M,
-    split: Split<M>,
+    parts: fn(M) -> Parts,
     permit: Option<ReadPermit>,
+    /// The failure if there is no memory to send it. After a write, it must not invite a retry.
+    unsent: Failure,
 }
 
 /// A call: its client, the body of its request, its timeout, and its form.

@@ -70,7 +70,7 @@ impl<'c> WaitQueue<'c> {
         value: Option<&[u8]>,
     ) -> Result<QueueHead, Failure> {
         let Self { client, timeout, .. } = *self;
-        let (_counted, is_shared) = (count_watch()?, lease != 0);
+        let (_counted, is_shared) = (count_watch(client)?, lease != 0);
         if !is_shared {
             let request = LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 };
             lease = lease::grant(client, request, timeout).await?.message.id;

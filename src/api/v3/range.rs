@@ -4,21 +4,19 @@
 //! transaction.
 
 use std::cmp::Ordering;
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use etcd_log::{KeyPath, KeyRange, Revision};
 use etcd_projections::{KeyState, KeyTree};
-use prost::Message as _;
 
 use super::error;
 use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::api::transport::grpc::Failure;
-use crate::node::{PastError, RangeView};
+use crate::memory::Hold;
+use crate::node::{PastError, RangeView, ReadPermit};
 
-/// The average size of keys with their values from which a response is encoded in parts. Smaller ones take
-/// much more memory before they are encoded than is reserved for them.
-const MIN_SPLIT_BYTES: usize = 1 << 10;
+/// The memory for a key of a response, besides its bytes and its value.
+pub(super) const KEY_BYTES: usize = 224;
 
 /// The keys from `key` up to `range_end`, as requests give them: without an end, only the key; with a
 /// zero byte as the end, all from the key on. Returns `None` if the range is empty.
@@ -51,8 +49,8 @@ impl ResponseLimits {
     /// microseconds.
     pub(super) const SMALL: Self = Self { keys: 1000, bytes: 64 << 10 };
 
-    /// The limits of a response with a permit.
-    pub(super) const LARGE: Self = Self { keys: usize::MAX, bytes: 256 << 20 };
+    /// The limits of a response with a permit: the 2 GiB that clients of gRPC accept, without the header.
+    pub(super) const LARGE: Self = Self { keys: usize::MAX, bytes: (2 << 30) - 1024 };
 }
 
 /// The conditions of a range request, in addition to its keys.
@@ -135,22 +133,25 @@ impl Query {
         }
         let keys = range.into_iter().flat_map(|range| tree.keys_in(range));
         let keys = keys.take(self.visited_keys()).map(|found| Ok(KeyState::from(&found)));
-        let Ok(response) = self.select::<Infallible>(keys, count, limits.bytes);
-        response
+        self.select(keys, count, limits.bytes, &Hold::default(), |_| true).ok()?
     }
 
     /// Responds from a view of the range, without a header; with no keys if the requested range
-    /// `is_empty`. Returns `None` if the response is larger than `max_bytes`.
+    /// `is_empty`. The response is `None` if it is larger than `max_bytes`. Its memory stays in the permit.
     pub(super) fn respond_from(
         &self,
-        view: &RangeView,
+        view: RangeView,
         is_empty: bool,
         max_bytes: usize,
-    ) -> Result<Option<RangeResponse>, PastError> {
+    ) -> Result<(Option<RangeResponse>, Option<ReadPermit>), PastError> {
         if is_empty {
-            return Ok(Some(RangeResponse::default()));
+            return Ok((Some(RangeResponse::default()), None));
         }
-        self.select(view.keys(self.visited_keys(), self.needs_values()), view.count()?, max_bytes)
+        let keys = view.keys(self.visited_keys(), self.needs_values());
+        let is_shared = |key: &KeyState| view.shares_value(key);
+        let response = self.select(keys, view.count()?, max_bytes, &view.hold(), is_shared)?;
+        let values = response.iter().flat_map(|it| &it.kvs).map(|it| it.value.len()).sum();
+        Ok((response, view.into_permit(values)))
     }
 
     /// Returns whether values are sent, or sorted.
@@ -178,88 +179,81 @@ impl Query {
     }
 
     /// Makes the response from the first keys of a range that has `count` in all.
-    fn select<E>(
+    fn select(
         &self,
-        keys: impl Iterator<Item = Result<KeyState, E>>,
+        keys: impl Iterator<Item = Result<KeyState, PastError>>,
         count: usize,
         max_bytes: usize,
-    ) -> Result<Option<RangeResponse>, E> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        hold: &Hold,
+        is_shared: impl Fn(&KeyState) -> bool,
+    ) -> Result<Option<RangeResponse>, PastError> {
+        // Each key with the memory that it takes.
+        let (mut found, mut bytes) = (Vec::<(KeyValue, usize)>::new(), 0);
+        let shorten = |found: &mut Vec<(KeyValue, usize)>, length: usize| {
+            if !self.is_sorted() {
+                found.sort_by(|left, right| self.compare(&left.0, &right.0));
+            }
+            hold.forget(found.drain(length.min(found.len())..).map(|(_, memory)| memory).sum());
+        };
         for next in keys {
             let next = next?;
             let revisions = next.revisions;
             if !self.modified.holds(revisions.modified) || !self.created.holds(revisions.created) {
                 continue;
             }
-            bytes += response_size(&next, self.keys_only);
+            let key = key_value(&next, !self.needs_values());
+            bytes += response_size(&key, self.keys_only);
             if bytes > max_bytes && found.len() < self.limit {
                 return Ok(None);
             }
-            found.push(next);
+            let own = if key.value.is_empty() || is_shared(&next) { 0 } else { key.value.len() };
+            let sorting = if self.is_sorted() { 0 } else { size_of_val(&key) };
+            let memory = KEY_BYTES + sorting + key.key.len() + own;
+            hold.add(memory)?;
+            if found.len() == found.capacity() && found.len() >= ResponseLimits::SMALL.keys {
+                // Twice the size would take much more than is counted.
+                found.reserve_exact(found.len() / 8);
+            }
+            found.push((key, memory));
             if self.is_sorted() && found.len() > self.limit {
                 break;
             }
             if found.len() / 2 > self.limit {
-                // The values of an old revision are in memory only for this request.
-                self.sort(&mut found);
-                found.truncate(self.limit + 1);
+                shorten(&mut found, self.limit + 1);
             }
         }
-        if !self.is_sorted() {
-            self.sort(&mut found);
-        }
         let more = found.len() > self.limit;
-        found.truncate(self.limit);
-        let bytes: usize = found.iter().map(|found| response_size(found, self.keys_only)).sum();
-        Ok((bytes <= max_bytes).then(|| {
-            let kvs = found.into_iter().map(|found| key_value(&found, self.keys_only)).collect();
-            RangeResponse { header: None, kvs, more, count: signed(count as u64) }
+        shorten(&mut found, self.limit);
+        let kvs: Vec<_> = found.into_iter().map(|(key, _)| self.as_sent(key)).collect();
+        let bytes: usize = kvs.iter().map(|key| response_size(key, false)).sum();
+        Ok((bytes <= max_bytes).then(|| RangeResponse {
+            header: None,
+            kvs,
+            more,
+            count: signed(count as u64),
         }))
     }
 
-    pub(super) fn sort(&self, found: &mut [KeyState]) {
-        let compare = |left: &KeyState, right: &KeyState| {
-            let (one, other) = (left.revisions, right.revisions);
-            match self.target {
-                SortTarget::Key => left.key.as_bytes().cmp(right.key.as_bytes()),
-                SortTarget::Version => one.version.cmp(&other.version),
-                SortTarget::Create => one.created.cmp(&other.created),
-                SortTarget::Mod => one.modified.cmp(&other.modified),
-                SortTarget::Value => left.value.as_bytes().cmp(right.value.as_bytes()),
-            }
+    /// Drops a value that was only needed for sorting.
+    pub(super) fn as_sent(&self, key: KeyValue) -> KeyValue {
+        if self.keys_only { KeyValue { value: Bytes::new(), ..key } } else { key }
+    }
+
+    pub(super) fn compare(&self, left: &KeyValue, right: &KeyValue) -> Ordering {
+        let order = match self.target {
+            SortTarget::Key => left.key.cmp(&right.key),
+            SortTarget::Version => left.version.cmp(&right.version),
+            SortTarget::Create => left.create_revision.cmp(&right.create_revision),
+            SortTarget::Mod => left.mod_revision.cmp(&right.mod_revision),
+            SortTarget::Value => left.value.cmp(&right.value),
         };
-        let is_descending = self.order == SortOrder::Descend;
-        let ordered = |order: Ordering| if is_descending { order.reverse() } else { order };
-        found.sort_by(|left, right| ordered(compare(left, right)));
+        if self.order == SortOrder::Descend { order.reverse() } else { order }
     }
 }
 
 /// Returns about how large a key is in a response.
-pub(super) fn response_size(found: &KeyState, keys_only: bool) -> usize {
-    32 + found.key.as_bytes().len() + if keys_only { 0 } else { found.value.len() }
-}
-
-/// Divides a response into parts of at most `max_bytes`, unless one key is larger. Protobuf joins the keys of
-/// messages that follow each other.
-pub(super) fn split(response: RangeResponse, max_bytes: usize) -> Vec<RangeResponse> {
-    if response.encoded_len() < response.kvs.len() * MIN_SPLIT_BYTES {
-        return vec![response];
-    }
-    let RangeResponse { header, kvs, more, count } = response;
-    let (mut parts, mut part) = (Vec::new(), RangeResponse { header, ..RangeResponse::default() });
-    let mut bytes = part.encoded_len();
-    for found in kvs {
-        // With its tag and its length.
-        let length = 6 + found.encoded_len();
-        if bytes + length > max_bytes {
-            parts.push(std::mem::take(&mut part));
-            bytes = 0;
-        }
-        part.kvs.push(found);
-        bytes += length;
-    }
-    parts.extend([part, RangeResponse { more, count, ..RangeResponse::default() }]);
-    parts
+pub(super) fn response_size(key: &KeyValue, keys_only: bool) -> usize {
+    32 + key.key.len() + if keys_only { 0 } else { key.value.len() }
 }
 
 /// Converts a key, and shares its value.
@@ -282,7 +276,6 @@ pub(super) fn signed(number: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::wire::ResponseHeader;
     use super::*;
 
     #[test]
@@ -296,20 +289,6 @@ mod tests {
         assert_eq!(range(b"/b", b"/a"), None);
         assert!(range_of(&[b'x'; 5000], b"").is_some_and(|range| range.is_one_key()));
         assert!(range(&[b'x'; 5000], &[b'y'; 5000]).is_some());
-    }
-
-    #[test]
-    fn parts_of_a_response_have_its_bytes() {
-        let found = |length| KeyValue { value: vec![7; length].into(), ..KeyValue::default() };
-        let kvs = [5000, 100, 100, 900, 0, 980].map(found).to_vec();
-        let header = Some(ResponseHeader { revision: 9, ..ResponseHeader::default() });
-        let whole = RangeResponse { header, kvs, more: true, count: 7 };
-        let parts = split(whole.clone(), 1000);
-        assert_eq!(parts.iter().map(|it| it.kvs.len()).collect::<Vec<_>>(), [0, 1, 2, 2, 1, 0]);
-        let bytes: Vec<_> = parts.iter().flat_map(RangeResponse::encode_to_vec).collect();
-        assert_eq!(bytes, whole.encode_to_vec());
-        let small = RangeResponse { kvs: vec![found(100); 100], ..whole };
-        assert_eq!(split(small, 1000).len(), 1);
     }
 
     #[test]

@@ -6,10 +6,10 @@ use futures_util::StreamExt as _;
 
 use super::kv::{header, read_lasting, read_now};
 use super::message::messages;
-use super::range::{Query, key_value, range_of, response_size, signed};
+use super::range::{KEY_BYTES, Query, key_value, range_of, response_size, signed};
 use super::wire::{RangeRequest, RangeResponse};
 use super::{DEFAULT_TIMEOUT, error};
-use crate::api::transport::grpc::Failure;
+use crate::api::transport::grpc::{Failure, NO_MEMORY};
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
 use crate::api::transport::slow_readers::RESPONSE_TIMEOUT;
@@ -48,7 +48,7 @@ async fn send_keys(
     let query = Query::of(request)?;
     let limit = query.streamed_keys()?;
     let revision = read_now(client, request, DEFAULT_TIMEOUT).await?.state.tree().revision();
-    let open = |view: RangeView| Ok((view.count()?, view.without_deadline()));
+    let open = |view: RangeView| Ok((view.count()?, view.lasting(RESPONSE_TIMEOUT)));
     let ((count, view), revision) =
         read_lasting(client, request, revision, DEFAULT_TIMEOUT, open).await?;
     let count = range_of(&request.key, &request.range_end).map_or(0, |_| count);
@@ -59,16 +59,17 @@ async fn send_keys(
             while bytes < MESSAGE_BYTES
                 && let Some(next) = keys.next().transpose()?
             {
+                let next = key_value(&next, !query.needs_values());
                 bytes += response_size(&next, request.keys_only);
                 part.push(next);
             }
             if !query.is_sorted() {
                 // As in etcd, a target without an order applies within each message.
-                query.sort(&mut part);
+                part.sort_by(|left, right| query.compare(left, right));
             }
             Ok::<_, PastError>((part, bytes))
         })?;
-        let is_last = bytes < MESSAGE_BYTES;
+        let (is_last, keys_in_part) = (bytes < MESSAGE_BYTES, part.len());
         let mut response = RangeResponse::default();
         if is_last {
             response.header = header(client, revision);
@@ -76,10 +77,14 @@ async fn send_keys(
             response.count = signed(count as u64);
         }
         let message = || {
-            let kvs = part.iter().map(|found| key_value(found, request.keys_only)).collect();
+            let kvs = part.into_iter().map(|key| query.as_sent(key)).collect();
             RangeStreamResponse { range_response: Some(RangeResponse { kvs, ..response }) }
         };
-        if !responses.send_large(bytes, message).await || is_last {
+        let (hold, memory) = (view.hold(), bytes + KEY_BYTES * keys_in_part);
+        hold.take(memory);
+        let is_read = hold.unless_ended(responses.send_large(bytes, message)).await;
+        hold.release(memory);
+        if !is_read.ok_or(NO_MEMORY)? || is_last {
             return Ok(());
         }
     }

@@ -12,6 +12,8 @@ use super::{DEFAULT_TIMEOUT, ETCD_VERSION};
 use crate::api::transport::grpc::{Code, Failure};
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
+use crate::memory::Hold;
+use crate::node::View;
 use crate::node::{Client, Freshness};
 use crate::storage::etcd_snapshot::SnapshotWriter;
 use crate::util::blocking::blocking;
@@ -21,6 +23,9 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// How long a snapshot waits for a majority.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long it waits for memory. Clients do not repeat it.
+const MEMORY_TIMEOUT: Duration = Duration::from_mins(1);
 
 const INCOMPLETE: Failure = Failure(Code::Internal, "the snapshot is incomplete");
 
@@ -42,13 +47,18 @@ pub(super) async fn snapshot(
     if client.require_root(Freshness::Linearizable, MAJORITY_TIMEOUT).await.is_err() {
         client.require_root(Freshness::Stale, DEFAULT_TIMEOUT).await?;
     }
-    let view = client.lasting_range(&KeyRange::all(), DEFAULT_TIMEOUT).await?;
+    let with_memory = |view: View| {
+        view.hold().add(view.tree.len() * SnapshotWriter::KEY_BYTES)?;
+        Ok(view)
+    };
+    let view = client.read_lasting(MEMORY_TIMEOUT, with_memory).await?;
+    client.permit_range(&KeyRange::all())?;
     let (access, quotas) = client.accounts_and_quotas();
     let send = move || {
         // All of it, since its permit limits the number of snapshots in progress.
         let view = view;
         let writer = SnapshotWriter::new(&view.tree, &access, &quotas, view.time)?;
-        let pieces = Pieces { responses, remaining: writer.database_bytes() };
+        let pieces = Pieces { responses, hold: view.hold(), remaining: writer.database_bytes() };
         writer.write(&mut BufWriter::with_capacity(PIECE_BYTES, pieces))
     };
     blocking(send).await.map_err(|_| INCOMPLETE)
@@ -57,6 +67,7 @@ pub(super) async fn snapshot(
 /// Sends what is written, and blocks until the client takes it.
 struct Pieces {
     responses: ResponseSender<SnapshotResponse>,
+    hold: Hold,
     remaining: u64,
 }
 
@@ -70,7 +81,8 @@ impl Write for Pieces {
             version: ETCD_VERSION.to_owned(),
         };
         // Each piece counts as large, so that the snapshot ends if the client stops reading.
-        let is_sent = Handle::current().block_on(self.responses.send_large(PIECE_BYTES, response));
+        let sent = self.hold.unless_ended(self.responses.send_large(PIECE_BYTES, response));
+        let is_sent = Handle::current().block_on(sent) == Some(true);
         if is_sent { Ok(piece.len()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
     }
 

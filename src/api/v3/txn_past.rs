@@ -85,6 +85,6 @@ async fn try_read(
 ) -> Result<(), Failure> {
     let Some(range) = range_of(&read.key, &read.range_end) else { return Ok(()) };
     let query = Query::of(read)?;
-    let respond = |view| query.respond_from(&view, false, ResponseLimits::LARGE.bytes).map(drop);
+    let respond = |view| query.respond_from(view, false, ResponseLimits::LARGE.bytes).map(drop);
     Ok(client.read_at_revision(revision, &range, timeout, respond).await?)
 }

@@ -11,15 +11,15 @@ use etcd_log::Revision;
 use etcd_projections::{KeyChange, KeyTree, StepResult, TxnResult};
 use prost::Message as _;
 
-use super::range::{Query, ResponseLimits, key_value, range_of, signed};
+use super::error;
+use super::range::{KEY_BYTES, Query, ResponseLimits, key_value, range_of, signed};
 use super::txn::past_revision;
 use super::wire::{
     DeleteRangeResponse, KeyValue, PutResponse, RangeRequest, RangeResponse, Request, Response,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
-use super::{Reply, error};
-use crate::api::transport::grpc::Failure;
-use crate::node::{Client, ReadPermit, TxnReceipt};
+use crate::api::transport::grpc::{Failure, NO_MEMORY};
+use crate::node::{Client, PastError, RangeView, ReadPermit, TxnReceipt, View};
 use crate::util::blocking::busy;
 
 /// Responds to the operations of a transaction one after the other.
@@ -44,9 +44,9 @@ impl<'r> Responder<'r> {
         Self { client, receipt, changes, written: 0, keys: None, timeout, permit: None, bytes: 0 }
     }
 
-    /// Returns a message with the permit that its parts have taken.
-    pub(super) fn reply<M>(self, message: M) -> Reply<M> {
-        Reply::large(message, self.permit)
+    /// Returns the permit that the parts of the response have taken.
+    pub(super) fn into_permit(self) -> Option<ReadPermit> {
+        self.permit
     }
 
     pub(super) async fn txn(
@@ -109,12 +109,21 @@ impl<'r> Responder<'r> {
         if !is_requested {
             return Ok(Vec::new());
         }
-        let before: Vec<_> =
-            self.changes[next].iter().filter_map(|change| change.before()).collect();
-        let bytes = before.iter().map(|it| 32 + it.key.as_bytes().len() + it.value.len()).sum();
+        let size = |change: &&KeyChange| {
+            let event = change.event();
+            event.change.prev().map_or(0, |value| 32 + event.key.as_bytes().len() + value.len())
+        };
+        let bytes = self.changes[next.clone()].iter().map(size).sum();
         self.count(bytes).await?;
-        let convert = || before.iter().map(|before| key_value(before, false)).collect();
-        Ok(busy(bytes > ResponseLimits::SMALL.bytes, convert))
+        if let Some(permit) = &self.permit {
+            // The values count as those of the commit.
+            let changes = self.changes[next.clone()].iter();
+            permit.hold.take(changes.map(|it| KEY_BYTES + it.event().key.as_bytes().len()).sum());
+        }
+        let before = self.changes[next].iter().filter_map(|change| change.before());
+        Ok(busy(bytes > ResponseLimits::SMALL.bytes, || {
+            before.map(|it| key_value(&it, false)).collect()
+        }))
     }
 
     async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
@@ -126,20 +135,36 @@ impl<'r> Responder<'r> {
             if revision == Some(before.revision()) { before.clone() } else { self.keys(before) };
         let small =
             past.is_none().then(|| query.respond(&tree, range.as_ref(), ResponseLimits::SMALL));
-        let response = if let Some(response) = small.flatten() {
-            response
-        } else {
-            self.take_permit().await?;
-            let bytes = ResponseLimits::LARGE.bytes.saturating_sub(self.bytes);
-            let limits = ResponseLimits { bytes, ..ResponseLimits::LARGE };
-            let response = match past.zip(range.as_ref()) {
-                Some((revision, range)) => {
-                    let respond = |view| query.respond_from(&view, false, bytes);
-                    self.client.read_at_revision(revision, range, self.timeout, respond).await?
-                }
-                None => busy(true, || query.respond(&tree, range.as_ref(), limits)),
-            };
-            response.ok_or(error::RESPONSE_TOO_LARGE)?
+        let response = match (small.flatten(), range) {
+            (Some(response), _) => response,
+            (None, None) => RangeResponse::default(),
+            (None, Some(range)) => {
+                // Calls that each hold a permit and wait for another would block each other.
+                let earlier = self.permit.take().map(ReadPermit::into_hold).unwrap_or_default();
+                let bytes = ResponseLimits::LARGE.bytes.saturating_sub(self.bytes);
+                let respond = |view| {
+                    query.respond_from(view, false, bytes).map_err(|error| match error {
+                        PastError::Shortage(shortage) => earlier.beside(shortage).into(),
+                        error => error,
+                    })
+                };
+                let reading = async {
+                    if let Some(revision) = past {
+                        return self
+                            .client
+                            .read_at_revision(revision, &range, self.timeout, respond)
+                            .await;
+                    }
+                    let view =
+                        |now: View| RangeView::current(now.with(tree.clone()), range.clone());
+                    self.client.read_lasting(self.timeout, |now| respond(view(now))).await
+                };
+                // Boxed: this is rare, and otherwise the future of each transaction would be larger.
+                let (response, permit) =
+                    Box::pin(earlier.unless_ended(reading)).await.ok_or(NO_MEMORY)??;
+                self.permit = permit.inspect(|permit| permit.hold.absorb(&earlier));
+                response.ok_or(error::RESPONSE_TOO_LARGE)?
+            }
         };
         self.count(response.encoded_len()).await?;
         Ok(RangeResponse { header: Some(self.header()), ..response })
@@ -163,12 +188,8 @@ impl<'r> Responder<'r> {
         if self.bytes > ResponseLimits::LARGE.bytes {
             return Err(error::RESPONSE_TOO_LARGE);
         }
-        if self.bytes > ResponseLimits::SMALL.bytes { self.take_permit().await } else { Ok(()) }
-    }
-
-    async fn take_permit(&mut self) -> Result<(), Failure> {
-        if self.permit.is_none() {
-            self.permit = self.client.large_permit(self.timeout).await?;
+        if self.bytes > ResponseLimits::SMALL.bytes && self.permit.is_none() {
+            self.permit = self.client.large_permit(0, self.timeout).await?;
         }
         Ok(())
     }

@@ -10,12 +10,10 @@
 //! even while the client of its stream takes no responses.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use etcd_log::{KeyRange, Revision};
 use futures_util::StreamExt as _;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::coop::consume_budget;
 use tokio::task::{AbortHandle, Id as TaskId, JoinError, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
@@ -30,8 +28,9 @@ use super::wire::{WatchCreateRequest, WatchRequest, WatchRequestUnion, WatchResp
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
+use crate::memory::{Pool, Reservation};
 use crate::node::{Client, RangeLookup, RangeWatch, WatchError};
-use crate::util::{memory, task};
+use crate::util::task;
 
 /// The id in responses that concern no watch.
 const NO_WATCH: i64 = -1;
@@ -39,15 +38,12 @@ const NO_WATCH: i64 = -1;
 /// After so many watches, the requests of the client get their turn.
 const MAX_TOGETHER: usize = 256;
 
-/// The watches of all clients. Each takes a few KiB, and all together an eighth of the memory.
-static WATCHES: LazyLock<Semaphore> = LazyLock::new(|| {
-    let max = usize::try_from(memory::limit() / 8 / (4 << 10)).unwrap_or(usize::MAX);
-    Semaphore::new(max.min(Semaphore::MAX_PERMITS))
-});
+/// The approximate memory for a watch.
+const WATCH_BYTES: usize = 4 << 10;
 
 /// Counts a watch, or a call that waits with one, until the result is dropped.
-pub(super) fn count_watch() -> Result<SemaphorePermit<'static>, Failure> {
-    WATCHES.try_acquire().map_err(|_| error::TOO_MANY_REQUESTS)
+pub(super) fn count_watch(client: &Client) -> Result<Reservation, Failure> {
+    client.memory().try_reserve(Pool::Watches, WATCH_BYTES).ok_or(error::TOO_MANY_REQUESTS)
 }
 
 /// Serves a stream of watches until the client ends it.
@@ -128,7 +124,7 @@ struct Watched {
     first: Revision,
     /// The last revision that the client was sent. It continues after that if the stream breaks.
     sent: Revision,
-    _permit: SemaphorePermit<'static>,
+    _memory: Reservation,
 }
 
 impl Watched {
@@ -192,7 +188,7 @@ impl WatchStream<'_> {
         let Some(range) = range_of(key, &request.range_end) else {
             return Ok(self.responses.send(refused(error::EMPTY_WATCH.to_owned())).await);
         };
-        let Ok(place) = count_watch() else {
+        let Ok(memory) = count_watch(self.client) else {
             return Ok(self.responses.send(refused(error::TOO_MANY_REQUESTS.to_string())).await);
         };
         let first = (first > 0).then_some(Revision(first));
@@ -232,7 +228,7 @@ impl WatchStream<'_> {
             waker: self.due.waker_of(id),
             wants_notice: false,
             sent: Revision(0),
-            _permit: place,
+            _memory: memory,
         };
         watched.waker.wake();
         self.watches.insert(id, watched);

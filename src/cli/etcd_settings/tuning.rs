@@ -89,7 +89,7 @@ impl TuningArgs {
     pub(super) fn apply(&self, options: &mut Options) -> Result<(), Contradiction> {
         // In etcd, 0 stands for the default, and a negative size for no quota.
         let quota = self.quota_backend_bytes.and_then(|bytes| u64::try_from(bytes).ok());
-        options.max_data_limit = quota.filter(|bytes| *bytes > 0 && options.data_limit.is_none());
+        options.quota = quota.filter(|bytes| *bytes > 0 && options.data_limit.is_none());
         options.of_etcd.auto_compaction = self.auto_compaction()?;
         for (flag, set, limit) in [
             ("--max-request-bytes", self.max_request_bytes, V3_REQUEST_BYTES),

@@ -30,7 +30,9 @@ fn start(
     let (start, disk) = (Checkpoint::empty(State::new(1)), DiskSpace::default());
     let events = open_events(dir, Position::default());
     let recording = Some(Arc::new(EventWriter::start(events.clone(), disk.clone()).unwrap()));
-    let publisher = published::channel(start.state.clone(), None).0.storing(recording.clone());
+    let publisher = published::channel(start.state.clone(), None, crate::memory::Memory::default())
+        .0
+        .storing(recording.clone());
     let store = CheckpointStore::new(dir.join("checkpoints"), 1);
     let stored = MachineStorage { log: MemoryLog::new(), checkpoints: store.clone(), disk };
     let distance = CheckpointDistance::Fixed(distance);

@@ -14,7 +14,9 @@ use tokio::time::sleep;
 use super::disk::{Disk, ScriptLog};
 use super::network::Network;
 use crate::consensus::{Environment, NodeIdentity, Timing};
+use crate::memory::Memory;
 use crate::metrics::Metrics;
+use crate::node::Limits;
 use crate::node::assemble::{self, NodeParts, StartPoint};
 use crate::retention;
 use crate::server::join::{Accepted, Applicant, join};
@@ -206,7 +208,8 @@ impl Host {
             clock_file: None,
             peer_auto_tls: None,
             backup_task: None,
-            data_limit: data_limit.unwrap_or(u64::MAX),
+            limits: Limits { footprint: data_limit.unwrap_or(u64::MAX), quota: None },
+            memory: Memory::of(16 << 30),
         }
     }
 }

@@ -17,7 +17,8 @@ fn view(test: &TestStore, range: &KeyRange, revision: Revision) -> Result<RangeV
     let newest = (test.state.position().event, test.state.tree().revision());
     let last = test.store.position_at_revision(revision, test.oldest(), newest).unwrap().event;
     let deadline = Deadline::after(Duration::from_hours(1));
-    RangeView::at(&test.store, View::of(&test.state), range.clone(), (revision, last), deadline)
+    let reader = Reader { events: test.store.clone(), hold: Hold::default(), deadline };
+    RangeView::at(reader, View::of(&test.state), range.clone(), (revision, last))
 }
 
 /// Returns the first keys of a range at an earlier revision, and the number of all.

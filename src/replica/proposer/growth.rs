@@ -5,7 +5,7 @@
 //! | adds nothing | always |
 //! | makes existing keys a little larger | up to a sixteenth above the limit |
 //! | adds more | while the footprint is below the limit, up to a sixteenth above it |
-//! | stages changes | while they and the footprint are at most a half above the limit |
+//! | stages changes | while they and the footprint are at most twice the limit |
 //!
 //! So writes are refused from the same footprint on at which the alarm is listed. Existing keys may
 //! still grow because Kubernetes adds a field to an object before it deletes it. Only the last
@@ -68,7 +68,7 @@ impl Growth {
                 });
             }
             Command::Lease { change: LeaseChange::Grant(_), .. } => {
-                return Self { bytes: 3 * ENTRY, creates: true };
+                return Self { bytes: 4 * ENTRY + State::LEASE_FOOTPRINT, creates: true };
             }
             // The others delete, move deadlines, or administer the cluster: an operator may have to log
             // in, or add a machine, to make room.
@@ -150,7 +150,7 @@ impl<'t> Writes<'t> {
         if matches!(lease, PutLease::Lease(_)) && found.as_ref().is_none_or(|it| it.lease.is_none())
         {
             // A key of the system names it, with up to three bytes for each of its own.
-            self.added.bytes += 2 * ENTRY + 2 * (64 + 3 * key_bytes);
+            self.added.bytes += 2 * ENTRY + State::LEASE_FOOTPRINT + 2 * (64 + 3 * key_bytes);
         }
         if found.is_none() {
             self.added.creates = true;
@@ -226,7 +226,7 @@ impl<'s> Room<'s> {
         let replaced = if part.after.is_none() { staged.bytes(&part.scope()) } else { 0 };
         let added: usize = part.changes.iter().map(RestoreChange::written_size).sum();
         let after = self.used + staged.total_bytes() - replaced + added as u64;
-        after <= self.limit.saturating_add(self.limit / 2)
+        after <= self.limit.saturating_mul(2)
     }
 }
 
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn commands_in_flight_count() {
         let state = state();
-        let (limit, new) = (state.footprint() + 2500, set("/c", 1000 - 386, 0));
+        let (limit, new) = (state.footprint() + 2500, set("/c", 1000 - 162, 0));
         for (in_flight, expected) in [(0, 3), (1000, 2), (2500, 0)] {
             let mut room = Room::new(&state, in_flight, limit, 1000);
             assert_eq!((0..10).filter(|_| room.take(&new)).count(), expected);

@@ -227,6 +227,11 @@ impl Proposer {
         self.queue.len()
     }
 
+    /// Returns their size in bytes.
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.queue.bytes()
+    }
+
     /// Returns the result of a command whose timeout has passed.
     fn timed_out(&self, ticket: Option<QueueTicket>) -> Result<Receipt, WriteError> {
         if ticket.is_some_and(|ticket| !ticket.cancel()) {
@@ -376,7 +381,7 @@ impl Task {
                 applied.gather(&mut self.waiting, &mut self.requests, BATCH_COMMANDS).await;
             }
         }
-        self.context.data_limits.log_usage(limit);
+        self.context.data_limits.log_usage();
     }
 
     /// Makes a batch. Its time never goes back, and does not advance so far that too many keys

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
+use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::keep_alive::is_renewal;
@@ -26,7 +27,7 @@ const MAX_QUEUED: usize = 16 << 10;
 
 /// The maximum number of queued bytes, encoded. Further requests wait, each holding its own body.
 /// This is a few times the largest request, so that one of them does not block all others.
-const MAX_QUEUED_BYTES: usize = 32 << 20;
+const MAX_QUEUED_BYTES: usize = MemoryPlan::WRITE_BYTES - MAX_SMALL_QUEUED_BYTES;
 
 /// The largest encoded size of a small request.
 pub(super) const SMALL_BYTES: usize = 16 << 10;
@@ -187,6 +188,13 @@ impl Queue {
     /// Returns the number of queued requests.
     pub(super) fn len(&self) -> usize {
         MAX_QUEUED - self.requests.capacity()
+    }
+
+    /// Returns the size of the commands that wait, or are being proposed.
+    pub(super) fn bytes(&self) -> usize {
+        MemoryPlan::WRITE_BYTES
+            - self.space.available_permits()
+            - self.small_space.available_permits()
     }
 
     async fn space(&self, bytes: usize, are_small: bool) -> OwnedSemaphorePermit {

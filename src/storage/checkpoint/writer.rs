@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use super::file::RING_BYTES;
 use super::schedule::{CheckpointDistance, Schedule};
 use super::{Checkpoint, CheckpointError, CheckpointFile, CheckpointStore};
+use crate::memory::{Hold, Memory};
 use crate::storage::events::EventWriter;
 use crate::storage::log_stream::LogSource;
 use crate::storage::machine_storage::MachineStorage;
@@ -27,7 +28,9 @@ const MAX_WAITING_BYTES: u64 = 8 << 20;
 
 /// A handle to the writer's task, which ends when the handle is dropped.
 pub struct CheckpointWriter {
-    queue: mpsc::Sender<Checkpoint>,
+    queue: mpsc::Sender<(Checkpoint, Hold)>,
+    /// Counts what a checkpoint keeps of the state; `None` if nothing else needs memory.
+    memory: Option<Memory>,
     /// How many checkpoints wait, or are being written.
     held: Arc<AtomicU64>,
     store: CheckpointStore,
@@ -53,12 +56,13 @@ impl CheckpointWriter {
         events: Option<Arc<EventWriter>>,
         written: impl Fn(&Checkpoint<Position>, &CheckpointFile) + Send + 'static,
     ) -> Self {
-        let (queue, mut waiting) = mpsc::channel::<Checkpoint>(1);
+        let (queue, mut waiting) = mpsc::channel::<(Checkpoint, Hold)>(1);
         let last_bytes = Arc::new(AtomicU64::new(newest_bytes(&stored)));
         let (bytes, log) = (Arc::clone(&last_bytes), stored.log.clone());
         let held = Arc::<AtomicU64>::default();
         let writer = Self {
             queue,
+            memory: None,
             held: Arc::clone(&held),
             store: stored.checkpoints.clone().with_disk(stored.disk.clone()),
             last_bytes,
@@ -69,7 +73,7 @@ impl CheckpointWriter {
             events: events.clone(),
         };
         task::spawn(async move {
-            while let Some(checkpoint) = waiting.recv().await {
+            while let Some((checkpoint, _hold)) = waiting.recv().await {
                 if let Some(events) = &events {
                     // A start from this checkpoint does not record earlier events again.
                     events.until_stored(checkpoint.state.position()).await;
@@ -91,6 +95,12 @@ impl CheckpointWriter {
             }
         });
         writer
+    }
+
+    /// Counts the values that are overwritten while a checkpoint is written as memory of the machine.
+    #[must_use]
+    pub fn using(self, memory: Memory) -> Self {
+        Self { memory: Some(memory), ..self }
     }
 
     /// Returns the distance between checkpoints.
@@ -153,7 +163,9 @@ impl CheckpointWriter {
                     return false;
                 }
                 self.held.fetch_add(1, Ordering::Relaxed);
-                permit.send(checkpoint);
+                let hold =
+                    self.memory.as_ref().map(|it| it.hold_for_checkpoint(checkpoint.state.tree()));
+                permit.send((checkpoint, hold.unwrap_or_default()));
                 true
             }
             Err(_) => false,

@@ -32,6 +32,9 @@ pub(crate) struct SnapshotWriter<'t> {
 }
 
 impl<'t> SnapshotWriter<'t> {
+    /// The memory that it takes for each key, while they are sorted.
+    pub(crate) const KEY_BYTES: usize = 2 * size_of::<KeyRef<'_>>();
+
     /// Plans a snapshot. A key with a TTL of the v1 API gets a lease for what remains of it at `now`.
     pub(crate) fn new(
         tree: &'t KeyTree,
@@ -41,7 +44,8 @@ impl<'t> SnapshotWriter<'t> {
     ) -> io::Result<Self> {
         let lifetime = |id| Some((id, tree.leases().get(id)?.ttl.get()));
         let mut leases: BTreeMap<_, _> = tree.leases().ids().filter_map(lifetime).collect();
-        let mut keys: Vec<_> = tree.keys_in(&KeyRange::all()).collect();
+        let mut keys = Vec::with_capacity(tree.count(&KeyRange::all()));
+        keys.extend(tree.keys_in(&KeyRange::all()));
         keys.sort_by_key(|found| found.revisions.modified);
         let mut by_lifetime = BTreeMap::new();
         for found in keys.iter_mut().filter(|found| found.lease.is_none()) {

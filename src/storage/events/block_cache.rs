@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::decoded::DecodedBlock;
+use crate::memory::{Memory, Pool};
 use crate::util::lock::lock;
 
-/// The approximate limit, in bytes.
+/// The approximate limit on a large machine, in bytes.
 const MAX_BYTES: usize = 32 << 20;
 
 /// Whether a read goes through the cache.
@@ -42,6 +43,7 @@ struct Shared {
     /// That number at the last call of `evict_unused`.
     swept: u64,
     bytes: usize,
+    memory: Option<Memory>,
     #[cfg(test)]
     misses: usize,
 }
@@ -54,6 +56,11 @@ struct Cached {
 }
 
 impl BlockCache {
+    /// Keeps to its pool, and counts there.
+    pub(super) fn use_memory(&self, memory: &Memory) {
+        lock(&self.shared).memory = Some(memory.clone());
+    }
+
     /// Returns whether a block is cached, or being decoded.
     pub(super) fn contains(&self, id: BlockId) -> bool {
         lock(&self.shared).blocks.contains_key(&id)
@@ -115,8 +122,10 @@ impl Shared {
         let (Some(bytes), Some(cached)) = (bytes, self.blocks.get_mut(&id)) else {
             return self.evict(id);
         };
-        self.bytes = self.bytes + bytes - std::mem::replace(&mut cached.bytes, bytes);
-        while let Some(oldest) = self.by_use.values().next().filter(|_| self.bytes > MAX_BYTES) {
+        let replaced = std::mem::replace(&mut cached.bytes, bytes);
+        self.set_bytes(self.bytes + bytes - replaced);
+        let max = self.memory.as_ref().map_or(MAX_BYTES, |memory| memory.share(Pool::Blocks));
+        while let Some(oldest) = self.by_use.values().next().filter(|_| self.bytes > max) {
             self.evict(*oldest);
         }
     }
@@ -124,7 +133,14 @@ impl Shared {
     fn evict(&mut self, id: BlockId) {
         if let Some(cached) = self.blocks.remove(&id) {
             self.by_use.remove(&cached.used);
-            self.bytes -= cached.bytes;
+            self.set_bytes(self.bytes - cached.bytes);
+        }
+    }
+
+    fn set_bytes(&mut self, bytes: usize) {
+        self.bytes = bytes;
+        if let Some(memory) = &self.memory {
+            memory.measure(Pool::Blocks, bytes as u64);
         }
     }
 }

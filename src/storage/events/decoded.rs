@@ -9,7 +9,7 @@ use etcd_log::{KeyPath, KeyRange, Revision};
 use etcd_projections::Position;
 
 use super::decoding::{Entry, Malformed, Records};
-use super::index::Effect;
+use super::index::Impact;
 use super::record::Interest;
 
 /// The number of scans for a range after which the keys are sorted, which costs about as much.
@@ -37,8 +37,7 @@ pub(super) struct Head {
     pub(super) key: Option<KeyPath>,
     /// The revision after a change.
     pub(super) revision: Revision,
-    /// The effect of a change that clients of etcd v3 see.
-    pub(super) effect: Option<Effect>,
+    pub(super) impact: Impact,
 }
 
 impl DecodedBlock {
@@ -48,8 +47,8 @@ impl DecodedBlock {
         while records.left() > 0 {
             let start = raw.len() - records.left();
             let entry = records.next()?;
-            let (position, revision, effect) = (entry.position, entry.revision(), entry.effect());
-            heads.push(Head { start, position, key: entry.into_key(), revision, effect });
+            let (position, revision, impact) = (entry.position, entry.revision(), entry.impact());
+            heads.push(Head { start, position, key: entry.into_key(), revision, impact });
         }
         heads.shrink_to_fit();
         Ok(Self { raw, before, heads, scans: AtomicU32::new(0), by_key: OnceLock::new() })
@@ -76,6 +75,11 @@ impl DecodedBlock {
             Interest::All => (0..self.heads.len()).collect(),
             Interest::Below(top) => self.scan(|key| top.covers(key)),
             Interest::Range { range, .. } => self.within(range),
+            Interest::Refreshes(top) => {
+                let mut found = self.scan(|key| top.covers(key));
+                found.retain(|at| self.heads[*at].impact == Impact::Refresh);
+                found
+            }
         }
     }
 

@@ -4,16 +4,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use etcd_log::{Index, KeyPath, LogTime, Revision, Value, unpack};
-use etcd_projections::{
-    EventRevisions, KeyChange, Position, Refresh, TreeChange, TreeEvent, Undo, is_reserved,
-};
+use etcd_projections::{EventRevisions, KeyChange, Position, Refresh, TreeChange, TreeEvent, Undo};
 
 use super::encoding::{
     BY, CLIENT, COMMAND, DELETE, ERASED_PREV, ERASED_VALUE, EXPIRE, HAD_DEADLINE, HAD_VALUE,
     HAS_DEADLINE, IS_LATER, KIND, MACHINE, ORIGIN, PREVIOUS, RAW_PREV, RAW_VALUE, REFRESH,
     RESTORED, SET, SKIP, TAKES_INDEX, TICK,
 };
-use super::index::Effect;
+use super::index::{Effect, Impact};
 use super::origin::Origin;
 use super::record::{Record, RecordKind};
 use super::stored_revisions::{LEASES, REVISIONS, StoredRevisions, decode_leases};
@@ -226,14 +224,15 @@ impl<'a> Entry<'a> {
         self.revisions.revision
     }
 
-    /// Returns the effect of a change that clients of etcd v3 see.
-    pub(super) fn effect(&self) -> Option<Effect> {
-        let parts = self.parts().filter(|parts| !is_reserved(&parts.key))?;
+    /// Returns what it does to the tree of keys.
+    pub(super) fn impact(&self) -> Impact {
+        let Some(parts) = self.parts() else { return Impact::None };
         match parts.kind {
-            SET if parts.prev.is_none() => Some(Effect::Created),
-            SET => Some(Effect::Updated),
-            DELETE | EXPIRE => Some(Effect::Deleted),
-            _ => None,
+            SET if parts.prev.is_none() => Impact::File(Effect::Created, parts.undo.made),
+            SET => Impact::File(Effect::Updated, 0),
+            DELETE | EXPIRE => Impact::File(Effect::Deleted, 0),
+            REFRESH => Impact::Refresh,
+            _ => Impact::DeletedDirectory,
         }
     }
 

@@ -90,7 +90,9 @@ pub(crate) mod test_store;
 
 pub use file::{FIRST_FORMAT, FORMAT};
 pub use filler::EventFiller;
-pub use index::{ChangedKey, ChangedKeys, Effect, EventSpan, LookupError};
+pub use index::{
+    ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, KeyEvent, LookupError, Subject,
+};
 pub use origin::Origin;
 pub use reader::{Chunk, EventReader, Gap};
 pub use record::{Interest, Record, RecordKind};

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use etcd_log::{EventNumber, KeyPath, KeyRange, Revision};
-use etcd_projections::{KeyState, Position};
+use etcd_projections::{KeyChange, KeyState, Position, is_reserved};
 
 use super::block_cache::Caching;
 use super::blocks::OpenBlock;
-use super::index::{Effect, EventSpan};
+use super::index::{EventSpan, Impact};
 use super::pending::Batch;
+use super::record::{Record, RecordKind};
 use super::store::EventStore;
 
 /// Consecutive records.
@@ -33,18 +34,18 @@ impl StoredPart {
         }
     }
 
-    /// Visits the changes of a range that clients of etcd v3 see among some events, in order. Returns
+    /// Visits the changes of a range among some events, in order. Returns
     /// the event up to which it has looked.
     pub(super) fn visit_changes(
         &self,
         span: EventSpan,
         range: &KeyRange,
-        mut visit: impl FnMut(&KeyPath, EventNumber, Effect),
+        mut visit: impl FnMut(&KeyPath, EventNumber, Impact),
     ) -> EventNumber {
         let span = EventSpan { upto: span.upto.min(self.last_event()), ..span };
-        let mut visit = |key, position: Position, effect: Option<Effect>| {
-            if let (Some(key), Some(effect), true) = (key, effect, span.contains(position.event)) {
-                visit(key, position.event, effect);
+        let mut visit = |key, position: Position, impact| {
+            if let (Some(key), true) = (key, span.contains(position.event)) {
+                visit(key, position.event, impact);
             }
         };
         match self {
@@ -52,13 +53,13 @@ impl StoredPart {
                 let changes = batch.records().iter().filter_map(|record| record.change());
                 for change in changes.filter(|change| range.holds(&change.event().key)) {
                     let event = change.event();
-                    visit(Some(&event.key), event.position(), Effect::of(change));
+                    visit(Some(&event.key), event.position(), Impact::of(change));
                 }
             }
             Self::File(block, _) => {
                 for at in block.decoded.within(range) {
                     let head = &block.decoded.heads()[at];
-                    visit(head.key.as_ref(), head.position, head.effect);
+                    visit(head.key.as_ref(), head.position, head.impact);
                 }
             }
         }
@@ -95,16 +96,29 @@ impl EventStore {
     /// store, or has created the key. Unless `needs_value`, the value may be left empty.
     pub fn replaced_by(&self, number: EventNumber, needs_value: bool) -> Option<KeyState> {
         let mask = self.mask();
-        let part = self.part_with(number, Caching::Use)?;
-        let at = part.find(number);
-        let record = match &part {
-            StoredPart::Memory(batch) => batch.records()[at].clone(),
-            StoredPart::File(block, _) => self.record(block, at, needs_value)?,
-        };
+        let record = self.record_of(number, needs_value)?;
         let change = record.change()?;
         match mask.of_event(change.event()) {
             Some(erasure) => change.erase(&erasure.command, false).before(),
             None => change.before(),
+        }
+    }
+
+    /// Returns the change of an event; `None` if it is not in the store. Unless `needs_previous`, the previous
+    /// value may be left empty.
+    pub fn change(&self, number: EventNumber, needs_previous: bool) -> Option<KeyChange> {
+        let mask = self.mask();
+        let mut record = self.record_of(number, needs_previous)?;
+        self.hide(&mask, &mut record).ok()?;
+        if let RecordKind::Change(change) = record.kind { Some(change) } else { None }
+    }
+
+    fn record_of(&self, number: EventNumber, needs_previous: bool) -> Option<Record> {
+        let part = self.part_with(number, Caching::Use)?;
+        let at = part.find(number);
+        match &part {
+            StoredPart::Memory(batch) => Some(batch.records()[at].clone()),
+            StoredPart::File(block, _) => self.record(block, at, needs_previous),
         }
     }
 
@@ -161,7 +175,9 @@ impl EventStore {
             }
             StoredPart::File(block, _) => {
                 let head = &block.decoded.heads()[at];
-                (head.position, head.revision, head.effect.is_none())
+                let is_internal = !matches!(head.impact, Impact::File(..))
+                    || head.key.as_ref().is_some_and(is_reserved);
+                (head.position, head.revision, is_internal)
             }
         };
         Some(EventHead { position, revision, is_internal })

@@ -21,8 +21,9 @@ use super::BLOCK_RECORDS;
 use super::block::is_block;
 use super::encoding::weight;
 use super::record::Record;
+use crate::memory::{Memory, Pool, Reservation};
 
-/// The approximate limit of the backlog, in bytes.
+/// The approximate limit of the backlog on a large machine, in bytes.
 const MAX_BYTES: usize = 64 << 20;
 
 /// The consecutive records of one log entry.
@@ -77,6 +78,7 @@ pub(super) struct Pending {
     weight: usize,
     bytes: usize,
     max_bytes: usize,
+    reserved: Option<Reservation>,
     is_full: bool,
     /// Notified after each block that is stored.
     progress: watch::Sender<()>,
@@ -96,10 +98,29 @@ impl Pending {
             weight: 0,
             bytes: 0,
             max_bytes: MAX_BYTES,
+            reserved: None,
             is_full: false,
             progress: watch::Sender::default(),
             is_stalled: false,
             flush_request: false,
+        }
+    }
+
+    /// Keeps to its pool, and counts there.
+    pub(super) fn use_memory(&mut self, memory: &Memory) {
+        self.max_bytes = memory.share(Pool::PendingEvents);
+        self.reserved = Some(memory.take(Pool::PendingEvents, self.bytes));
+    }
+
+    /// Returns an empty buffer with the same limit, for a replay that starts at a position.
+    pub(super) fn for_replay(&self, position: Position) -> Self {
+        Self { max_bytes: self.max_bytes, ..Self::new(position) }
+    }
+
+    fn set_bytes(&mut self, bytes: usize) {
+        self.bytes = bytes;
+        if let Some(reserved) = &mut self.reserved {
+            reserved.set(bytes as u64);
         }
     }
 
@@ -131,7 +152,7 @@ impl Pending {
         }
         self.count += records.len();
         self.weight += weight;
-        self.bytes += bytes;
+        self.set_bytes(self.bytes + bytes);
         self.batches.push_back(Arc::new(Batch { before, after, records, weight, bytes }));
         true
     }
@@ -177,7 +198,7 @@ impl Pending {
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.after <= position) {
             self.count -= batch.records().len();
             self.weight -= batch.weight;
-            self.bytes -= batch.bytes;
+            self.set_bytes(self.bytes - batch.bytes);
         }
     }
 
@@ -186,7 +207,7 @@ impl Pending {
         while let Some(batch) = self.batches.pop_back_if(|batch| batch.after.index > index) {
             self.count -= batch.records().len();
             self.weight -= batch.weight;
-            self.bytes -= batch.bytes;
+            self.set_bytes(self.bytes - batch.bytes);
         }
     }
 

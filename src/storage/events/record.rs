@@ -29,11 +29,10 @@ pub struct Record {
     pub origin: Origin,
 }
 
-// A command may delete or restore all keys. Each then takes these at once, and about 256 bytes in the tree
-// and among the staged changes. The data limit leaves twice its footprint for that.
+// A command may delete or revert all keys. Each then takes these at once.
 const _: () = {
     let bytes = size_of::<TreeEvent>() + size_of::<KeyChange>() + size_of::<Record>();
-    assert!(bytes as u64 + 256 <= 2 * State::ENTRY_FOOTPRINT);
+    assert!(bytes as u64 <= crate::memory::CHANGE_BYTES);
 };
 
 /// The kinds of records.
@@ -150,6 +149,8 @@ pub enum Interest {
     All,
     /// The changes and refreshes at or below a key.
     Below(KeyPath),
+    /// The refreshes at or below a key.
+    Refreshes(KeyPath),
     /// The changes and refreshes in a range.
     Range {
         /// The range.
@@ -171,6 +172,7 @@ impl Interest {
     pub(super) fn directory(&self) -> Option<&KeyPath> {
         match self {
             Self::All => None,
+            Self::Refreshes(directory) => Some(directory).filter(|it| !it.is_top()),
             Self::Below(directory) | Self::Range { directory, .. } => Some(directory),
         }
     }
@@ -180,6 +182,9 @@ impl Interest {
         match self {
             Self::All => true,
             Self::Below(key) => record.event().is_some_and(|event| key.covers(&event.key)),
+            Self::Refreshes(key) => {
+                matches!(&record.kind, RecordKind::Refresh(it) if key.covers(&it.event().key))
+            }
             Self::Range { range, .. } => record.event().is_some_and(|it| range.holds(&it.key)),
         }
     }

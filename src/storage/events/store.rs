@@ -28,6 +28,7 @@ use super::pending::{Batch, NextBlock, Pending};
 use super::reader::EventReader;
 use super::record::{Interest, Record};
 use super::verified::VerifiedIndex;
+use crate::memory::Memory;
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
 use crate::util::lock::lock;
@@ -141,6 +142,12 @@ impl EventStore {
     /// Returns a store that records how long it takes to write each block.
     pub(crate) fn timed(self, write_times: Histogram) -> Self {
         Self { write_times: Some(write_times), ..self }
+    }
+
+    /// Lets its buffers keep to their pools.
+    pub(crate) fn use_memory(&self, memory: &Memory) {
+        self.pending().use_memory(memory);
+        self.cache.use_memory(memory);
     }
 
     /// Returns whether the store has no gap between a command and the newest record.
@@ -402,7 +409,8 @@ impl EventStore {
     /// Returns a store of the same files with its own pending records, for a replay that starts at
     /// a position.
     pub(super) fn for_replay(&self, position: Position) -> Self {
-        Self { pending: Arc::new(Mutex::new(Pending::new(position))), ..self.clone() }
+        let pending = self.pending().for_replay(position);
+        Self { pending: Arc::new(Mutex::new(pending)), ..self.clone() }
     }
 
     /// Locks the index of files. Hold it only briefly: readers wait for it.

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::error::KeyError;
 use super::lookup::never_existed;
 use super::write::Report;
-use crate::node::{RestoreQuery, Undone};
+use crate::node::{RevertQuery, Undone};
 use crate::tools::log::{DiffQuery, write_json_lines, write_net_change};
 use crate::util::printable::Printable;
 
@@ -56,15 +56,15 @@ impl fmt::Display for LeftAlone {
 /// If a key never existed, if the cluster rejects the request, or if no machine responds.
 pub async fn preview_revert(
     client: &mut Client,
-    query: &RestoreQuery,
+    query: &RevertQuery,
     shown: &DiffQuery,
     out: &mut dyn Write,
 ) -> Result<(), KeyError> {
     let response = send(client, query, true).await?;
     let permanent = response.header("x-etcd-permanent").parse().unwrap_or(0);
-    let is_empty = response.body.is_empty();
-    let mut lines = response.into_lines();
+    let (mut lines, mut is_empty) = (response.into_lines(), true);
     while let Some(line) = lines.next().await? {
+        is_empty = false;
         match serde_json::from_slice::<LeftAlone>(&line) {
             Ok(_) if shown.json => write_json_lines(out, &line)?,
             Ok(conflict) => writeln!(out, "{conflict}")?,
@@ -88,7 +88,7 @@ pub async fn preview_revert(
 /// As [`preview_revert`], or if there are conflicts. The other keys are reverted then.
 pub async fn revert(
     client: &mut Client,
-    query: &RestoreQuery,
+    query: &RevertQuery,
     (report, out): (Report, &mut dyn Write),
 ) -> Result<(), KeyError> {
     let response = send(client, query, false).await?;
@@ -123,16 +123,19 @@ pub async fn revert(
 /// Returns all conflicts after a revert. Its response lists only the first ones, and none for a retry.
 async fn remaining_conflicts(
     client: &mut Client,
-    query: &RestoreQuery,
+    query: &RevertQuery,
 ) -> Result<Vec<LeftAlone>, KeyError> {
-    let preview = send(client, &RestoreQuery { if_index: None, ..query.clone() }, true).await?;
-    let lines = preview.body.split(|byte| *byte == b'\n');
-    Ok(lines.filter_map(|line| serde_json::from_slice(line).ok()).collect())
+    let preview = send(client, &RevertQuery { if_index: None, ..query.clone() }, true).await?;
+    let (mut lines, mut conflicts) = (preview.into_lines(), Vec::new());
+    while let Some(line) = lines.next().await? {
+        conflicts.extend(serde_json::from_slice(&line).ok());
+    }
+    Ok(conflicts)
 }
 
 async fn send(
     client: &mut Client,
-    query: &RestoreQuery,
+    query: &RevertQuery,
     dry_run: bool,
 ) -> Result<Response, KeyError> {
     for key in &query.keys.subtrees {
@@ -140,8 +143,9 @@ async fn send(
             return Err(KeyError::NeverExisted(key.clone()));
         }
     }
-    let response =
-        client.send(request(query).query_some("dry_run", dry_run.then_some(true))).await?;
+    let request = request(query);
+    let request = if dry_run { request.query("dry_run", true).streamed() } else { request };
+    let response = client.send(request).await?;
     if response.is_ok() {
         Ok(response)
     } else {
@@ -150,7 +154,7 @@ async fn send(
 }
 
 /// Returns the request with only the fields that it needs: machines of earlier versions refuse others.
-fn request(query: &RestoreQuery) -> Request {
+fn request(query: &RevertQuery) -> Request {
     let (route, keys) = ("/v1/restore", &query.keys);
     let request = if let ([key], []) = (&*keys.subtrees, &*keys.patterns) {
         Request::for_key(Method::POST, route, key).query_some("all", key.is_top().then_some(true))
@@ -175,7 +179,7 @@ fn request(query: &RestoreQuery) -> Request {
 }
 
 /// Logs that nothing was found, since a pattern, a user or an index may be mistyped.
-fn warn_of_empty_selection(query: &RestoreQuery) {
+fn warn_of_empty_selection(query: &RevertQuery) {
     if query.whole_subtree().is_none() {
         tracing::warn!("nothing to revert: no change matches, or all are undone already");
     }

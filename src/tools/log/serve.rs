@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use super::ToolError;
 use crate::api::v1::frozen;
 use crate::util::accept::accept;
+use crate::util::blocking::busy;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -39,7 +40,7 @@ pub async fn serve(state: State, port: u16, out: &mut dyn Write) -> Result<(), T
         let state = Arc::clone(&state);
         let service = service_fn(move |request| {
             let state = Arc::clone(&state);
-            async move { Ok::<_, Infallible>(frozen::respond(&state, &request).await) }
+            async move { Ok::<_, Infallible>(busy(true, || frozen::respond(&state, &request))) }
         });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new());

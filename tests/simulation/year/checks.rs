@@ -11,6 +11,7 @@ use super::cluster::{Cluster, TIMEOUT};
 use super::host::{DISTANCE, SEGMENT};
 use super::model::{ALL, Model, PLAIN, key};
 use super::volume::{bytes_in, files_in, number_of, secrets_in};
+use crate::past::files_of;
 use crate::past::history_once;
 
 /// Reads the whole history of a machine, checks its contents, and returns its first write.
@@ -40,9 +41,10 @@ impl Year {
         let Some(index) = self.model.writes.get(write).map(|it| it.index) else { return };
         let tree = self.cluster.request(name, |client| async move {
             let at = PointInTime::Index(index);
-            match client.view_at(at, &key(PLAIN), Freshness::Linearizable, TIMEOUT).await {
+            match client.view_at(at, &key(PLAIN), Freshness::Linearizable, TIMEOUT, files_of).await
+            {
                 Err(PastError::Gone { .. }) => Ok(None),
-                view => view.map(|view| Some(view.tree)),
+                read => read.map(|(_, files)| Some(files)),
             }
         });
         self.model.release(self.cluster.setup, self.cluster.now());

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use etcd::backup::{BackupTask, BackupUrl};
 use etcd::consensus::{Environment, NodeIdentity, Timing};
+use etcd::memory::Memory;
 use etcd::metrics::Metrics;
+use etcd::node::Limits;
 use etcd::node::Node;
 use etcd::node::assemble::{self, NodeParts, StartPoint};
 use etcd::retention::Settings;
@@ -187,7 +189,8 @@ impl Host {
             events: Some(events.with_min_file_bytes(4 * MIB)),
             clock_file: Some(ClockFile::of(&self.data)),
             peer_auto_tls: None,
-            data_limit: u64::MAX,
+            limits: Limits { footprint: u64::MAX, quota: None },
+            memory: Memory::of(16 << 30),
         })
     }
 }

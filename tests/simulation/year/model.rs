@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Index, KeyPath, Retain, Value};
-use etcd_projections::{KeyTree, TreeEvent};
+use etcd_projections::TreeEvent;
 
 use super::cluster::Setup;
 use super::host::SEGMENT;
 use super::volume::number_of;
+use crate::past::Entries;
 
 /// All keys; those that are never erased; those that an operator erases; those with a retention by prefix.
 pub(super) const ALL: &str = "/year";
@@ -162,14 +163,14 @@ impl Model {
     }
 
     /// Checks the keys below [`PLAIN`] after a write.
-    pub(super) fn check_keys(&self, tree: &KeyTree, write: usize) {
+    pub(super) fn check_keys(&self, files: &Entries, write: usize) {
         let is_held =
             |it: &&Change| it.write <= write && it.replaced_by.is_none_or(|by| by > write);
         let held = self.changes.iter().filter(is_held);
         let plain: Vec<_> = held.filter(|it| it.key.as_str().starts_with(PLAIN)).collect();
-        assert_eq!(tree.files_below(&key(PLAIN)).count(), plain.len(), "after write {write}");
+        assert_eq!(files.len(), plain.len(), "after write {write}");
         for change in plain {
-            self.check_value(tree.value(&change.key).unwrap(), change, 0);
+            self.check_value(files[&change.key].value().unwrap(), change, 0);
         }
     }
 

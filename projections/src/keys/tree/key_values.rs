@@ -112,6 +112,11 @@ impl KeyTree {
     }
 }
 
+/// Returns the parts of a range that clients of etcd v3 see: without the keys of the system.
+pub fn client_ranges(range: &KeyRange) -> impl Iterator<Item = KeyRange> + use<> {
+    parts(range).map(|(start, end)| KeyRange::new(start, end).ok()).into_iter().flatten()
+}
+
 /// Returns the bounds of a range before the keys of the system, and after them. Each may be empty.
 fn parts(range: &KeyRange) -> [(&[u8], Option<&[u8]>); 2] {
     let [first, after] = SYSTEM_BOUNDS;

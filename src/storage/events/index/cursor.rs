@@ -5,8 +5,9 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::sync::Arc;
 
-use etcd_log::{EventNumber, KeyRange};
+use etcd_log::EventNumber;
 
+use super::keys::Bounds;
 use super::node::{Item, NodeReader};
 use super::run::{DamagedRun, Run};
 use super::{Effect, EventSpan};
@@ -22,7 +23,7 @@ pub(super) struct MergedCursor {
 
 impl MergedCursor {
     /// Moves to the first entry.
-    pub(super) fn new(parts: &[RunPart], range: &KeyRange) -> Result<Self, DamagedRun> {
+    pub(super) fn new(parts: &[RunPart], range: &Bounds) -> Result<Self, DamagedRun> {
         let mut cursors = BinaryHeap::new();
         for (run, span) in parts {
             let mut cursor = RunCursor {
@@ -32,7 +33,7 @@ impl MergedCursor {
                 range: range.clone(),
                 entry: (span.after, Effect::Updated),
             };
-            if cursor.advance(|key| key < range.start())? {
+            if cursor.advance(|key| *key < *range.start)? {
                 cursors.push(cursor);
             }
         }
@@ -49,10 +50,10 @@ impl MergedCursor {
         self.advance_lowest(|_| false)
     }
 
-    /// Moves past all entries up to a key, without reading the nodes that have only such entries.
-    pub(super) fn pass(&mut self, passed: &[u8]) -> Result<(), DamagedRun> {
-        while self.entry().is_some_and(|(key, ..)| key <= passed) {
-            self.advance_lowest(|key| key <= passed)?;
+    /// Moves past the entries whose keys are passed, without reading the nodes that have only such entries.
+    pub(super) fn pass(&mut self, is_passed: impl Fn(&[u8]) -> bool) -> Result<(), DamagedRun> {
+        while self.entry().is_some_and(|(key, ..)| is_passed(key)) {
+            self.advance_lowest(&is_passed)?;
         }
         Ok(())
     }
@@ -70,7 +71,7 @@ impl MergedCursor {
 struct RunCursor {
     run: Arc<Run>,
     span: EventSpan,
-    range: KeyRange,
+    range: Bounds,
     /// The nodes from the root down to the current entry.
     path: Vec<NodeReader>,
     entry: (EventNumber, Effect),
@@ -91,7 +92,7 @@ impl RunCursor {
             let is_wanted = self.span.overlaps(item.summary().span) && !is_passed(node.key());
             match item {
                 Item::Child(place, _) if is_wanted => self.path.push(self.run.node(place)?),
-                _ if self.range.end().is_some_and(|end| end <= node.key()) => break,
+                _ if *self.range.end <= *node.key() => break,
                 Item::Entry(event, effect) if is_wanted => {
                     self.entry = (event, effect);
                     return Ok(true);

@@ -7,6 +7,7 @@ use etcd_log::{EventNumber, IoError, KeyRange};
 use super::EventSpan;
 use super::builder::RunBuilder;
 use super::cursor::MergedCursor;
+use super::keys::{Bounds, FILE, text};
 use super::run::{self, DamagedRun, Run};
 use crate::storage::disk_space::DiskSpace;
 use crate::storage::events::block_cache::Caching;
@@ -97,16 +98,21 @@ impl EventStore {
             let Some(part) = self.part_with(rest.after.next(), Caching::Bypass) else {
                 return Ok(None);
             };
-            rest.after = part.visit_changes(rest, &KeyRange::all(), |key, event, effect| {
-                entries.push((key.clone(), event, effect));
+            rest.after = part.visit_changes(rest, &KeyRange::all(), |key, event, impact| {
+                impact.visit_entries(key, |first, key, effect| {
+                    entries.push((first, key.clone(), event, effect));
+                });
             });
         }
-        entries.sort_unstable_by(|(one, before, _), (other, after, _)| {
-            (one.as_bytes(), before).cmp(&(other.as_bytes(), after))
+        entries.sort_unstable_by(|one, other| {
+            (one.0, text(one.0, &one.1), one.2).cmp(&(other.0, text(other.0, &other.1), other.2))
         });
-        let mut builder = RunBuilder::create(&self.dir)?;
-        for (key, event, effect) in entries {
-            builder.push(key.as_bytes(), event, effect)?;
+        let (mut builder, mut joined) = (RunBuilder::create(&self.dir)?, Vec::new());
+        for (first, key, event, effect) in entries {
+            joined.clear();
+            joined.push(first);
+            joined.extend_from_slice(text(first, &key));
+            builder.push(&joined, event, effect)?;
         }
         builder.finish(self.cluster, span).map(Some)
     }
@@ -124,7 +130,8 @@ impl EventStore {
         let after = oldest.clamp(first.after, EventNumber(first.upto.0 - 1));
         let span = EventSpan { after, upto: last.upto };
         let parts: Vec<_> = runs.iter().map(|run| (Arc::clone(run), span)).collect();
-        let mut cursor = MergedCursor::new(&parts, &KeyRange::all()).map_err(MergeError::Read)?;
+        let mut cursor =
+            MergedCursor::new(&parts, &Bounds::from(FILE)).map_err(MergeError::Read)?;
         let mut builder = RunBuilder::create(&self.dir).map_err(MergeError::Write)?;
         let mut count = 0;
         while let Some((key, event, effect)) = cursor.entry() {

@@ -1,4 +1,4 @@
-//! The key index: which events have changed a key, or the keys of a range.
+//! The key index: which events have changed a key, the keys of a range, or a directory.
 //!
 //! A key at an earlier revision is what its first later change has replaced. Without such a change,
 //! it is what it is now. The index finds that change, so a read does not pay for all the others.
@@ -20,6 +20,7 @@
 mod builder;
 mod cursor;
 mod indexer;
+mod keys;
 mod lookup;
 mod node;
 mod run;
@@ -28,12 +29,12 @@ mod runs;
 use std::ops::Range;
 
 use etcd_log::EventNumber;
-use etcd_projections::{KeyChange, TreeChange};
 
-pub use lookup::{ChangedKey, ChangedKeys, LookupError};
+pub(super) use keys::Impact;
+pub use lookup::{ChangeCursor, ChangedKey, ChangedKeys, KeyEvent, LookupError, Subject};
 pub(super) use runs::Runs;
 
-/// What a change does to the existence of its key.
+/// What a change does to the existence of its key or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The key did not exist before.
@@ -45,16 +46,6 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// Returns the effect of a change; `None` if clients of etcd v3 do not see it.
-    pub(super) fn of(change: &KeyChange) -> Option<Self> {
-        let effect = match change.event().change {
-            TreeChange::Set { prev: None, .. } => Self::Created,
-            TreeChange::Set { .. } => Self::Updated,
-            _ => Self::Deleted,
-        };
-        (!change.is_internal()).then_some(effect)
-    }
-
     /// Returns by how much the number of keys grows.
     fn growth(self) -> i64 {
         match self {

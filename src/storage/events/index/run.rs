@@ -3,11 +3,12 @@
 //! ```text
 //! events/keys-3f1a94c07be2d581.index
 //!
-//! node │ node │ … │ root │ cluster │ span │ entries │ offset and length of the root │ sum │ etcdkey1
+//! node │ node │ … │ root │ cluster │ span │ entries │ offset and length of the root │ sum │ etcdkey2
 //!                            8        16       8                  16                   8       8
 //! ```
 //!
-//! Children precede their parents. A run without entries has a root of length 0.
+//! Children precede their parents. A run without entries has a root of length 0. Runs of format 1 lack
+//! directories and the keys of the system. They are removed like damaged ones, and made again.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -15,17 +16,18 @@ use std::path::{Path, PathBuf};
 #[cfg(test)]
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use etcd_log::{ClusterId, EventNumber, KeyRange};
+use etcd_log::{ClusterId, EventNumber};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::EventSpan;
+use super::keys::Bounds;
 use super::node::{Item, NodePlace, NodeReader};
 use crate::storage::events::block::u64_at;
 
 /// The extension of the files.
 pub(super) const EXTENSION: &str = "index";
 
-const END: &[u8; 8] = b"etcdkey1";
+const END: &[u8; 8] = b"etcdkey2";
 
 /// The length of the part after the root.
 const TRAILER: usize = 64;
@@ -113,7 +115,7 @@ impl Run {
 
     /// Returns by how much some events have increased the number of keys in a range. Reads only the
     /// nodes that a bound of the range or of the span divides, and none that only update keys.
-    pub(super) fn growth(&self, range: &KeyRange, span: EventSpan) -> Result<i64, DamagedRun> {
+    pub(super) fn growth(&self, range: &Bounds, span: EventSpan) -> Result<i64, DamagedRun> {
         self.root()?.map_or(Ok(0), |root| self.growth_below(root, false, range, span))
     }
 
@@ -122,15 +124,15 @@ impl Run {
         &self,
         mut node: NodeReader,
         mut has_begun: bool,
-        range: &KeyRange,
+        range: &Bounds,
         span: EventSpan,
     ) -> Result<i64, DamagedRun> {
         let mut growth = 0;
         while let Some(item) = node.next().map_err(|_| self.damaged())? {
-            if !has_begun && node.key() < range.start() {
+            if !has_begun && *node.key() < *range.start {
                 continue;
             }
-            let is_beyond = range.end().is_some_and(|end| end <= node.key());
+            let is_beyond = *range.end <= *node.key();
             growth += match item {
                 Item::Entry(event, effect) if !is_beyond && span.contains(event) => effect.growth(),
                 Item::Entry(..) => 0,

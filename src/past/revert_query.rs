@@ -1,4 +1,4 @@
-//! What a restore is asked to undo: which changes, of which keys.
+//! What a revert is asked to undo: which changes, of which keys.
 
 use etcd_log::{Index, KeyPath, RequestHash, UserName};
 use etcd_projections::is_reserved;
@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::moment::PointInTime;
 use crate::util::key_pattern::KeyPattern;
 
-/// What to restore.
+/// What to revert.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RestoreQuery {
+pub struct RevertQuery {
     /// The keys.
     pub keys: KeySelection,
     /// Their changes that are undone.
@@ -17,15 +17,15 @@ pub struct RestoreQuery {
     /// Whether only keys that are deleted now come back.
     pub only_deleted: bool,
     /// Fails if a key has changed after this command: any of a whole subtree, or else one that the
-    /// restore changes.
+    /// revert changes.
     pub if_index: Option<Index>,
-    /// The time to live of the restored keys.
+    /// The time to live of the reverted keys.
     pub ttl: TtlPolicy,
     /// Whether keys get their lease back, or its deadline if it has ended.
     pub leases: bool,
 }
 
-/// The keys of a restore, without those of the system.
+/// The keys of a revert, without those of the system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySelection {
     /// Keys, each with everything below it; [`KeyPath::top`] for all keys.
@@ -34,7 +34,7 @@ pub struct KeySelection {
     pub patterns: Vec<KeyPattern>,
 }
 
-/// The changes that a restore undoes.
+/// The changes that a revert undoes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Undone {
     /// Everything after a point in time, with expiries and refreshes.
@@ -50,7 +50,7 @@ pub enum Undone {
     },
 }
 
-/// The time to live of a restored key that had a deadline.
+/// The time to live of a reverted key that had a deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum TtlPolicy {
@@ -63,15 +63,15 @@ pub enum TtlPolicy {
     Drop,
 }
 
-impl RestoreQuery {
-    /// Returns the query that restores a key and everything below it to a point in time.
+impl RevertQuery {
+    /// Returns the query that reverts a key and everything below it to a point in time.
     pub fn of(key: KeyPath, at: PointInTime) -> Self {
         let keys = KeySelection { subtrees: vec![key], patterns: Vec::new() };
         let (undone, ttl) = (Undone::After(at), TtlPolicy::default());
         Self { keys, undone, only_deleted: false, if_index: None, ttl, leases: false }
     }
 
-    /// Returns the key, if this restores one whole subtree without leases. All other restores are
+    /// Returns the key, if this reverts one whole subtree without leases. All other reverts are
     /// *selective*, and need log format 9.
     pub(crate) fn whole_subtree(&self) -> Option<&KeyPath> {
         match (&*self.keys.subtrees, &*self.keys.patterns, &self.undone) {
@@ -167,7 +167,7 @@ mod tests {
     fn hash_covers_the_parameters_of_the_request() {
         let key = KeyPath::clean("/p").unwrap();
         let query = |at, if_index: Option<u64>, ttl| {
-            RestoreQuery { if_index: if_index.map(Index), ttl, ..RestoreQuery::of(key.clone(), at) }
+            RevertQuery { if_index: if_index.map(Index), ttl, ..RevertQuery::of(key.clone(), at) }
                 .hash()
         };
         let index = PointInTime::Index(Index(4));

@@ -1,32 +1,40 @@
-//! Writes the changes of a large restore into the log, in parts that delay no other write for long.
+//! Writes the changes of a large revert into the log, in parts that delay no other write for long.
 
 use etcd_log::{Command, Index, KeyPath, Restore, RestoreChange, Stage, StagedRestore, UserName};
 
 use super::deadline::Deadline;
 use super::error::PastError;
-use super::restore::RestoreTarget;
+use super::revert::RevertTarget;
+use super::revert_selection::KEY_BYTES;
+use crate::memory::Hold;
 use crate::replica::{Unavailable, WriteError, authored};
 
 /// The size at which a part is complete.
 const PART_BYTES: usize = 1 << 20;
 
-/// Stages the changes of a restore of a directory. Returns the command that makes them.
+/// Stages the changes of a revert of a directory. Returns the command that makes them.
 pub(super) async fn stage(
-    target: &impl RestoreTarget,
+    target: &impl RevertTarget,
     (scope, restore): (&KeyPath, Restore),
     by: Option<&UserName>,
-    deadline: Deadline,
+    (deadline, hold): (Deadline, &Hold),
 ) -> Result<StagedRestore, PastError> {
     let key = Some(scope.clone()).filter(|scope| !scope.is_top());
     let (mut changes, mut last) = (restore.changes.into_iter(), None::<Index>);
     while changes.len() > 0 {
         let part = Stage { key: key.clone(), after: last, changes: next_part(&mut changes).into() };
+        let value = |change: &RestoreChange| change.sets().map_or(0, |(value, _)| value.len());
+        let bytes =
+            part.changes.iter().map(|it| KEY_BYTES + it.key().as_bytes().len() + value(it)).sum();
         let command = authored(by.cloned(), Command::Stage(part));
         let commit = match target.propose(command, deadline.left()).await {
             // Whatever became of this part, no key has changed.
             Err(WriteError::Unknown) => return Err(Unavailable::Late.into()),
+            Err(WriteError::DataLimit) => return Err(PastError::NoRoomToStage),
             written => written?.commit,
         };
+        // The state has them now.
+        hold.release(bytes);
         match &commit.result {
             Ok(_) => last = Some(commit.position.index),
             Err(refusal) => return Err(PastError::Refused(refusal.clone())),

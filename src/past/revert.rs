@@ -1,7 +1,7 @@
-//! Restores: bring keys back to a past state, with one command.
+//! Reverts: bring keys back to a past state, with one command.
 //!
 //! ```text
-//! request ─▶ changes since then ─▶ changes meanwhile? ─▶ restore, based on command N ─▶ log
+//! request ─▶ changes since then ─▶ changes meanwhile? ─▶ revert, based on command N ─▶ log
 //!               ▲                     │ at these keys     │ refused: another command after N
 //!               └─────────────────────┴───────────────────┘
 //! ```
@@ -10,20 +10,20 @@
 //! command comes first. Under constant writes to other keys there is always another one. Therefore
 //! the events that arrived during the computation are checked, which is fast however long it took,
 //! and the leader updates the base of the command for those that follow (`proposer::rebase`). Only
-//! if an event affects the restored keys is the restore computed again. Keys without events since
-//! the point in time are not read. A refresh does not conflict with a restore: the key keeps the
+//! if an event affects the reverted keys is the revert computed again. Keys without events since
+//! the point in time are not read. A refresh does not conflict with a revert: the key keeps the
 //! deadline that was renewed meanwhile.
 //!
-//! That describes the restore of one whole subtree. A *selective* one (`restore_selection`) has a guard
+//! That describes the revert of one whole subtree. A *selective* one has a guard
 //! instead: the log refuses it only if one of the keys that it changes has changed meanwhile.
 //!
-//! The changes of a large restore are written first, in several commands (`restore_stages`). The last
+//! The changes of a large revert are written first, in several commands (`revert_stages`). The last
 //! command then takes the place of the single one.
 //!
-//! With a request id, a restore is idempotent. An earlier result is looked up before the
+//! With a request id, a revert is idempotent. An earlier result is looked up before the
 //! computation, and again if that fails: the current state says nothing about the earlier result.
 //!
-//! Values, deadlines and the absence of directories are restored. *Limit*: an empty directory does
+//! Values, deadlines and the absence of directories are reverted. *Limit*: an empty directory does
 //! not come back.
 //!
 //! *Time to live*: By default a key gets the time that it had left at that point in time. This is
@@ -34,47 +34,51 @@ use std::time::Duration;
 
 use etcd_log::{
     Command, IdempotentCommand, Index, KeyPath, LogId, LogTime, RequestHash, RequestId, Restore,
-    Revert, StagedRestore, UserName,
+    Revert, StagedRestore, UserName, Value,
 };
 use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
 
-use super::budget::Budget;
 use super::deadline::Deadline;
+use super::diff::NetChange;
 use super::error::PastError;
-use super::handle::{Past, Present};
+use super::handle::Past;
 use super::moment::{PointInTime, Reached};
-use super::net::{Diff, touched};
-use super::restore_key::Conflict;
-use super::restore_plan::{Plan, examined, plan};
-use super::restore_query::{RestoreQuery, Undone};
-use super::restore_selection::plan_selected;
-use super::restore_stages::stage;
-use crate::replica::{Unavailable, View, WriteError, authored, concerns};
+use super::reader::Reader;
+use super::revert_key::Conflict;
+use super::revert_plan::Plan;
+use super::revert_query::{RevertQuery, Undone};
+use super::revert_selection::plan;
+use super::revert_stages::stage;
+use crate::memory::Hold;
+use crate::replica::{ReadPermit, Unavailable, WriteError, authored, concerns};
 use crate::state::recent_commits::Receipt;
-use crate::storage::events::{EventStore, Interest, Record};
+use crate::storage::events::{EventStore, Interest};
 use crate::util::blocking::busy;
 
-/// The approximate size of the events to read at once.
-const CHUNK_BYTES: usize = 1 << 20;
-
-/// How many times a restore is computed again because of conflicting commands.
+/// How many times a revert is computed again because of conflicting commands.
 const TRIES: usize = 20;
 
-/// What a restore would do.
+/// What a revert would do.
 #[derive(Debug)]
 pub struct Preview {
-    /// The changes, from the current values to the restored ones.
-    pub diff: Diff,
+    /// The changes, from the current values to the reverted ones.
+    pub changes: Vec<NetChange>,
+    /// The position of the state that it would change.
+    pub position: Position,
+    /// The last entry applied to that; none before the first.
+    pub applied: Option<LogId>,
+    /// The read permit, held until the response is sent.
+    pub permit: Option<ReadPermit>,
     /// The number of keys that had a lease, and would never expire.
     pub permanent: usize,
     /// The keys that it would leave alone.
     pub conflicts: Vec<Conflict>,
 }
 
-/// The result of a restore.
+/// The result of a revert.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
-    /// The last command before the restored point in time.
+pub struct Reverted {
+    /// The last command before the reverted point in time.
     pub at: Index,
     /// The number of changed keys.
     pub changed: usize,
@@ -88,7 +92,7 @@ pub struct Restored {
     pub conflicts: Vec<Conflict>,
 }
 
-impl Restored {
+impl Reverted {
     fn again(first: &RequestRecord) -> Self {
         let (at, index) = (first.request.at.unwrap_or_default(), Some(first.index));
         let changed = usize::try_from(first.changed).unwrap_or(usize::MAX);
@@ -96,7 +100,7 @@ impl Restored {
     }
 }
 
-/// The request id of a restore, and what belongs to it.
+/// The request id of a revert, and what belongs to it.
 struct Once {
     id: RequestId,
     hash: RequestHash,
@@ -105,26 +109,26 @@ struct Once {
     by: Option<UserName>,
 }
 
-/// Adds the request id to a restore, if it has one.
+/// Adds the request id to a revert, if it has one.
 fn command_of(restore: Command, once: Option<&Once>) -> Command {
     let Some(Once { id, hash, since, .. }) = once else { return restore };
     let (id, hash, since) = (id.clone(), *hash, *since);
     Command::As(IdempotentCommand { id, hash, since, command: Box::new(restore) })
 }
 
-/// The computed changes of a restore.
-struct ComputedRestore {
+/// The computed changes of a revert.
+struct ComputedRevert {
     command: Command,
     /// The result if the command succeeds, without its index.
-    result: Restored,
+    result: Reverted,
     /// Whether it has no changes.
     is_empty: bool,
     /// Whether no event has affected the keys since the computation began.
     is_current: bool,
 }
 
-/// What a restore needs of the machine.
-pub trait RestoreTarget {
+/// What a revert needs of the machine.
+pub trait RevertTarget {
     /// Waits until this machine has applied every write that was answered.
     fn catch_up(&self, timeout: Duration) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
@@ -136,53 +140,51 @@ pub trait RestoreTarget {
     ) -> impl Future<Output = Result<Receipt, WriteError>> + Send;
 }
 
-/// A restore that was computed for a state.
+/// A revert that was computed for a state.
 struct Planned {
     plan: Plan,
     /// The position of that state.
     base: Position,
     /// The last entry applied to it; none before the first.
     applied: Option<LogId>,
-    /// The view of the past state, which keeps the permit.
-    view: View,
-    budget: Budget,
+    permit: Option<ReadPermit>,
 }
 
 impl Past {
-    /// Returns what a restore would change, without changing anything. A relative point in time
+    /// Returns what a revert would change, without changing anything. A relative point in time
     /// refers to `now`.
     ///
     /// # Errors
     ///
-    /// As [`Self::restore`].
-    pub(crate) async fn dry_restore(
+    /// As [`Self::revert`].
+    pub(crate) async fn preview_revert(
         &self,
-        query: RestoreQuery,
+        query: RevertQuery,
         now: LogTime,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
-        let Planned { plan, base, applied, view, .. } =
-            self.plan(&query, now, Deadline::after(timeout)).await?;
-        let diff = Diff { changes: plan.diff, position: base, applied, place: view.into_permit() };
-        Ok(Preview { diff, permanent: plan.permanent, conflicts: plan.conflicts })
+        let Planned { plan, base: position, applied, permit } =
+            self.plan(query, now, Deadline::after(timeout)).await?;
+        let Plan { diff: changes, permanent, conflicts, .. } = plan;
+        Ok(Preview { changes, position, applied, permit, permanent, conflicts })
     }
 
-    /// Restores keys; with a request id, only once. A relative point in
+    /// Reverts keys; with a request id, only once. A relative point in
     /// time refers to `now`, however many attempts it takes.
     ///
     /// # Errors
     ///
     /// If the point in time is in the future, or no longer kept; if it is a time before the first
-    /// command; if a key was changed after `if_index`; if the restore is too large; or if it cannot
+    /// command; if a key was changed after `if_index`; if the revert is too large; or if it cannot
     /// be written within `timeout`.
-    pub(crate) async fn restore(
+    pub(crate) async fn revert(
         &self,
-        target: &impl RestoreTarget,
-        (query, now): (RestoreQuery, LogTime),
+        target: &impl RevertTarget,
+        (query, now): (RevertQuery, LogTime),
         id: Option<RequestId>,
         by: Option<UserName>,
         timeout: Duration,
-    ) -> Result<Restored, PastError> {
+    ) -> Result<Reverted, PastError> {
         let (deadline, mut tried) = (Deadline::after(timeout), 0);
         let since = self.published.index();
         let once = id.map(|id| Once { id, hash: query.hash(), since, by: by.clone() });
@@ -194,10 +196,10 @@ impl Past {
                     return Ok(before);
                 }
             }
-            let ComputedRestore { command, result, is_empty, is_current } =
-                match self.compute_restore(target, (&query, now), by.as_ref(), deadline).await {
+            let ComputedRevert { command, result, is_empty, is_current } =
+                match self.compute_revert(target, (&query, now), by.as_ref(), deadline).await {
                     Ok(computed) => computed,
-                    // The restore may have succeeded meanwhile, which may have caused the error.
+                    // The revert may have succeeded meanwhile, which may have caused the error.
                     Err(error) => {
                         let Some(once) = &once else { return Err(error) };
                         if target.catch_up(deadline.left()).await.is_err() {
@@ -218,60 +220,61 @@ impl Past {
             match &commit.result {
                 Ok(_) => {
                     let changed = self.changed(once.as_ref()).unwrap_or(result.changed);
-                    return Ok(Restored { changed, index, ..result });
+                    return Ok(Reverted { changed, index, ..result });
                 }
                 Err(Refusal::Repeated(first)) => {
-                    return Ok(Restored::again(first));
+                    return Ok(Reverted::again(first));
                 }
                 Err(Refusal::Overtaken { .. } | Refusal::NotStaged(_)) if tried < TRIES => {}
                 Err(Refusal::NothingToDo) => {
-                    return Ok(Restored { changed: 0, index, ..result });
+                    return Ok(Reverted { changed: 0, index, ..result });
                 }
                 Err(refusal) => return Err(PastError::Refused(refusal.clone())),
             }
         }
     }
 
-    /// Returns the result of an earlier restore with the same request id.
-    fn done_before(&self, once: &Once) -> Result<Option<Restored>, PastError> {
+    /// Returns the result of an earlier revert with the same request id.
+    fn done_before(&self, once: &Once) -> Result<Option<Reverted>, PastError> {
         let Once { id, hash, by, .. } = once;
         let now = self.published.now();
         match now.state.requests().get(by.as_ref(), id, now.state.position().time) {
             None => Ok(None),
             Some(first) if first.request.hash.agrees_with(*hash) => {
-                Ok(Some(Restored::again(first)))
+                Ok(Some(Reverted::again(first)))
             }
             Some(_) => Err(PastError::Refused(Refusal::RequestIdUsed)),
         }
     }
 
     /// Returns the number of changed keys as a repeated request would: some may have expired before
-    /// the restore.
+    /// the revert.
     fn changed(&self, once: Option<&Once>) -> Option<usize> {
         let now = self.published.now();
         let Once { id, by, .. } = once?;
         let first = now.state.requests().get(by.as_ref(), id, now.state.position().time)?;
-        Some(Restored::again(first).changed)
+        Some(Reverted::again(first).changed)
     }
 
-    /// Computes the command of a restore for the current state, and stages its changes if they are many.
-    async fn compute_restore(
+    /// Computes the command of a revert for the current state, and stages its changes if they are many.
+    async fn compute_revert(
         &self,
-        target: &impl RestoreTarget,
-        (query, now): (&RestoreQuery, LogTime),
+        target: &impl RevertTarget,
+        (query, now): (&RevertQuery, LogTime),
         by: Option<&UserName>,
         deadline: Deadline,
-    ) -> Result<ComputedRestore, PastError> {
-        let Planned { plan, base, view, budget: _kept, .. } =
-            self.plan(query, now, deadline).await?;
+    ) -> Result<ComputedRevert, PastError> {
+        let Planned { plan, base, permit, .. } = self.plan(query.clone(), now, deadline).await?;
+        let hold = permit.map(ReadPermit::into_hold).unwrap_or_default();
         let Plan { command, guard, fits, diff, permanent, conflicts } = plan;
         let (at, changed, key) = (command.at, diff.len(), query.keys.scope());
         let result =
-            Restored { at, changed, index: None, is_repeated: false, permanent, conflicts };
-        busy(!fits, || drop((view, diff)));
+            Reverted { at, changed, index: None, is_repeated: false, permanent, conflicts };
+        busy(!fits, || drop(diff));
+        hold.keep_only(0);
         let is_empty = command.changes.is_empty();
         let mut command = if !fits {
-            let staged = stage(target, (&key, command), by, deadline).await?;
+            let staged = stage(target, (&key, command), by, (deadline, &hold)).await?;
             Command::RestoreStaged(StagedRestore { guard, ..staged })
         } else if let Some(guard) = guard {
             Command::Revert(Revert { at, base: base.index, guard, changes: command.changes })
@@ -279,12 +282,12 @@ impl Past {
             Command::Restore(command)
         };
         if is_empty || guard.is_some() {
-            return Ok(ComputedRestore { command, result, is_empty, is_current: true });
+            return Ok(ComputedRevert { command, result, is_empty, is_current: true });
         }
         let events = self.events.clone().ok_or(PastError::NoStore)?;
         let newest = self.published.position();
-        let looking =
-            deadline.within(move || is_untouched(&events, (base, newest), &key, deadline));
+        let reader = Reader { events, hold: Hold::default(), deadline };
+        let looking = deadline.within(move || is_untouched(&reader, (base, newest), &key));
         let is_current = looking.await?;
         if let Command::Restore(Restore { base, .. })
         | Command::RestoreStaged(StagedRestore { base, .. }) = &mut command
@@ -292,47 +295,34 @@ impl Past {
         {
             *base = newest.index;
         }
-        Ok(ComputedRestore { command, result, is_empty, is_current })
+        Ok(ComputedRevert { command, result, is_empty, is_current })
     }
 
-    /// Computes a restore for the current state, once the events since then are stored.
+    /// Computes a revert for the current state, once the events since then are stored.
     async fn plan(
         &self,
-        query: &RestoreQuery,
+        query: RevertQuery,
         now: LogTime,
         deadline: Deadline,
     ) -> Result<Planned, PastError> {
-        self.once_stored(deadline, || self.plan_stored(query.clone(), now, deadline)).await
-    }
-
-    async fn plan_stored(
-        &self,
-        query: RestoreQuery,
-        now: LogTime,
-        deadline: Deadline,
-    ) -> Result<Planned, PastError> {
-        let Present { events, view } = self.present(deadline).await?;
-        let (past, base, applied) = (self.clone(), view.position, view.applied);
-        let room = self.data_limit.saturating_sub(self.published.now().state.footprint());
-        let mut budget = Budget::of_restore(&self.large_turn, room);
-        let planning = deadline.within(move || {
-            let span = past.undone_span(&events, &query, Reached::new(base, now))?;
-            let (plan, view) = if query.whole_subtree().is_some() {
-                past.plan_from(&query, span.0, (&events, view), deadline, &mut budget)?
-            } else {
-                let now = (base, &view.tree);
-                (plan_selected(&events, (&query, span), now, deadline, &mut budget)?, view)
-            };
-            Ok(Planned { plan, base, applied, view, budget })
-        });
-        planning.await
+        self.look(deadline, move |past, reader, view| {
+            let (base, applied) = (view.position, view.applied);
+            let span = past.undone_span(&reader.events, &query, Reached::new(base, now))?;
+            if let Some((key, index)) = query.whole_subtree().zip(query.if_index) {
+                past.check_unchanged(&reader.events, (index, base), key, deadline)?;
+            }
+            let plan = plan(&reader, (&query, span), (base, &view.tree))?;
+            let current = plan.diff.iter().flat_map(|change| &change.from).map(Value::len).sum();
+            Ok(Planned { plan, base, applied, permit: view.into_permit(current) })
+        })
+        .await
     }
 
     /// Returns the positions before the first change that may be undone, and after the last.
     fn undone_span(
         &self,
         events: &EventStore,
-        query: &RestoreQuery,
+        query: &RevertQuery,
         reached: Reached,
     ) -> Result<(Position, Position), PastError> {
         let (from, to, by, begin) = match &query.undone {
@@ -360,25 +350,6 @@ impl Past {
         Ok((begin, end))
     }
 
-    fn plan_from(
-        &self,
-        query: &RestoreQuery,
-        then: Position,
-        (events, view): (&EventStore, View),
-        deadline: Deadline,
-        budget: &mut Budget,
-    ) -> Result<(Plan, View), PastError> {
-        let (now, base, key) = (view.tree.clone(), view.position, query.keys.scope());
-        if let Some(index) = query.if_index {
-            self.check_unchanged(events, (index, base), &key, deadline)?;
-        }
-        let touched = touched(events, (then, base), &key, deadline, budget)?;
-        let examined = examined(&now, &key);
-        let view = self.take_back(events, view, then, &examined, deadline, budget)?;
-        let plan = plan(query, &touched, (then, &view.tree), (base, &now))?;
-        Ok((plan, view))
-    }
-
     /// Fails if a key has changed after a command, or if that is no longer known.
     fn check_unchanged(
         &self,
@@ -401,27 +372,15 @@ impl Past {
     }
 }
 
-/// Returns whether no event between two positions affects the restore of a key.
+/// Returns whether no event between two positions affects the revert of a key.
 pub(super) fn is_untouched(
-    events: &EventStore,
-    (base, newest): (Position, Position),
+    reader: &Reader,
+    between: (Position, Position),
     key: &KeyPath,
-    deadline: Deadline,
 ) -> Result<bool, PastError> {
-    let mut reader = events.after(base, Interest::All);
-    let mut reached = base;
-    while reached < newest {
-        deadline.check()?;
-        let Some(chunk) = reader.next(CHUNK_BYTES)? else { break };
-        let since = chunk.stored.iter().take_while(|stored| stored.position <= newest);
-        let touches =
-            |stored: &Record| stored.change().is_some_and(|it| concerns(&it.event().key, key));
-        if since.into_iter().any(touches) {
-            return Ok(false);
-        }
-        reached = chunk.reached;
-    }
-    Ok(true)
+    reader.visit(between, Interest::All, |record| {
+        Ok(record.change().is_none_or(|change| !concerns(&change.event().key, key)))
+    })
 }
 
 /// Fails if a key has changed after a command, with that key and the command that changed it.

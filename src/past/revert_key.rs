@@ -1,12 +1,12 @@
-//! What a restore does to one key: the only place where an earlier value becomes a change.
+//! What a revert does to one key: the only place where an earlier value becomes a change.
 
 use etcd_log::{Index, KeyPath, LeaseId, LogTime, RestoreChange, Ttl, UserName, Value};
 use etcd_projections::{KeyState, KeyTree};
 
-use super::net::NetChange;
-use super::restore_query::{RestoreQuery, TtlPolicy};
+use super::diff::NetChange;
+use super::revert_query::{RevertQuery, TtlPolicy};
 
-/// A key that a restore leaves alone, although it has a change to undo.
+/// A key that a revert leaves alone, although it has a change to undo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     /// The key.
@@ -15,7 +15,7 @@ pub struct Conflict {
     pub reason: ConflictReason,
 }
 
-/// Why a restore leaves a key alone.
+/// Why a revert leaves a key alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConflictReason {
     /// A later command, which is not undone, has set or deleted it.
@@ -45,7 +45,7 @@ pub(super) struct Earlier {
 
 /// The change of a key that differs from the past.
 pub(super) struct KeyTarget {
-    /// The current value, and the restored one.
+    /// The current value, and the reverted one.
     pub(super) net: NetChange,
     ttl: Option<Ttl>,
     lease: Option<LeaseId>,
@@ -58,7 +58,7 @@ impl KeyTarget {
     pub(super) fn of(
         key: &KeyPath,
         earlier: Earlier,
-        query: &RestoreQuery,
+        query: &RevertQuery,
         (tree, time): (&KeyTree, LogTime),
     ) -> Result<Option<Self>, ConflictReason> {
         let (now, then) = (tree.key_ref(key), earlier.state);

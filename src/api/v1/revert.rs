@@ -1,4 +1,4 @@
-//! Restores and their previews.
+//! Reverts and their previews.
 //!
 //! ```text
 //! POST /v1/restore/P?at=3                       {"action":"RESTORE","key":"/p","at":3,"changed":2,"index":42}
@@ -23,27 +23,28 @@ use super::problem::Problem;
 use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::Response;
+use crate::api::transport::slow_readers::{RESPONSE_TIMEOUT, spawn_writer};
 use crate::node::{
-    Client, Conflict, ConflictReason, Diff, PastError, Preview, RestoreQuery, RestoreTarget as _,
-    Restored, Undone,
+    Client, Conflict, ConflictReason, PastError, Preview, RevertQuery, RevertTarget as _, Reverted,
+    Undone,
 };
 
-/// The default timeout of a restore, which is enough for a million keys.
-const RESTORE_TIMEOUT: Duration = Duration::from_mins(1);
+/// The default timeout of a revert, which is enough for a million keys.
+const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The fields of a restore.
+/// The fields of a revert.
 const FIELDS: [&str; 14] = [
     "exact", "all", "key", "match", "at", "from", "to", "by", "deleted", "ttl", "leases",
     "if_index", "dry_run", "timeout",
 ];
 
-/// The number of conflicts that the result of a restore lists. A preview lists all.
+/// The number of conflicts that the result of a revert lists. A preview lists all.
 const MAX_CONFLICTS: usize = 1000;
 
 /// The number of keys of a preview that had a lease, and would never expire.
 const X_ETCD_PERMANENT: HeaderName = HeaderName::from_static("x-etcd-permanent");
 
-/// The result of a restore.
+/// The result of a revert.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ResultLine<'a> {
@@ -83,7 +84,7 @@ impl<'a> ConflictLine<'a> {
 }
 
 /// Undoes changes of keys, or shows what that would do.
-pub(super) async fn restore(
+pub(super) async fn revert(
     client: &Client,
     path: KeyPath,
     request: &mut ApiRequest,
@@ -96,15 +97,18 @@ pub(super) async fn restore(
     } else {
         // Without a majority, it fails as soon as any other request.
         client.catch_up(REQUEST_TIMEOUT).await?;
-        RESTORE_TIMEOUT
+        REVERT_TIMEOUT
     };
     let (key, undone) = (query.keys.scope().to_string(), query.undone.clone());
     let problem = |error| Problem::past(subject(&undone, &error), error);
     if fields.flag("dry_run")? {
-        return Ok(preview(client.dry_restore(query, timeout).await.map_err(problem)?, connection));
+        return Ok(preview(
+            client.preview_revert(query, timeout).await.map_err(problem)?,
+            connection,
+        ));
     }
-    let Restored { at, changed, index, is_repeated, permanent, conflicts } =
-        client.restore(query, id, timeout).await.map_err(problem)?;
+    let Reverted { at, changed, index, is_repeated, permanent, conflicts } =
+        client.revert(query, id, timeout).await.map_err(problem)?;
     let if_any = |count| (count > 0).then_some(count);
     let response = Response::json(to_vec(&ResultLine {
         action: "RESTORE",
@@ -119,7 +123,7 @@ pub(super) async fn restore(
     Ok(if is_repeated { response.replayed() } else { response })
 }
 
-fn query(path: KeyPath, fields: &Fields) -> Result<RestoreQuery, Problem> {
+fn query(path: KeyPath, fields: &Fields) -> Result<RevertQuery, Problem> {
     fields.allow_only(&FIELDS)?;
     let keys = fields.selection(path)?;
     if let Some(key) = keys.roots().into_iter().find(is_reserved) {
@@ -133,7 +137,7 @@ fn query(path: KeyPath, fields: &Fields) -> Result<RestoreQuery, Problem> {
         (None, None, None, None) => Err("Restore: At Required"),
         (None, None, ..) => Err("Restore: From Required"),
     };
-    Ok(RestoreQuery {
+    Ok(RevertQuery {
         keys,
         undone: undone.map_err(Problem::invalid)?,
         only_deleted: fields.flag("deleted")?,
@@ -156,11 +160,15 @@ fn subject(undone: &Undone, error: &PastError) -> &'static str {
 
 /// Streams the changes as a diff does, then the conflicts.
 fn preview(preview: Preview, connection: Arc<ConnectionState>) -> Response {
-    let Preview { diff: Diff { changes, position, applied, place }, permanent, conflicts } =
-        preview;
+    let Preview { changes, position, applied, permit, permanent, conflicts } = preview;
     let conflicts = conflicts.into_iter().map(|conflict| to_vec(&ConflictLine::of(&conflict)));
     let lines = changes.into_iter().map(|change| change_line(&change)).chain(conflicts);
     let permanent = (permanent > 0).then(|| HeaderValue::from(permanent));
-    let response = send_lines(lines, place, connection).read_at(position, applied);
+    let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
+    let pieces = spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| async move {
+        let _permit = permit;
+        send_lines(lines.map(Ok), &output).await
+    });
+    let response = Response::pieces(pieces).read_at(position, applied);
     response.with(X_ETCD_PERMANENT, permanent)
 }

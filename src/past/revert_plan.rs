@@ -1,20 +1,20 @@
-//! The changes of a restore: computed from the current and the past keys, without reading anything.
+//! The changes of a revert: computed from the current and the past keys, without reading anything.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use etcd_log::{Command, Index, KeyPath, LogFormat, Restore, RestoreChange, RevertGuard};
-use etcd_projections::{KeyState, KeyTree, Position, Refusal, is_reserved};
+use etcd_projections::{KeyTree, Position};
 
+use super::diff::NetChange;
 use super::error::PastError;
-use super::net::NetChange;
-use super::restore_key::{Conflict, Earlier, KeyTarget};
-use super::restore_query::RestoreQuery;
+use super::revert_key::{Conflict, Earlier, KeyTarget};
+use super::revert_query::RevertQuery;
 
-/// The command of a restore, and its net changes.
+/// The command of a revert, and its net changes.
 pub(super) struct Plan {
     pub(super) command: Restore,
-    /// The guard of a selective restore.
+    /// The guard of a selective revert.
     pub(super) guard: Option<RevertGuard>,
     /// Whether the log can hold it as it is, and not only in stages.
     pub(super) fits: bool,
@@ -24,40 +24,7 @@ pub(super) struct Plan {
     pub(super) conflicts: Vec<Conflict>,
 }
 
-/// Returns the key at and below which a plan needs the past: a file that is in the way, if there is one.
-pub(super) fn examined(now: &KeyTree, key: &KeyPath) -> KeyPath {
-    now.file_above(key).unwrap_or_else(|| key.clone())
-}
-
-/// Computes the changes that restore a key and everything below it, given the keys that were
-/// touched since, in order.
-pub(super) fn plan(
-    query: &RestoreQuery,
-    touched: &[KeyPath],
-    (then, tree): (Position, &KeyTree),
-    (base, now): (Position, &KeyTree),
-) -> Result<Plan, PastError> {
-    let (keys, top) = (touched.iter().filter(|key| !is_reserved(key)), query.keys.scope());
-    let mut planner = Planner::new(query, (base, now));
-    for key in keys.clone() {
-        let state = tree.key_ref(key).as_ref().map(KeyState::from);
-        planner.add(key, Earlier { state, time: then.time, lease_deadline: None, conflict: None });
-    }
-    // Clients of etcd v3 put keys below files. Such a key comes back below its file.
-    let blocks = |above: &KeyPath| top.is_clean() && tree.value(above).is_none();
-    if let Some(above) = now.file_above(&top).filter(blocks)
-        && planner.targets.iter().any(|target| target.value().is_some())
-    {
-        return Err(PastError::Refused(Refusal::NotADirectory(above)));
-    }
-    // Each new directory was created by writing a key below it, which may no longer exist.
-    let above = keys.flat_map(|key| {
-        std::iter::successors(key.parent(), KeyPath::parent).take_while(|it| top.covers(it))
-    });
-    planner.finish(then.index, above.filter(|it| now.is_directory(it) && !tree.is_directory(it)))
-}
-
-/// Returns whether a restore fits into one command. From log format 9 on, a larger one is staged.
+/// Returns whether a revert fits into one command. From log format 9 on, a larger one is staged.
 fn fits(restore: &Restore, format: LogFormat) -> Result<bool, PastError> {
     let (changes, can_stage) = (restore.changes.len(), format >= LogFormat::BYTES);
     let max = if can_stage { Command::MAX_CHANGES } else { Restore::MAX_CHANGES };
@@ -78,9 +45,9 @@ fn fits(restore: &Restore, format: LogFormat) -> Result<bool, PastError> {
     Ok(bytes <= Restore::MAX_BYTES)
 }
 
-/// Collects what a restore does to each key.
+/// Collects what a revert does to each key.
 pub(super) struct Planner<'a> {
-    query: &'a RestoreQuery,
+    query: &'a RevertQuery,
     base: Position,
     now: &'a KeyTree,
     targets: Vec<KeyTarget>,
@@ -88,11 +55,16 @@ pub(super) struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(query: &'a RestoreQuery, (base, now): (Position, &'a KeyTree)) -> Self {
-        Self { query, base, now, targets: Vec::new(), conflicts: Vec::new() }
+    /// Begins a plan for this many keys.
+    pub(super) fn new(
+        query: &'a RevertQuery,
+        (base, now): (Position, &'a KeyTree),
+        keys: usize,
+    ) -> Self {
+        Self { query, base, now, targets: Vec::with_capacity(keys), conflicts: Vec::new() }
     }
 
-    /// Adds the next key. Returns whether the restore changes it.
+    /// Adds the next key. Returns whether the revert changes it.
     pub(super) fn add(&mut self, key: &KeyPath, earlier: Earlier) -> bool {
         let before = self.targets.len();
         match KeyTarget::of(key, earlier, self.query, (self.now, self.base.time)) {
@@ -117,7 +89,8 @@ impl<'a> Planner<'a> {
         let mut deepest_first = BTreeSet::new();
         deepest_first.extend(directories.into_iter().map(|it| (Reverse(it.levels().count()), it)));
         let (sets, deletes): (Vec<_>, Vec<_>) = targets.iter().partition(|it| it.value().is_some());
-        let mut changes: Vec<_> = deletes.into_iter().map(KeyTarget::change).collect();
+        let mut changes = Vec::with_capacity(targets.len() + deepest_first.len());
+        changes.extend(deletes.into_iter().map(KeyTarget::change));
         changes.extend(deepest_first.into_iter().map(|(_, it)| RestoreChange::DeleteDir(it)));
         changes.extend(sets.into_iter().map(KeyTarget::change));
         let key =

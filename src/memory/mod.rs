@@ -1,0 +1,19 @@
+//! The memory of a machine: one plan that divides it into pools, and the account of what each uses.
+//!
+//! ```text
+//! │ data               │ copies                 │ reads │ requests │ … │ program │
+//!           └─ unused ─┴─────── spare ──────────┘ ◀── pools borrow here what exceeds their share
+//! ```
+//!
+//! What does not fit waits. What cannot wait is taken nevertheless, and readers are ended to make room for it.
+
+mod hold;
+mod ledger;
+mod limit;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+pub use hold::{Hold, Shortage};
+pub use ledger::{Memory, Reservation};
+pub use plan::{CHANGE_BYTES, MemoryPlan, Pool};

@@ -1,0 +1,124 @@
+//! The plan: the share of each pool, which follows from the memory of the machine alone. Sizes are in bytes.
+
+const MIB: u64 = 1 << 20;
+
+/// A smaller machine has the pools of this size, except for its data.
+pub(super) const MIN_MEMORY: u64 = 256 * MIB;
+
+/// The memory that one change takes until its event is in a file, besides its key and its values.
+pub const CHANGE_BYTES: u64 = 512;
+
+/// A use of memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pool {
+    /// Code, stacks, connections, and the cache of the log.
+    Program,
+    /// The keys and values: the footprint.
+    Data,
+    /// Earlier or other versions of them, which checkpoints, readers, replays and staged reverts hold.
+    Copies,
+    /// Large reads, and reads of the past.
+    Reads,
+    /// Commands that wait to be proposed.
+    Writes,
+    /// Results that are kept for retries.
+    Retries,
+    /// The watch ring.
+    Ring,
+    /// Events that are not in a file yet.
+    PendingEvents,
+    /// Decoded blocks of events.
+    Blocks,
+    /// Bodies of requests.
+    Requests,
+    /// The data of HTTP/2 requests that wait for those. That of HTTP/1 stays with the system.
+    WaitingRequests,
+    /// Encoded responses that are not sent yet.
+    Responses,
+    /// Watches of etcd v3.
+    Watches,
+    /// Events that were read for watches.
+    WatchEvents,
+    /// Recent commits, for the responses to writes and for streams of commits.
+    Commits,
+}
+
+impl Pool {
+    /// All pools, with their names in metrics.
+    pub const ALL: [(Self, &str); 15] = [
+        (Self::Program, "program"),
+        (Self::Data, "data"),
+        (Self::Copies, "copies"),
+        (Self::Reads, "reads"),
+        (Self::Writes, "writes"),
+        (Self::Retries, "retries"),
+        (Self::Ring, "ring"),
+        (Self::PendingEvents, "pending_events"),
+        (Self::Blocks, "blocks"),
+        (Self::Requests, "requests"),
+        (Self::WaitingRequests, "waiting_requests"),
+        (Self::Responses, "responses"),
+        (Self::Watches, "watches"),
+        (Self::WatchEvents, "watch_events"),
+        (Self::Commits, "commits"),
+    ];
+}
+
+/// How the memory of a machine is divided.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryPlan {
+    total: u64,
+    shares: [u64; Pool::ALL.len()],
+}
+
+impl MemoryPlan {
+    /// The share of [`Pool::Writes`], which the queue of the proposer divides.
+    pub const WRITE_BYTES: usize = 40 << 20;
+
+    /// Divides the memory of a machine.
+    pub fn of(total: u64) -> Self {
+        let memory = total.max(MIN_MEMORY);
+        // Twenty of these are an eighth of the memory, or what a small machine has left.
+        let unit = (memory / 8).max(80 * MIB) / 20;
+        let mut shares = Pool::ALL.map(|(pool, _)| match pool {
+            Pool::Program => 40 * MIB,
+            Pool::Data => (total.saturating_sub(192 * MIB) / 2).max(total / 8),
+            Pool::Copies => 0,
+            Pool::Reads => 3 * unit,
+            Pool::Writes => Self::WRITE_BYTES as u64,
+            Pool::Retries => etcd_projections::Requests::MAX_BYTES as u64,
+            Pool::Ring => (3 * unit).min(etcd_projections::WatchRing::MAX_BYTES as u64),
+            Pool::PendingEvents => (4 * unit).min(64 * MIB),
+            Pool::Blocks => (3 * unit).min(32 * MIB),
+            Pool::Requests => 2 * unit,
+            Pool::WaitingRequests | Pool::Watches => unit,
+            Pool::Responses | Pool::WatchEvents | Pool::Commits => unit.min(64 * MIB),
+        });
+        shares[Pool::Copies as usize] = memory - shares.iter().sum::<u64>();
+        Self { total, shares }
+    }
+
+    /// Returns the memory of the machine.
+    pub fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// Returns what a pool has for itself.
+    pub fn share(&self, pool: Pool) -> u64 {
+        self.shares[pool as usize]
+    }
+
+    /// Returns the most that a pool gets with what it borrows. Only readers can be ended, so the others must
+    /// leave some memory for data that is written later.
+    pub(super) fn max(&self, pool: Pool) -> u64 {
+        let memory = self.total.max(MIN_MEMORY);
+        match pool {
+            Pool::Reads => u64::MAX,
+            Pool::Requests => memory / 4,
+            Pool::WaitingRequests | Pool::Watches => memory / 8,
+            Pool::Responses => (memory / 16).clamp(64 * MIB, 1024 * MIB),
+            Pool::WatchEvents | Pool::Commits => 256 * MIB,
+            _ => self.share(pool),
+        }
+    }
+}
