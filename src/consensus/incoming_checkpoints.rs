@@ -25,7 +25,6 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::send_checkpoint::{PIECE_BYTES, PIECE_TIMEOUT};
 use super::types::SnapshotData;
-use crate::memory::Pool;
 use crate::peers::{FrameError, Incoming, PeerRefusal, ProgressTimeout};
 use crate::state::published::StateReader;
 use crate::storage::checkpoint::{CheckpointError, CheckpointFile, CheckpointStore};
@@ -203,8 +202,7 @@ impl IncomingCheckpoints {
         current: StateReader,
     ) -> Result<SnapshotData, ReceiveError> {
         let (store, file) = (self.store(), pending.file.clone());
-        let (path, memory) = (file.path.clone(), current.memory().clone());
-        let _copy = memory.take(Pool::Copies, memory.of_replay(&current.now().state));
+        let (path, _copy) = (file.path.clone(), current.count_copy());
         let checkpoint =
             blocking(move || store.read_mapped(&path, |item| current.share(item))).await?;
         let position = checkpoint.state.position();

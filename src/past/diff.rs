@@ -43,13 +43,6 @@ impl NetChange {
     fn size(&self) -> usize {
         self.key.as_bytes().len() + self.from.iter().chain(&self.to).map(Value::len).sum::<usize>()
     }
-
-    /// Returns the diff of the keys that were written, in the order of their bytes.
-    pub(crate) fn diff(written: impl Iterator<Item = Self>) -> Vec<Self> {
-        let mut changes: Vec<_> = written.filter(Self::differs).collect();
-        changes.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
-        changes
-    }
 }
 
 /// The changes at and below a key between two points in time.

@@ -287,7 +287,7 @@ impl<L: LogStorage> Eraser<L> {
             let now = published.now();
             (now.applied.unwrap_or_default().index, now.state.bookmark())
         };
-        let (done, _memory) = (self.progress().erasures, self.past.count_replay());
+        let (done, _memory) = (self.progress().erasures, published.count_copy());
         let redacting = self.work(move |stored, pace| {
             let MachineStorage { log, checkpoints, .. } = stored;
             checkpoints.refuse_before(pending.last())?;

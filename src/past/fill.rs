@@ -190,7 +190,7 @@ impl Past {
             return Ok(Filled::AsFarAsPossible);
         }
         let _writing = self.erasure.event_files.lock().await;
-        let _memory = self.count_replay();
+        let _memory = self.published.count_copy();
         let (this, wanted) = (self.clone(), part.clone());
         let start = blocking(move || this.start_of(&wanted)).await?;
         let Some(start) = start else { return Ok(Filled::AsFarAsPossible) };

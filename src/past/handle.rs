@@ -21,7 +21,7 @@ use super::reader::Reader;
 use super::watch::{Start, Watch};
 use crate::backup::BackupTask;
 use crate::consensus::Consensus;
-use crate::memory::{Hold, Pool, Reservation, Shortage};
+use crate::memory::{Hold, Shortage};
 use crate::peers::Peers;
 use crate::replica::{Permit, Shutdown, Unavailable, View, Views};
 use crate::state::filter::Filter;
@@ -190,12 +190,6 @@ impl Past {
             Cursor::Number(requested) => requested <= event,
         };
         (is_gone && !self.is_fetching()).then_some(index.next())
-    }
-
-    /// Counts the state of a replay that must not wait for readers.
-    pub(super) fn count_replay(&self) -> Reservation {
-        let memory = self.published.memory();
-        memory.take(Pool::Copies, memory.of_replay(&self.published.now().state))
     }
 
     /// Runs a request about the past on a thread that may block, as [`Self::once_stored`].

@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use super::filter::Filter;
 use super::recent_commits::{Receipt, RecentCommits, Ticket};
 use super::watch_hub::{Listener, WatchHub};
-use crate::memory::{Memory, Pool};
+use crate::memory::{Memory, Pool, Reservation};
 use crate::storage::events::{EventWriter, Record};
 
 /// A state, and the last entry applied to it.
@@ -208,6 +208,11 @@ impl StateReader {
     /// Returns the memory of the machine.
     pub fn memory(&self) -> &Memory {
         &self.memory
+    }
+
+    /// Counts a second state, that of a replay or a received checkpoint, which must not wait for readers.
+    pub(crate) fn count_copy(&self) -> Reservation {
+        self.memory.take(Pool::Copies, self.memory.of_replay(&self.now().state))
     }
 
     /// Returns the erasures, possibly those of a state that is about to be published.

@@ -78,7 +78,9 @@ pub fn diff(log: &LogPath, query: &DiffQuery, out: &mut dyn Write) -> Result<(),
         to: walk.state().tree().value(&key).cloned(),
         key,
     });
-    NetChange::diff(changes).iter().try_for_each(|change| write_change(change, query, out))
+    let mut changes: Vec<_> = changes.filter(NetChange::differs).collect();
+    changes.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
+    changes.iter().try_for_each(|change| write_change(change, query, out))
 }
 
 fn check_order(walk: &Walk, query: &DiffQuery, to: Option<Bound>) -> Result<(), ToolError> {
