@@ -199,8 +199,12 @@ mod tests {
             StoredSeries { destination: &*destination, folder: "series", drafts: drafts.path() };
         let fetched = BTreeMap::from([("1-9.sealed".to_owned(), Stamp::default())]);
         let upload = |is_interrupted: bool| {
-            let mut pace = Pace::new(|| None, move || is_interrupted);
-            series.store_changes("archive", &fetched, None, &mut pace)
+            series.store_changes(
+                "archive",
+                &fetched,
+                None,
+                &mut Pace::new(|| None, move || is_interrupted),
+            )
         };
         assert!(upload(true).is_err() && stored.exists());
         assert!(upload(false).is_ok() && !stored.exists(), "the pass has deleted it");

@@ -103,6 +103,12 @@ impl MemoryPlan {
         self.total
     }
 
+    /// Returns how many threads may block. Each has a stack of 2 MiB, which `ulimit` counts in full, and a busy
+    /// machine would start hundreds. There must be more than the 32 responses that can wait for their clients on one.
+    pub fn blocking_threads(&self) -> usize {
+        usize::try_from(self.total / (16 * MIB)).unwrap_or(usize::MAX).clamp(48, 512)
+    }
+
     /// Returns what a pool has for itself.
     pub fn share(&self, pool: Pool) -> u64 {
         self.shares[pool as usize]

@@ -116,10 +116,22 @@ impl Views {
         timeout: Duration,
     ) -> Result<View, Unavailable> {
         let (until, memory) = (Instant::now() + timeout, self.published.memory());
-        let slot = timeout_at(until, Arc::clone(&self.permits).acquire_owned()).await;
-        let slot = slot.ok().and_then(Result::ok).ok_or(Unavailable::Busy)?;
-        let reserved = memory.reserve(Pool::Reads, usize::try_from(bytes).unwrap_or(usize::MAX));
-        let reserved = timeout_at(until, reserved).await.map_err(|_| Unavailable::NoMemory)?;
+        let slot = async {
+            let slot = timeout_at(until, Arc::clone(&self.permits).acquire_owned()).await;
+            slot.ok().and_then(Result::ok).ok_or(Unavailable::Busy)
+        };
+        let reserved = async {
+            let reserved =
+                memory.reserve(Pool::Reads, usize::try_from(bytes).unwrap_or(usize::MAX));
+            timeout_at(until, reserved).await.map_err(|_| Unavailable::NoMemory)
+        };
+        // A read that waits for much memory must not keep small ones from beginning.
+        let (slot, reserved) = if bytes > Hold::BASE_BYTES as u64 {
+            let reserved = reserved.await?;
+            (slot.await?, reserved)
+        } else {
+            (slot.await?, reserved.await?)
+        };
         let now = self.published.now();
         let hold = memory.hold(now.state.tree(), reserved);
         Ok(self.view(&now, Some(ReadPermit { _slot: slot, hold })))

@@ -105,6 +105,7 @@ pub fn run(mut options: Options) -> Result<(), ServeError> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers())
+        .max_blocking_threads(Memory::default().plan().blocking_threads())
         .enable_all()
         .build()
         .map_err(system("start threads"))?;

@@ -343,7 +343,8 @@ impl ListingWriter<'_> {
         &mut self,
         mut each: impl FnMut(&KeyPath, &TreeEntry) -> bool,
     ) -> Result<bool, PastError> {
-        let is_search = self.listing.selection.search.is_some();
+        // The past is read while other tasks have another thread. Each such move may start one.
+        let is_search = self.listing.selection.search.is_some() && !self.view.is_past();
         busy(self.view.is_past(), || {
             for _ in 0..if is_search { SEARCHED_AT_ONCE } else { STEPS_AT_ONCE } {
                 let Some(step) = self.steps.next() else { return Ok(true) };
