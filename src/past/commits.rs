@@ -96,7 +96,10 @@ impl Past {
         let _permit = self.limits.replays.acquire().await;
         let memory = self.published.memory();
         let bytes = memory.of_replay(&self.published.now().state);
-        let _memory = memory.reserve(Pool::Reads, bytes).await;
+        // It must not wait for all memory: the commits that its own stream keeps have some.
+        let half = usize::try_from(memory.max_read() / 2).unwrap_or(usize::MAX);
+        let mut reserved = memory.reserve(Pool::Reads, bytes.min(half)).await;
+        reserved.set(bytes as u64);
         let (end, erased) = (next_entry(self.published.applied()), self.erased());
         let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
         let mut search = BookmarkSearch::new(after, state.state().bookmark());

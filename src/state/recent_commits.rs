@@ -17,7 +17,7 @@ use crate::util::lock::lock;
 /// for several round trips to the leader.
 const MAX_BYTES: usize = 256 << 20;
 
-/// The limit while the machine has no memory left.
+/// The limit while the machine has no memory left, or reads wait for some.
 const MIN_BYTES: usize = 32 << 20;
 
 /// Up to this many entries, one without commands evicts none: their commands may not have read them yet.
@@ -107,13 +107,17 @@ impl RecentCommits {
         buffer.entries.push_back(AppliedEntry { entry, before, receipts, bytes });
         // The last entry stays: its waiters have not read it yet.
         let kept = if has_commands { 1 } else { FEW_ENTRIES };
-        let max = if buffer.bytes > MIN_BYTES && buffer.memory.is_overdrawn() {
+        let max = if buffer.bytes > MIN_BYTES && is_short(&buffer.memory) {
             MIN_BYTES
         } else {
             MAX_BYTES
         };
         evict(buffer, |buffer| buffer.bytes > max && buffer.entries.len() > kept);
     }
+}
+
+fn is_short(memory: &Memory) -> bool {
+    memory.is_overdrawn() || memory.is_exhausted(Pool::Reads)
 }
 
 /// Evicts the oldest entries while `is_full`. Freeing them can take long, so that needs no lock.
