@@ -77,7 +77,10 @@ impl Limits {
             DataLimit { bytes: self.footprint, machine, used: footprint, max: self.footprint };
         let Some(quota) = self.quota else { return of_memory };
         let bytes = self.footprint.min(quota.saturating_add(footprint - size));
-        DataLimit { bytes, ..of_memory.fuller(DataLimit { used: size, max: quota, ..of_memory }) }
+        let of_quota = DataLimit { used: size, max: quota, ..of_memory };
+        // An empty store uses nothing of its quota, but has to show it.
+        let is_empty = size == 0 && quota < self.footprint;
+        DataLimit { bytes, ..if is_empty { of_quota } else { of_memory.fuller(of_quota) } }
     }
 }
 
