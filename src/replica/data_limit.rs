@@ -154,7 +154,7 @@ impl DataLimits {
         self.own.applied_to(&self.published.now().state, self.consensus.me())
     }
 
-    /// Returns what another machine is told. Earlier versions know no quota.
+    /// Returns the response to another machine. Earlier versions know no quota.
     pub(crate) fn response(&self) -> Response {
         if self.published.format() < QUOTAS {
             return Response::DataLimit { bytes: self.own().bytes, quota: None };
