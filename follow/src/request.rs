@@ -121,8 +121,7 @@ impl Request {
         Self { retry_for, ..self }
     }
 
-    /// Sets the maximum length of a response that is not streamed. The default of 64 MiB is enough for
-    /// the preview of the largest restore.
+    /// Sets the maximum length of a response that is not streamed. The default is 64 MiB.
     pub fn max_bytes(self, max_bytes: usize) -> Self {
         Self { max_bytes, ..self }
     }

@@ -78,6 +78,7 @@ pub use decide::txn::{compacted, holds};
 pub use etcd_log::Value;
 pub use keys::expiry::ExpiryIndex;
 pub use keys::lease_clock::LeaseClock;
+pub use keys::lease_offset::LeaseOffset;
 pub use keys::leases::{Lease, Leases};
 pub use keys::staged::{Staged, StagedPart};
 pub use keys::tree::{KeyRef, KeyTree, KeyedEntry, TreeEntry, client_ranges};

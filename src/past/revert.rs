@@ -110,10 +110,10 @@ struct Once {
 }
 
 /// Adds the request id to a revert, if it has one.
-fn command_of(restore: Command, once: Option<&Once>) -> Command {
-    let Some(Once { id, hash, since, .. }) = once else { return restore };
+fn command_of(revert: Command, once: Option<&Once>) -> Command {
+    let Some(Once { id, hash, since, .. }) = once else { return revert };
     let (id, hash, since) = (id.clone(), *hash, *since);
-    Command::As(IdempotentCommand { id, hash, since, command: Box::new(restore) })
+    Command::As(IdempotentCommand { id, hash, since, command: Box::new(revert) })
 }
 
 /// The computed changes of a revert.

@@ -25,8 +25,8 @@ pub(super) struct Plan {
 }
 
 /// Returns whether a revert fits into one command. From log format 9 on, a larger one is staged.
-fn fits(restore: &Restore, format: LogFormat) -> Result<bool, PastError> {
-    let (changes, can_stage) = (restore.changes.len(), format >= LogFormat::BYTES);
+fn fits(revert: &Restore, format: LogFormat) -> Result<bool, PastError> {
+    let (changes, can_stage) = (revert.changes.len(), format >= LogFormat::BYTES);
     let max = if can_stage { Command::MAX_CHANGES } else { Restore::MAX_CHANGES };
     if changes > max {
         return Err(PastError::TooLarge { what: "Changes", found: changes, max });
@@ -34,7 +34,7 @@ fn fits(restore: &Restore, format: LogFormat) -> Result<bool, PastError> {
     if changes > Restore::MAX_CHANGES {
         return Ok(false);
     }
-    let mut command = Command::Restore(restore.clone());
+    let mut command = Command::Restore(revert.clone());
     if !can_stage {
         command.encode_values();
     }

@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use etcd_log::{EventNumber, KeyPath, KeyRange, RevertGuard};
 use etcd_projections::{
-    Key, KeyChange, KeyRef, KeyState, KeyTree, Position, Refusal, TreeChange, lease_key,
+    Key, KeyChange, KeyRef, KeyState, KeyTree, LeaseOffset, Position, Refusal, TreeChange,
+    lease_key,
 };
 use itertools::Itertools as _;
 
@@ -251,7 +252,8 @@ impl Search<'_> {
     }
 }
 
-/// Gives each key whose lease has ended the deadline that the lease had: the one that its next event replaced.
+/// Gives each key whose lease has ended the deadline that the lease had: the one that its next event replaced, with the
+/// offset of that time.
 fn find_lease_deadlines<'s>(
     reader: &Reader,
     selected: impl Iterator<Item = &'s mut Selected>,
@@ -271,19 +273,28 @@ fn find_lease_deadlines<'s>(
     for keys in waiting.values_mut() {
         keys.sort_unstable_by_key(|(position, _)| std::cmp::Reverse(*position));
     }
-    let visited = reader.visit((first, base), Interest::Below(leases), |record| {
+    let (mut found, mut offsets, offset_key) = (Vec::new(), Vec::new(), LeaseOffset::key());
+    reader.visit((first, base), Interest::Below(leases), |record| {
         let replaced = match &record.kind {
+            RecordKind::Change(change) if change.event().key == offset_key => {
+                offsets.push((record.position, LeaseOffset::read(change.event().change.prev())));
+                None
+            }
             RecordKind::Change(change) => change.before().and_then(|lease| lease.deadline),
             RecordKind::Refresh(refresh) => refresh.undo().deadline,
             RecordKind::Command | RecordKind::Tick => None,
         };
         if let Some(keys) = replaced.and(record.event()).and_then(|it| waiting.get_mut(&it.key)) {
-            while let Some((_, earlier)) = keys.pop_if(|(position, _)| *position < record.position)
-            {
-                earlier.lease_deadline = replaced;
+            while let Some(key) = keys.pop_if(|(position, _)| *position < record.position) {
+                found.push((key, replaced));
             }
         }
         Ok(true)
-    });
-    visited.map(drop)
+    })?;
+    for ((position, earlier), recorded) in found {
+        let next = offsets.get(offsets.partition_point(|(changed, _)| *changed <= position));
+        let offset = next.map_or_else(|| LeaseOffset::of(now), |(_, replaced)| *replaced);
+        earlier.lease_deadline = recorded.map(|recorded| offset.deadline(recorded));
+    }
+    Ok(())
 }

@@ -15,12 +15,12 @@ const PART_BYTES: usize = 1 << 20;
 /// Stages the changes of a revert of a directory. Returns the command that makes them.
 pub(super) async fn stage(
     target: &impl RevertTarget,
-    (scope, restore): (&KeyPath, Restore),
+    (scope, revert): (&KeyPath, Restore),
     by: Option<&UserName>,
     (deadline, hold): (Deadline, &Hold),
 ) -> Result<StagedRestore, PastError> {
     let key = Some(scope.clone()).filter(|scope| !scope.is_top());
-    let (mut changes, mut last) = (restore.changes.into_iter(), None::<Index>);
+    let (mut changes, mut last) = (revert.changes.into_iter(), None::<Index>);
     while changes.len() > 0 {
         let part = Stage { key: key.clone(), after: last, changes: next_part(&mut changes).into() };
         let value = |change: &RestoreChange| change.sets().map_or(0, |(value, _)| value.len());
@@ -41,7 +41,7 @@ pub(super) async fn stage(
         }
     }
     let after = last.unwrap_or_default();
-    Ok(StagedRestore { key, at: restore.at, base: restore.base, after, guard: None, lag: 0 })
+    Ok(StagedRestore { key, at: revert.at, base: revert.base, after, guard: None, lag: 0 })
 }
 
 fn next_part(changes: &mut impl Iterator<Item = RestoreChange>) -> Vec<RestoreChange> {

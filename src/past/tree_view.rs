@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use etcd_log::{EventNumber, KeyPath, KeyRange, LeaseId, LogId, LogTime};
-use etcd_projections::{KeyTree, KeyedEntry, Position, TreeEntry, lease_key};
+use etcd_projections::{KeyTree, KeyedEntry, LeaseOffset, Position, TreeEntry, lease_key};
 use itertools::{Either, Itertools as _};
 
 use super::deadline::Deadline;
@@ -309,14 +309,10 @@ impl TreeView {
             deadline = first.map_or(deadline, |(_, earlier)| *earlier);
         }
         let lease = || replaced.map_or_else(|| self.now.tree.key_ref(&key)?.lease, |(_, it)| it);
-        if shows_leases && let Some(record) = lease().map(lease_key) {
-            // A view of the past below a directory has today's leases. One that is missing has ended since.
-            let ends = if self.key.covers(&record) {
-                self.file(&record, false)?.and_then(|it| it.deadline())
-            } else {
-                self.now.tree.entry(&record).and_then(TreeEntry::deadline)
-            };
-            deadline = deadline.into_iter().chain([ends.unwrap_or(self.time())]).min();
+        if shows_leases && let Some(lease) = lease() {
+            // One that is missing has ended since.
+            let ends = self.lease_deadline(lease)?.unwrap_or(self.time());
+            deadline = deadline.into_iter().chain([ends]).min();
         }
         if deadline != entry.deadline()
             && let TreeEntry::File { deadline: own, .. } = entry.to_mut()
@@ -324,6 +320,17 @@ impl TreeView {
             *own = deadline;
         }
         Ok(Some((key, entry)))
+    }
+
+    /// Returns when a lease ends. A view of the past below a directory has today's leases.
+    fn lease_deadline(&self, id: LeaseId) -> Result<Option<LogTime>, PastError> {
+        let key = lease_key(id);
+        if !self.key.covers(&key) {
+            return Ok(self.now.tree.leases().get(id).map(|lease| lease.deadline));
+        }
+        let offset = self.file(&LeaseOffset::key(), false)?;
+        let offset = LeaseOffset::read(offset.as_ref().and_then(TreeEntry::value));
+        Ok(self.file(&key, false)?.and_then(|it| Some(offset.deadline(it.deadline()?))))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Restores: the command that brings a key and everything below it back to an earlier state.
+//! The command that reverts a key and everything below it. It has the name under which it was released.
 //!
 //! ```text
 //! {"restore":{"key":"/a","at":3,"base":9,"changes":[{"delete":"/a/b"},{"set":{"key":"/a/d","value":"x"}}]}}

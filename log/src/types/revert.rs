@@ -1,4 +1,4 @@
-//! Reverts: restores of selected keys, which writes of other keys do not overtake (format 9).
+//! Reverts of selected keys, which writes of other keys do not overtake (format 9).
 //!
 //! ```text
 //! {"revert":{"at":3,"base":9,"guard":{"revision":7,"existing":1},"changes":[{"delete":"/a/b"}]}}

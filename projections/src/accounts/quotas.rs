@@ -155,8 +155,8 @@ impl Quotas {
         )
     }
 
-    /// Refuses the steps of a restore if they would exceed a quota.
-    pub(crate) fn permit_restore<'s>(
+    /// Refuses the steps of a revert if they would exceed a quota.
+    pub(crate) fn permit_revert<'s>(
         &self,
         tree: &KeyTree,
         steps: impl Iterator<Item = &'s RestoreChange> + Clone,

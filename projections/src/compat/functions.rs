@@ -59,8 +59,8 @@ pub fn decide<'c>(
 ) -> Result<Decided<'c>, Rejection> {
     Ok(match crate::decide::decide((tree, access), command, time, last)? {
         Decision::Change((key, change)) => Decided::Change(key, (&change).into()),
-        Decision::Stage(_) | Decision::RestoreStaged(_) | Decision::Erase(_) => Decided::Steps(&[]),
-        Decision::Restore(steps) => Decided::Steps(steps),
+        Decision::Stage(_) | Decision::RevertStaged(_) | Decision::Erase(_) => Decided::Steps(&[]),
+        Decision::Revert(steps) => Decided::Steps(steps),
         Decision::Accounts(AccountPlan { changes, secret }) => Decided::Accounts(AccountChanges {
             changes: changes.into_iter().map(to_text).collect(),
             secret,

@@ -4,7 +4,8 @@ use etcd_log::{KeyPath, LeaseChange, LeaseId, LeaseShift, LogFormat, LogTime};
 
 use super::Decision;
 use crate::keys::lease_clock::LeaseClock;
-use crate::keys::leases::{Lease, Leases};
+use crate::keys::lease_offset::LeaseOffset;
+use crate::keys::leases::{Lease, LeaseRecord, Leases};
 use crate::keys::tree::KeyTree;
 use crate::model::event::TreeChange;
 use crate::model::refusal::Refusal;
@@ -24,16 +25,18 @@ pub(super) fn decide_lease(
 ) -> Result<Decision<'static>, Refusal> {
     let leases = tree.leases();
     let is_full = leases.len() >= MAX_LEASES && tree.format() < UNBOUNDED;
-    match (change, leases.get(id)) {
+    match (change, leases.record(id)) {
         (LeaseChange::Grant(_), Some(_)) => Err(Refusal::LeaseExists(id)),
         (LeaseChange::Grant(_), None) if is_full => Err(Refusal::TooManyLeases),
         (LeaseChange::Grant(ttl), None) => Ok(Decision::Change(leases.start(id, ttl, time))),
         (_, None) => Err(Refusal::LeaseNotFound(id)),
         (LeaseChange::KeepAlive, Some(lease)) => {
+            let end = LeaseOffset::of(tree).recorded(time.plus_seconds(lease.ttl.get()));
             // The time of a batch can be behind the clock, and that of an earlier extension was not.
-            let deadline = lease.deadline.max(time.plus_seconds(lease.ttl.get()));
-            if leases.is_graced(id) {
-                return Ok(Decision::Change(leases.set(id, Lease { deadline, ..lease }, false)));
+            let deadline = lease.deadline.max(end);
+            if lease.is_graced {
+                let lease = LeaseRecord { deadline, is_graced: false, ..lease };
+                return Ok(Decision::Change(leases.set(id, lease)));
             }
             Ok(Decision::Refresh { key: lease_key(id), time, deadline })
         }
@@ -57,6 +60,9 @@ pub(super) fn extend_leases(
 }
 
 /// Returns the changes of a shift in a batch with this time.
+///
+/// The deadlines that result do not depend on the offset, which only saves changes. It is zero for as many
+/// leases as earlier formats allow, since programs of that time read the deadlines from the keys.
 pub(super) fn shift_leases(
     tree: &KeyTree,
     shift: LeaseShift,
@@ -71,18 +77,24 @@ pub(super) fn shift_leases(
         let deadline = u64::try_from(u128::from(after.shifted_to.0) + left);
         deadline.map_or(LogTime::MAX, LogTime).min(LogTime::MAX)
     };
-    let shifted = leases.ids().zip(0_u128..).filter_map(|(id, place)| {
-        let (lease, was_graced) = (leases.get(id)?, leases.is_graced(id));
+    let old_offset = LeaseOffset::of(tree);
+    let offset = if leases.len() > MAX_LEASES {
+        old_offset.moved(from, after.shifted_to)
+    } else {
+        LeaseOffset::default()
+    };
+    let shifted = leases.records().zip(0_u128..).filter_map(|((id, lease), place)| {
         // Their ends differ, so that they need not all end with one batch.
         let in_seconds =
             |seconds: u64| deadline_in(u128::from(seconds) * 1_000_000_000 + place, 10);
-        let left = lease.deadline.0.saturating_sub(from.0);
+        let left = old_offset.deadline(lease.deadline).0.saturating_sub(from.0);
         let moved = deadline_in(left.into(), before.pace()).min(in_seconds(lease.ttl.get()));
         let graced = in_seconds(shift.grace.min(lease.ttl.get()));
-        let gets_grace = shift.grace > 0 && !was_graced && graced > moved;
-        let deadline = if gets_grace { graced } else { moved };
-        (gets_grace || deadline != lease.deadline)
-            .then(|| leases.set(id, Lease { deadline, ..lease }, gets_grace || was_graced))
+        let gets_grace = shift.grace > 0 && !lease.is_graced && graced > moved;
+        let deadline = offset.recorded(if gets_grace { graced } else { moved });
+        let shifted = LeaseRecord { deadline, is_graced: gets_grace || lease.is_graced, ..lease };
+        (shifted != lease).then(|| leases.set(id, shifted))
     });
-    [tree.overwriting(shifted_key(), after.to_string())].into_iter().chain(shifted).collect()
+    let clock = tree.overwriting(shifted_key(), after.to_string());
+    [clock].into_iter().chain(offset.change(tree)).chain(shifted).collect()
 }

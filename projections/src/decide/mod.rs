@@ -53,11 +53,11 @@ pub(crate) enum Decision<'c> {
     /// It moves the deadline of a key or a lease, whose lifetime starts again at `time`.
     Refresh { key: KeyPath, time: LogTime, deadline: LogTime },
     /// It takes these steps, each decided after the one before it is applied ([`decide_step`]).
-    Restore(&'c [RestoreChange]),
-    /// It keeps changes for a later restore.
+    Revert(&'c [RestoreChange]),
+    /// It keeps changes for a later revert.
     Stage(&'c Stage),
     /// It takes the steps that were kept.
-    RestoreStaged(&'c StagedRestore),
+    RevertStaged(&'c StagedRestore),
     /// It executes a transaction.
     Txn(TxnPlan),
     /// It repeats changes of another store.
@@ -93,10 +93,10 @@ pub(crate) fn decide<'c>(
             compare(tree, key, prev_value.as_ref().map(Value::from).as_ref())?;
             Decision::Refresh { key: key.clone(), time, deadline: time.plus_seconds(ttl.get()) }
         }
-        // A restore is valid only directly after the command that its changes were computed from.
-        Command::Restore(restore) if restore.base == last => Decision::Restore(&restore.changes),
-        Command::RestoreStaged(restore) if restore.base == last || restore.guard.is_some() => {
-            Decision::RestoreStaged(restore)
+        // A revert is valid only directly after the command that its changes were computed from.
+        Command::Restore(revert) if revert.base == last => Decision::Revert(&revert.changes),
+        Command::RestoreStaged(revert) if revert.base == last || revert.guard.is_some() => {
+            Decision::RevertStaged(revert)
         }
         Command::Restore(Restore { base, .. })
         | Command::RestoreStaged(StagedRestore { base, .. }) => {
@@ -104,7 +104,7 @@ pub(crate) fn decide<'c>(
         }
         Command::Revert(revert) => {
             check_guard(tree, (revert.base, revert.guard), revert.changes.iter())?;
-            Decision::Restore(&revert.changes)
+            Decision::Revert(&revert.changes)
         }
         Command::Stage(stage) => Decision::Stage(stage),
         Command::As(asked) => decide((tree, access), &asked.command, time, last)?,
@@ -147,8 +147,8 @@ pub(crate) fn decide<'c>(
     })
 }
 
-/// Decides one change of a restore. Returns `None` if there is nothing to change, for example
-/// because the key has expired since the restore was computed.
+/// Decides one change of a revert. Returns `None` if there is nothing to change, for example
+/// because the key has expired since the revert was computed.
 pub(crate) fn decide_step(
     tree: &KeyTree,
     step: &RestoreChange,
@@ -292,7 +292,7 @@ fn delete_dir(tree: &KeyTree, key: &KeyPath) -> Result<(KeyPath, TreeChange), Re
 }
 
 /// Returns the deletions of a key and everything below it: each directory after its contents. There
-/// are only as many as one restore can undo.
+/// are only as many as one revert can undo.
 fn delete_tree(tree: &KeyTree, key: &KeyPath) -> Result<Vec<(KeyPath, TreeChange)>, Refusal> {
     if is_reserved(key) || key.is_root() {
         return Err(Refusal::Reserved(key.clone()));
@@ -303,7 +303,7 @@ fn delete_tree(tree: &KeyTree, key: &KeyPath) -> Result<Vec<(KeyPath, TreeChange
         waiting.push((key.clone(), &TreeEntry::Directory));
     }
     let max = max_changes(tree, Restore::MAX_CHANGES);
-    // Before format 9, the restore must fit into one command, with the key itself.
+    // Before format 9, the revert must fit into one command, with the key itself.
     let mut bytes = (tree.format() < LogFormat::BYTES)
         .then(|| RestoreChange::Delete(key.clone()).written_size());
     while let Some((found, node)) = waiting.pop() {
@@ -384,10 +384,10 @@ mod tests {
     use super::*;
     use crate::state::State;
 
-    /// A restore must be able to undo the deletion, so the size as JSON counts. A control character
+    /// A revert must be able to undo the deletion, so the size as JSON counts. A control character
     /// takes six bytes there.
     #[test]
-    fn directory_is_deleted_only_if_a_restore_can_bring_it_back() {
+    fn directory_is_deleted_only_if_a_revert_can_bring_it_back() {
         let key = |path: &str| KeyPath::clean(path).expect("a key");
         for (character, is_deleted) in [("x", true), ("\n", false)] {
             let (mut state, value) = (State::new(1), Arc::<str>::from(character.repeat(1 << 20)));

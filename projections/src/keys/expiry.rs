@@ -13,33 +13,40 @@
 
 use etcd_log::{KeyPath, LogTime};
 use imbl::{OrdMap, OrdSet};
+use itertools::Itertools as _;
 
+use super::lease_offset::LeaseOffset;
+use super::tree::KeyTree;
 use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
+use crate::model::system_keys::{LEASE_OFFSET_KEY, lease_of_key};
 
 /// The deadlines of keys, in order.
 #[derive(Clone, Debug, Default)]
 pub struct ExpiryIndex {
     pub(crate) position: Position,
     by_time: OrdSet<(LogTime, KeyPath)>,
+    /// The keys of leases are apart, since the offset moves them all.
+    leases_by_time: OrdSet<(LogTime, KeyPath)>,
+    lease_offset: LeaseOffset,
     by_key: OrdMap<KeyPath, LogTime>,
 }
 
 impl ExpiryIndex {
     /// Returns the earliest deadline and its key.
     pub fn next(&self) -> Option<(LogTime, &KeyPath)> {
-        self.by_time.get_min().map(|(deadline, key)| (*deadline, key))
+        let key = self.by_time.get_min().map(|(deadline, key)| (*deadline, key));
+        key.into_iter().chain(self.leases_by_time.get_min().map(|it| self.shifted(it))).min()
     }
 
     /// Returns the keys that are due at a time.
     pub(crate) fn due_keys(&self, time: LogTime) -> impl Iterator<Item = &KeyPath> {
-        let due = self.by_time.iter().take_while(move |(deadline, _)| *deadline <= time);
-        due.map(|(_, key)| key)
+        self.iter().take_while(move |(deadline, _)| *deadline <= time).map(|(_, key)| key)
     }
 
     /// Returns how many keys are due at a time, at most `max`.
     pub fn due(&self, time: LogTime, max: usize) -> usize {
-        self.by_time.iter().take(max).take_while(|(deadline, _)| *deadline <= time).count()
+        self.due_keys(time).take(max).count()
     }
 
     /// Returns the latest time up to `time` at which at most `max` keys are due. If several keys
@@ -55,32 +62,38 @@ impl ExpiryIndex {
         if self.due(time, max + 1) <= max {
             return time;
         }
-        self.by_time.iter().nth(max - 1).map_or(time, |(deadline, _)| *deadline)
+        self.iter().nth(max - 1).map_or(time, |(deadline, _)| deadline)
     }
 
     /// Returns all deadlines, the earliest first.
     pub fn iter(&self) -> impl Iterator<Item = (LogTime, &KeyPath)> {
-        self.by_time.iter().map(|(deadline, key)| (*deadline, key))
+        let keys = self.by_time.iter().map(|(deadline, key)| (*deadline, key));
+        keys.merge(self.leases_by_time.iter().map(|lease| self.shifted(lease)))
+    }
+
+    fn shifted<'k>(&self, (recorded, key): &'k (LogTime, KeyPath)) -> (LogTime, &'k KeyPath) {
+        (self.lease_offset.deadline(*recorded), key)
     }
 
     /// Returns the number of keys with a deadline.
     pub fn len(&self) -> usize {
-        self.by_time.len()
+        self.by_key.len()
     }
 
     /// Returns whether no key has a deadline.
     pub fn is_empty(&self) -> bool {
-        self.by_time.is_empty()
+        self.by_key.is_empty()
     }
 
-    /// Restores the index from its deadlines.
-    pub(crate) fn restore(
-        position: Position,
-        deadlines: impl IntoIterator<Item = (LogTime, KeyPath)>,
-    ) -> Self {
-        let mut index = Self { position, ..Self::default() };
-        for (deadline, key) in deadlines {
-            index.set(&key, Some(deadline));
+    /// Returns the index of a tree.
+    pub(crate) fn of(tree: &KeyTree) -> Self {
+        let mut index = Self {
+            position: tree.position,
+            lease_offset: LeaseOffset::of(tree),
+            ..Self::default()
+        };
+        for (key, file) in tree.files().filter(|(_, file)| file.node.deadline().is_some()) {
+            index.set(key, file.node.deadline());
         }
         index
     }
@@ -92,17 +105,26 @@ impl ExpiryIndex {
             None if self.by_key.is_empty() => None,
             None => self.by_key.remove(key),
         };
+        if before == deadline {
+            return;
+        }
+        let by_time =
+            if lease_of_key(key).is_some() { &mut self.leases_by_time } else { &mut self.by_time };
         if let Some(before) = before {
-            self.by_time.remove(&(before, key.clone()));
+            by_time.remove(&(before, key.clone()));
         }
         if let Some(deadline) = deadline {
-            self.by_time.insert((deadline, key.clone()));
+            by_time.insert((deadline, key.clone()));
         }
-        assert_eq!(self.by_time.len(), self.by_key.len(), "a key has one deadline: {key}");
+        let count = self.by_time.len() + self.leases_by_time.len();
+        assert_eq!(count, self.by_key.len(), "a key has one deadline: {key}");
     }
 
     /// Applies an event or a refresh.
     pub(crate) fn apply(&mut self, event: &TreeEvent) {
+        if event.key.as_bytes() == LEASE_OFFSET_KEY.as_bytes() {
+            self.lease_offset = LeaseOffset::read(event.change.value());
+        }
         match &event.change {
             TreeChange::Refresh { deadline } => self.set(&event.key, Some(*deadline)),
             TreeChange::Set { deadline, .. } => self.set(&event.key, *deadline),

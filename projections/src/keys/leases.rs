@@ -6,9 +6,10 @@
 
 use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Ttl};
 
+use super::lease_offset::LeaseOffset;
 use super::tree::{KeyTree, TreeEntry};
 use crate::model::event::TreeChange;
-use crate::model::system_keys::{attached_key, lease_key, leases_key};
+use crate::model::system_keys::{attached_key, lease_key, lease_of_key, leases_key};
 
 /// The end of the value of a lease that has had a grace since its last keep-alive.
 const GRACED: &str = " graced";
@@ -20,6 +21,28 @@ pub struct Lease {
     pub ttl: Ttl,
     /// The time at which it ends, as logged time.
     pub deadline: LogTime,
+}
+
+/// A lease as its key records it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LeaseRecord {
+    pub(crate) ttl: Ttl,
+    /// The deadline of the key, to which the [`LeaseOffset`] is added.
+    pub(crate) deadline: LogTime,
+    /// Whether it has had a grace since its last keep-alive.
+    pub(crate) is_graced: bool,
+}
+
+impl LeaseRecord {
+    fn read(entry: &TreeEntry) -> Option<Self> {
+        let (deadline, text) = (entry.deadline()?, entry.value()?.as_str()?);
+        let graced = text.strip_suffix(GRACED);
+        Some(Self {
+            ttl: graced.unwrap_or(text).parse().ok()?,
+            deadline,
+            is_graced: graced.is_some(),
+        })
+    }
 }
 
 /// The leases of a tree, and their keys.
@@ -38,23 +61,24 @@ impl KeyTree {
 impl<'t> Leases<'t> {
     /// Returns a lease; `None` if it does not exist.
     pub fn get(self, id: LeaseId) -> Option<Lease> {
-        match self.tree.entry(&lease_key(id))? {
-            TreeEntry::File { value, deadline: Some(deadline) } => {
-                let text = value.as_str()?;
-                let ttl = text.strip_suffix(GRACED).unwrap_or(text).parse().ok()?;
-                Some(Lease { ttl, deadline: *deadline })
-            }
-            TreeEntry::File { deadline: None, .. } | TreeEntry::Directory => None,
-        }
+        let LeaseRecord { ttl, deadline, .. } = self.record(id)?;
+        Some(Lease { ttl, deadline: LeaseOffset::of(self.tree).deadline(deadline) })
     }
 
     /// Returns the ids of all leases, sorted.
     pub fn ids(self) -> impl Iterator<Item = LeaseId> + use<'t> {
-        let mut last = None;
-        self.tree.entries_in(&leases_key()).filter_map(move |(key, _)| {
-            let id = key.name().parse().ok();
-            // One with keys is also a directory.
-            (std::mem::replace(&mut last, id) != id).then_some(id).flatten()
+        self.records().map(|(id, _)| id)
+    }
+
+    pub(crate) fn record(self, id: LeaseId) -> Option<LeaseRecord> {
+        LeaseRecord::read(self.tree.entry(&lease_key(id))?)
+    }
+
+    /// Returns all leases, sorted by id.
+    pub(crate) fn records(self) -> impl Iterator<Item = (LeaseId, LeaseRecord)> + use<'t> {
+        self.tree.files_below(&leases_key()).filter_map(|(key, entry)| {
+            let record = LeaseRecord::read(entry)?;
+            Some((lease_of_key(key)?, record))
         })
     }
 
@@ -96,22 +120,18 @@ impl<'t> Leases<'t> {
 
     /// Returns the change that creates a lease, or starts its lifetime again, at a time.
     pub(crate) fn start(self, id: LeaseId, ttl: Ttl, time: LogTime) -> (KeyPath, TreeChange) {
-        self.set(id, Lease { ttl, deadline: time.plus_seconds(ttl.get()) }, false)
+        let deadline = LeaseOffset::of(self.tree).recorded(time.plus_seconds(ttl.get()));
+        self.set(id, LeaseRecord { ttl, deadline, is_graced: false })
     }
 
     /// Returns the change that creates or replaces a lease.
-    pub(crate) fn set(self, id: LeaseId, lease: Lease, is_graced: bool) -> (KeyPath, TreeChange) {
-        let value = format!("{}{}", lease.ttl, if is_graced { GRACED } else { "" });
+    pub(crate) fn set(self, id: LeaseId, lease: LeaseRecord) -> (KeyPath, TreeChange) {
+        let value = format!("{}{}", lease.ttl, if lease.is_graced { GRACED } else { "" });
         let (key, mut change) = self.tree.overwriting(lease_key(id), value);
         if let TreeChange::Set { deadline, .. } = &mut change {
             *deadline = Some(lease.deadline);
         }
         (key, change)
-    }
-
-    /// Returns whether a lease has had a grace since its last keep-alive.
-    pub(crate) fn is_graced(self, id: LeaseId) -> bool {
-        self.tree.value(&lease_key(id)).is_some_and(|it| it.as_bytes().ends_with(GRACED.as_bytes()))
     }
 
     /// Returns the deletions of the keys of a lease, and of the lease itself if it exists.

@@ -4,6 +4,7 @@ mod attachments;
 mod directories;
 pub(crate) mod expiry;
 pub(crate) mod lease_clock;
+pub(crate) mod lease_offset;
 pub(crate) mod leases;
 pub(crate) mod revisions;
 pub(crate) mod sorted_map;

@@ -1,4 +1,4 @@
-//! The changes of large restores that wait for their last command.
+//! The changes of large reverts that wait for their last command.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ pub struct StagedPart {
     pub(crate) stage: Stage,
 }
 
-/// The parts of each restore, by its directory.
+/// The parts of each revert, by its directory.
 #[derive(Clone, Debug, Default)]
 pub struct Staged(OrdMap<KeyPath, Vector<Arc<StagedPart>>>);
 
-/// The parts of one restore, in order.
+/// The parts of one revert, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Parts(Vector<Arc<StagedPart>>);
 
@@ -80,7 +80,7 @@ impl Staged {
         self.0.remove(scope);
     }
 
-    /// Forgets the restores whose last part is too old.
+    /// Forgets the reverts whose last part is too old.
     pub(crate) fn forget_abandoned(&mut self, time: LogTime) {
         if self.0.is_empty() {
             return;
@@ -91,7 +91,7 @@ impl Staged {
         self.0 = kept.collect();
     }
 
-    /// Forgets the restores that may bring back what is erased.
+    /// Forgets the reverts that may bring back what is erased.
     pub(crate) fn erase(&mut self, erasure: &Erasure) {
         let is_covered = |part: &Arc<StagedPart>| {
             part.index <= erasure.upto.index

@@ -14,6 +14,7 @@
 //! ├─ joins               exists if machines must be added before they join
 //! ├─ leases/e1           the lease `e1`, with its lifetime in seconds
 //! │  └─ %2Fapp%2Fa       the key `/app/a` has this lease
+//! ├─ leases/offset       how far all leases are shifted beyond the deadlines of their keys
 //! ├─ machines
 //! │  ├─ node1            the machine `node1`
 //! │  └─ node2
@@ -54,6 +55,9 @@ const ALARMS_KEY: &str = "/_etcd/alarms";
 
 /// The directory with a key for each lease, which is also a directory.
 const LEASES_KEY: &str = "/_etcd/leases";
+
+/// The key with the offset of the leases.
+pub(crate) const LEASE_OFFSET_KEY: &str = "/_etcd/leases/offset";
 
 /// The directory with a key for each machine.
 const MACHINES_KEY: &str = "/_etcd/machines";

@@ -78,8 +78,8 @@ impl<'s> Fold<'s> {
     /// Removes the next due key, or lease with its keys; `None` if none is due.
     pub(super) fn expiry(mut self) -> Option<Commit> {
         let (tree, time) = (&self.state.tree, self.time);
-        let (deadline, key) = self.state.expiry.next().filter(|(deadline, _)| *deadline <= time)?;
-        let Some(TreeEntry::File { value, .. }) = tree.entry(key) else {
+        let (_, key) = self.state.expiry.next().filter(|(deadline, _)| *deadline <= time)?;
+        let Some(&TreeEntry::File { ref value, deadline: Some(deadline) }) = tree.entry(key) else {
             unreachable!("{key} has a deadline and no value")
         };
         let (key, prev, lease) = (key.clone(), value.clone(), lease_of_key(key));
@@ -127,14 +127,14 @@ impl<'s> Fold<'s> {
         match &decision {
             Decision::Change(change) => state.quotas.permit(std::slice::from_ref(change))?,
             Decision::Changes(changes) => state.quotas.permit(changes)?,
-            Decision::Restore(steps) => state.quotas.permit_restore(&state.tree, steps.iter())?,
+            Decision::Revert(steps) => state.quotas.permit_revert(&state.tree, steps.iter())?,
             Decision::Stage(part) => state.staged.permit(part)?,
-            Decision::RestoreStaged(restore) => {
-                let parts = state.staged.ending_with(&restore.scope(), restore.after)?;
-                if let Some(guard) = restore.guard {
-                    check_guard(&state.tree, (restore.base, guard), parts.changes())?;
+            Decision::RevertStaged(revert) => {
+                let parts = state.staged.ending_with(&revert.scope(), revert.after)?;
+                if let Some(guard) = revert.guard {
+                    check_guard(&state.tree, (revert.base, guard), parts.changes())?;
                 }
-                state.quotas.permit_restore(&state.tree, parts.changes())?;
+                state.quotas.permit_revert(&state.tree, parts.changes())?;
             }
             Decision::Txn(TxnPlan { changes, leases, .. }) => {
                 let taken =
@@ -166,12 +166,12 @@ impl<'s> Fold<'s> {
             Decision::Refresh { key, time, deadline } => {
                 return Ok(self.refresh(key, time, deadline));
             }
-            Decision::Restore(steps) => return self.restore(steps.iter(), self.time),
+            Decision::Revert(steps) => return self.revert(steps.iter(), self.time),
             Decision::Stage(stage) => return Ok(self.stage(stage)),
-            Decision::RestoreStaged(restore) => {
-                let parts = self.state.staged.ending_with(&restore.scope(), restore.after)?;
-                self.restore(parts.changes(), self.time.plus_seconds(restore.lag))?;
-                self.state.staged.remove(&restore.scope());
+            Decision::RevertStaged(revert) => {
+                let parts = self.state.staged.ending_with(&revert.scope(), revert.after)?;
+                self.revert(parts.changes(), self.time.plus_seconds(revert.lag))?;
+                self.state.staged.remove(&revert.scope());
             }
             Decision::Txn(plan) => return Ok(self.txn(plan)),
             Decision::TakeOver(plan) => self.take_over(*plan),
@@ -198,8 +198,8 @@ impl<'s> Fold<'s> {
         Success::Staged
     }
 
-    /// Takes the steps of a restore, whose lifetimes start at a time.
-    fn restore<'c>(
+    /// Takes the steps of a revert, whose lifetimes start at a time.
+    fn revert<'c>(
         &mut self,
         steps: impl Iterator<Item = &'c RestoreChange>,
         time: LogTime,

@@ -260,10 +260,10 @@ fn keys_of_command(
             found(key);
             tree.files_below(key).for_each(|(key, _)| found(key));
         }
-        Command::Restore(restore) => restore.changes.iter().for_each(|step| found(step.key())),
+        Command::Restore(revert) => revert.changes.iter().for_each(|step| found(step.key())),
         Command::Revert(revert) => revert.changes.iter().for_each(|step| found(step.key())),
-        Command::RestoreStaged(restore) => {
-            state.staged.changes(&restore.scope()).for_each(|step| found(step.key()));
+        Command::RestoreStaged(revert) => {
+            state.staged.changes(&revert.scope()).for_each(|step| found(step.key()));
             for command in &batch.commands {
                 if let Command::Stage(part) = command.inner() {
                     part.changes.iter().for_each(|step| found(step.key()));

@@ -255,7 +255,7 @@ impl State {
         check("events of the ring", events.len(), header.events)?;
         check("ids of requests", requests.len(), header.requests)?;
         check("passwords and tokens", secrets.len(), header.secrets)?;
-        let expiry = ExpiryIndex::restore(position, deadlines(&tree));
+        let expiry = ExpiryIndex::of(&tree);
         let machines = Machines::of(&tree);
         let ring = WatchRing::restore(ring_capacity, position, header.dropped, events);
         let requests = Requests::restore(position, header.forgotten, requests);
@@ -281,10 +281,6 @@ impl State {
 
 pub(super) fn check(what: &'static str, found: usize, expected: usize) -> Result<(), RestoreError> {
     if found == expected { Ok(()) } else { Err(RestoreError::Count { what, found, expected }) }
-}
-
-fn deadlines(tree: &KeyTree) -> impl Iterator<Item = (LogTime, KeyPath)> {
-    tree.files().filter_map(|(key, file)| Some((file.node.deadline()?, key.clone())))
 }
 
 fn account_values(tree: &KeyTree) -> impl Iterator<Item = (&KeyPath, &str, Option<LogTime>)> {

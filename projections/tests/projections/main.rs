@@ -4,6 +4,7 @@ mod bytes;
 mod commits;
 mod erasure;
 mod laws;
+mod many_leases;
 mod members;
 mod partial;
 mod permissions;

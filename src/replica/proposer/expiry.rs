@@ -36,8 +36,8 @@ pub(super) fn extend_ttls(lag: Duration, commands: &mut [Command]) {
     let seconds = lag.as_secs() + u64::from(lag.subsec_nanos() > 0);
     let extended = |ttl: Ttl| ttl.saturating_add(seconds);
     for command in commands.iter_mut().map(Command::inner_mut) {
-        if let Command::RestoreStaged(restore) = command {
-            restore.lag = seconds;
+        if let Command::RestoreStaged(revert) = command {
+            revert.lag = seconds;
         }
         if let Command::Restore(Restore { changes, .. }) | Command::Revert(Revert { changes, .. }) =
             command
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(batch_time(state.expiry(), LogTime(SECOND + 1)), LogTime(SECOND + 1));
     }
 
-    fn restore(ttl: u64) -> Command {
+    fn revert(ttl: u64) -> Command {
         let set = |ttl| RestoreChange::Set { key: KeyPath::root(), value: Arc::from("x"), ttl };
         let changes = vec![set(Ttl::new(ttl)), set(None)];
         let (key, at, base) = (KeyPath::root(), Index(1), Index(2));
@@ -172,7 +172,7 @@ mod tests {
             let mut commands = vec![
                 set(1, 5),
                 Command::Delete { key: KeyPath::root() },
-                restore(5),
+                revert(5),
                 Command::Create { key: KeyPath::root(), value: Arc::from("x"), ttl: Ttl::new(5) },
             ];
             // The request's hash stays that of the original command.
@@ -182,7 +182,7 @@ mod tests {
             let create =
                 Command::Create { key: KeyPath::root(), value: Arc::from("x"), ttl: Ttl::new(ttl) };
             let asked = Command::As(IdempotentCommand { command: Box::new(set(1, ttl)), ..asked });
-            let compensated = [set(1, ttl), commands[1].clone(), restore(ttl), create, asked];
+            let compensated = [set(1, ttl), commands[1].clone(), revert(ttl), create, asked];
             assert_eq!(commands, compensated, "after {lag} ns");
         }
     }

@@ -9,7 +9,7 @@
 //!
 //! So writes are refused from the same footprint on at which the alarm is listed. Existing keys may
 //! still grow because Kubernetes adds a field to an object before it deletes it. Only the last
-//! command of a staged restore shows whether that adds data, or makes a full store smaller.
+//! command of a staged revert shows whether that adds data, or makes a full store smaller.
 //!
 //! All commands of a batch are compared with the state before it, and the larger branch of a
 //! transaction counts. What a command frees makes room only for its own writes.
@@ -59,11 +59,11 @@ impl Growth {
                 writes.set(key, Some(value), ttl.is_some(), PutLease::None);
             }
             Command::Txn(txn) => return Self::of_txn(state.tree(), txn),
-            Command::Restore(restore) => restore.changes.iter().for_each(|it| writes.restore(it)),
-            Command::Revert(revert) => revert.changes.iter().for_each(|it| writes.restore(it)),
-            Command::RestoreStaged(restore) => {
+            Command::Restore(revert) => revert.changes.iter().for_each(|it| writes.revert(it)),
+            Command::Revert(revert) => revert.changes.iter().for_each(|it| writes.revert(it)),
+            Command::RestoreStaged(revert) => {
                 return busy(true, || {
-                    state.staged().changes(&restore.scope()).for_each(|it| writes.restore(it));
+                    state.staged().changes(&revert.scope()).for_each(|it| writes.revert(it));
                     writes.growth()
                 });
             }
@@ -126,7 +126,7 @@ impl<'t> Writes<'t> {
         }
     }
 
-    fn restore(&mut self, change: &RestoreChange) {
+    fn revert(&mut self, change: &RestoreChange) {
         match change.sets() {
             Some((value, ttl)) => {
                 let lease = change.lease().map_or(PutLease::None, PutLease::Lease);
@@ -378,8 +378,8 @@ mod tests {
         assert!(Room::new(&state, 0, 1 << 30, 1000).is_ample);
     }
 
-    /// Stages a restore, and returns whether it fits into a limit, and the footprint after it.
-    fn restore_fits(mut state: State, changes: &[RestoreChange], limit: u64) -> (bool, u64) {
+    /// Stages a revert, and returns whether it fits into a limit, and the footprint after it.
+    fn revert_fits(mut state: State, changes: &[RestoreChange], limit: u64) -> (bool, u64) {
         let (mut after, mut fits) = (None, true);
         let mut propose = |command: Command| {
             fits &= Room::new(&state, 0, limit, command.written_size()).take(&command);
@@ -402,24 +402,24 @@ mod tests {
         (fits, state.footprint())
     }
 
-    fn restored(number: usize) -> RestoreChange {
+    fn reverted(number: usize) -> RestoreChange {
         RestoreChange::set(key(&format!("/r/a/b/c/{}/{number}", number % 7)), binary(9), None)
     }
 
     #[test]
-    fn staged_restore_is_accepted_if_its_result_fits() {
-        let changes: Vec<_> = (0..1000).map(restored).collect();
-        let (_, footprint) = restore_fits(state(), &changes, u64::MAX);
-        assert!(restore_fits(state(), &changes, footprint).0);
-        assert!(!restore_fits(state(), &changes, footprint / 10 * 9).0);
+    fn staged_revert_is_accepted_if_its_result_fits() {
+        let changes: Vec<_> = (0..1000).map(reverted).collect();
+        let (_, footprint) = revert_fits(state(), &changes, u64::MAX);
+        assert!(revert_fits(state(), &changes, footprint).0);
+        assert!(!revert_fits(state(), &changes, footprint / 10 * 9).0);
     }
 
     #[test]
-    fn staged_restore_makes_a_full_store_smaller() {
+    fn staged_revert_makes_a_full_store_smaller() {
         let deletions = ["/a", "/b"].map(|path| RestoreChange::Delete(key(path)));
-        let changes: Vec<_> = deletions.into_iter().chain((0..100).map(restored)).collect();
+        let changes: Vec<_> = deletions.into_iter().chain((0..100).map(reverted)).collect();
         let full = state().footprint();
-        assert!(restore_fits(state(), &changes, full).0);
-        assert!(!restore_fits(state(), &changes, full / 2).0, "staged changes are limited too");
+        assert!(revert_fits(state(), &changes, full).0);
+        assert!(!revert_fits(state(), &changes, full / 2).0, "staged changes are limited too");
     }
 }

@@ -4,7 +4,7 @@
 //! for one, since they would only queue there.
 //!
 //! A batch is made from the applied state, which lacks those in flight. So it only overlaps if that makes no
-//! difference: not with a restore, near the data limit, or when leases have to be shifted.
+//! difference: not with a revert, near the data limit, or when leases have to be shifted.
 
 use std::collections::VecDeque;
 

@@ -53,8 +53,8 @@ pub(super) enum Queued {
         only_in: Option<Term>,
         /// Whether it extends a lease or a TTL.
         is_renewal: bool,
-        /// Whether it is a restore, or a part of one.
-        restores: bool,
+        /// Whether it is a revert, or a part of one.
+        reverts: bool,
     },
     /// Commands that another machine forwarded.
     Group {
@@ -104,11 +104,11 @@ impl Queued {
 
     /// Returns whether its batch may be in flight along with others.
     pub(super) fn may_overlap(&self) -> bool {
-        let restores = match self {
-            Self::Command { restores, .. } => *restores,
-            Self::Group { commands, .. } => commands.iter().any(restores),
+        let reverts = match self {
+            Self::Command { reverts, .. } => *reverts,
+            Self::Group { commands, .. } => commands.iter().any(reverts),
         };
-        self.is_small() && !restores
+        self.is_small() && !reverts
     }
 
     /// Returns the number of commands, and their encoded size.
@@ -120,7 +120,7 @@ impl Queued {
     }
 }
 
-fn restores(command: &Command) -> bool {
+fn reverts(command: &Command) -> bool {
     matches!(
         command.inner(),
         Command::Restore(_) | Command::Stage(_) | Command::RestoreStaged(_) | Command::Revert(_)
@@ -151,11 +151,11 @@ impl Queue {
         only_in: Option<Term>,
     ) -> Result<QueueTicket, WriteError> {
         let (arrived, is_renewal) = (Instant::now(), is_renewal(&command));
-        let (is_long, restores) = (command.size() > LONG_BYTES, restores(&command));
+        let (is_long, reverts) = (command.size() > LONG_BYTES, reverts(&command));
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
         let (queued, ticket) = share(command, space);
-        let request = Queued::Command { queued, bytes, arrived, only_in, is_renewal, restores };
+        let request = Queued::Command { queued, bytes, arrived, only_in, is_renewal, reverts };
         // There is nearly always a slot, and the future that waits for one is large.
         if let Err(unsent) = self.requests.try_send(request) {
             let sending = Box::pin(self.requests.send(unsent.into_inner()));

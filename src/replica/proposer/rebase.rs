@@ -1,29 +1,29 @@
-//! Rebasing restores: updates the base index of a restore that is still valid.
+//! Rebasing reverts: updates the base index of a revert that is still valid.
 //!
 //! ```text
 //! computed at index 41 ─▶ 42, 43 change other keys ─▶ the base becomes 43
 //!                      └▶ 42 changes its keys ──────▶ the base stays 41: refused
 //! ```
 //!
-//! A restore is refused unless it directly follows the command that it names as its base
+//! A revert is refused unless it directly follows the command that it names as its base
 //! (`etcd-projections`). Under constant writes to other keys it would never succeed. The leader
 //! knows the commands before it when it makes a batch, and updates the base if none of them affects
-//! the restored keys. If another leader inserts an entry in between, the restore is refused.
+//! the reverted keys. If another leader inserts an entry in between, the revert is refused.
 
 use etcd_log::{
     Command, Index, KeyPath, KeyRange, LeaseChange, SetBytes, TestAndSet, Txn, TxnStep,
 };
 use etcd_projections::{State, is_reserved, unknown_variant};
 
-/// Sets the base of each restore to the command before it, unless its keys have changed since it
+/// Sets the base of each revert to the command before it, unless its keys have changed since it
 /// was computed.
 pub(super) fn rebase(state: &State, commands: &mut [Command]) {
     let last = state.position().index;
     for at in 0..commands.len() {
         let (before, rest) = commands.split_at_mut(at);
         let (scope, base) = match rest[0].inner_mut() {
-            Command::Restore(restore) => (restore.scope(), &mut restore.base),
-            Command::RestoreStaged(restore) => (restore.scope(), &mut restore.base),
+            Command::Restore(revert) => (revert.scope(), &mut revert.base),
+            Command::RestoreStaged(revert) => (revert.scope(), &mut revert.base),
             _ => continue,
         };
         let is_untouched = before.iter().all(|command| !touches(command, &scope));
@@ -33,7 +33,7 @@ pub(super) fn rebase(state: &State, commands: &mut [Command]) {
     }
 }
 
-/// Returns whether the ring shows that no event has affected a restore since it was computed.
+/// Returns whether the ring shows that no event has affected a revert since it was computed.
 fn is_unchanged(state: &State, scope: &KeyPath, base: Index) -> bool {
     let (ring, next) = (state.ring(), base.next());
     if base > state.position().index || !ring.reaches_back_to(next) {
@@ -42,13 +42,13 @@ fn is_unchanged(state: &State, scope: &KeyPath, base: Index) -> bool {
     ring.events_since(ring.first_at(next)).all(|event| !concerns(&event.key, scope))
 }
 
-/// Returns whether a change of one key affects a restore of another: the same key, a key below it,
-/// or one above it, which may have become a file. No restore contains keys of the system.
+/// Returns whether a change of one key affects a revert of another: the same key, a key below it,
+/// or one above it, which may have become a file. No revert contains keys of the system.
 pub(crate) fn concerns(changed: &KeyPath, restored: &KeyPath) -> bool {
     !is_reserved(changed) && (restored.covers(changed) || changed.covers(restored))
 }
 
-/// Returns whether a command may affect a restore of this key.
+/// Returns whether a command may affect a revert of this key.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn touches(command: &Command, key: &KeyPath) -> bool {
     match command {
@@ -71,8 +71,8 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         Command::As(asked) => touches(&asked.command, key),
         Command::By(authored) => touches(&authored.command, key),
         Command::From(addressed) => touches(&addressed.command, key),
-        // A restore does not conflict with renewed deadlines, or it would never succeed while
-        // services send heartbeats. The others change system keys, which no restore contains.
+        // A revert does not conflict with renewed deadlines, or it would never succeed while
+        // services send heartbeats. The others change system keys, which no revert contains.
         Command::Refresh { .. }
         | Command::Stage(_)
         | Command::Sync { .. }
@@ -97,7 +97,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
     }
 }
 
-/// Returns whether a transaction may affect a restore of this key.
+/// Returns whether a transaction may affect a revert of this key.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn touches_by_txn(txn: &Txn, key: &KeyPath) -> bool {
     txn.steps().any(|step| match step {
@@ -130,7 +130,7 @@ mod tests {
         Command::Set { key: key(path), value: Arc::from("x"), ttl: None }
     }
 
-    fn restore(path: &str, base: u64) -> Command {
+    fn revert(path: &str, base: u64) -> Command {
         let changes = Vec::new();
         Command::Restore(Restore { key: key(path), at: Index(1), base: Index(base), changes })
     }
@@ -138,14 +138,14 @@ mod tests {
     fn bases(state: &State, mut commands: Vec<Command>) -> Vec<u64> {
         rebase(state, &mut commands);
         let base = |command: &Command| match command.inner() {
-            Command::Restore(restore) => Some(restore.base.0),
+            Command::Restore(revert) => Some(revert.base.0),
             _ => None,
         };
         commands.iter().filter_map(base).collect()
     }
 
     #[test]
-    fn restore_of_all_keys_conflicts_with_changes_outside_the_root() {
+    fn revert_of_all_keys_conflicts_with_changes_outside_the_root() {
         let outside = KeyPath::exact("a").unwrap();
         let changes = vec![etcd_log::RestoreChange::Delete(outside.clone())];
         let all =
@@ -155,50 +155,50 @@ mod tests {
         assert_eq!(bases(&state, vec![write.clone(), all.clone()]), [0]);
         state.commit(&Batch::new(LogTime(1), vec![write]));
         assert_eq!(bases(&state, vec![all]), [0]);
-        assert_eq!(bases(&state, vec![restore("/", 0)]), [1]);
+        assert_eq!(bases(&state, vec![revert("/", 0)]), [1]);
     }
 
     #[test]
-    fn restore_is_rebased_if_its_keys_are_untouched() {
+    fn revert_is_rebased_if_its_keys_are_untouched() {
         let mut state = State::new(3);
         let written = ["/p/a", "/q/b", "/p", "/pq", "/q/a"].map(set);
         state.commit(&Batch::new(LogTime(1), written.into()));
         // The third command is refused, as /p is a directory, and makes no event.
-        assert_eq!(bases(&state, vec![restore("/p", 0)]), [0], "the ring does not go back so far");
-        assert_eq!(bases(&state, vec![restore("/p", 1)]), [5]);
-        assert_eq!(bases(&state, vec![restore("/q", 1)]), [1]);
-        assert_eq!(bases(&state, vec![restore("/q", 4)]), [4]);
-        assert_eq!(bases(&state, vec![restore("/q", 5)]), [5]);
-        assert_eq!(bases(&state, vec![restore("/q", 6)]), [6], "that has not come yet");
-        assert_eq!(bases(&state, vec![set("/q/b"), set("/z"), restore("/p", 4)]), [7]);
-        assert_eq!(bases(&state, vec![set("/p/x"), restore("/p", 4)]), [4]);
+        assert_eq!(bases(&state, vec![revert("/p", 0)]), [0], "the ring does not go back so far");
+        assert_eq!(bases(&state, vec![revert("/p", 1)]), [5]);
+        assert_eq!(bases(&state, vec![revert("/q", 1)]), [1]);
+        assert_eq!(bases(&state, vec![revert("/q", 4)]), [4]);
+        assert_eq!(bases(&state, vec![revert("/q", 5)]), [5]);
+        assert_eq!(bases(&state, vec![revert("/q", 6)]), [6], "that has not come yet");
+        assert_eq!(bases(&state, vec![set("/q/b"), set("/z"), revert("/p", 4)]), [7]);
+        assert_eq!(bases(&state, vec![set("/p/x"), revert("/p", 4)]), [4]);
         let under = |command| {
             let (id, hash) = ("x".parse().unwrap(), RequestHash(1));
             Command::As(IdempotentCommand { id, hash, since: Index(0), command: Box::new(command) })
         };
-        assert_eq!(bases(&state, vec![under(set("/p/x")), under(restore("/p", 4))]), [4]);
-        assert_eq!(bases(&state, vec![under(set("/z")), under(restore("/p", 4))]), [6]);
-        assert_eq!(bases(&state, vec![restore("/p/x", 4), restore("/p", 4)]), [5, 4]);
+        assert_eq!(bases(&state, vec![under(set("/p/x")), under(revert("/p", 4))]), [4]);
+        assert_eq!(bases(&state, vec![under(set("/z")), under(revert("/p", 4))]), [6]);
+        assert_eq!(bases(&state, vec![revert("/p/x", 4), revert("/p", 4)]), [5, 4]);
         let txn = |step| Command::Txn(Txn::of(vec![step]));
         let put = |path| {
             let (value, lease) = (Some(Arc::from("x")), PutLease::None);
             TxnStep::Put { key: key(path), value, lease }
         };
-        assert_eq!(bases(&state, vec![txn(put("/p/x")), restore("/p", 4)]), [4]);
-        assert_eq!(bases(&state, vec![txn(put("/z")), restore("/p", 4)]), [6]);
+        assert_eq!(bases(&state, vec![txn(put("/p/x")), revert("/p", 4)]), [4]);
+        assert_eq!(bases(&state, vec![txn(put("/z")), revert("/p", 4)]), [6]);
         for (range, base) in [("/p/,/p0", 4), ("/p,/p%00", 4), ("/,/a", 4), ("/pa,/pb", 6)] {
             let delete = txn(TxnStep::Delete(range.parse().unwrap()));
-            assert_eq!(bases(&state, vec![delete, restore("/p/x", 4)]), [base], "{range}");
+            assert_eq!(bases(&state, vec![delete, revert("/p/x", 4)]), [base], "{range}");
         }
         let lease = |change| Command::Lease { id: LeaseId(1), change, from: None };
-        assert_eq!(bases(&state, vec![lease(LeaseChange::KeepAlive), restore("/p", 4)]), [6]);
-        assert_eq!(bases(&state, vec![lease(LeaseChange::Revoke), restore("/p", 4)]), [4]);
+        assert_eq!(bases(&state, vec![lease(LeaseChange::KeepAlive), revert("/p", 4)]), [6]);
+        assert_eq!(bases(&state, vec![lease(LeaseChange::Revoke), revert("/p", 4)]), [4]);
         // A change above the restored key may block it.
         let mut state = State::new(3);
         state.commit(&Batch::new(LogTime(1), vec![set("/a"), set("/q"), set("/p/x")]));
-        assert_eq!(bases(&state, vec![restore("/q/a", 1), restore("/q/a", 2)]), [1, 2]);
-        assert_eq!(bases(&state, vec![restore("/q/a", 2)]), [3]);
+        assert_eq!(bases(&state, vec![revert("/q/a", 1), revert("/q/a", 2)]), [1, 2]);
+        assert_eq!(bases(&state, vec![revert("/q/a", 2)]), [3]);
         let remove = Command::DeleteDir { key: key("/p") };
-        assert_eq!(bases(&state, vec![remove, restore("/p/x/y", 3)]), [3]);
+        assert_eq!(bases(&state, vec![remove, revert("/p/x/y", 3)]), [3]);
     }
 }

@@ -14,7 +14,7 @@ use crate::node::{RevertQuery, Undone};
 use crate::tools::log::{DiffQuery, write_json_lines, write_net_change};
 use crate::util::printable::Printable;
 
-/// Longer than the minute that a machine gives a restore.
+/// Longer than the minute that a machine gives a revert.
 const REVERT_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The response to a revert.

@@ -1,4 +1,4 @@
-//! The keys of a restore, whose fields may be repeated.
+//! The keys of a revert, whose fields may be repeated.
 
 use etcd_log::KeyPath;
 
