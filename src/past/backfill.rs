@@ -92,8 +92,11 @@ impl<L: LogStorage> Fetcher<L> {
             } else {
                 continue;
             };
-            // Readers also wait while a pass delays the fetch, but not for one that does not end.
-            let is_delayed = matches!(fetched, Err(FetchError::Erasing)) && pause < INTERVAL.1;
+            // Readers also wait while a pass or the source delays the fetch, but not for ever.
+            let is_delayed = matches!(
+                fetched,
+                Err(FetchError::Erasing | FetchError::Call(_) | FetchError::Silent)
+            ) && pause < INTERVAL.1;
             past.kept.is_fetching.fetch_and(is_delayed, Ordering::Relaxed);
             if let Err(error) = fetched {
                 tracing::debug!("cannot fetch history: {}", ErrorChain(&error));
@@ -193,7 +196,8 @@ impl<L: LogStorage> Fetcher<L> {
             return Ok(());
         }
         let mut offers = self.offers(None, Index(0)).await;
-        let (mut last, mut result) = (None, Ok(()));
+        let (mut last, mut result) =
+            (None, if offers.is_partial { Err(FetchError::Silent) } else { Ok(()) });
         while !offers.known.is_empty() && past.log.missing().is_none() {
             let Some(fetch) = self.keeper.plan_with(offers.clone()).await?.fetch else { break };
             let is_repeated = last.replace(fetch.clone()).as_ref() == Some(&fetch);

@@ -159,7 +159,11 @@ impl<L: LogStorage> Eraser<L> {
         while past.published.until_erasure_after(past.erased()).await {
             self.postpone().await;
             let had_gap = past.log.missing().is_some();
-            let failure = self.pass().await.err().map(|error| ErrorChain(&error).to_string());
+            let failure = self.pass().await.err();
+            if let Some(EraseError::Checkpoint(_)) = failure {
+                self.keeper.work(|_, keeper| keeper.distrust_checkpoints()).await;
+            }
+            let failure = failure.map(|error| ErrorChain(&error).to_string());
             if failure.is_some() && !had_gap && past.log.missing().is_some() {
                 // A checkpoint from the leader has replaced the log meanwhile.
                 continue;

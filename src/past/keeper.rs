@@ -140,7 +140,7 @@ impl<L: LogStorage> KeeperTask<L> {
         self.work(move |task, keeper| keeper.plan_with(&task.situation(), &offers)).await
     }
 
-    async fn work<T: Send + 'static>(
+    pub(super) async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self, &mut Keeper<L>) -> T + Send + 'static,
     ) -> T {

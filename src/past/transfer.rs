@@ -47,6 +47,8 @@ pub(super) enum FetchError {
     Behind,
     #[error("an erasure has to end first")]
     Erasing,
+    #[error("a machine that may have more does not respond")]
+    Silent,
 }
 
 impl FetchError {

@@ -162,7 +162,7 @@ impl Planner<'_> {
         let last = self
             .before_base(excess)
             .or_else(|| points.find_map(|it| self.files_before(it).last()))?;
-        // A logged time that has jumped ahead deletes nothing.
+        // A logged time that has jumped ahead deletes nothing that this machine has written.
         let is_old = !matches!(policy, Retain::Age(age) if last.age <= age);
         is_old.then_some(last.entries.end)
     }

@@ -149,6 +149,11 @@ impl<L: LogStorage> Keeper<L> {
         self.stocktaking.verify_next();
     }
 
+    /// Verifies all checkpoints again, since one could not be read.
+    pub(crate) fn distrust_checkpoints(&mut self) {
+        self.stocktaking.distrust();
+    }
+
     fn inventory(&mut self, now: &Situation) -> Result<Inventory, KeepError> {
         let is_usable = |file: &CheckpointFile| {
             Some(file.raft_index) <= now.applied && !now.wrong.contains(&file.raft_index)

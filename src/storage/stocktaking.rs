@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use etcd_log::{IoError, LogFile, LogStorage, LogTime, RaftIndex, write_durably};
+use rustix::io::Errno;
 use tokio::time::Instant;
 
 use super::checkpoint::{
@@ -22,6 +23,9 @@ use crate::util::files::paths_in;
 /// The interval at which a checkpoint is verified, and the one while it cannot be read.
 const VERIFY_INTERVAL: Duration = Duration::from_hours(24);
 const RETRY: Duration = Duration::from_mins(1);
+
+/// After so many errors of the device in a row, a checkpoint counts as damaged.
+const MAX_DEVICE_ERRORS: u8 = 10;
 
 /// The number of entries at the start of a log that are searched for a time.
 const FIRST_ENTRIES: u64 = 64;
@@ -50,8 +54,31 @@ struct Known {
 enum Condition {
     Usable,
     /// For a reason that may pass, such as too many open files.
-    Unreadable,
+    Unreadable {
+        device_errors: u8,
+    },
     Damaged,
+}
+
+impl Condition {
+    /// Returns the condition after a verification has failed.
+    fn after(self, error: &CheckpointError) -> Self {
+        let before = match self {
+            Self::Usable => 0,
+            Self::Unreadable { device_errors } => device_errors,
+            Self::Damaged => return self,
+        };
+        match error {
+            CheckpointError::Hash { .. } | CheckpointError::CutShort(_) => Self::Damaged,
+            CheckpointError::Io(it) if Errno::from_io_error(&it.source) == Some(Errno::IO) => {
+                match before + 1 {
+                    MAX_DEVICE_ERRORS => Self::Damaged,
+                    device_errors => Self::Unreadable { device_errors },
+                }
+            }
+            _ => Self::Unreadable { device_errors: 0 },
+        }
+    }
 }
 
 impl Stocktaking {
@@ -145,11 +172,23 @@ impl Stocktaking {
         self.checkpoints.contains_key(&entry)
     }
 
+    /// Makes a verification due for each checkpoint that counts as usable, unless such a round is in progress.
+    pub(crate) fn distrust(&mut self) {
+        if self.checkpoints.values().any(|known| known.verified.is_none()) {
+            return;
+        }
+        let usable = self.checkpoints.values_mut().filter(|it| it.condition == Condition::Usable);
+        usable.for_each(|known| known.verified = None);
+    }
+
     /// Verifies the newest checkpoint for which that is due.
     pub(crate) fn verify_next(&mut self) {
         let is_due = |known: &Known| {
-            let interval =
-                if known.condition == Condition::Unreadable { RETRY } else { VERIFY_INTERVAL };
+            let interval = if matches!(known.condition, Condition::Unreadable { .. }) {
+                RETRY
+            } else {
+                VERIFY_INTERVAL
+            };
             known.verified.is_none_or(|at| at.elapsed() > interval)
         };
         let due =
@@ -166,8 +205,7 @@ impl Stocktaking {
         let checked = check_hash(&known.file.path);
         known.condition = match &checked {
             Ok(()) => Condition::Usable,
-            Err(CheckpointError::Hash { .. } | CheckpointError::CutShort(_)) => Condition::Damaged,
-            Err(_) => Condition::Unreadable,
+            Err(error) => known.condition.after(error),
         };
         checked
             .inspect_err(|error| tracing::warn!("cannot use a checkpoint: {}", ErrorChain(error)))
@@ -223,5 +261,22 @@ impl GrantFile {
             self.bytes = Some(bytes);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lasting_errors_of_the_device_make_a_checkpoint_damaged() {
+        let is_damaged_after = |errors: &[Errno]| {
+            let errors = errors.iter().map(|it| IoError::at("read", Path::new("a"))((*it).into()));
+            errors.fold(Condition::Usable, |it, error| it.after(&error.into()))
+                == Condition::Damaged
+        };
+        assert!(is_damaged_after(&[Errno::IO; 10]));
+        assert!(!is_damaged_after(&[Errno::IO; 9]));
+        assert!(!is_damaged_after(&[Errno::MFILE, Errno::IO].repeat(10)));
     }
 }

@@ -4,6 +4,7 @@
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
 
@@ -212,6 +213,31 @@ fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
     assert_clean(&cluster.dir(1));
     until_reads(cluster.server(1), kept);
     verify(&mut cluster, 1);
+}
+
+#[test]
+fn erasure_that_meets_a_damaged_base_ends_and_the_history_returns() {
+    let (cluster, kept) = old_cluster(2);
+    // Decay leaves no trace in the metadata, so the next verification is a day away.
+    let path = &files(&cluster, 0, "checkpoints", "checkpoint")[0];
+    let (mut bytes, metadata) = (fs::read(path).unwrap(), fs::metadata(path).unwrap());
+    bytes[40] ^= 1;
+    fs::write(path, bytes).unwrap();
+    fs::File::open(path).unwrap().set_modified(metadata.modified().unwrap()).unwrap();
+    erase(cluster.server(0), 2);
+    assert_clean(&cluster.dir(0));
+    until_reads(cluster.server(0), kept);
+}
+
+/// Otherwise a retention by age would keep them twice as long, on a volume that is not made for that.
+#[test]
+fn fetched_files_are_as_old_as_their_entries() {
+    let (mut cluster, kept) = old_cluster(1);
+    let joined = SystemTime::now();
+    cluster.add();
+    until_reads(cluster.server(1), kept);
+    let oldest = &files(&cluster, 1, "archive", "sealed")[0];
+    assert!(fs::metadata(oldest).unwrap().modified().unwrap() < joined);
 }
 
 #[test]

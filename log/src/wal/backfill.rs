@@ -246,7 +246,9 @@ impl Backfill {
             commands += u64::from(header.commands);
             file.push(&entry)?;
         }
-        archive.push(file.finish()?);
+        let file = file.finish()?;
+        file.backdate(&file.path);
+        archive.push(file);
         self.previous = archive.last();
         self.before = Index(self.before.0 + commands);
         self.bytes = self.trailing.iter().map(Vec::len).sum();

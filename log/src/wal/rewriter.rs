@@ -75,6 +75,7 @@ impl Rewriter<'_> {
         self.exclusively(|| {
             let from = Predecessor { before, ..Predecessor::default() };
             let sealed = self.write_fetched(from, entries)?;
+            sealed.backdate(&sealed::draft(log.archive().dir()));
             let footer = &sealed.footer;
             let fits = (footer.last.index.next(), footer.index) == log.state().oldest
                 && before < footer.index

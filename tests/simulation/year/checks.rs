@@ -87,8 +87,8 @@ impl Year {
         let max = match self.cluster.setup.retain {
             Some(Retain::Bytes(max)) => max + distance,
             Some(Retain::Age(age)) => {
-                // A file that was fetched stays for the whole age once more.
-                let first = self.model.sent_before(self.cluster.now().saturating_sub(3 * age));
+                // After a restart, the time without writes before it counts only an age later.
+                let first = self.model.sent_before(self.cluster.now().saturating_sub(2 * age));
                 self.model.bytes_since(first) / 8 * 9 + 3 * distance
             }
             Some(Retain::Forever) | None => return,

@@ -24,6 +24,7 @@ mod writer;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use xxhash_rust::xxh3::Xxh3;
 
@@ -105,6 +106,14 @@ impl Sealed {
         let entry_bytes = footer.entry_bytes();
         let footer = Footer { blocks: Vec::new(), ..footer };
         Self { path, bytes, entry_bytes, hash, footer, pinned: None }
+    }
+
+    /// Dates a fetched file, which is at `path` for now, back to its last entry. Retention goes by the age
+    /// of a file, and would keep this one for the whole age once more.
+    pub(crate) fn backdate(&self, path: &Path) {
+        let time = SystemTime::from(self.footer.time.to_utc()).min(SystemTime::now());
+        // On a file system that refuses this, the history is still worth having.
+        let _dated = File::open(path).and_then(|file| file.set_modified(time));
     }
 
     /// Describes a file whose footer is damaged, by its first entry, and its last entry and command. Each read
