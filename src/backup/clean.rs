@@ -111,10 +111,12 @@ impl BackupTask {
                 return self.copy_redacted(series, since, &outdated, progress, pace);
             }
         }
-        if !has_space(bytes) {
+        // A pass writes a checkpoint again, and the values of a state.
+        let largest = checkpoints.iter().map(|file| file.bytes).max().unwrap_or(0);
+        if !has_space(bytes + 2 * largest) {
             return Err(BackupError::NoSpaceToErase);
         }
-        series.redact(&Identities::default(), pace).map(drop)
+        series.redact(&Identities::default(), self.checkpoints.disk(), pace).map(drop)
     }
 
     /// Replaces the entries from `since` on by those of the machine, and each outdated base by its next checkpoint.

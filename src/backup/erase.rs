@@ -28,6 +28,7 @@ use super::series::StoredSeries;
 use super::store::StoredFile;
 use crate::erasure::{EraseError, Pace, Pass};
 use crate::storage::checkpoint::CheckpointStore;
+use crate::storage::disk_space::DiskSpace;
 use crate::util::files::paths_in;
 
 /// The inode, the length and the time of the last change of a file.
@@ -79,10 +80,12 @@ impl StoredSeries<'_> {
         Ok(())
     }
 
-    /// Carries out the erasures that the series contains. Returns the newest one; 0 if there is none.
+    /// Carries out the erasures that the series contains. Returns the newest one; 0 if there is none. It leaves
+    /// the reserve of the `disk` with the drafts.
     pub(crate) fn redact(
         self,
         identities: &Identities,
+        disk: &DiskSpace,
         pace: &mut Pace,
     ) -> Result<Index, BackupError> {
         let (done, recipient) =
@@ -92,7 +95,7 @@ impl StoredSeries<'_> {
         fetch(self.destination, self.folder, self.drafts, Purpose::Read, identities)?;
         let archive = self.stamps("archive")?;
         let checkpoints = self.stamps("checkpoints")?;
-        let newest = redact_directory(self.drafts, done, pace)?;
+        let newest = redact_directory(self.drafts, disk, done, pace)?;
         self.store_changes("archive", &archive, recipient.as_ref(), pace)?;
         self.store_changes("checkpoints", &checkpoints, recipient.as_ref(), pace)?;
         if newest > done {
@@ -163,12 +166,18 @@ impl StoredSeries<'_> {
 }
 
 /// Carries out the erasures after `done` in a fetched series. Returns the newest one.
-fn redact_directory(dir: &Path, done: Index, pace: &mut Pace) -> Result<Index, EraseError> {
+fn redact_directory(
+    dir: &Path,
+    disk: &DiskSpace,
+    done: Index,
+    pace: &mut Pace,
+) -> Result<Index, EraseError> {
     // The log needs no handler for fatal errors: a failed rewrite returns its error to the pass.
     let options =
         WalOptions::new(dir.join("wal"), dir.join("archive"), NodeId::random(), Arc::new(drop));
     let (log, _) = Wal::open(&WalOptions { retain: Retain::Forever, segment_bytes: 0, ..options })?;
-    let (reader, checkpoints) = (log.reader(), CheckpointStore::new(dir.join("checkpoints"), 1));
+    let checkpoints = CheckpointStore::new(dir.join("checkpoints"), 1).with_disk(disk.clone());
+    let reader = log.reader();
     let mut pass = Pass { log: &log, last: reader.last_command(), checkpoints: &checkpoints, pace };
     let pending = pass.erasures(reader.end(reader.last_archived()))?.after(done);
     if pending.last() > reader.state().oldest.1 {

@@ -7,11 +7,10 @@
 //!
 //! The age is logged time, and counts from the end of the backup, so one that is behind loses nothing.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use etcd_log::{Digest, Index, IoError, LogTime};
+use etcd_log::{Digest, Index, LogTime};
 use etcd_projections::SnapshotHeader;
 
 use super::BackupError;
@@ -113,10 +112,7 @@ impl BackupTask {
         done: Index,
     ) -> Result<(), BackupError> {
         let HeldCheckpoint { name, path, header } = held;
-        let bytes = fs::metadata(path).map_err(IoError::at("read", path))?.len();
-        if self.recipient.is_some() && !self.checkpoints.disk().has_space_besides_reserve(bytes) {
-            return Err(BackupError::NoSpaceToEncrypt);
-        }
+        self.check_space_to_encrypt(path)?;
         series.write_record(name, header.position.time, None)?;
         encrypted(self.recipient.as_ref(), path, series.drafts, |stored| {
             series.destination.put(&series.path("checkpoints", name), stored)?;

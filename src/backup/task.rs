@@ -293,12 +293,22 @@ impl BackupTask {
                 if let Some(path) = self.pin(file, &drafts)?
                     && self.checkpoints.verify(&path).is_ok()
                 {
+                    self.check_space_to_encrypt(&path)?;
                     let name = series.path("checkpoints", &name_of(&path));
                     return self.put(series.destination, &name, &path);
                 }
             }
             Err(BackupError::NoStart(first))
         })
+    }
+
+    /// Fails if the encrypted copy of a checkpoint would take the space that the log needs.
+    pub(super) fn check_space_to_encrypt(&self, checkpoint: &Path) -> Result<(), BackupError> {
+        let bytes = fs::metadata(checkpoint).map_err(IoError::at("read", checkpoint))?.len();
+        if self.recipient.is_some() && !self.checkpoints.disk().has_space_besides_reserve(bytes) {
+            return Err(BackupError::NoSpaceToEncrypt);
+        }
+        Ok(())
     }
 
     /// Returns a path of a checkpoint that the machine neither deletes nor replaces; `None` if it is deleted.

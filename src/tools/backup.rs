@@ -24,6 +24,7 @@ use crate::backup::{
 use crate::erasure::Pace;
 use crate::storage::checkpoint::CheckpointStore;
 use crate::storage::data_dir::{DataDir, DataDirError, identity_of};
+use crate::storage::disk_space::DiskSpace;
 use crate::util::error_chain::ErrorChain;
 
 /// The reason why a backup command fails.
@@ -244,15 +245,15 @@ pub fn erase_all(
         for BackupSeries { folder, .. } in cluster {
             let (location, drafts) = (from.below(folder), private_dir()?);
             let series = StoredSeries { destination: &*destination, folder, drafts: drafts.path() };
-            let done = series.redact(identities, &mut Pace::new(|| None, is_interrupted)).and_then(
-                |done| {
+            let mut pace = Pace::new(|| None, is_interrupted);
+            let done =
+                series.redact(identities, &DiskSpace::default(), &mut pace).and_then(|done| {
                     if done < newest {
                         Err(BackupError::EndsBefore("it".to_owned(), newest))
                     } else {
                         Ok(done)
                     }
-                },
-            );
+                });
             let near = drafts.path().to_owned();
             drop(drafts);
             match done {
