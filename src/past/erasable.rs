@@ -11,6 +11,7 @@ use super::error::PastError;
 use super::handle::Past;
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
+use super::revision::end_of;
 use crate::replica::View;
 use crate::storage::events::Interest;
 
@@ -98,7 +99,7 @@ impl Past {
                 Err(PastError::Gone { .. }) if noted.time <= then => noted,
                 found => found?,
             };
-            let newest = (view.position, view.tree.revision());
+            let newest = end_of(&view);
             let end = old.min(match past.last_event_of(events, revision, newest, |_| false) {
                 Err(PastError::Gone { .. }) if noted_revision <= revision => noted,
                 found => found?,

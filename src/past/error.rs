@@ -106,6 +106,11 @@ pub enum PastError {
 }
 
 impl PastError {
+    /// Returns the error for the missing events of a command.
+    pub(super) fn not_stored(index: Index) -> Self {
+        Self::NotStored { at: Position { index, ..Position::default() } }
+    }
+
     /// Returns the point in time that cannot be used, if that is the error.
     pub(crate) fn point_in_time(&self) -> Option<PointInTime> {
         match self {

@@ -334,7 +334,7 @@ proptest! {
         let at = at.index(world.states.len());
         let (base, (then, tree)) = (world.state.position(), world.states[at].clone());
         let (then_held, before) = (shown(&tree, &key), shown(world.state.tree(), &key));
-        let Plan { command, diff, .. } = match world.plan(&key, at, ttl) {
+        let Plan { command, preview, .. } = match world.plan(&key, at, ttl) {
             Ok(plan) => plan,
             Err(error) => {
                 let above = world.state.tree().file_above(&key);
@@ -355,7 +355,7 @@ proptest! {
         // The changes are those of the dry run, and no others.
         let (mut unchanged_before, mut changed) = (before.clone(), 0);
         let (held, holds) = (values(&before), values(&after));
-        for NetChange { key, from, to } in &diff {
+        for NetChange { key, from, to } in &preview.changes {
             prop_assert_eq!(held.get(key), from.as_ref());
             prop_assert_eq!(holds.get(key), to.as_ref());
             prop_assert_ne!(before.get(key), after.get(key));
@@ -364,7 +364,7 @@ proptest! {
         }
         unchanged_before.retain(|_, node| *node != TreeEntry::Directory);
         let unchanged_after = after.iter().filter(|(key, node)| {
-            **node != TreeEntry::Directory && diff.iter().all(|change| change.key != **key)
+            **node != TreeEntry::Directory && preview.changes.iter().all(|change| change.key != **key)
         });
         let unchanged_after: Held =
             unchanged_after.map(|(key, node)| (key.clone(), node.clone())).collect();

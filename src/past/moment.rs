@@ -69,8 +69,9 @@ impl Past {
         let found = match reached.fixed(moment)? {
             Fixed::Index(index) if index == newest.index => Some(newest),
             Fixed::Index(index) => events.position_before_index(index.next()),
-            Fixed::Time(time) => events.position_at_time(time),
-            Fixed::Revision(revision) => Some(self.end_of_revision(events, revision)?),
+            Fixed::Time(_) | Fixed::Revision(_) => {
+                return self.position_at(events, moment, reached);
+            }
         };
         self.known(events, moment, found.map(|found| found.min(newest)), false)
     }
@@ -89,9 +90,7 @@ impl Past {
     ) -> Result<Position, PastError> {
         match self.oldest() {
             Index(1) => Ok(Position::default()),
-            oldest => events.position_before_index(oldest).ok_or(PastError::NotStored {
-                at: Position { index: oldest, ..Position::default() },
-            }),
+            oldest => events.position_before_index(oldest).ok_or(PastError::not_stored(oldest)),
         }
     }
 
@@ -136,9 +135,7 @@ impl Past {
         let may_arrive = is_kept || was_fetching || self.is_fetching();
         match found.filter(|_| is_kept) {
             Some(found) => Ok(found),
-            None if may_arrive => {
-                Err(PastError::NotStored { at: Position { index: at, ..Position::default() } })
-            }
+            None if may_arrive => Err(PastError::not_stored(at)),
             None => Err(PastError::Gone { moment, oldest }),
         }
     }

@@ -19,6 +19,7 @@ use super::deadline::Deadline;
 use super::error::PastError;
 use super::handle::Past;
 use super::old_events::{EventSource, OldEvents, Wanted};
+use super::revision::end_of;
 use crate::memory::Reservation;
 use crate::replica::Permit;
 use crate::state::watch_hub::Listener;
@@ -327,7 +328,7 @@ async fn last_before(past: &Past, first: Revision) -> Result<EventNumber, WatchE
     }
     loop {
         let found = past.look(Deadline::after(TIMEOUT), move |past, reader, view| {
-            past.position_before_revision(&reader.events, first, &view)
+            past.before_revision(&reader.events, first, end_of(&view))
         });
         match found.await {
             Ok(found) => return Ok(found.event),

@@ -213,8 +213,7 @@ impl Reader {
     pub(super) fn failed(&self, error: LookupError) -> PastError {
         match error {
             LookupError::NotStored => {
-                let index = last_missing(&self.events).unwrap_or_default();
-                PastError::NotStored { at: Position { index, ..Position::default() } }
+                PastError::not_stored(last_missing(&self.events).unwrap_or_default())
             }
             LookupError::NoMemory(shortage) if shortage.needed <= shortage.max => shortage.into(),
             // No gap has the newest position, so the request is tried again, while the index catches up.

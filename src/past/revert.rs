@@ -33,19 +33,18 @@
 use std::time::Duration;
 
 use etcd_log::{
-    Command, IdempotentCommand, Index, KeyPath, LogId, LogTime, RequestHash, RequestId, Restore,
-    Revert, StagedRestore, UserName, Value,
+    Command, IdempotentCommand, Index, KeyPath, LogTime, RequestHash, RequestId, Restore, Revert,
+    StagedRestore, UserName, Value,
 };
 use etcd_projections::{Position, Refusal, RequestRecord, is_reserved};
 
 use super::deadline::Deadline;
-use super::diff::NetChange;
 use super::error::PastError;
 use super::handle::Past;
 use super::moment::{PointInTime, Reached};
 use super::reader::Reader;
 use super::revert_key::Conflict;
-use super::revert_plan::Plan;
+use super::revert_plan::{Plan, Preview};
 use super::revert_query::{RevertQuery, Undone};
 use super::revert_selection::plan;
 use super::revert_stages::stage;
@@ -57,23 +56,6 @@ use crate::util::blocking::busy;
 
 /// How many times a revert is computed again because of conflicting commands.
 const TRIES: usize = 20;
-
-/// What a revert would do.
-#[derive(Debug)]
-pub struct Preview {
-    /// The changes, from the current values to the reverted ones.
-    pub changes: Vec<NetChange>,
-    /// The position of the state that it would change.
-    pub position: Position,
-    /// The last entry applied to that; none before the first.
-    pub applied: Option<LogId>,
-    /// The read permit, held until the response is sent.
-    pub permit: Option<ReadPermit>,
-    /// The number of keys that had a lease, and would never expire.
-    pub permanent: usize,
-    /// The keys that it would leave alone.
-    pub conflicts: Vec<Conflict>,
-}
 
 /// The result of a revert.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,16 +122,6 @@ pub trait RevertTarget {
     ) -> impl Future<Output = Result<Receipt, WriteError>> + Send;
 }
 
-/// A revert that was computed for a state.
-struct Planned {
-    plan: Plan,
-    /// The position of that state.
-    base: Position,
-    /// The last entry applied to it; none before the first.
-    applied: Option<LogId>,
-    permit: Option<ReadPermit>,
-}
-
 impl Past {
     /// Returns what a revert would change, without changing anything. A relative point in time
     /// refers to `now`.
@@ -163,10 +135,7 @@ impl Past {
         now: LogTime,
         timeout: Duration,
     ) -> Result<Preview, PastError> {
-        let Planned { plan, base: position, applied, permit } =
-            self.plan(query, now, Deadline::after(timeout)).await?;
-        let Plan { diff: changes, permanent, conflicts, .. } = plan;
-        Ok(Preview { changes, position, applied, permit, permanent, conflicts })
+        Ok(self.plan(query, now, Deadline::after(timeout)).await?.preview)
     }
 
     /// Reverts keys; with a request id, only once. A relative point in
@@ -219,16 +188,14 @@ impl Past {
             let index = Some(commit.position.index);
             match &commit.result {
                 Ok(_) => {
-                    let changed = self.changed(once.as_ref()).unwrap_or(result.changed);
+                    // As for a repeated request: some keys may have expired before the revert.
+                    let first = once.and_then(|once| self.done_before(&once).ok()?);
+                    let changed = first.map_or(result.changed, |first| first.changed);
                     return Ok(Reverted { changed, index, ..result });
                 }
-                Err(Refusal::Repeated(first)) => {
-                    return Ok(Reverted::again(first));
-                }
+                Err(Refusal::Repeated(first)) => return Ok(Reverted::again(first)),
                 Err(Refusal::Overtaken { .. } | Refusal::NotStaged(_)) if tried < TRIES => {}
-                Err(Refusal::NothingToDo) => {
-                    return Ok(Reverted { changed: 0, index, ..result });
-                }
+                Err(Refusal::NothingToDo) => return Ok(Reverted { changed: 0, index, ..result }),
                 Err(refusal) => return Err(PastError::Refused(refusal.clone())),
             }
         }
@@ -247,15 +214,6 @@ impl Past {
         }
     }
 
-    /// Returns the number of changed keys as a repeated request would: some may have expired before
-    /// the revert.
-    fn changed(&self, once: Option<&Once>) -> Option<usize> {
-        let now = self.published.now();
-        let Once { id, by, .. } = once?;
-        let first = now.state.requests().get(by.as_ref(), id, now.state.position().time)?;
-        Some(Reverted::again(first).changed)
-    }
-
     /// Computes the command of a revert for the current state, and stages its changes if they are many.
     async fn compute_revert(
         &self,
@@ -264,13 +222,14 @@ impl Past {
         by: Option<&UserName>,
         deadline: Deadline,
     ) -> Result<ComputedRevert, PastError> {
-        let Planned { plan, base, permit, .. } = self.plan(query.clone(), now, deadline).await?;
+        let Plan { command, guard, fits, preview } =
+            self.plan(query.clone(), now, deadline).await?;
+        let Preview { changes, position: base, permit, permanent, conflicts, .. } = preview;
         let hold = permit.map(ReadPermit::into_hold).unwrap_or_default();
-        let Plan { command, guard, fits, diff, permanent, conflicts } = plan;
-        let (at, changed, key) = (command.at, diff.len(), query.keys.scope());
+        let (at, changed, key) = (command.at, changes.len(), query.keys.scope());
         let result =
             Reverted { at, changed, index: None, is_repeated: false, permanent, conflicts };
-        busy(!fits, || drop(diff));
+        busy(!fits, || drop(changes));
         hold.keep_only(0);
         let is_empty = command.changes.is_empty();
         let mut command = if !fits {
@@ -304,7 +263,7 @@ impl Past {
         query: RevertQuery,
         now: LogTime,
         deadline: Deadline,
-    ) -> Result<Planned, PastError> {
+    ) -> Result<Plan, PastError> {
         self.look(deadline, move |past, reader, view| {
             let (base, applied) = (view.position, view.applied);
             let span = past.undone_span(&reader.events, &query, Reached::new(base, now))?;
@@ -312,8 +271,9 @@ impl Past {
                 past.check_unchanged(&reader.events, (index, base), key, deadline)?;
             }
             let plan = plan(&reader, (&query, span), (base, &view.tree))?;
-            let current = plan.diff.iter().flat_map(|change| &change.from).map(Value::len).sum();
-            Ok(Planned { plan, base, applied, permit: view.into_permit(current) })
+            let current = plan.preview.changes.iter().flat_map(|change| &change.from);
+            let permit = view.into_permit(current.map(Value::len).sum());
+            Ok(Plan { preview: Preview { applied, permit, ..plan.preview }, ..plan })
         })
         .await
     }
@@ -365,7 +325,7 @@ impl Past {
             return Ok(());
         }
         Err(if self.is_fetching() {
-            PastError::NotStored { at: Position { index, ..Position::default() } }
+            PastError::not_stored(index)
         } else {
             PastError::Gone { moment: PointInTime::Index(index), oldest }
         })

@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use etcd_log::{Command, Index, KeyPath, LogFormat, Restore, RestoreChange, RevertGuard};
+use etcd_log::{Command, Index, KeyPath, LogFormat, LogId, Restore, RestoreChange, RevertGuard};
 use etcd_projections::{KeyTree, Position};
 
 use super::diff::NetChange;
 use super::error::PastError;
 use super::revert_key::{Conflict, Earlier, KeyTarget};
 use super::revert_query::RevertQuery;
+use crate::replica::ReadPermit;
 
 /// The command of a revert, and its net changes.
 pub(super) struct Plan {
@@ -18,10 +19,24 @@ pub(super) struct Plan {
     pub(super) guard: Option<RevertGuard>,
     /// Whether the log can hold it as it is, and not only in stages.
     pub(super) fits: bool,
-    pub(super) diff: Vec<NetChange>,
-    /// The number of keys that had a lease, and will never expire.
-    pub(super) permanent: usize,
-    pub(super) conflicts: Vec<Conflict>,
+    pub(super) preview: Preview,
+}
+
+/// What a revert would do.
+#[derive(Debug)]
+pub struct Preview {
+    /// The changes, from the current values to the reverted ones.
+    pub changes: Vec<NetChange>,
+    /// The position of the state that it would change.
+    pub position: Position,
+    /// The last entry applied to that; none before the first.
+    pub applied: Option<LogId>,
+    /// The read permit, held until the response is sent.
+    pub permit: Option<ReadPermit>,
+    /// The number of keys that had a lease, and would never expire.
+    pub permanent: usize,
+    /// The keys that it would leave alone.
+    pub conflicts: Vec<Conflict>,
 }
 
 /// Returns whether a revert fits into one command. From log format 9 on, a larger one is staged.
@@ -98,7 +113,9 @@ impl<'a> Planner<'a> {
         let command = Restore { key, at, base: base.index, changes };
         let fits = fits(&command, now.format())?;
         let permanent = targets.iter().filter(|target| target.is_permanent).count();
-        let diff = targets.into_iter().map(|target| target.net).collect();
-        Ok(Plan { command, guard: None, fits, diff, permanent, conflicts })
+        let changes = targets.into_iter().map(|target| target.net).collect();
+        let preview =
+            Preview { changes, position: base, applied: None, permit: None, permanent, conflicts };
+        Ok(Plan { command, guard: None, fits, preview })
     }
 }

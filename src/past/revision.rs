@@ -46,16 +46,6 @@ impl Past {
         self.once_stored(deadline, attempt).await
     }
 
-    /// Returns the position before the first event of a revision, if that event is kept.
-    pub(super) fn position_before_revision(
-        &self,
-        events: &EventStore,
-        revision: Revision,
-        view: &View,
-    ) -> Result<Position, PastError> {
-        self.before_revision(events, revision, end_of(view))
-    }
-
     /// Returns the first revision whose changes are all kept, if they are stored. Blocks on disk reads.
     pub(super) fn first_kept_revision(&self) -> Option<Revision> {
         let events = self.events.as_ref()?;
@@ -104,7 +94,8 @@ impl Past {
         Ok((now.state.position(), newest))
     }
 
-    fn before_revision(
+    /// Returns the position before the first event of a revision, if that event is kept.
+    pub(super) fn before_revision(
         &self,
         events: &EventStore,
         revision: Revision,
@@ -127,7 +118,7 @@ impl Past {
         is_enough: impl Fn(Position) -> bool,
     ) -> Result<Position, PastError> {
         let newest = (end.event, last);
-        if revision >= newest.1 {
+        if revision >= last {
             return Ok(end);
         }
         // Each is read once, and in this order: earlier history may arrive from another machine meanwhile.
@@ -158,7 +149,7 @@ impl Past {
     }
 }
 
-fn end_of(view: &View) -> End {
+pub(super) fn end_of(view: &View) -> End {
     (view.position, view.tree.revision())
 }
 

@@ -13,7 +13,7 @@ use super::history::HistoryQuery;
 use super::moment::{PointInTime, Reached};
 
 /// The maximum number of events to count one by one. Parts beyond it have no count.
-const COUNTED: usize = 200_000;
+const COUNTED: u64 = 200_000;
 
 /// The end of a part, and the number of changes in it; `None` if there are too many to count.
 pub type TimelinePart = (Position, Option<u64>);
@@ -72,31 +72,20 @@ impl Past {
     ) -> Result<Vec<TimelinePart>, PastError> {
         let query = HistoryQuery { key, recursive: true, from: None, to: None, reverse: true };
         let mut history = self.past_events(query, LogTime(0), deadline.left()).await?;
-        let mut parts: Vec<TimelinePart> = ends.iter().skip(1).map(|end| (*end, None)).collect();
-        let (mut at, mut counted) = (parts.len(), 0);
+        // Each count is of the events up to the end at its place.
+        let (mut counts, mut at) = (vec![0; ends.len()], ends.len() - 1);
         // Newest first, so that the oldest parts are the ones without a count.
-        while let Some(events) = history.next().await? {
-            counted += events.len();
+        let last_incomplete = loop {
+            let Some(events) = history.next().await? else { break 0 };
             for event in events {
-                while at > 0 && event.number <= ends[at - 1].event {
-                    at -= 1;
-                    parts[at].1.get_or_insert(0);
-                }
-                if let Some((_, changes)) = at.checked_sub(1).and_then(|at| parts.get_mut(at)) {
-                    *changes.get_or_insert(0) += 1;
-                }
+                at = ends[..at].partition_point(|end| end.event < event.number);
+                counts[at] += 1;
             }
-            if counted > COUNTED || deadline.left().is_zero() {
-                // This part was counted only partly.
-                if let Some((_, changes)) = at.checked_sub(1).and_then(|at| parts.get_mut(at)) {
-                    *changes = None;
-                }
-                return Ok(parts);
+            if counts.iter().sum::<u64>() > COUNTED || deadline.left().is_zero() {
+                break at;
             }
-        }
-        for (_, changes) in &mut parts {
-            changes.get_or_insert(0);
-        }
-        Ok(parts)
+        };
+        let part = |at: usize| (ends[at], (at > last_incomplete).then_some(counts[at]));
+        Ok((1..ends.len()).map(part).collect())
     }
 }
