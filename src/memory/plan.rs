@@ -104,9 +104,14 @@ impl MemoryPlan {
     }
 
     /// Returns how many threads may block. Each has a stack of 2 MiB, which `ulimit` counts in full, and a busy
-    /// machine would start hundreds. There must be more than the 32 responses that can wait for their clients on one.
+    /// machine would start hundreds. A response that waits for its client has a thread of its own, which its hold counts.
     pub fn blocking_threads(&self) -> usize {
         usize::try_from(self.total / (16 * MIB)).unwrap_or(usize::MAX).clamp(48, 512)
+    }
+
+    /// Returns how many of them may read old events for watches.
+    pub fn event_readers(&self) -> usize {
+        (self.blocking_threads() / 6).min(32)
     }
 
     /// Returns what a pool has for itself.

@@ -18,11 +18,11 @@ use tokio::sync::mpsc;
 
 use super::fill::{ReplayStart, next_entry};
 use super::handle::Past;
-use crate::memory::Pool;
 use crate::replica::Permit;
 use crate::state::recent_commits::Ticket;
 use crate::state::replay::{Replay, ReplayError};
 use crate::util::blocking::{blocking, spawn_busy};
+use crate::util::task;
 
 /// How long a replay waits for its client. Then it makes room for another one, and starts again when
 /// the client continues.
@@ -87,19 +87,37 @@ impl Past {
         Ok(CommitStream { past: self.clone(), permit, after, ticket, erasure, replay: None })
     }
 
+    /// Waits for a turn and for memory, and only then takes a thread: the running replays need further ones.
+    async fn replay_in_turn(self, after: Bookmark, sender: mpsc::Sender<Commits>) {
+        let admission = async {
+            let turn = Arc::clone(&self.limits.replays).acquire_owned().await;
+            let memory = self.published.memory();
+            let bytes = memory.of_replay(&self.published.now().state);
+            // It must not wait for all memory: the commits that its own stream keeps have some.
+            let half = usize::try_from(memory.max_read() / 2).unwrap_or(usize::MAX);
+            let mut reserved = self.published.reserve_read(bytes.min(half)).await;
+            reserved.set(bytes as u64);
+            (turn, reserved)
+        };
+        let admitted = tokio::select! {
+            admitted = admission => admitted,
+            () = sender.closed() => return,
+        };
+        spawn_busy(async move {
+            let replayed = self.replay_commits(after, &sender).await;
+            drop(admitted);
+            if let Err(error) = replayed {
+                task::spawn(async move { sender.send(Err(error)).await });
+            }
+        });
+    }
+
     /// Sends the commits after a bookmark, up to the last applied entry.
     async fn replay_commits(
         &self,
         after: Bookmark,
         sender: &mpsc::Sender<Commits>,
     ) -> Result<(), CommitsError> {
-        let _permit = self.limits.replays.acquire().await;
-        let memory = self.published.memory();
-        let bytes = memory.of_replay(&self.published.now().state);
-        // It must not wait for all memory: the commits that its own stream keeps have some.
-        let half = usize::try_from(memory.max_read() / 2).unwrap_or(usize::MAX);
-        let mut reserved = memory.reserve(Pool::Reads, bytes.min(half)).await;
-        reserved.set(bytes as u64);
         let (end, erased) = (next_entry(self.published.applied()), self.erased());
         let ReplayStart { applied, state } = self.checkpoint_before(after).await?;
         let mut search = BookmarkSearch::new(after, state.state().bookmark());
@@ -172,12 +190,8 @@ impl CommitStream {
         {
             return commits;
         }
-        let (past, (sender, replay)) = (self.past.clone(), mpsc::channel(1));
-        spawn_busy(async move {
-            if let Err(error) = past.replay_commits(after, &sender).await {
-                let _gone = sender.send(Err(error)).await;
-            }
-        });
+        let (sender, replay) = mpsc::channel(1);
+        task::spawn(self.past.clone().replay_in_turn(after, sender));
         // A replay finds nothing if a received checkpoint has replaced the log.
         self.replay.insert(replay).recv().await.unwrap_or(Err(CommitsError::Fetching))
     }

@@ -29,9 +29,6 @@ use crate::storage::events::{EventStore, Interest, RecordKind};
 use crate::util::blocking::blocking;
 use crate::util::task;
 
-/// The maximum number of parts that are read from the store at the same time.
-const READERS: usize = 32;
-
 /// The limit of streams of commits that replay the log at the same time.
 const REPLAYS: usize = 2;
 
@@ -64,14 +61,15 @@ const OTHER_MACHINES_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct ReadLimits {
     readers: Semaphore,
     /// The permits for replays of the log, each of which needs a state of its own.
-    pub(super) replays: Semaphore,
+    pub(super) replays: Arc<Semaphore>,
     throttle: Throttle,
     memory: Memory,
 }
 
 impl ReadLimits {
     pub(super) fn of(memory: Memory) -> Self {
-        let (readers, replays) = (Semaphore::new(READERS), Semaphore::new(REPLAYS));
+        let readers = Semaphore::new(memory.plan().event_readers());
+        let replays = Arc::new(Semaphore::new(REPLAYS));
         Self { readers, replays, throttle: Throttle::default(), memory }
     }
 

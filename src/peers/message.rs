@@ -325,8 +325,11 @@ pub enum Response {
     Details(Details),
     /// The responder's data limit.
     DataLimit {
-        /// The largest footprint that it has the memory for.
+        /// The largest footprint that it accepts.
         bytes: u64,
+        /// The largest that it has the memory for; only from log format 10 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        capacity: Option<u64>,
         /// The largest size of all keys and values; only from log format 10 on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         quota: Option<u64>,

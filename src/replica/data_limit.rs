@@ -19,10 +19,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use etcd_log::{Command, KeyPath, KeyRange, LogFormat, NodeId, Txn, TxnStep};
-use etcd_projections::{KeyTree, KeyedEntry, State};
+use etcd_log::{Command, LogFormat, NodeId};
+use etcd_projections::State;
 use futures_util::future::join_all;
 
+use super::deletions::{BATCH_DELETIONS, deletes_many, deletions};
 use super::error::WriteError;
 use super::shutdown::Shutdown;
 use crate::consensus::Consensus;
@@ -34,9 +35,6 @@ use crate::util::lock::lock;
 
 /// The first log format in which all machines know the quotas of others.
 const QUOTAS: LogFormat = LogFormat(10);
-
-/// So many keys can always be deleted at once.
-const MIN_DELETIONS: usize = 20_000;
 
 /// The interval at which a machine that has never responded is asked: shorter than an election.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -50,8 +48,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much data a machine takes, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The largest [footprint](State::footprint) that it has the memory for.
+    /// The largest [footprint](State::footprint) that it accepts.
     pub footprint: u64,
+    /// The largest that it has the memory for, if that is known. It is higher if the limit was lowered.
+    pub capacity: Option<u64>,
     /// The largest size of all keys and values.
     pub quota: Option<u64>,
 }
@@ -68,7 +68,7 @@ impl Limits {
                 ByteSize(default)
             );
         }
-        Self { footprint, quota }
+        Self { footprint, capacity: Some(footprint.max(default)), quota }
     }
 
     fn applied_to(self, state: &State, machine: NodeId) -> DataLimit {
@@ -157,9 +157,10 @@ impl DataLimits {
     /// Returns the response to another machine. Earlier versions know no quota.
     pub(crate) fn response(&self) -> Response {
         if self.published.format() < QUOTAS {
-            return Response::DataLimit { bytes: self.own().bytes, quota: None };
+            return Response::DataLimit { bytes: self.own().bytes, capacity: None, quota: None };
         }
-        Response::DataLimit { bytes: self.own.footprint, quota: self.own.quota }
+        let Limits { footprint, capacity, quota } = self.own;
+        Response::DataLimit { bytes: footprint, capacity, quota }
     }
 
     /// Returns the limits of the voters.
@@ -187,28 +188,19 @@ impl DataLimits {
         self.all().reduce(lower).unwrap_or_else(|| self.own())
     }
 
-    /// Refuses a command whose changes do not fit beside the data. Each takes more memory for a moment than a small
-    /// key frees, and every machine has to apply them at once.
+    /// Refuses a command whose changes do not fit into the memory beside the data.
     pub(crate) fn admit(&self, command: &Command) -> Result<(), WriteError> {
-        let (command, mut ranges) = (command.inner(), Vec::new());
-        match command {
-            Command::Txn(txn) => collect_deletions(txn, &mut ranges),
-            Command::DeleteTree { .. } | Command::RestoreStaged(_) => {}
-            _ => return Ok(()),
-        }
-        if matches!(command, Command::Txn(_)) && ranges.is_empty() {
+        if !deletes_many(command) && !matches!(command.inner(), Command::RestoreStaged(_)) {
             return Ok(());
         }
         let state = &self.published.now().state;
-        let limit = self.of_voters().map(|(_, limits)| limits.footprint).min().unwrap_or(u64::MAX);
-        let room = limit.saturating_mul(2).saturating_sub(state.footprint()) / CHANGE_BYTES;
-        let (max, tree) =
-            (usize::try_from(room).unwrap_or(usize::MAX).max(MIN_DELETIONS), state.tree());
-        let changes = match command {
+        let capacity = self.of_voters().map(|(_, it)| it.capacity.unwrap_or(it.footprint)).min();
+        let room = capacity.unwrap_or(u64::MAX).saturating_mul(2).saturating_sub(state.footprint());
+        let max = usize::try_from(room / CHANGE_BYTES).unwrap_or(usize::MAX).max(BATCH_DELETIONS);
+        let changes = match command.inner() {
             Command::RestoreStaged(revert) => state.staged().changes(&revert.scope()).count(),
-            _ if tree.len() <= max => 0,
-            Command::DeleteTree { key } => busy(true, || entries_below(tree, key)),
-            _ => busy(true, || ranges.iter().map(|range| entries_in(tree, range)).sum()),
+            _ if state.tree().len() <= max => 0,
+            _ => busy(true, || deletions(state.tree(), command, max)),
         };
         if changes <= max { Ok(()) } else { Err(WriteError::TooManyDeletions) }
     }
@@ -265,44 +257,14 @@ impl DataLimits {
 
     async fn ask(&self, peers: &Peers, machine: NodeId) {
         let limits = match peers.ask(machine, &Request::DataLimit, &[], RESPONSE_TIMEOUT).await {
-            Ok(Response::DataLimit { bytes, quota }) => Some(Limits { footprint: bytes, quota }),
+            Ok(Response::DataLimit { bytes, capacity, quota }) => {
+                Some(Limits { footprint: bytes, capacity, quota })
+            }
             Err(CallError::Refused { refusal: PeerRefusal::NotUnderstood(_), .. }) => None,
             Ok(_) | Err(_) => return,
         };
         lock(&self.others).insert(machine, limits);
     }
-}
-
-/// Adds the ranges that any branch of a transaction deletes, without single keys.
-fn collect_deletions<'t>(txn: &'t Txn, ranges: &mut Vec<&'t KeyRange>) {
-    for step in txn.then.iter().chain(&txn.otherwise) {
-        match step {
-            TxnStep::Delete(range) if !range.is_one_key() => ranges.push(range),
-            TxnStep::Txn(nested) => collect_deletions(nested, ranges),
-            _ => {}
-        }
-    }
-}
-
-fn entries_below(tree: &KeyTree, directory: &KeyPath) -> usize {
-    let with_children = |(key, entry): KeyedEntry<'_>| {
-        1 + if entry.value().is_none() { entries_below(tree, &key) } else { 0 }
-    };
-    tree.entries_in(directory).map(with_children).sum()
-}
-
-/// Counts the keys of a range, and the directories above them: each begins where a key differs from the one before.
-fn entries_in(tree: &KeyTree, range: &KeyRange) -> usize {
-    let keys = tree.keys_in(range).map(|found| found.key.as_bytes());
-    let entries = keys.scan(&b""[..], |before, key| {
-        let shared = std::mem::replace(before, key)
-            .iter()
-            .zip(key)
-            .take_while(|(one, other)| one == other)
-            .count();
-        Some(key[shared..].split(|byte| *byte == b'/').count())
-    });
-    entries.sum()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! keys, and their errors. It knows neither members nor the past, which both build on it.
 
 pub(crate) mod data_limit;
+mod deletions;
 pub(crate) mod error;
 pub(crate) mod keep_alive;
 pub(crate) mod permit;

@@ -118,11 +118,19 @@ impl Views {
         let (until, memory) = (Instant::now() + timeout, self.published.memory());
         let slot = async {
             let slot = timeout_at(until, Arc::clone(&self.permits).acquire_owned()).await;
-            slot.ok().and_then(Result::ok).ok_or(Unavailable::Busy)
+            // The slots may be taken by reads that wait for memory.
+            let why = || {
+                if memory.is_exhausted(Pool::Reads) {
+                    Unavailable::NoMemory
+                } else {
+                    Unavailable::Busy
+                }
+            };
+            slot.ok().and_then(Result::ok).ok_or_else(why)
         };
         let reserved = async {
             let reserved =
-                memory.reserve(Pool::Reads, usize::try_from(bytes).unwrap_or(usize::MAX));
+                self.published.reserve_read(usize::try_from(bytes).unwrap_or(usize::MAX));
             timeout_at(until, reserved).await.map_err(|_| Unavailable::NoMemory)
         };
         // A read that waits for much memory must not keep small ones from beginning.

@@ -210,6 +210,15 @@ impl StateReader {
         &self.memory
     }
 
+    /// Waits for the memory of a read. Commits that are kept for slow streams make room for it.
+    pub(crate) async fn reserve_read(&self, bytes: usize) -> Reservation {
+        if let Some(reserved) = self.memory.try_reserve(Pool::Reads, bytes) {
+            return reserved;
+        }
+        self.commits.shorten();
+        self.memory.reserve(Pool::Reads, bytes).await
+    }
+
     /// Counts a second state, that of a replay or a received checkpoint, which must not wait for readers.
     pub(crate) fn count_copy(&self) -> Reservation {
         self.memory.take(Pool::Copies, self.memory.of_replay(&self.now().state))

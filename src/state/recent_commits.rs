@@ -100,7 +100,7 @@ impl RecentCommits {
         if buffer.waiting.is_empty() || receipts.is_empty() {
             return;
         }
-        let has_commands = receipts.last().is_some_and(|last| last.commit.is_of_command());
+        let has_commands = has_commands(receipts);
         let (receipts, bytes) = (receipts.to_vec(), receipts.iter().map(Receipt::size).sum());
         buffer.noted += 1;
         buffer.bytes += bytes;
@@ -114,6 +114,18 @@ impl RecentCommits {
         };
         evict(buffer, |buffer| buffer.bytes > max && buffer.entries.len() > kept);
     }
+
+    /// Evicts what exceeds the lower limit, up to the last entry with commands.
+    pub(super) fn shorten(&self) {
+        let buffer = lock(&self.buffer);
+        let newest = buffer.entries.iter().rev().take(FEW_ENTRIES);
+        let kept = 1 + newest.take_while(|it| !has_commands(&it.receipts)).count();
+        evict(buffer, |buffer| buffer.bytes > MIN_BYTES && buffer.entries.len() > kept);
+    }
+}
+
+fn has_commands(receipts: &[Receipt]) -> bool {
+    receipts.last().is_some_and(|last| last.commit.is_of_command())
 }
 
 fn is_short(memory: &Memory) -> bool {
@@ -264,6 +276,18 @@ mod tests {
             assert!(noting.kept().1 <= MAX_BYTES);
         }
         assert!(indexes(&ticket, 3, 0, 1).is_none() && indexes(&ticket, 202, 0, 1).is_some());
+    }
+
+    #[test]
+    fn commits_of_a_stalled_stream_make_room_without_a_write() {
+        let (mut noting, value) = (Noting::new(), Arc::from("x".repeat(1 << 20)));
+        let ticket = noting.0.take_ticket();
+        for commands in [20, 20, 20, 0] {
+            noting.apply(commands, &value);
+        }
+        assert_eq!(noting.kept().0, 4);
+        noting.0.shorten();
+        assert!(noting.kept().0 == 2 && indexes(&ticket, 3, 0, 20).is_some());
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! Running blocking and CPU-bound work without delaying latency-sensitive tasks, such as heartbeats
 //! and elections.
 
+use std::{io, thread};
+
 use futures_util::FutureExt as _;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::util::task;
 
@@ -21,6 +23,19 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
             Err(_) => std::future::pending().await,
         },
     }
+}
+
+/// Runs work that blocks until a client reads, on a thread of its own. In the pool, it would keep the machine's
+/// own work waiting for minutes. The caller bounds the number of these threads.
+pub(crate) async fn blocking_on_client(
+    work: impl FnOnce() -> io::Result<()> + Send + 'static,
+) -> io::Result<()> {
+    let (runtime, (sender, done)) = (Handle::current(), oneshot::channel());
+    thread::Builder::new().name("response".to_owned()).spawn(move || {
+        let _entered = runtime.enter();
+        sender.send(work())
+    })?;
+    done.await.map_err(io::Error::other)?
 }
 
 /// Spawns a task that may keep a core busy, on a thread of its own unless the runtime is

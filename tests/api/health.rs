@@ -89,7 +89,7 @@ async fn start(dir: &Path, log: MemoryLog, creates_cluster: bool) -> Node {
         clock_file: None,
         peer_auto_tls: None,
         backup_task: None,
-        limits: Limits { footprint: u64::MAX, quota: None },
+        limits: Limits { footprint: u64::MAX, capacity: None, quota: None },
         memory: Memory::of(16 << 30),
     };
     assemble::start(parts).await.unwrap().0

@@ -13,7 +13,7 @@ use crate::clients::grpc::Grpc;
 use crate::support::cluster::Cluster;
 use crate::support::metrics::Metrics;
 use crate::support::require::{RELEASE_0_5, require};
-use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually};
+use crate::support::{Server, StopOnDrop, etcd, etcd_with_memory, eventually, program};
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const MIB: u64 = 1 << 20;
@@ -82,6 +82,9 @@ fn full_store_refuses_restarts_and_can_be_emptied() {
     let keys = fill(&server, "/a");
     let footprint = metric(&server, "etcd_data_footprint_bytes");
     assert!((64 * MIB..65 * MIB).contains(&footprint), "{footprint}");
+    assert_eq!(metric(&server, "etcd_memory_pool_bytes"), 320 * MIB);
+    let data = Metrics::of(&server).sum("etcd_memory_pool_used_bytes", &[("pool", "data")]);
+    assert_eq!(data, footprint);
     server.wait_for_log("WARN data limit nearly reached: ");
     server.wait_for_log("WARN data limit reached: ");
     assert!(keys.iter().all(|key| set_large(&server, key)), "overwrites add nothing");
@@ -204,6 +207,25 @@ fn machines_of_release_0_5_report_no_limit_and_get_its_refusal() {
     let written = (0..10).take_while(|number| set_large(old, &format!("/a/{number}"))).count();
     assert_eq!((written, put_error(old)), (4, json!(NO_SPACE)));
     assert_eq!((delete_below(old, "/a"), put_error(old)), (4, Value::Null));
+}
+
+#[test]
+#[ignore = "builds release 0.5.4 first"]
+fn store_of_release_0_5_with_400_000_small_keys_takes_more_with_512_mebibytes() {
+    let Some(released) = require(&RELEASE_0_5) else { return };
+    let (dir, value) = (TempDir::new().unwrap(), "v".repeat(100));
+    let old =
+        Server::start_command(program(released, &["-c", "0", "-s", "0", "-d"]).arg(dir.path()));
+    let mut client = Grpc::of(&old);
+    for group in 0..3125 {
+        assert!(client.put((0..128).map(|key| format!("/app/{group}-{key}")), &value));
+    }
+    drop(client);
+    old.stop("-TERM");
+    let server = start_with_memory(dir.path(), 512);
+    assert!(set_large(&server, "/new") && alarms(&server).is_empty());
+    let footprint = metric(&server, "etcd_data_footprint_bytes");
+    assert!((100 * MIB..115 * MIB).contains(&footprint), "{footprint}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::clients::http2::{connect, framed, request};
 use crate::support::{Server, eventually};
 
-const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// Encodes a field with bytes or a message.
 pub(crate) fn field(number: u8, bytes: impl AsRef<[u8]>) -> Vec<u8> {

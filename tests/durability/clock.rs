@@ -152,7 +152,7 @@ pub(crate) fn parts(dir: &Path, log: MemoryLog, clock: Clock) -> NodeParts<Memor
         clock_file: Some(ClockFile::of(dir)),
         peer_auto_tls: None,
         backup_task: None,
-        limits: Limits { footprint: u64::MAX, quota: None },
+        limits: Limits { footprint: u64::MAX, capacity: None, quota: None },
         memory: Memory::of(16 << 30),
     }
 }

@@ -457,7 +457,7 @@ fn parts(
         clock_file: Some(ClockFile::of(stored.clock.path())),
         peer_auto_tls: None,
         backup_task: None,
-        limits: Limits { footprint: stored.config.data_limit, quota: None },
+        limits: Limits { footprint: stored.config.data_limit, capacity: None, quota: None },
         memory: Memory::of(16 << 30),
     })
 }

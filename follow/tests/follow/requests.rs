@@ -70,6 +70,17 @@ async fn unavailable_machine_is_skipped() {
     assert!(matches!(&refused, ClientError::Refused { message, .. } if message == "No Leader"));
 }
 
+#[tokio::test]
+async fn unanswered_preview_is_no_write_with_an_unknown_outcome() {
+    timeout::begin();
+    for dry_run in [true, false] {
+        let request = Request::new(Method::POST, "/v1/restore/a").query("dry_run", dry_run);
+        let mut client = Client::new([machine([String::new()]).url]);
+        let error = client.send(request.retry_for(Duration::ZERO)).await.unwrap_err();
+        assert_eq!(error.to_string().contains("may or may not"), !dry_run, "{error}");
+    }
+}
+
 /// A client error would be the same on every machine.
 #[tokio::test]
 async fn client_error_is_not_retried_elsewhere() {

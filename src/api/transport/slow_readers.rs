@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use hyper::body::Frame;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout_at};
 use super::connection_state::ConnectionState;
 use super::response::{Pieces, TruncatedBody};
 use crate::memory::{Hold, Pool, Reservation};
-use crate::util::blocking::blocking;
+use crate::util::blocking::blocking_on_client;
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -152,13 +152,14 @@ pub(in crate::api) fn written_by(
     write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + 'static,
 ) -> Pieces {
     spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| {
-        blocking(move || {
+        let writing = blocking_on_client(move || {
             let mut out = io::BufWriter::with_capacity(PIECE_BYTES, output);
             let written = write(&mut out).and_then(|()| io::Write::flush(&mut out));
             // After a failure, the rest must not wait for the client again.
             drop(out.into_parts());
-            written.map_err(|_| TruncatedBody)
-        })
+            written
+        });
+        writing.map_err(|_| TruncatedBody)
     })
 }
 
@@ -212,5 +213,48 @@ impl PieceSender {
             return Err(TruncatedBody);
         };
         sent?.map_err(|_| TruncatedBody)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::TryStreamExt as _;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::memory::Memory;
+    use crate::util::timeout;
+
+    async fn length(pieces: Pieces) -> Option<usize> {
+        let frames: Vec<_> = pieces.try_collect().await.ok()?;
+        Some(frames.iter().filter_map(Frame::data_ref).map(Bytes::len).sum())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_value_waits_until_others_need_its_memory() {
+        timeout::begin();
+        let memory = Memory::of(512 << 20);
+        let count = |bytes| counted(vec![0; bytes].into(), &ConnectionState::new(memory.clone()));
+        let [Counted::Whole(whole), Counted::InPieces(late), Counted::InPieces(unread)] =
+            [2 << 20; 3].map(count)
+        else {
+            panic!("only half of the share may stay with connections")
+        };
+        sleep(2 * RESPONSE_TIMEOUT).await;
+        assert_eq!(memory.used(Pool::Responses), 6 << 20);
+        assert_eq!(length(late).await, Some(2 << 20));
+        let others = memory.take(Pool::Responses, 64 << 20);
+        sleep(3 * PIECE_TIMEOUT).await;
+        drop((others, whole));
+        assert_eq!((memory.used(Pool::Responses), length(unread).await), (0, None));
+    }
+
+    #[tokio::test]
+    async fn writer_that_waits_blocks_no_thread_of_the_runtime() {
+        timeout::begin();
+        let connection = ConnectionState::new(Memory::of(512 << 20));
+        let pieces =
+            written_by(connection, Hold::default(), |out| out.write_all(&vec![0; 1 << 20]));
+        assert_eq!(length(pieces).await, Some(1 << 20));
     }
 }

@@ -16,7 +16,7 @@ use crate::memory::Hold;
 use crate::node::View;
 use crate::node::{Client, Freshness};
 use crate::storage::etcd_snapshot::SnapshotWriter;
-use crate::util::blocking::blocking;
+use crate::util::blocking::blocking_on_client;
 
 /// The size of the file's piece in one response.
 const PIECE_BYTES: usize = 256 << 10;
@@ -61,7 +61,7 @@ pub(super) async fn snapshot(
         let pieces = Pieces { responses, hold: view.hold(), remaining: writer.database_bytes() };
         writer.write(&mut BufWriter::with_capacity(PIECE_BYTES, pieces))
     };
-    blocking(send).await.map_err(|_| INCOMPLETE)
+    blocking_on_client(send).await.map_err(|_| INCOMPLETE)
 }
 
 /// Sends what is written, and blocks until the client takes it.

@@ -19,6 +19,7 @@ use super::wire::{
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
 use crate::api::transport::grpc::{Failure, NO_MEMORY};
+use crate::memory::{Hold, Pool};
 use crate::node::{Client, PastError, RangeView, ReadPermit, TxnReceipt, View};
 use crate::util::blocking::busy;
 
@@ -34,6 +35,8 @@ pub(super) struct Responder<'r> {
     timeout: Duration,
     /// The permit of a large response.
     permit: Option<ReadPermit>,
+    /// Counts what the keys before the transaction pin, from its first wait on.
+    pinned: Option<Hold>,
     /// The size of the responses so far.
     bytes: usize,
 }
@@ -41,12 +44,33 @@ pub(super) struct Responder<'r> {
 impl<'r> Responder<'r> {
     pub(super) fn new(client: &'r Client, receipt: &'r TxnReceipt, timeout: Duration) -> Self {
         let changes = receipt.changes().collect();
-        Self { client, receipt, changes, written: 0, keys: None, timeout, permit: None, bytes: 0 }
+        Self {
+            client,
+            receipt,
+            changes,
+            written: 0,
+            keys: None,
+            timeout,
+            permit: None,
+            pinned: None,
+            bytes: 0,
+        }
     }
 
     /// Returns the permit that the parts of the response have taken.
     pub(super) fn into_permit(self) -> Option<ReadPermit> {
+        if let (Some(permit), Some(pinned)) = (&self.permit, &self.pinned) {
+            pinned.keep_only(self.bytes);
+            permit.hold.absorb(pinned);
+        }
         self.permit
+    }
+
+    /// Returns the hold under which the transaction waits.
+    fn pinned(&mut self) -> Hold {
+        let Some(before) = &self.receipt.keys_before else { return Hold::default() };
+        let memory = self.client.memory();
+        self.pinned.get_or_insert_with(|| memory.hold(before, memory.take(Pool::Reads, 0))).clone()
     }
 
     pub(super) async fn txn(
@@ -141,6 +165,7 @@ impl<'r> Responder<'r> {
             (None, Some(range)) => {
                 // Calls that each hold a permit and wait for another would block each other.
                 let earlier = self.permit.take().map(ReadPermit::into_hold).unwrap_or_default();
+                let pinned = self.pinned();
                 let bytes = ResponseLimits::LARGE.bytes.saturating_sub(self.bytes);
                 let respond = |view| {
                     query.respond_from(view, false, bytes).map_err(|error| match error {
@@ -160,8 +185,8 @@ impl<'r> Responder<'r> {
                     self.client.read_lasting(self.timeout, |now| respond(view(now))).await
                 };
                 // Boxed: this is rare, and otherwise the future of each transaction would be larger.
-                let (response, permit) =
-                    Box::pin(earlier.unless_ended(reading)).await.ok_or(NO_MEMORY)??;
+                let read = Box::pin(pinned.unless_ended(earlier.unless_ended(reading))).await;
+                let (response, permit) = read.flatten().ok_or(NO_MEMORY)??;
                 self.permit = permit.inspect(|permit| permit.hold.absorb(&earlier));
                 response.ok_or(error::RESPONSE_TOO_LARGE)?
             }
@@ -189,7 +214,9 @@ impl<'r> Responder<'r> {
             return Err(error::RESPONSE_TOO_LARGE);
         }
         if self.bytes > ResponseLimits::SMALL.bytes && self.permit.is_none() {
-            self.permit = self.client.large_permit(0, self.timeout).await?;
+            let (pinned, waiting) =
+                (self.pinned(), Box::pin(self.client.large_permit(0, self.timeout)));
+            self.permit = pinned.unless_ended(waiting).await.ok_or(NO_MEMORY)??;
         }
         Ok(())
     }

@@ -208,7 +208,11 @@ impl Host {
             clock_file: None,
             peer_auto_tls: None,
             backup_task: None,
-            limits: Limits { footprint: data_limit.unwrap_or(u64::MAX), quota: None },
+            limits: Limits {
+                footprint: data_limit.unwrap_or(u64::MAX),
+                capacity: None,
+                quota: None,
+            },
             memory: Memory::of(16 << 30),
         }
     }

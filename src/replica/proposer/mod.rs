@@ -135,7 +135,7 @@ pub(crate) struct Proposer {
 impl Proposer {
     /// Starts the proposer's task.
     pub(crate) fn start(context: ProposerContext) -> Self {
-        let (queue, requests) = queue();
+        let (queue, requests) = queue(context.published.clone());
         let consensus = context.consensus.clone();
         let load = Load::default();
         let gauge = LoadGauge::new(load.clone());

@@ -9,6 +9,7 @@ use super::queue::Queued;
 use super::recipient::{GroupSender, Recipient};
 use super::{BATCH_BYTES, BATCH_COMMANDS, Task};
 use crate::peers::{ProposalError, Response};
+use crate::replica::deletions::BATCH_DELETIONS;
 use crate::replica::error::{Unavailable, WriteError};
 
 /// Commands, and those who wait for their commits.
@@ -114,7 +115,7 @@ impl Task {
         let only_small = self.after_large && self.waiting.iter().any(Queued::is_small);
         let was_full = std::mem::take(&mut self.after_disk_full);
         let only_renewals = was_full && self.waiting.iter().any(Queued::is_renewal);
-        let (mut commands, mut bytes, mut is_full) = (0, 0, false);
+        let (mut commands, mut bytes, mut deletions, mut is_full) = (0, 0, 0, false);
         let fits = |request: &mut Queued| {
             if is_full
                 || (only_small && !request.is_small())
@@ -125,7 +126,11 @@ impl Task {
             let (more_commands, more_bytes) = request.size();
             let is_first = commands == 0;
             (commands, bytes) = (commands + more_commands, bytes + more_bytes);
-            is_full = !is_first && (commands > BATCH_COMMANDS || bytes > BATCH_BYTES);
+            deletions += request.deletions();
+            is_full = !is_first
+                && (commands > BATCH_COMMANDS
+                    || bytes > BATCH_BYTES
+                    || deletions > BATCH_DELETIONS);
             !is_full
         };
         let mut selected = Vec::with_capacity(self.waiting.len());

@@ -18,8 +18,10 @@ use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
 use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
+use crate::replica::deletions::{BATCH_DELETIONS, deletes_many, deletions};
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::keep_alive::is_renewal;
+use crate::state::published::StateReader;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
 
 /// The maximum number of queued requests. Further ones wait for a slot.
@@ -47,6 +49,8 @@ pub(super) enum Queued {
         queued: QueuedCommand,
         /// Its encoded size.
         bytes: usize,
+        /// How many keys it deletes without naming them.
+        deletions: usize,
         /// When it arrived.
         arrived: Instant,
         /// The only term in which it may be proposed, if it is bound to one.
@@ -64,6 +68,8 @@ pub(super) enum Queued {
         bytes: usize,
         /// Whether each of them is small, however many there are.
         are_small: bool,
+        /// How many keys they delete without naming them.
+        deletions: usize,
         /// When they arrived.
         arrived: Instant,
         /// Their space in the queue.
@@ -111,6 +117,13 @@ impl Queued {
         self.is_small() && !reverts
     }
 
+    /// Returns how many keys it deletes without naming them, as far as that matters for a batch.
+    pub(super) fn deletions(&self) -> usize {
+        match self {
+            Self::Command { deletions, .. } | Self::Group { deletions, .. } => *deletions,
+        }
+    }
+
     /// Returns the number of commands, and their encoded size.
     pub(super) fn size(&self) -> (usize, usize) {
         match self {
@@ -133,14 +146,15 @@ pub(super) struct Queue {
     requests: mpsc::Sender<Queued>,
     space: Arc<Semaphore>,
     small_space: Arc<Semaphore>,
+    published: StateReader,
 }
 
 /// Makes a queue. Returns its two ends.
-pub(super) fn queue() -> (Queue, mpsc::Receiver<Queued>) {
+pub(super) fn queue(published: StateReader) -> (Queue, mpsc::Receiver<Queued>) {
     let (requests, exit) = mpsc::channel(MAX_QUEUED);
     let space = |bytes| Arc::new(Semaphore::new(bytes));
     let (space, small_space) = (space(MAX_QUEUED_BYTES), space(MAX_SMALL_QUEUED_BYTES));
-    (Queue { requests, space, small_space }, exit)
+    (Queue { requests, space, small_space, published }, exit)
 }
 
 impl Queue {
@@ -154,8 +168,10 @@ impl Queue {
         let (is_long, reverts) = (command.size() > LONG_BYTES, reverts(&command));
         let bytes = busy_limited(is_long, || command.written_size()).await;
         let space = self.space(bytes, bytes <= SMALL_BYTES).await;
+        let deletions = self.deletions(std::slice::from_ref(&command));
         let (queued, ticket) = share(command, space);
-        let request = Queued::Command { queued, bytes, arrived, only_in, is_renewal, reverts };
+        let request =
+            Queued::Command { queued, bytes, deletions, arrived, only_in, is_renewal, reverts };
         // There is nearly always a slot, and the future that waits for one is large.
         if let Err(unsent) = self.requests.try_send(request) {
             let sending = Box::pin(self.requests.send(unsent.into_inner()));
@@ -180,7 +196,9 @@ impl Queue {
         let space = space.map_err(|_| ProposalError::NoMajority)?;
         let (response, placed) = oneshot::channel();
         let sender = GroupSender { knows_data_limit, response, claim };
-        let request = Queued::Group { commands, bytes, are_small, arrived, _space: space, sender };
+        let deletions = self.deletions(&commands);
+        let request =
+            Queued::Group { commands, bytes, deletions, are_small, arrived, _space: space, sender };
         self.requests.send(request).await.map_err(|_| ProposalError::NotLeader)?;
         Ok(placed)
     }
@@ -195,6 +213,13 @@ impl Queue {
         MemoryPlan::WRITE_BYTES
             - self.space.available_permits()
             - self.small_space.available_permits()
+    }
+
+    fn deletions(&self, commands: &[Command]) -> usize {
+        commands.iter().filter(|command| deletes_many(command)).fold(0, |sum, command| {
+            let left = BATCH_DELETIONS.saturating_sub(sum);
+            sum + deletions(self.published.now().state.tree(), command, left)
+        })
     }
 
     async fn space(&self, bytes: usize, are_small: bool) -> OwnedSemaphorePermit {
@@ -216,10 +241,17 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use etcd_log::KeyPath;
+    use etcd_projections::State;
     use futures_util::FutureExt as _;
 
     use super::*;
+    use crate::memory::Memory;
+    use crate::state::published::channel;
     use crate::util::timeout;
+
+    fn queue() -> (Queue, mpsc::Receiver<Queued>) {
+        super::queue(channel(State::new(1), None, Memory::of(1 << 30)).1)
+    }
 
     fn set(bytes: usize) -> Command {
         let key = KeyPath::clean("/foo").expect("a key");

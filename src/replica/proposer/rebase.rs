@@ -44,8 +44,8 @@ fn is_unchanged(state: &State, scope: &KeyPath, base: Index) -> bool {
 
 /// Returns whether a change of one key affects a revert of another: the same key, a key below it,
 /// or one above it, which may have become a file. No revert contains keys of the system.
-pub(crate) fn concerns(changed: &KeyPath, restored: &KeyPath) -> bool {
-    !is_reserved(changed) && (restored.covers(changed) || changed.covers(restored))
+pub(crate) fn concerns(changed: &KeyPath, reverted: &KeyPath) -> bool {
+    !is_reserved(changed) && (reverted.covers(changed) || changed.covers(reverted))
 }
 
 /// Returns whether a command may affect a revert of this key.
@@ -193,7 +193,7 @@ mod tests {
         let lease = |change| Command::Lease { id: LeaseId(1), change, from: None };
         assert_eq!(bases(&state, vec![lease(LeaseChange::KeepAlive), revert("/p", 4)]), [6]);
         assert_eq!(bases(&state, vec![lease(LeaseChange::Revoke), revert("/p", 4)]), [4]);
-        // A change above the restored key may block it.
+        // A change above the reverted key may block it.
         let mut state = State::new(3);
         state.commit(&Batch::new(LogTime(1), vec![set("/a"), set("/q"), set("/p/x")]));
         assert_eq!(bases(&state, vec![revert("/q/a", 1), revert("/q/a", 2)]), [1, 2]);

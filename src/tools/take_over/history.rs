@@ -117,7 +117,7 @@ pub(super) fn convert(
         keys: tree.count(&KeyRange::all()),
         revision: tree.revision(),
         compacted: compacted(tree).unwrap_or(Revision(1)),
-        leases: tree.leases().ids().count(),
+        leases: tree.leases().len(),
         users: log.state.access().users().count(),
     })
 }
@@ -149,7 +149,9 @@ impl Log<'_> {
     }
 
     fn grant(&mut self, id: LeaseId, ttl: Ttl) -> io::Result<()> {
-        self.append(Command::Lease { id, change: LeaseChange::Grant(ttl), from: None }).map(drop)
+        // Their ends differ, so that they need not all end with one batch.
+        let from = Some(LogTime(self.time.0 + self.state.tree().leases().len() as u64));
+        self.append(Command::Lease { id, change: LeaseChange::Grant(ttl), from }).map(drop)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -189,7 +189,7 @@ impl Host {
             events: Some(events.with_min_file_bytes(4 * MIB)),
             clock_file: Some(ClockFile::of(&self.data)),
             peer_auto_tls: None,
-            limits: Limits { footprint: u64::MAX, quota: None },
+            limits: Limits { footprint: u64::MAX, capacity: None, quota: None },
             memory: Memory::of(16 << 30),
         })
     }

@@ -22,6 +22,9 @@ CREATED = dict.fromkeys(NAMES, "old")
 FINAL = {name: "new" if name in UPDATED else "old" for name in NAMES if name not in DELETED}
 PAGE = 250
 WRITERS = 8
+SECRETS = "/api/v1/namespaces/default/secrets"
+SECRET_NAMES = [f"secret-{number:03}" for number in range(700)]
+SECRET_VALUE = "dmFs" * (400_000 // 3)
 
 
 def run(report):
@@ -86,6 +89,16 @@ def run(report):
             watchers[0].wait_for_events(EVENTS + 1)[EVENTS]["object"]["metadata"]["name"] == "last"
         )
 
+    with report.step("a restarted API server fills its cache from a page of 280 MB"):
+        kill(compacting.process)
+        kill(cached.process)
+        direct.start()
+        in_parallel(SECRET_NAMES, lambda name: create_secret(direct, name))
+        cached.start()
+        last = f"{SECRETS}?resourceVersion=0&fieldSelector=metadata.name={SECRET_NAMES[-1]}"
+        # Until the cache is filled, this list is refused.
+        wait_for("the last Secret", lambda: SECRET_VALUE in cached.send("GET", last)[1])
+
 
 def in_parallel(names, write, midway=None):
     pool = ThreadPoolExecutor(WRITERS)
@@ -103,6 +116,11 @@ def config_map(name):
 
 def create(writer, name):
     writer.call("POST", body=config_map(name), if_repeated=409)
+
+
+def create_secret(writer: ApiServer, name: str) -> None:
+    secret = {"metadata": {"name": name}, "data": {"value": SECRET_VALUE}}
+    wait_for(name, lambda: writer.send("POST", SECRETS, secret)[0] in (201, 409))
 
 
 def update(writer, reader, name):
