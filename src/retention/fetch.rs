@@ -152,7 +152,7 @@ impl Planner<'_> {
     /// Returns the base and the landmarks that this machine would keep of a history.
     fn wanted(&self, points: &[Point]) -> Vec<Point> {
         let Self { settings, has, space, .. } = self;
-        let points = &points[base_for(settings.policy(), points, has, 2)..];
+        let points = &points[base_for(settings, points, has, 2)..];
         let length = points.first().map_or(0, |base| base.log_after);
         let mut landmarks = self.spacing.at_least(length).landmarks(points);
         let need = |landmarks: &[Point]| {

@@ -9,7 +9,7 @@ use etcd_log::{RaftIndex, Retain};
 use super::fetch::{Fetch, Offers};
 use super::inventory::{Inventory, LogPart, Memory, Point, Settings};
 use super::space::Space;
-use super::spacing::{Spacing, base_for};
+use super::spacing::{Spacing, base_for, margin};
 use super::status::HistoryStatus;
 
 /// What a machine does next.
@@ -152,9 +152,12 @@ impl Planner<'_> {
     fn beyond_retention(&self, is_urgent: bool) -> Option<RaftIndex> {
         let (has, policy) = (self.has, self.settings.policy());
         // A second point lets the machine start if the newest checkpoint is damaged.
-        let wanted = base_for(policy, &has.points, has, if is_urgent { 1 } else { 2 });
+        let wanted = base_for(self.settings, &has.points, has, if is_urgent { 1 } else { 2 });
         let excess = match policy {
-            Retain::Bytes(max) => has.sealed_bytes().checked_sub(max).filter(|it| *it > 0),
+            Retain::Bytes(max) => has
+                .sealed_bytes()
+                .checked_sub(max - margin(self.settings, has))
+                .filter(|it| *it > 0),
             Retain::Age(age) => (has.base().age(has.now) > age).then_some(u64::MAX),
             Retain::Forever => None,
         }?;

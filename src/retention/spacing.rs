@@ -90,17 +90,25 @@ impl Spacing {
     }
 }
 
+/// Returns what the sealed files leave free of an explicit size: up to an eighth, for writing a large checkpoint.
+/// Otherwise the directory would hold a further one just when its history is longest.
+pub(super) fn margin(settings: &Settings, has: &Inventory) -> u64 {
+    let Some(Retain::Bytes(max)) = settings.retain else { return 0 };
+    has.newest().bytes.saturating_sub(MIN_SPARE_BYTES).min(max / 8)
+}
+
 /// Returns the place of the oldest point that a retention needs. It leaves `min_points`, if there are so many.
 pub(super) fn base_for(
-    policy: Retain,
+    settings: &Settings,
     points: &[Point],
     has: &Inventory,
     min_points: usize,
 ) -> usize {
-    let place = match policy {
+    let place = match settings.policy() {
         Retain::Forever => 0,
         Retain::Bytes(max) => {
-            let fitting = points.partition_point(|point| point.sealed_after > max);
+            let fitting =
+                points.partition_point(|point| point.sealed_after > max - margin(settings, has));
             // Where landmarks are missing, too much history is better than hardly any.
             let is_short = points.get(fitting).is_some_and(|it| it.sealed_after < max / 3);
             fitting.saturating_sub(is_short.into())

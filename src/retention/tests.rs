@@ -243,6 +243,19 @@ fn formula_of_the_manual_fits_an_explicit_retention() {
     }
 }
 
+/// A real directory has up to 400 MiB more, since it is sealed in steps.
+#[test]
+fn large_checkpoint_is_not_written_beside_the_longest_history() {
+    let mut machine = Machine::new(Some(Retain::Bytes(1024 * MIB)), 200 * MIB, 6000 * MIB);
+    machine.write(128, DAY);
+    for _ in 0..400 {
+        machine.write(1, DAY);
+        assert!((342 * MIB..=896 * MIB).contains(&machine.has.sealed_bytes()));
+        assert_eq!(machine.tidy().status.limit, HistoryLimit::Retain);
+    }
+    assert!(machine.peak < 2800 * MIB, "{} MiB", machine.peak / MIB);
+}
+
 #[test]
 fn new_machine_fetches_what_its_disk_allows() {
     let mut source = Machine::new(None, 20 * MIB, 4 << 30);
