@@ -12,6 +12,7 @@
     reason = "sizes are small"
 )]
 
+#[expect(dead_code, reason = "another benchmark uses the rest")]
 #[path = "size/client.rs"]
 mod client;
 #[path = "size/member.rs"]

@@ -79,6 +79,20 @@ struct WatchResponse {
     events: Vec<()>,
 }
 
+#[derive(Message)]
+struct Grant {
+    #[prost(uint64, tag = "1")]
+    seconds: u64,
+    #[prost(uint64, tag = "2")]
+    id: u64,
+}
+
+#[derive(Message)]
+struct Leases {
+    #[prost(message, repeated, tag = "2")]
+    leases: Vec<()>,
+}
+
 /// The responses of a call. Dropping them ends it.
 pub(crate) struct Responses {
     body: Incoming,
@@ -193,6 +207,21 @@ impl Client {
             }
         };
         stream::iter(0..count).for_each_concurrent(CONCURRENT, put).await;
+    }
+
+    /// Grants so many leases, with the ids from 1 on.
+    pub(crate) async fn grant_all(&self, count: u64, seconds: u64) {
+        let grant = async |id| {
+            self.call::<()>("Lease/LeaseGrant", Grant { seconds, id }.encode_to_vec())
+                .await
+                .unwrap();
+        };
+        stream::iter(1..=count).for_each_concurrent(CONCURRENT, grant).await;
+    }
+
+    /// Lists the leases, and returns their number.
+    pub(crate) async fn leases(&self) -> Result<usize, String> {
+        Ok(self.call::<Leases>("Lease/LeaseLeases", Vec::new()).await?.leases.len())
     }
 
     pub(crate) async fn range(&self, query: Query) -> Result<Page, String> {
