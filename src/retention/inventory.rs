@@ -102,6 +102,8 @@ pub struct Memory {
     pub events_bytes: u64,
     /// The checkpoints up to this entry stay: the log before it is incomplete, or mixed.
     pub pinned: Option<RaftIndex>,
+    /// Whether the sealed files have left the margin of an explicit size free at some time since the start.
+    pub has_margin: bool,
 }
 
 /// What a machine has.

@@ -156,7 +156,7 @@ impl Planner<'_> {
         let excess = match policy {
             Retain::Bytes(max) => has
                 .sealed_bytes()
-                .checked_sub(max - margin(self.settings, has))
+                .checked_sub(max - margin(self.settings, has).unwrap_or(0))
                 .filter(|it| *it > 0),
             Retain::Age(age) => (has.base().age(has.now) > age).then_some(u64::MAX),
             Retain::Forever => None,
@@ -238,7 +238,8 @@ impl Planner<'_> {
 
     fn memory(&self, step: Option<&Step>) -> Memory {
         let Self { has, space, .. } = self;
-        let mut memory = Memory { pinned: self.pinned(), ..has.memory };
+        let has_margin = margin(self.settings, has).is_some();
+        let mut memory = Memory { pinned: self.pinned(), has_margin, ..has.memory };
         memory.granted = has.volume.map(|_| space.granted).or(memory.granted);
         match step {
             Some(Step::Shorten { before, base, .. }) => {

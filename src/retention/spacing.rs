@@ -92,9 +92,13 @@ impl Spacing {
 
 /// Returns what the sealed files leave free of an explicit size: up to an eighth, for writing a large checkpoint.
 /// Otherwise the directory would hold a further one just when its history is longest.
-pub(super) fn margin(settings: &Settings, has: &Inventory) -> u64 {
-    let Some(Retain::Bytes(max)) = settings.retain else { return 0 };
-    has.newest().bytes.saturating_sub(MIN_SPARE_BYTES).min(max / 8)
+///
+/// A start deletes nothing for that: files that it finds in the margin stay until they exceed the size.
+pub(super) fn margin(settings: &Settings, has: &Inventory) -> Option<u64> {
+    let Some(Retain::Bytes(max)) = settings.retain else { return None };
+    let margin = has.newest().bytes.saturating_sub(MIN_SPARE_BYTES).min(max / 8);
+    let is_free = margin > 0 && has.sealed_bytes() <= max - margin;
+    (is_free || has.memory.has_margin).then_some(margin)
 }
 
 /// Returns the place of the oldest point that a retention needs. It leaves `min_points`, if there are so many.
@@ -107,8 +111,8 @@ pub(super) fn base_for(
     let place = match settings.policy() {
         Retain::Forever => 0,
         Retain::Bytes(max) => {
-            let fitting =
-                points.partition_point(|point| point.sealed_after > max - margin(settings, has));
+            let allowed = max - margin(settings, has).unwrap_or(0);
+            let fitting = points.partition_point(|point| point.sealed_after > allowed);
             // Where landmarks are missing, too much history is better than hardly any.
             let is_short = points.get(fitting).is_some_and(|it| it.sealed_after < max / 3);
             fitting.saturating_sub(is_short.into())

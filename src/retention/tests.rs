@@ -257,6 +257,21 @@ fn large_checkpoint_is_not_written_beside_the_longest_history() {
 }
 
 #[test]
+fn upgraded_directory_keeps_its_history_until_it_exceeds_an_explicit_size() {
+    let mut machine = Machine::new(Some(Retain::Forever), 200 * MIB, 6000 * MIB);
+    machine.write(120, DAY);
+    machine.settings.retain = Some(Retain::Bytes(1024 * MIB));
+    machine.has.memory = Memory::default();
+    assert_eq!(machine.tidy().status.oldest_index, Index(1));
+    machine.write(8, DAY);
+    assert_eq!(machine.tidy().status.oldest_index, Index(1));
+    for _ in 0..200 {
+        machine.write(1, DAY);
+        assert!(machine.has.sealed_bytes() <= 896 * MIB);
+    }
+}
+
+#[test]
 fn new_machine_fetches_what_its_disk_allows() {
     let mut source = Machine::new(None, 20 * MIB, 4 << 30);
     source.write(400, DAY);
