@@ -208,6 +208,7 @@ impl Stocktaking {
             Err(error) => known.condition.after(error),
         };
         checked
+            .inspect(|()| tracing::debug!("verified {}", known.file.path.display()))
             .inspect_err(|error| tracing::warn!("cannot use a checkpoint: {}", ErrorChain(error)))
             .is_ok()
     }

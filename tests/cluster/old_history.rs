@@ -153,6 +153,34 @@ fn machine_with_a_longer_retention_fetches_what_it_had_deleted() {
 }
 
 #[test]
+fn history_is_not_gone_while_its_source_restarts() {
+    let mut cluster = Cluster::start_behind_proxies(2, &[]);
+    cluster.change_own_args(|at| retain(["1MiB", "40KiB"][at]));
+    (0..2).for_each(|at| drop(cluster.restart(at)));
+    write_history(cluster.server(0));
+    let oldest = |it: &Cluster| it.server(1).get("/v1/keys/cfg?at=rev:3&stale=true&timeout=1");
+    eventually("history is deleted", || {
+        changes(cluster.server(1)).is_some_and(|it| it < CHANGES / 2)
+    });
+    assert_eq!(oldest(&cluster).status, 410);
+    cluster.change_own_args(|_| retain("1MiB"));
+    cluster.kill(1);
+    cluster.slow_down(4000);
+    cluster.launch(1, &["--verbose"]);
+    cluster.wait(1);
+    until_status(cluster.server(1), "fetching older history", 1);
+    cluster.server(1).new_log_lines();
+    cluster.kill(0);
+    eventually("the fetch has failed", || {
+        cluster.server(1).new_log_lines().iter().any(|it| it.contains("cannot fetch history"))
+    });
+    assert_eq!(oldest(&cluster).status, 503);
+    cluster.slow_down(u32::MAX);
+    cluster.launch(0, &[]);
+    until_reads(cluster.server(1), CHANGES);
+}
+
+#[test]
 fn damaged_files_are_fetched_from_another_machine() {
     let (mut cluster, kept) = old_cluster(2);
     damage(&mut cluster, 1, "archive", "sealed");
@@ -217,9 +245,13 @@ fn erasure_that_meets_a_damaged_file_continues_with_a_fetched_one() {
 
 #[test]
 fn erasure_that_meets_a_damaged_base_ends_and_the_history_returns() {
-    let (cluster, kept) = old_cluster(2);
-    // Decay leaves no trace in the metadata, so the next verification is a day away.
+    let (mut cluster, kept) = old_cluster(2);
+    cluster.kill(0);
+    cluster.launch(0, &["--verbose"]);
+    cluster.wait(0);
     let path = &files(&cluster, 0, "checkpoints", "checkpoint")[0];
+    cluster.wait_for_log(0, &format!("verified {}", path.display()));
+    // Decay leaves no trace in the metadata, so the next verification is a day away.
     let (mut bytes, metadata) = (fs::read(path).unwrap(), fs::metadata(path).unwrap());
     bytes[40] ^= 1;
     fs::write(path, bytes).unwrap();

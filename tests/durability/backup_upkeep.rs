@@ -400,3 +400,52 @@ fn read_only_directory_is_backed_up() {
     home.run("backup verify copy");
     assert_eq!(fs::read_dir(home.path("tmp")).unwrap().count(), 0);
 }
+
+/// Flags with which the oldest history is soon deleted, so that a backup needs a base.
+const SHORT_HISTORY: &str = "--segment-bytes 16KiB --checkpoint-bytes 16KiB --retain 1KiB -m 2";
+
+/// A reserve that leaves no space for anything else.
+const NO_SPACE: &str = "--disk-reserve 1000PB";
+
+/// Leaves a stopped machine whose log lacks the entry with the secret.
+fn outgrow_secret(home: &Home) {
+    let server = home.start_with(SHORT_HISTORY);
+    let written = set(&server, "password", SECRET);
+    eventually("history is deleted", || {
+        set(&server, "filler", &"x".repeat(8000));
+        server.get(&format!("/v1/keys/password?at={written}")).status == 410
+    });
+}
+
+#[test]
+fn base_is_not_encrypted_in_the_reserve_of_the_log() {
+    let home = Home::new(true);
+    outgrow_secret(&home);
+    let server = home.start(&format!("{NO_SPACE} --retain forever"));
+    let mut lines = server.startup_log.clone();
+    eventually("the backup waits", || {
+        lines.extend(server.new_log_lines());
+        lines.iter().any(|line| line.contains("no space for an encrypted copy"))
+    });
+    assert!(home.stored("checkpoints").is_empty());
+    server.kill();
+    home.back_up(&home.start(""), "other", "1");
+    assert_eq!(home.stored("checkpoints").len(), 1);
+}
+
+#[test]
+fn backup_is_not_erased_in_the_reserve_of_the_log() {
+    let home = Home::new(false);
+    outgrow_secret(&home);
+    home.back_up(&home.start(""), "password", "rotated");
+    let server = home.start_with("");
+    home.run("erase /password -d data");
+    home.until("status -d data", ": done");
+    server.kill();
+    let server = home.start(&format!("{NO_SPACE} --retain forever"));
+    home.until("status -d data", "larger than the free disk space");
+    server.kill();
+    let _server = home.start("");
+    home.until("status -d data", "done, backup clean");
+    home.restored("restored", "");
+}
