@@ -193,6 +193,24 @@ impl Client {
         Ok((view, read))
     }
 
+    /// Waits until a view that has met damaged events can be read again.
+    pub(crate) async fn recover_view(
+        &self,
+        view: &mut TreeView,
+        error: PastError,
+    ) -> Result<(), PastError> {
+        view.recover(&self.node.inner.past, error).await
+    }
+
+    /// The same for a difference.
+    pub(crate) async fn recover_diff(
+        &self,
+        diff: &mut Diff,
+        error: PastError,
+    ) -> Result<(), PastError> {
+        diff.recover(&self.node.inner.past, error).await
+    }
+
     /// Searches past events, as `Past::history`.
     ///
     /// # Errors

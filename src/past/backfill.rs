@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::handle::Past;
 use super::keeper::KeeperTask;
-use super::transfer::{self, FetchError, SILENCE, ask_entries, ask_offer, download, entries_in};
+use super::transfer::FetchError::{self, Call, Erasing, Silent};
+use super::transfer::{self, SILENCE, ask_entries, ask_offer, download, entries_in};
 use crate::peers::{HistoryPart, PeerRefusal, Request};
 use crate::retention::{Fetch, Offers, Point};
 use crate::storage::backfill::BackfillSource;
@@ -57,16 +58,9 @@ pub(super) struct Fetcher<L> {
 
 impl<L: LogStorage> Fetcher<L> {
     pub(super) fn new(keeper: KeeperTask<L>, fill: BackfillSource) -> Self {
-        let (past, warning_limit) = (keeper.past.clone(), RateLimit::default());
-        Self {
-            past,
-            keeper,
-            fill,
-            silent_since: None,
-            last_source: None,
-            short_since: None,
-            warning_limit,
-        }
+        let past = keeper.past.clone();
+        let (silent_since, last_source, short_since, warning_limit) = Default::default();
+        Self { past, keeper, fill, silent_since, last_source, short_since, warning_limit }
     }
 
     /// Runs until it is cancelled.
@@ -93,11 +87,8 @@ impl<L: LogStorage> Fetcher<L> {
                 continue;
             };
             // Readers also wait while a pass or the source delays the fetch, but not for ever.
-            let is_delayed = matches!(
-                fetched,
-                Err(FetchError::Erasing | FetchError::Call(_) | FetchError::Silent)
-            ) && pause < INTERVAL.1;
-            past.kept.is_fetching.fetch_and(is_delayed, Ordering::Relaxed);
+            let is_delayed = matches!(fetched, Err(Erasing | Call(_) | Silent));
+            past.kept.is_fetching.fetch_and(is_delayed && pause < INTERVAL.1, Ordering::Relaxed);
             if let Err(error) = fetched {
                 tracing::debug!("cannot fetch history: {}", ErrorChain(&error));
             }
@@ -160,7 +151,7 @@ impl<L: LogStorage> Fetcher<L> {
         let Some(mut filler) = blocking(move || make()).await else { return Ok(()) };
         let erasure = past.published.erasures().last();
         if !past.may_fetch_entries() && !past.disk.is_low() {
-            return Err(FetchError::Erasing);
+            return Err(Erasing);
         }
         let (from, upto) = filler.missing_range();
         let offers = self.offers(Some((from, upto)), erasure).await;
@@ -196,8 +187,7 @@ impl<L: LogStorage> Fetcher<L> {
             return Ok(());
         }
         let mut offers = self.offers(None, Index(0)).await;
-        let (mut last, mut result) =
-            (None, if offers.is_partial { Err(FetchError::Silent) } else { Ok(()) });
+        let (mut last, mut result) = (None, if offers.is_partial { Err(Silent) } else { Ok(()) });
         while !offers.known.is_empty() && past.log.missing().is_none() {
             let Some(fetch) = self.keeper.plan_with(offers.clone()).await?.fetch else { break };
             let is_repeated = last.replace(fetch.clone()).as_ref() == Some(&fetch);
@@ -212,7 +202,7 @@ impl<L: LogStorage> Fetcher<L> {
             };
             if error.refusal() == Some(&PeerRefusal::NotReady) {
                 past.hurry_erasure();
-                result = Err(FetchError::Erasing);
+                result = Err(Erasing);
             }
             offers.known.retain(|node, _| Some(*node) != fetch.source());
         }
@@ -238,7 +228,7 @@ impl<L: LogStorage> Fetcher<L> {
             (Fetch::Repair(source, entries), None) => {
                 self.repair_within_pass(source, entries.start).await
             }
-            _ => Err(FetchError::Erasing),
+            _ => Err(Erasing),
         }?;
         if let Fetch::Repair(..) = fetch {
             tracing::info!("replaced a damaged sealed file with history from another machine");
@@ -295,7 +285,7 @@ impl<L: LogStorage> Fetcher<L> {
     ) -> Result<(), FetchError> {
         let (erased, last) = *lock(&self.past.erasure.begun);
         if erased <= self.past.erased() {
-            return Err(FetchError::Erasing);
+            return Err(Erasing);
         }
         let log = self.keeper.stored.log.clone();
         if log.sealed_upto(last).is_none() {

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use etcd_log::{Digest, LogId, RaftIndex};
@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::fill::ReplayThrottle;
 use super::handle::Past;
 use crate::state::replay::{Replay, ReplayError, SecondState};
+use crate::util::lock::lock;
 
 /// How long a wrong checkpoint is ignored. Then it is tried again, as the state of this machine may
 /// have been wrong instead.
@@ -33,9 +34,7 @@ const PART_COMMANDS: u64 = 20_000;
 
 /// The checkpoints that contradict the log, by their last entries.
 #[derive(Debug, Default)]
-pub(super) struct WrongCheckpoints {
-    found: Mutex<BTreeMap<RaftIndex, Instant>>,
-}
+pub(super) struct WrongCheckpoints(Mutex<BTreeMap<RaftIndex, Instant>>);
 
 impl WrongCheckpoints {
     /// Notes that a checkpoint contradicts the log.
@@ -44,18 +43,14 @@ impl WrongCheckpoints {
         tracing::warn!(
             "ignoring the checkpoint at entry {entry}: replaying the log gives another state"
         );
-        self.found().insert(entry, Instant::now());
+        lock(&self.0).insert(entry, Instant::now());
     }
 
     /// Returns the last entries of the wrong checkpoints.
     pub(super) fn entries(&self) -> BTreeSet<RaftIndex> {
-        let mut found = self.found();
+        let mut found = lock(&self.0);
         found.retain(|_, since| since.elapsed() < IGNORED);
         found.keys().copied().collect()
-    }
-
-    fn found(&self) -> MutexGuard<'_, BTreeMap<RaftIndex, Instant>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

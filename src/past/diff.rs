@@ -95,8 +95,8 @@ impl Diff {
         let span = EventSpan { after: begin.event, upto: end.event };
         let changed = reader.changed(Subject::Subtree(&key), span)?;
         let diff = Self { position: end, applied, key, reader, changed, _permit: permit };
-        // Until the response begins, damaged events can still be waited for.
-        diff.changes().next().transpose()?;
+        // Until the response begins, an error can still be its status.
+        diff.changes(None).next().transpose()?;
         Ok(diff)
     }
 
@@ -106,15 +106,22 @@ impl Diff {
         self
     }
 
+    /// Waits until the changes can be read again after an error.
+    pub(crate) async fn recover(&mut self, past: &Past, error: PastError) -> Result<(), PastError> {
+        self.reader.recover(past, (&self.key, &mut self.changed), error).await
+    }
+
     /// Returns the memory of the reader.
     pub(crate) fn hold(&self) -> Hold {
         self.reader.hold.clone()
     }
 
-    /// Returns the changed keys, in the order of their bytes. It blocks on disk reads.
-    pub fn changes(&self) -> Items<'_, NetChange> {
+    /// Returns the changed keys `after` one, in the order of their bytes. It blocks on disk reads.
+    pub fn changes(&self, after: Option<KeyPath>) -> Items<'_, NetChange> {
         let reader = &self.reader;
         let found = reader.subtree(&self.changed, &self.key);
+        let after = after.map(|key| key.as_bytes().to_vec());
+        let found = found.filter_ok(move |(_, changed)| Some(&changed.key) > after.as_ref());
         let found = found.filter_map_ok(|(key, ChangedKey { first, last, .. })| {
             let (existed, exists) =
                 (first.effect != Effect::Created, last.effect != Effect::Deleted);

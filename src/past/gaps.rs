@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, LogTime, RaftIndex};
@@ -24,6 +24,7 @@ use crate::state::replay::ReplayError;
 use crate::storage::checkpoint::CheckpointFile;
 use crate::storage::events::EventStore;
 use crate::storage::log_stream::LogSource;
+use crate::util::lock::lock;
 
 /// The interval at which a request looks at the store again: not only the filling of gaps adds
 /// events to it.
@@ -122,14 +123,14 @@ impl Gaps {
     }
 
     fn why_unfillable(&self, requested: Cursor, sources: Sources) -> Option<Unfillable> {
-        let shared = self.shared();
+        let shared = lock(&self.shared);
         let mut current =
             shared.unfillable.iter().filter(|part| part.sources == sources && part.is_current());
         current.find(|part| requested.is_within(&part.range)).map(|part| part.why.clone())
     }
 
     fn want(&self, requested: Cursor) -> WaiterSlot<'_> {
-        let mut shared = self.shared();
+        let mut shared = lock(&self.shared);
         let number = shared.next;
         shared.next += 1;
         shared.requested.insert(number, requested);
@@ -144,7 +145,7 @@ impl Gaps {
 
     /// Returns whether any request waits for a gap.
     pub(super) fn is_awaited(&self) -> bool {
-        !self.shared().requested.is_empty()
+        !lock(&self.shared).requested.is_empty()
     }
 
     /// Returns whether requests wait only for other parts, of which one can be filled.
@@ -152,7 +153,7 @@ impl Gaps {
         if !self.is_awaited() {
             return false;
         }
-        let (gaps, shared) = (find(events), self.shared());
+        let (gaps, shared) = (find(events), lock(&self.shared));
         let can_be_filled = |requested: &&Cursor| {
             let mut unfillable = shared.unfillable.iter().filter(|other| other.is_current());
             gaps.iter().any(|gap| requested.is_within(gap))
@@ -165,7 +166,7 @@ impl Gaps {
     /// Returns the part to fill next: the one that a request has waited for longest, or else the
     /// newest.
     pub(super) fn next(&self, parts: &[MissingPart], sources: Sources) -> Option<MissingPart> {
-        let mut shared = self.shared();
+        let mut shared = lock(&self.shared);
         shared.unfillable.retain(|part| part.sources == sources && part.is_current());
         let is_fillable =
             |part: &&MissingPart| shared.unfillable.iter().all(|other| other.range != part.range);
@@ -177,7 +178,7 @@ impl Gaps {
 
     /// Forgets which parts could not be filled, since the cause may be gone.
     pub(super) fn retry(&self) {
-        self.shared().unfillable.clear();
+        lock(&self.shared).unfillable.clear();
     }
 
     /// Notes that more events are stored.
@@ -193,12 +194,8 @@ impl Gaps {
         sources: Sources,
     ) {
         let since = Instant::now();
-        self.shared().unfillable.push(UnfillablePart { range, why, sources, since });
+        lock(&self.shared).unfillable.push(UnfillablePart { range, why, sources, since });
         self.note_stored();
-    }
-
-    fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -210,7 +207,7 @@ struct WaiterSlot<'g> {
 
 impl Drop for WaiterSlot<'_> {
     fn drop(&mut self) {
-        self.gaps.shared().requested.remove(&self.number);
+        lock(&self.gaps.shared).requested.remove(&self.number);
     }
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, LogStorage, RaftIndex};
-use etcd_projections::Position;
 
 use super::backfill::Fetcher;
 use super::confirm::WrongCheckpoints;
@@ -169,13 +168,8 @@ impl Past {
         let is_valid = |file: &CheckpointFile| !wrong.contains(&file.raft_index);
         let oldest =
             files.iter().find(|file| checkpoint::leads_into(file, first) && is_valid(file));
-        oldest.map_or_else(
-            || {
-                let Position { index, event, .. } = self.published.position();
-                (index, event)
-            },
-            |file| (file.index, file.event),
-        )
+        let now = self.published.position();
+        oldest.map_or((now.index, now.event), |file| (file.index, file.event))
     }
 
     /// Returns the oldest command if the event of a cursor is no longer kept. While the log is

@@ -110,7 +110,7 @@ impl World {
 
     fn diff(&self, between: (Position, Position), key: &KeyPath) -> Vec<NetChange> {
         let diff = Diff::of(self.reader(), View::of(&self.state), key.clone(), between).unwrap();
-        diff.changes().map(Result::unwrap).collect()
+        diff.changes(None).map(Result::unwrap).collect()
     }
 
     fn plan(&self, key: &KeyPath, at: usize, ttl: TtlPolicy) -> Result<Plan, PastError> {

@@ -23,10 +23,10 @@ use tokio::time::Instant;
 use super::cursor::{Cursor, WatchError};
 use super::gaps::Unfillable;
 use super::handle::Past;
-use super::throttle::{Throttle, with_cpu_time};
+use super::throttle::Throttle;
 use crate::memory::{Memory, Pool, Reservation};
 use crate::storage::events::{EventStore, Interest, RecordKind};
-use crate::util::blocking::blocking;
+use crate::util::blocking::{blocking, with_cpu_time};
 use crate::util::task;
 
 /// The limit of streams of commits that replay the log at the same time.

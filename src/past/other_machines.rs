@@ -1,6 +1,6 @@
 //! Reading old events through another machine, while this one does not store them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_log::{EventNumber, Index, KeyPath, MemberRole, NodeId};
@@ -16,6 +16,7 @@ use crate::peers::{
 };
 use crate::state::published::StateReader;
 use crate::util::error_chain::ErrorChain;
+use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
 
 /// How long a machine may be silent during a response.
@@ -151,7 +152,7 @@ impl OtherMachines {
     /// The oldest command that any of them keeps, if that is later.
     async fn read(&self, request: &HistoryRequest) -> Result<Option<Received>, Index> {
         let Ok(_permit) = self.requests.acquire().await else { return Ok(None) };
-        let (machines, last) = (self.published.machines(), *self.last());
+        let (machines, last) = (self.published.machines(), *lock(&self.last));
         let others = machines.iter().map(|machine| machine.node).filter(|node| *node != self.me);
         let mut others: Vec<_> = others.collect();
         // A replica may be far away or behind.
@@ -161,7 +162,7 @@ impl OtherMachines {
         for node in others {
             match self.read_from(node, request).await {
                 Ok(part) => {
-                    *self.last() = Some(node);
+                    *lock(&self.last) = Some(node);
                     return Ok(Some(part));
                 }
                 Err(EventsError::Call(CallError::Refused {
@@ -175,10 +176,6 @@ impl OtherMachines {
             }
         }
         oldest.filter(|_| all_responded).map_or(Ok(None), Err)
-    }
-
-    fn last(&self) -> MutexGuard<'_, Option<NodeId>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads events from a machine: one at least, unless there is none.

@@ -20,6 +20,7 @@ use itertools::{Either, EitherOrBoth, Itertools as _};
 use super::deadline::Deadline;
 use super::error::PastError;
 use super::gaps;
+use super::handle::Past;
 use super::moment::last_missing;
 use crate::memory::{Hold, Reservation};
 use crate::replica::Unavailable;
@@ -27,6 +28,7 @@ use crate::storage::events::{
     ChangeCursor, ChangedKey, ChangedKeys, Effect, EventSpan, EventStore, Interest, LookupError,
     Record, RecordKind, Subject,
 };
+use crate::util::blocking::busy;
 
 /// The approximate size of the events to read at once, and of the items to read ahead.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -61,7 +63,7 @@ impl Reader {
         of: Subject<'_>,
         span: EventSpan,
     ) -> Result<ChangedKeys, PastError> {
-        // A stream cannot wait for events, and the index may outlast some.
+        // The index may outlast events. Once a stream has begun, no status can say that they are missing.
         let is_missing =
             |gap: &Range<Position>| gap.start.event < span.upto && span.after < gap.end.event;
         if matches!(of, Subject::Subtree(_))
@@ -71,6 +73,25 @@ impl Reader {
         }
         let found = self.events.changed_keys(of, span, &self.hold, || self.is_late());
         found.map_err(|error| self.failed(error))
+    }
+
+    /// Waits until what a stream has found damaged is restored, or the index has caught up with it.
+    pub(super) async fn recover(
+        &self,
+        past: &Past,
+        (key, changed): (&KeyPath, &mut ChangedKeys),
+        mut error: PastError,
+    ) -> Result<(), PastError> {
+        loop {
+            let stored = past.wait_until_stored(error.clone(), self.deadline);
+            self.hold.unless_ended(stored).await.ok_or(Unavailable::Late)??;
+            let Some(span) = changed.clear_if_damaged(&self.hold) else { return Ok(()) };
+            match busy(true, || self.changed(Subject::Subtree(key), span)) {
+                Ok(found) => *changed = found,
+                Err(missing @ PastError::NotStored { .. }) => error = missing,
+                Err(_) => tokio::time::sleep(gaps::INTERVAL).await,
+            }
+        }
     }
 
     /// Finds the first of some events that has changed the only key of a range.

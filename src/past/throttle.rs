@@ -9,7 +9,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use etcd_log::Index;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 /// From this number of commands a second, reads are throttled. A single connection can write more,
@@ -28,14 +27,6 @@ const COST_PER_EVENT: Duration = Duration::from_micros(2);
 
 /// The fraction of the time for reading: one of this many parts.
 const PART: u32 = 3;
-
-/// Does some work, and also returns the processor time that it took. The time that passes is no measure:
-/// readers wait for a core, and for a block that another one decodes.
-pub(super) fn with_cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    let before = used();
-    (work(), used().saturating_sub(before))
-}
 
 /// The throttle that all readers share.
 #[derive(Debug)]

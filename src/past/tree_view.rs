@@ -135,6 +135,15 @@ impl TreeView {
         self
     }
 
+    /// Waits until a traversal that has failed can be repeated, with the same steps.
+    pub(crate) async fn recover(&mut self, past: &Past, error: PastError) -> Result<(), PastError> {
+        let Some(since) = &mut self.since else { return Err(error) };
+        if let Some(Err(_)) = since.refreshes.get() {
+            since.refreshes.take();
+        }
+        since.reader.recover(past, (&self.key, &mut since.changed), error).await
+    }
+
     /// Returns the key.
     pub fn key(&self) -> &KeyPath {
         &self.key

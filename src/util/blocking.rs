@@ -1,9 +1,11 @@
 //! Running blocking and CPU-bound work without delaying latency-sensitive tasks, such as heartbeats
 //! and elections.
 
+use std::time::Duration;
 use std::{io, thread};
 
 use futures_util::FutureExt as _;
+use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -78,6 +80,13 @@ pub(crate) async fn busy_limited<T>(is_long: bool, work: impl FnOnce() -> T) -> 
     busy(true, work)
 }
 
+/// Does some work, and also returns the processor time that it took. Waits for a core or a lock do not count.
+pub(crate) fn with_cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let before = used();
+    (work(), used().saturating_sub(before))
+}
+
 fn has_one_thread() -> bool {
     Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
 }
@@ -85,7 +94,6 @@ fn has_one_thread() -> bool {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use super::*;
     use crate::util::timeout;

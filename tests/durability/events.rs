@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -79,6 +80,52 @@ fn damaged_event_files_are_ignored() {
         assert_eq!(old_watch(&server), seen);
         eventually("the first events in a file again", || has_first(dir.path()));
         assert!(server.stop("-TERM").0.success());
+    }
+}
+
+/// Flips a bit in the largest file of a kind, after so many percent of it.
+fn damage_largest(dir: &Path, extension: &str, percent: usize) {
+    let of_kind = files(dir).into_iter().filter(|path| path.extension().unwrap() == extension);
+    let path = of_kind.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let bytes = fs::read(&path).unwrap();
+    let (file, at) =
+        (fs::File::options().write(true).open(path).unwrap(), bytes.len() * percent / 100);
+    file.write_all_at(&[bytes[at] ^ 4], at as u64).unwrap();
+}
+
+#[test]
+fn long_read_that_meets_damage_waits_for_the_repair() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let [index, _] = [200, 2000].map(|bytes| {
+        let value = "v".repeat(bytes);
+        let set = |number| server.post(&format!("/v1/keys/k/{number:04}"), &[("value", &value)]);
+        (0..2500).map(|number| set(number).number("x-etcd-index")).max().unwrap()
+    });
+    let paths = [
+        format!("/v1/diff/k?from={index}"),
+        format!("/v1/keys/k?at={index}"),
+        format!("/v1/keys/k?at={index}&recursive=true"),
+        format!("/v1/list/k?at={index}&limit=2499"),
+    ];
+    let bodies = paths.each_ref().map(|path| server.get(path).body);
+    assert!(bodies.iter().all(|body| body.contains("2498")));
+    // The events are enough for one run.
+    let is_run = |path: &PathBuf| path.extension().unwrap() == "index";
+    eventually("keys are indexed", || files(dir.path()).iter().any(is_run));
+    assert!(server.stop("-TERM").0.success());
+    let intact: Vec<_> = files(dir.path()).into_iter().map(|it| (fs::read(&it), it)).collect();
+    // Both places are about the thousandth key, far behind what a short response would have.
+    for (extension, percent) in [("events", 60), ("index", 50)] {
+        for (path, body) in paths.iter().zip(&bodies) {
+            files(dir.path()).iter().try_for_each(fs::remove_file).unwrap();
+            intact.iter().try_for_each(|it| fs::write(&it.1, it.0.as_ref().unwrap())).unwrap();
+            let server = Server::start(dir.path());
+            damage_largest(dir.path(), extension, percent);
+            assert!(server.get(path).body == *body, "{path} with damaged {extension}");
+            let (_, log) = server.stop("-TERM");
+            assert!(log.iter().any(|line| line.contains("discarding")), "{path} meets no damage");
+        }
     }
 }
 

@@ -178,17 +178,24 @@ impl Listing {
             return Err(Problem::not_found());
         }
         client.permit_listing(&view)?;
-        self.streamed(view, request).await
+        self.streamed(client, view, request).await
     }
 
     /// Streams the listing of an existing directory from a lasting view.
     pub(super) async fn streamed(
         self,
-        view: TreeView,
+        client: &Client,
+        mut view: TreeView,
         request: &ApiRequest,
     ) -> Result<Response, Problem> {
-        let (kind, position, next) = (self.kind, view.position(), self.next(&view).await?);
-        let response = Response::pieces(self.pieces(view, Arc::clone(&request.connection)));
+        let next = loop {
+            match self.next(&view).await {
+                Ok(next) => break next,
+                Err(error) => client.recover_view(&mut view, error).await.map_err(unread)?,
+            }
+        };
+        let (kind, position) = (self.kind, view.position());
+        let response = Response::pieces(self.pieces(client, view, Arc::clone(&request.connection)));
         Ok(kind.described(response, position, next.as_deref()))
     }
 
@@ -200,21 +207,38 @@ impl Listing {
     }
 
     /// Returns the listing of a lasting view in pieces.
-    pub(super) fn pieces(self, view: TreeView, connection: Arc<ConnectionState>) -> Pieces {
+    pub(super) fn pieces(
+        self,
+        client: &Client,
+        view: TreeView,
+        connection: Arc<ConnectionState>,
+    ) -> Pieces {
         slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), view.hold(), |output| {
-            self.write_pieces(view.lasting(RESPONSE_TIMEOUT), output)
+            self.write_pieces(client.clone(), view.lasting(RESPONSE_TIMEOUT), output)
         })
     }
 
-    async fn write_pieces(self, view: TreeView, output: PieceSender) -> Result<(), TruncatedBody> {
+    async fn write_pieces(
+        self,
+        client: Client,
+        mut view: TreeView,
+        output: PieceSender,
+    ) -> Result<(), TruncatedBody> {
         let (mut writer, mut piece) = (self.writer(&view), Vec::with_capacity(PIECE_BYTES));
-        while !writer.write(&mut piece, PIECE_BYTES).map_err(|_| TruncatedBody)? {
-            if piece.len() >= PIECE_BYTES {
-                output
-                    .piece(std::mem::replace(&mut piece, Vec::with_capacity(PIECE_BYTES)))
-                    .await?;
-            } else {
-                tokio::task::yield_now().await;
+        loop {
+            match writer.write(&mut piece, PIECE_BYTES) {
+                Ok(true) => break,
+                Ok(false) if piece.len() < PIECE_BYTES => tokio::task::yield_now().await,
+                Ok(false) => {
+                    let full = std::mem::replace(&mut piece, Vec::with_capacity(PIECE_BYTES));
+                    output.piece(full).await?;
+                }
+                Err(error) => {
+                    let progress = writer.into_progress();
+                    client.recover_view(&mut view, error).await.map_err(|_| TruncatedBody)?;
+                    writer =
+                        ListingWriter { repeated: progress.steps, progress, ..self.writer(&view) };
+                }
             }
         }
         drop(writer);
@@ -237,12 +261,12 @@ impl Listing {
     }
 
     /// Returns the start of the next part, if there is one.
-    async fn next(&self, view: &TreeView) -> Result<Option<String>, Problem> {
+    async fn next(&self, view: &TreeView) -> Result<Option<String>, PastError> {
         if self.selection.limit.is_none() {
             return Ok(None);
         }
         let mut writer = self.writer(view);
-        while !writer.advance(|_, _| true).map_err(unread)? {
+        while !writer.advance(|_, _| true)? {
             tokio::task::yield_now().await;
         }
         Ok(writer.next)
@@ -253,7 +277,8 @@ impl Listing {
         let unnamed = limit.map(|_| view.key().child(""));
         let part = Part { left: limit.unwrap_or(usize::MAX), last: None, unnamed };
         let steps = busy(view.is_past(), || self.steps(view));
-        ListingWriter { listing: self, view, steps, part, has_begun: false, next: None }
+        let progress = Progress { part, steps: 0, has_begun: false };
+        ListingWriter { listing: self, view, steps, progress, repeated: 0, next: None }
     }
 
     /// Returns the steps of the traversal from the start of the selection.
@@ -325,18 +350,30 @@ impl Part {
     }
 }
 
+/// How much of a listing is done.
+struct Progress {
+    part: Part,
+    steps: usize,
+    has_begun: bool,
+}
+
 /// Traverses a listing, and writes its entries.
 struct ListingWriter<'a> {
     listing: &'a Listing,
     view: &'a TreeView,
     steps: Items<'a, Step<'a>>,
-    part: Part,
-    has_begun: bool,
+    progress: Progress,
+    /// The number of steps that are done already, but come again after an error.
+    repeated: usize,
     /// The start of the next part, once this one is complete.
     next: Option<String>,
 }
 
 impl ListingWriter<'_> {
+    fn into_progress(self) -> Progress {
+        self.progress
+    }
+
     /// Passes the next entries to a function, until that returns `false`, or other tasks should run. Returns whether
     /// the part is complete.
     fn advance(
@@ -347,9 +384,14 @@ impl ListingWriter<'_> {
         let is_search = self.listing.selection.search.is_some() && !self.view.is_past();
         busy(self.view.is_past(), || {
             for _ in 0..if is_search { SEARCHED_AT_ONCE } else { STEPS_AT_ONCE } {
-                let Some(step) = self.steps.next() else { return Ok(true) };
-                match step? {
-                    Some((key, _)) if !self.part.takes(&key) => {
+                let Some(step) = self.steps.next().transpose()? else { return Ok(true) };
+                if self.repeated > 0 {
+                    self.repeated -= 1;
+                    continue;
+                }
+                self.progress.steps += 1;
+                match step {
+                    Some((key, _)) if !self.progress.part.takes(&key) => {
                         self.next = self.listing.start_at(self.view.key(), &key);
                         return Ok(true);
                     }
@@ -363,9 +405,9 @@ impl ListingWriter<'_> {
 
     /// Writes the next entries, up to about this size. Returns whether it has written the end.
     fn write(&mut self, out: &mut Vec<u8>, max_bytes: usize) -> Result<bool, PastError> {
-        let (kind, mut has_begun) = (self.listing.kind, self.has_begun);
+        let (kind, mut has_begun) = (self.listing.kind, self.progress.has_begun);
         let (index, time) = (self.view.position().0.index, self.view.time());
-        let is_complete = self.advance(|key, node| {
+        let advanced = self.advance(|key, node| {
             out.extend_from_slice(match (kind, std::mem::replace(&mut has_begun, true)) {
                 (ListingKind::Children { .. }, false) => b"[",
                 (ListingKind::Children { .. }, true) => b",",
@@ -380,8 +422,9 @@ impl ListingWriter<'_> {
                 }
             });
             out.len() <= max_bytes
-        })?;
-        self.has_begun = has_begun;
+        });
+        self.progress.has_begun = has_begun;
+        let is_complete = advanced?;
         out.extend_from_slice(match (kind, has_begun) {
             _ if !is_complete => b"",
             (ListingKind::Children { .. }, false) => b"[]\n",

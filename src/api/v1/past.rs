@@ -12,7 +12,6 @@ use std::sync::Arc;
 use etcd_log::{KeyPath, UserName, Value};
 use etcd_projections::{TreeEntry, TreeEvent};
 use hyper::Request;
-use itertools::Itertools as _;
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
@@ -23,7 +22,7 @@ use super::request::{Fields, REQUEST_TIMEOUT};
 use crate::api::transport::response::{Response, TruncatedBody};
 use crate::api::transport::slow_readers::{self, PIECE_BYTES, PieceSender, RESPONSE_TIMEOUT};
 use crate::node::{
-    Client, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, Unavailable,
+    Client, Diff, HistoryQuery, NetChange, PastError, PastEvents, PointInTime, Unavailable,
 };
 use crate::util::blocking::busy;
 
@@ -55,7 +54,7 @@ pub(super) async fn get(
     client.permit_listing(&view)?;
     match short {
         Some(complete) => Ok(listing.whole(complete, &view)),
-        None => listing.streamed(view, request).await,
+        None => listing.streamed(client, view, request).await,
     }
 }
 
@@ -185,16 +184,31 @@ pub(super) async fn diff(
     let diff = compared.map_err(|error| Problem::past(field_of(Some(from), &error), error))?;
     let (position, applied, connection) =
         (diff.position, diff.applied, Arc::clone(&request.connection));
-    let pieces = slow_readers::spawn_writer(
-        connection,
-        Some(RESPONSE_TIMEOUT),
-        diff.hold(),
-        |output| async move {
-            let diff = diff.lasting(RESPONSE_TIMEOUT);
-            send_lines(diff.changes().map_ok(|change| change_line(&change)), &output).await
-        },
-    );
+    let (client, hold) = (client.clone(), diff.hold());
+    let write = |output| send_changes(client, diff.lasting(RESPONSE_TIMEOUT), output);
+    let pieces = slow_readers::spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, write);
     Ok(Response::pieces(pieces).read_at(position, applied))
+}
+
+/// Sends the lines of a difference. After damage, it waits for the repair, and continues behind the last key.
+async fn send_changes(
+    client: Client,
+    mut diff: Diff,
+    output: PieceSender,
+) -> Result<(), TruncatedBody> {
+    let mut last: Option<KeyPath> = None;
+    loop {
+        let mut error = None;
+        let lines = diff.changes(last.clone()).map_while(|change| {
+            let change = change.map_err(|it| error = Some(it)).ok()?;
+            let line = change_line(&change);
+            last = Some(change.key);
+            Some(line)
+        });
+        send_lines(lines, &output).await?;
+        let Some(error) = error else { return Ok(()) };
+        client.recover_diff(&mut diff, error).await.map_err(|_| TruncatedBody)?;
+    }
 }
 
 /// Returns the kept history in parts, each with its end and its number of changes in a subtree.
@@ -222,19 +236,19 @@ pub(super) fn change_line(NetChange { key, from, to }: &NetChange) -> Vec<u8> {
 
 /// Sends lines, which may block on disk reads.
 pub(super) async fn send_lines(
-    mut lines: impl Iterator<Item = Result<Vec<u8>, PastError>>,
+    mut lines: impl Iterator<Item = Vec<u8>>,
     output: &PieceSender,
 ) -> Result<(), TruncatedBody> {
     loop {
         let mut piece = Vec::new();
         let is_last = busy(true, || {
             while piece.len() < PIECE_BYTES {
-                let Some(line) = lines.next() else { return Ok(true) };
-                piece.extend(line.map_err(|_| TruncatedBody)?);
+                let Some(line) = lines.next() else { return true };
+                piece.extend(line);
                 piece.push(b'\n');
             }
-            Ok(false)
-        })?;
+            false
+        });
         output.piece(piece).await?;
         if is_last {
             return Ok(());

@@ -167,7 +167,7 @@ fn preview(preview: Preview, connection: Arc<ConnectionState>) -> Response {
     let hold = permit.as_ref().map(|permit| permit.hold.clone()).unwrap_or_default();
     let pieces = spawn_writer(connection, Some(RESPONSE_TIMEOUT), hold, |output| async move {
         let _permit = permit;
-        send_lines(lines.map(Ok), &output).await
+        send_lines(lines, &output).await
     });
     let response = Response::pieces(pieces).read_at(position, applied);
     response.with(X_ETCD_PERMANENT, permanent)

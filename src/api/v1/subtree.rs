@@ -99,7 +99,7 @@ async fn follow(
         } else {
             drop(brief);
             let view = TreeView::current(client.lasting_view(&key, timeout).await?, key.clone());
-            (view.position(), listing.pieces(view, Arc::clone(&request.connection)))
+            (view.position(), listing.pieces(client, view, Arc::clone(&request.connection)))
         };
     let watch = client.watch(filter, Start::After(position.event), timeout).await?;
     let state = format.line_at(position.event, &json::state(&key, position));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, btree_map};
 use std::iter::Peekable;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_log::{EventNumber, KeyPath, KeyRange};
 use etcd_projections::{client_ranges, is_reserved};
@@ -71,11 +72,16 @@ pub enum LookupError {
 #[derive(Debug)]
 pub struct ChangedKeys {
     store: EventStore,
+    span: EventSpan,
     runs: Vec<RunPart>,
+    /// Whether a cursor has found one of them damaged.
+    is_damaged: AtomicBool,
     /// The first and the last change of each key of the index among the events that no run covers.
     unindexed: BTreeMap<Vec<u8>, [KeyEvent; 2]>,
     /// By how much all of those events have increased the number of files.
     unindexed_growth: i64,
+    /// The memory that is reserved for them, in bytes.
+    held: usize,
 }
 
 /// Changed keys in byte order. It must not be used after an error.
@@ -115,8 +121,10 @@ impl EventStore {
                 (range.unwrap_or_else(|_| KeyRange::all()), key.clone())
             }
         };
-        let (runs, unindexed) = Default::default();
-        let mut changed = ChangedKeys { store: self.clone(), runs, unindexed, unindexed_growth: 0 };
+        let (runs, is_damaged, unindexed, unindexed_growth) = Default::default();
+        let (store, mut held) = (self.clone(), 0);
+        let mut changed =
+            ChangedKeys { store, span, runs, is_damaged, unindexed, unindexed_growth, held };
         let shortage = self.walk(span, &directory, is_cancelled, |source| {
             let mut added = Ok(());
             match source {
@@ -124,13 +132,18 @@ impl EventStore {
                 Source::Unindexed(part, span) => {
                     part.visit_changes(span, &range, |key, number, impact| {
                         let Some(impact) = subject.select(key, impact) else { return };
-                        added = added.and_then(|()| memory.add(changed.add(key, number, impact)));
+                        added = added.and_then(|()| {
+                            let bytes = changed.add(key, number, impact);
+                            memory.add(bytes).map(|()| held += bytes)
+                        });
                     });
                 }
             }
             added.map_or_else(ControlFlow::Break, ControlFlow::Continue)
-        })?;
-        shortage.map_or(Ok(changed), |shortage| Err(LookupError::NoMemory(shortage)))
+        });
+        changed.held = held;
+        let found = shortage.and_then(|it| it.map(LookupError::NoMemory).map_or(Ok(changed), Err));
+        found.inspect_err(|_| memory.release(held))
     }
 
     /// Finds the first of some events that has changed a key, which `key` must contain alone. It reads
@@ -252,7 +265,7 @@ impl ChangedKeys {
         let mut growth = self.unindexed_growth;
         for bounds in client_ranges(range).map(|part| Bounds::of(FILE, &part)) {
             for (run, span) in &self.runs {
-                growth += run.growth(&bounds, *span).map_err(|it| self.store.lookup_failed(&it))?;
+                growth += run.growth(&bounds, *span).map_err(|it| self.failed(&it))?;
             }
         }
         Ok(growth)
@@ -284,6 +297,21 @@ impl ChangedKeys {
             found[at] = cursor.peek().filter(|it| *it.0 == *key).map(|it| it.1.effect);
         }
         Ok(found)
+    }
+
+    /// If a cursor has met damage in the index, frees the memory of the keys, and returns the events to look up
+    /// again.
+    pub fn clear_if_damaged(&mut self, memory: &Hold) -> Option<EventSpan> {
+        self.is_damaged.get_mut().then(|| {
+            self.unindexed.clear();
+            memory.release(std::mem::take(&mut self.held));
+            self.span
+        })
+    }
+
+    fn failed(&self, damaged: &DamagedRun) -> LookupError {
+        self.is_damaged.store(true, Ordering::Relaxed);
+        self.store.lookup_failed(damaged)
     }
 
     fn cursor(&self, bounds: Bounds) -> ChangeCursor<'_> {
@@ -339,7 +367,7 @@ impl ChangeCursor<'_> {
             Some(indexed) => indexed.pass(|key| *key < *bounds.start),
             None => MergedCursor::new(&changed.runs, bounds).map(|it| self.indexed = Some(it)),
         };
-        passed.map_err(|damaged| changed.store.lookup_failed(&damaged))
+        passed.map_err(|damaged| changed.failed(&damaged))
     }
 
     /// Returns the next key of the index, and its first change.
@@ -375,7 +403,7 @@ impl Iterator for ChangeCursor<'_> {
             return Some(Err(error));
         }
         let (mut key, first) = self.peek().map(|(key, first)| (key.to_vec(), first))?;
-        let last = self.pass(&key, first).map_err(|it| self.changed.store.lookup_failed(&it));
+        let last = self.pass(&key, first).map_err(|it| self.changed.failed(&it));
         key.remove(0);
         Some(last.map(|last| ChangedKey { key, first, last }))
     }
