@@ -12,6 +12,7 @@ use crate::clients::caller::{Caller, bytes, list, number, revision};
 use crate::clients::etcdctl::Etcdctl;
 use crate::support::etcd3::Etcd;
 use crate::support::port::kept_port;
+use crate::support::require::{ETCD_3_4, require};
 use crate::support::{Server, etcd};
 
 /// Restores a snapshot. Returns the output, or the error.
@@ -210,6 +211,17 @@ fn history_and_accounts_come_from_etcd_and_accounts_go_back() {
     Etcdctl(server.url.clone()).run(&format!("snapshot restore {file} --data-dir {back}"));
     let second = Etcd::start(&path("back")).unwrap();
     assert_eq!(keys_at(&assert_has_accounts(&second.url), 0), keys_at(&ours, 0));
+}
+
+#[test]
+fn key_that_is_too_long_is_not_left_out() {
+    let (dir, Some(folder)) = (TempDir::new().unwrap(), require(&ETCD_3_4)) else { return };
+    let [data, file, into] = ["first", "keys.db", "ours"].map(|name| dir.path().join(name));
+    let first = Etcd::start_with(folder, &data, &["--max-request-bytes", "10000000"]);
+    Caller::of(&first.url).put(&"k".repeat(9 << 20), "value");
+    Etcdctl(first.url.clone()).run(&format!("snapshot save {}", file.display()));
+    let error = restore(&file, &into, "").unwrap_err();
+    assert!(error.contains("a key of revision 2 exceeds") && !into.exists(), "{error}");
 }
 
 #[test]

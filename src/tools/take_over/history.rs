@@ -64,6 +64,11 @@ impl Survey {
         snapshot.versions(&mut |revision, record, is_deletion| {
             last = last.max(revision);
             match KeyPath::from_bytes(&record.key) {
+                None if !record.key.is_empty() => {
+                    return Err(io::Error::other(format!(
+                        "a key of revision {revision} exceeds 4 MiB"
+                    )));
+                }
                 // It only raises the revision (`etcdutl snapshot restore --bump-revision`).
                 None if revision > compaction => (compaction, deleted) = (revision, Vec::new()),
                 Some(key) if is_deletion && revision == compaction => deleted.push(key),
