@@ -20,7 +20,7 @@ use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, Handler, Incoming, PeerRefusal, Request, Response,
     Stream,
 };
-use crate::tls::{HandshakeAddresses, PortKind, RefusalCause};
+use crate::tls::RefusalCause;
 use crate::util::accept::accept_any;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -85,7 +85,7 @@ impl NewMachine {
         prepare(&stream)?;
         let first = first_byte(&stream).await;
         let lacks_tls = !port.accepts_plain() && first != Some(HANDSHAKE);
-        let endpoints = HandshakeAddresses::of(&stream, PortKind::Peers);
+        let endpoints = port.addresses_of(&stream);
         if lacks_tls && first.is_some() {
             endpoints.log_refusal(RefusalCause::PlainOnTlsPort);
         }

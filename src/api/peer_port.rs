@@ -49,6 +49,12 @@ pub enum PeerPort {
 }
 
 impl PeerPort {
+    /// Returns the ends of a connection to this port, for the log line of a refusal.
+    pub(super) fn addresses_of(&self, stream: &TcpStream) -> HandshakeAddresses {
+        let is_of_etcd = self.tls().is_some_and(ReloadableTls::is_of_etcd);
+        HandshakeAddresses::of(stream, PortKind::Peers).of_etcd(is_of_etcd)
+    }
+
     /// Returns the TLS configuration.
     pub(super) fn tls(&self) -> Option<&ReloadableTls> {
         match self {
@@ -121,7 +127,7 @@ async fn serve_connection(
         () = shutdown.begun() => return Ok(()),
         () = slot.evicted() => return Ok(()),
     };
-    let endpoints = HandshakeAddresses::of(&stream, PortKind::Peers);
+    let endpoints = port.addresses_of(&stream);
     match (first, port.tls()) {
         (None, _) => Ok(()),
         (Some(HANDSHAKE), Some(tls)) => serve_with_tls(tls, &slot, stream, node, shutdown).await,

@@ -156,7 +156,7 @@ impl TlsArgs {
             key,
             ca: self.client_ca_file.clone(),
             crl: self.client_crl,
-            ca_of_others: None,
+            ..TlsFiles::default()
         });
         let peers = self.server_cert.zip(self.server_key).map(|(cert, key)| TlsFiles {
             cert,
@@ -164,6 +164,7 @@ impl TlsArgs {
             ca: self.server_ca_file,
             crl: self.server_crl,
             ca_of_others: self.client_ca_file,
+            are_of_etcd: false,
         });
         let min = match self.tls_min {
             MinimumTls::Tls12 => TlsVersion::Tls12,

@@ -82,7 +82,7 @@ impl AutoTls {
     /// Returns the TLS files of the client port.
     pub(super) fn files(&self) -> TlsFiles {
         let (cert, key) = self.folder.paths(NAME);
-        TlsFiles { cert, key, ca: None, crl: None, ca_of_others: None }
+        TlsFiles { cert, key, ..TlsFiles::default() }
     }
 
     /// Returns the certificate of the certificate authority, which clients must trust.

@@ -189,6 +189,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// Returns where other machines reach this one: `host:port`.
+    pub(crate) fn peer_address(&self) -> String {
+        self.advertise_peer.clone().unwrap_or_else(|| self.listen.peers[0].to_string())
+    }
+
     /// Checks an explicitly given name against that of an existing machine.
     pub(crate) fn check_name(
         &self,

@@ -55,6 +55,16 @@ impl Security {
         if peers.is_some() {
             log_relaxed_check(&tls.peer_check);
         }
+        if let Some(objection) =
+            peers.as_ref().and_then(|it| it.objection_of_peers(&options.peer_address()))
+        {
+            tracing::warn!("{objection}");
+        }
+        if tls.clients.iter().chain(&tls.peers).any(|it| it.are_of_etcd && it.ca.is_some()) {
+            tracing::info!(
+                "as in etcd, certificates of X.509 v1 are accepted, and those that are in the file of CAs"
+            );
+        }
         let peers = peers.or_else(|| own.as_ref().map(|own| own.live.clone()));
         let (has_auto_for_clients, plain_too) = (tls.auto, tls.plain_too);
         Ok(Self { clients, auto, has_auto_for_clients, peers, own, plain_too })

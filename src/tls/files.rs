@@ -11,12 +11,13 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::identity::{CertificateIdentity, Issuer, written};
-use super::provider;
+use super::etcd_rules::EtcdRules;
+use super::identity::{self, CertificateIdentity, Issuer, written};
+use super::{ALGORITHMS, provider};
 use crate::util::text_file::without_mark;
 
 /// The files of a port's TLS configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The certificate, followed by its intermediate certificates.
     pub cert: PathBuf,
@@ -29,6 +30,8 @@ pub struct TlsFiles {
     /// The certificate authorities of the other port. If the two ports share one, certificates are
     /// distinguished by their names.
     pub ca_of_others: Option<PathBuf>,
+    /// Whether the flags of etcd name them, so that its rules apply.
+    pub are_of_etcd: bool,
 }
 
 /// A TLS file is missing or invalid.
@@ -73,6 +76,9 @@ pub enum TlsFault {
     /// No certificate verifier can be built from the content.
     #[error("not accepted")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
+    /// The provider has no algorithm for the key.
+    #[error("invalid or unsupported key; {ALGORITHMS}")]
+    UnsupportedKey,
     /// The key does not match the certificate.
     #[error("not the key of {}", .0.display())]
     KeyMismatch(PathBuf),
@@ -104,6 +110,7 @@ pub(super) struct Material {
 pub(super) struct TrustedAuthorities {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) revoked: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) of_etcd: Option<Arc<EtcdRules>>,
 }
 
 impl Contents {
@@ -138,18 +145,7 @@ impl TlsFiles {
         let identity = at(&self.cert, identity.ok_or(TlsFault::Certificate))?;
         let own = at(&self.key, self.own(chain, contents))?;
         let authorities = match (&self.ca, &contents.ca) {
-            (Some(path), Some(ca)) => {
-                let roots = at(path, roots(ca))?;
-                let revoked = match (&self.crl, &contents.crl) {
-                    (Some(crl), Some(pem)) => {
-                        let revoked = at(crl, revoked(pem))?;
-                        warn_of_other_authorities(&revoked, crl, (ca, path));
-                        revoked
-                    }
-                    _ => Vec::new(),
-                };
-                Some(TrustedAuthorities { roots, revoked })
-            }
+            (Some(path), Some(ca)) => Some(self.authorities(path, ca, contents.crl.as_deref())?),
             _ => None,
         };
         let is_shared = match (&self.ca_of_others, &contents.ca, &contents.ca_of_others) {
@@ -160,6 +156,33 @@ impl TlsFiles {
             _ => false,
         };
         Ok(Material { own: Arc::new(own), identity, authorities, is_shared })
+    }
+
+    fn authorities(
+        &self,
+        path: &Path,
+        ca: &[u8],
+        lists: Option<&[u8]>,
+    ) -> Result<TrustedAuthorities, TlsFileError> {
+        let (roots, mut in_pem) = (at(path, roots(ca))?, Vec::new());
+        let mut rules = EtcdRules::new(at(path, certificates(ca))?);
+        let lists = self.crl.as_ref().zip(lists);
+        if let Some((crl, der)) =
+            lists.filter(|it| self.are_of_etcd && Issuer::of_list(it.1).is_some())
+        {
+            rules.revoked = at(crl, identity::revoked(der).ok_or(TlsFault::RevocationList))?;
+        } else if let Some((crl, pem)) = lists {
+            in_pem = at(crl, revoked(pem))?;
+            warn_of_other_authorities(&in_pem, crl, (ca, path));
+            rules
+                .revoked_in_pem
+                .extend(in_pem.iter().filter_map(|it| identity::revoked(it)).flatten());
+        }
+        Ok(TrustedAuthorities {
+            roots,
+            revoked: in_pem,
+            of_etcd: self.are_of_etcd.then(|| Arc::new(rules)),
+        })
     }
 
     /// Checks that the port's certificate is valid at a time.
@@ -187,6 +210,7 @@ impl TlsFiles {
         CertifiedKey::from_der(chain, key(&contents.key)?, &provider()).map_err(|error| match error
         {
             rustls::Error::InconsistentKeys(_) => TlsFault::KeyMismatch(self.cert.clone()),
+            rustls::Error::General(_) => TlsFault::UnsupportedKey,
             error => error.into(),
         })
     }

@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
-use x509_parser::prelude::FromDer as _;
+use x509_parser::prelude::{FromDer as _, X509Version};
 use x509_parser::revocation_list::CertificateRevocationList;
 
 /// The scheme of a URI that names a machine.
@@ -24,7 +24,7 @@ pub(super) struct CertificateIdentity {
     pub machines: Vec<String>,
     /// The common names, in their order; `None` for one that is not text.
     common_names: Vec<Option<String>>,
-    /// Whether its extended key usages, if it has any, include that of a server.
+    /// Whether its extended key usages, if it has any, include that of a server. X.509 v1 can name no host.
     pub is_for_servers: bool,
     /// The serial number.
     pub serial: Vec<u8>,
@@ -97,7 +97,7 @@ fn key_identifier(extensions: &[X509Extension<'_>], is_own: bool) -> Option<Vec<
 
 /// Returns the serial numbers in a revocation list in DER; `None` if it is malformed.
 pub(super) fn revoked(list: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (_, list) = CertificateRevocationList::from_der(list).ok()?;
+    let ([], list) = CertificateRevocationList::from_der(list).ok()? else { return None };
     let serials = list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec());
     Some(serials.collect())
 }
@@ -123,8 +123,8 @@ impl CertificateIdentity {
         Some(Self {
             machines: machines.collect(),
             common_names: common_names.map(|name| name.as_str().ok().map(str::to_owned)).collect(),
-            is_for_servers: usages
-                .is_ok_and(|it| it.is_none_or(|it| it.value.server_auth || it.value.any)),
+            is_for_servers: certificate.version() != X509Version::V1
+                && usages.is_ok_and(|it| it.is_none_or(|it| it.value.server_auth || it.value.any)),
             serial: certificate.raw_serial().to_vec(),
             from: time(validity.not_before.timestamp()),
             until: time(validity.not_after.timestamp()),

@@ -17,6 +17,7 @@
 
 mod client;
 mod cluster_secret;
+mod etcd_rules;
 mod files;
 mod folder;
 mod identity;
@@ -51,6 +52,13 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
+
+/// What to do about a key or a signature that the provider does not support.
+const ALGORITHMS: &str = if cfg!(feature = "aws-lc-rs") {
+    "use RSA of 2048 bits or more, ECDSA or Ed25519, and no SHA-1"
+} else {
+    "use RSA of 2048 bits or more, ECDSA or Ed25519, and no SHA-1; P-521, and ECDSA with SHA-512, need a build with --features aws-lc-rs"
+};
 
 /// Returns the cryptography provider for rustls.
 fn provider() -> Arc<CryptoProvider> {

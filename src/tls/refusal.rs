@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use tokio::net::TcpStream;
 
+use super::ALGORITHMS;
 use crate::util::lock::lock;
 use crate::util::network::network;
 
@@ -47,6 +48,7 @@ pub(crate) enum RefusalCause {
     Revoked,
     WrongUsage,
     InvalidCertificate,
+    UnsupportedAlgorithm,
     /// The client does not accept the certificate of this machine.
     NotTrusted,
     /// The client considers the certificate of this machine expired or revoked.
@@ -66,13 +68,20 @@ pub(crate) struct HandshakeAddresses {
     /// The client's address and the local port; `None` if the client had already disconnected.
     ends: Option<(SocketAddr, u16)>,
     kind: PortKind,
+    /// Whether the port is set up with the flags of etcd.
+    is_of_etcd: bool,
 }
 
 impl HandshakeAddresses {
     /// Returns the ends of a connection to a port of this kind.
     pub(crate) fn of(stream: &TcpStream, kind: PortKind) -> Self {
         let port = stream.local_addr().ok().map(|local| local.port());
-        Self { ends: stream.peer_addr().ok().zip(port), kind }
+        Self { ends: stream.peer_addr().ok().zip(port), kind, is_of_etcd: false }
+    }
+
+    /// Lets remedies name the flags of etcd.
+    pub(crate) fn of_etcd(self, is_of_etcd: bool) -> Self {
+        Self { is_of_etcd, ..self }
     }
 
     /// Logs a refusal.
@@ -98,7 +107,8 @@ impl HandshakeAddresses {
             Some(0) => String::new(),
             Some(count) => format!(" (and {count} more since the last such line)"),
         };
-        let (cause, remedy) = (cause.description(), cause.remedy(self.kind));
+        let remedy = cause.remedy_of_etcd(self.kind).filter(|_| self.is_of_etcd);
+        let (cause, remedy) = (cause.description(), remedy.unwrap_or(cause.remedy(self.kind)));
         tracing::warn!(
             "refused TLS handshake from {client} on port {port}{omitted}: {cause}{detail}; {remedy}"
         );
@@ -106,7 +116,7 @@ impl HandshakeAddresses {
 }
 
 impl RefusalCause {
-    fn of(error: &Error) -> Self {
+    pub(super) fn of(error: &Error) -> Self {
         match error {
             Error::NoCertificatesPresented => Self::NoCertificate,
             Error::InvalidCertificate(error) => Self::of_certificate(error),
@@ -133,6 +143,10 @@ impl RefusalCause {
             Fault::NotValidYet | Fault::NotValidYetContext { .. } => Self::NotValidYet,
             Fault::Revoked => Self::Revoked,
             Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. } => Self::WrongUsage,
+            Fault::UnsupportedSignatureAlgorithmContext { .. }
+            | Fault::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                Self::UnsupportedAlgorithm
+            }
             _ => Self::InvalidCertificate,
         }
     }
@@ -160,6 +174,7 @@ impl RefusalCause {
             Self::Revoked => "the client's certificate is revoked",
             Self::WrongUsage => "the client's certificate is not issued for clients",
             Self::InvalidCertificate => "the client's certificate is invalid",
+            Self::UnsupportedAlgorithm => "the client's certificate has an unsupported algorithm",
             Self::NotTrusted => "the client does not trust this machine's certificate",
             Self::OwnInvalid => "the client finds this machine's certificate expired or revoked",
             Self::PlainOnTlsPort => "the client does not use TLS",
@@ -170,6 +185,43 @@ impl RefusalCause {
             Self::Timeout => "the client did not finish in time",
             Self::Other => "protocol error",
         }
+    }
+
+    /// Returns the remedy with the flags of etcd, if it is another one.
+    fn remedy_of_etcd(self, kind: PortKind) -> Option<&'static str> {
+        use PortKind::{Clients, Peers};
+        let is_invalid = matches!(
+            self,
+            Self::Expired | Self::Revoked | Self::WrongUsage | Self::InvalidCertificate
+        );
+        Some(match (self, kind) {
+            // A client sends none if its key has an algorithm that is not offered.
+            (Self::NoCertificate, Clients) if !cfg!(feature = "aws-lc-rs") => {
+                "give it a client certificate of a CA in --trusted-ca-file; a key of P-521 needs a build with --features aws-lc-rs"
+            }
+            (_, Clients) if is_invalid || self == Self::NoCertificate => {
+                "give it a valid client certificate of a CA in --trusted-ca-file"
+            }
+            (_, Peers) if is_invalid => "replace its --peer-cert-file",
+            (Self::UnknownAuthority, Clients) => {
+                "add the CA that has signed it to --trusted-ca-file"
+            }
+            (Self::UnknownAuthority | Self::NotTrusted, Peers) => {
+                "all machines need the same --peer-trusted-ca-file, and each --peer-cert-file must name the host in --initial-advertise-peer-urls"
+            }
+            (Self::NotTrusted, Clients) => {
+                "give the client the CA of --cert-file (--cacert), and use a host name that the certificate has"
+            }
+            (Self::OwnInvalid, Clients) => "check the client's clock, or replace --cert-file",
+            (Self::OwnInvalid, Peers) => "check the clocks, or replace --peer-cert-file",
+            (Self::PlainOnTlsPort, Peers) => {
+                "start the other machine with --peer-cert-file and https://"
+            }
+            (Self::NoCommonVersion, Clients) => {
+                "the client must support TLS 1.2, or the version in --tls-min-version"
+            }
+            _ => return None,
+        })
     }
 
     fn remedy(self, kind: PortKind) -> &'static str {
@@ -196,6 +248,7 @@ impl RefusalCause {
             ) => {
                 "replace its --server-cert, for example with etcd cert machine NAME --host HOST --renew"
             }
+            (Self::UnsupportedAlgorithm, _) => ALGORITHMS,
             (Self::NotValidYet, _) => "check the clocks of this machine and of the CA",
             (Self::NotTrusted, Clients) => {
                 "give the client the CA of this machine (--ca-file, or curl --cacert), and use a host name that the certificate has"

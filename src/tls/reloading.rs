@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache};
 use rustls::sign::SingleCertAndKey;
@@ -21,13 +22,13 @@ use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector, server};
 
 use super::files::{Contents, Material, TlsFault, TlsFileError, TlsFiles, TrustedAuthorities};
-use super::identity::written;
+use super::identity::{CertificateIdentity, written};
 use super::peer_check::{AnyCertificate, PeerCheck};
 use super::protocols::ClientProtocols;
-use super::refusal::{HandshakeAddresses, PortKind};
+use super::refusal::{HandshakeAddresses, PortKind, RefusalCause};
 use super::revocation::{client_verifier, server_verifier};
 use super::session::{ServerConnection, Session};
-use super::{host_of, provider};
+use super::{ALGORITHMS, host_of, provider};
 use crate::metrics::Metrics;
 use crate::util::blocking::blocking;
 use crate::util::error_chain::ErrorChain;
@@ -130,6 +131,8 @@ struct Inner {
 /// The configuration that is in use.
 pub(super) struct Current {
     contents: Contents,
+    /// The port's certificate, and its intermediates.
+    chain: Vec<CertificateDer<'static>>,
     acceptor: TlsAcceptor,
     /// For connections to other machines; `None` for client ports.
     connector: Option<TlsConnector>,
@@ -154,6 +157,40 @@ impl ReloadableTls {
     pub fn open(files: TlsFiles, purpose: Purpose) -> Result<Self, TlsFileError> {
         let current = Arc::new(Current::make(&files, files.read()?, &purpose, None)?);
         Ok(Self(Arc::new(Inner { files, purpose, current: watch::Sender::new(current) })))
+    }
+
+    /// Returns whether the flags of etcd name the files.
+    pub(crate) fn is_of_etcd(&self) -> bool {
+        self.0.files.are_of_etcd
+    }
+
+    /// Returns why machines with the same settings would refuse the certificate of this peer port, if they reach
+    /// it at `host:port`.
+    pub(crate) fn objection_of_peers(&self, address: &str) -> Option<String> {
+        let current = Arc::clone(&self.0.current.borrow());
+        let ((own, between), now) = (current.chain.split_first()?, UnixTime::now());
+        let (host, identity) = (host_of(address).ok()?, CertificateIdentity::of(own)?);
+        let as_server = current.servers.as_ref()?.verify_server_cert(own, between, &host, &[], now);
+        let as_client = current.clients.as_ref()?.verify_client_cert(own, between, now);
+        let why = match as_server.and(as_client) {
+            Err(error) if RefusalCause::of(&error) == RefusalCause::UnsupportedAlgorithm => {
+                format!("unsupported algorithm; {ALGORITHMS}")
+            }
+            Err(error) => error.to_string(),
+            Ok(_) if current.is_strict && identity.machines.is_empty() => {
+                "it lacks the URI etcd:NAME".to_owned()
+            }
+            Ok(_) => current.check.as_ref()?.objection(own, &identity)?.to_owned(),
+        };
+        let (flag, ca) = if self.is_of_etcd() {
+            ("--peer-cert-file", "--peer-trusted-ca-file")
+        } else {
+            ("--server-cert", "--server-ca-file")
+        };
+        Some(format!(
+            "other machines with these settings would refuse {flag}: {why}; it must be from a CA in {ca}, for servers and clients, and for the host {}",
+            host.to_str()
+        ))
     }
 
     /// Performs the handshake on an accepted connection. Returns the session if the client has
@@ -193,7 +230,7 @@ impl ReloadableTls {
             Purpose::Clients(_) => PortKind::Clients,
             Purpose::Peers { .. } => PortKind::Peers,
         };
-        let endpoints = HandshakeAddresses::of(&stream, kind);
+        let endpoints = HandshakeAddresses::of(&stream, kind).of_etcd(self.is_of_etcd());
         let handshake =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, choose(&current.acceptor).accept(stream));
         let accepted = handshake.await.unwrap_or_else(|elapsed| Err(elapsed.into()));
@@ -336,7 +373,7 @@ impl Current {
 
     fn of(material: Material, contents: Contents, purpose: &Purpose) -> Result<Self, TlsFault> {
         let Material { own, identity, authorities, is_shared } = material;
-        let until = identity.until;
+        let (until, chain) = (identity.until, own.cert.clone());
         let own = Arc::new(SingleCertAndKey::from(own));
         let clients = purpose.client_verifier(authorities.as_ref())?;
         let (versions, provider) = purpose.versions_and_provider();
@@ -375,6 +412,7 @@ impl Current {
         let authorities_changed = 0;
         Ok(Self {
             contents,
+            chain,
             acceptor,
             connector,
             clients,

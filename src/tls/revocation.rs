@@ -22,6 +22,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
+use super::etcd_rules::WithEtcdRules;
 use super::files::{TlsFault, TrustedAuthorities};
 use super::identity::Issuer;
 use super::provider;
@@ -42,13 +43,17 @@ pub(super) fn client_verifier(
     allow_joining: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsFault> {
     let roots = &authorities.roots;
-    Ok(Arc::new(Verifier::new(&authorities.revoked, |list| {
+    let strict = Verifier::new(&authorities.revoked, |list| {
         let built = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
             .with_crls(list)
             .allow_unknown_revocation_status();
         let built = if allow_joining { built.allow_unauthenticated() } else { built };
         Ok(built.build()?)
-    })?))
+    })?;
+    Ok(match authorities.of_etcd.clone() {
+        Some(rules) => Arc::new(WithEtcdRules { strict, rules }),
+        None => Arc::new(strict),
+    })
 }
 
 /// Returns the verifier for servers.
@@ -56,12 +61,16 @@ pub(super) fn server_verifier(
     authorities: &TrustedAuthorities,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsFault> {
     let roots = &authorities.roots;
-    Ok(Arc::new(Verifier::<WebPkiServerVerifier>::new(&authorities.revoked, |list| {
+    let strict = Verifier::<WebPkiServerVerifier>::new(&authorities.revoked, |list| {
         let built = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
             .with_crls(list)
             .allow_unknown_revocation_status();
         Ok(built.build()?)
-    })?))
+    })?;
+    Ok(match authorities.of_etcd.clone() {
+        Some(rules) => Arc::new(WithEtcdRules { strict, rules }),
+        None => Arc::new(strict),
+    })
 }
 
 impl<V: ?Sized> Verifier<V> {
@@ -110,20 +119,20 @@ impl<V: ?Sized> Verifier<V> {
     }
 }
 
-fn is_revoked(error: &Error) -> bool {
+pub(super) fn is_revoked(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Revoked))
 }
 
-/// The methods that both traits have. They do not depend on revocation lists.
+/// The methods that both traits have. They are passed on to the verifier in a field.
 macro_rules! signature_methods {
-    () => {
+    ($inner:ident) => {
         fn verify_tls12_signature(
             &self,
             message: &[u8],
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.plain.verify_tls12_signature(message, certificate, signature)
+            self.$inner.verify_tls12_signature(message, certificate, signature)
         }
 
         fn verify_tls13_signature(
@@ -132,14 +141,16 @@ macro_rules! signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.plain.verify_tls13_signature(message, certificate, signature)
+            self.$inner.verify_tls13_signature(message, certificate, signature)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.plain.supported_verify_schemes()
+            self.$inner.supported_verify_schemes()
         }
     };
 }
+
+pub(super) use signature_methods;
 
 impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     fn client_auth_mandatory(&self) -> bool {
@@ -159,7 +170,7 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         self.verify(own, between, |one| one.verify_client_cert(own, between, now))
     }
 
-    signature_methods!();
+    signature_methods!(plain);
 }
 
 impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
@@ -174,7 +185,7 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
         self.verify(own, between, |one| one.verify_server_cert(own, between, host, ocsp, now))
     }
 
-    signature_methods!();
+    signature_methods!(plain);
 }
 
 #[cfg(test)]
@@ -216,7 +227,8 @@ mod tests {
         let pem: String = all.iter().map(|one| &*one.authority.certificate).collect();
         let list = |pem: &&str| CertificateRevocationListDer::from_pem_slice(pem.as_bytes());
         let revoked = lists.iter().map(|pem| list(pem).unwrap()).collect();
-        let authorities = TrustedAuthorities { roots: roots(pem.as_bytes()).unwrap(), revoked };
+        let authorities =
+            TrustedAuthorities { roots: roots(pem.as_bytes()).unwrap(), revoked, of_etcd: None };
         client_verifier(&authorities, false).unwrap()
     }
 
@@ -252,7 +264,7 @@ mod tests {
         let mut bytes = list.to_vec();
         *bytes.last_mut().unwrap() ^= 1;
         let roots = roots(signed.authority.certificate.as_bytes()).unwrap();
-        let authorities = TrustedAuthorities { roots, revoked: vec![bytes.into()] };
+        let authorities = TrustedAuthorities { roots, revoked: vec![bytes.into()], of_etcd: None };
         let verifier = client_verifier(&authorities, false).unwrap();
         assert!(verified(&*verifier, &signed.good).is_err());
     }

@@ -240,7 +240,7 @@ impl SelfIssuedCertificates {
     /// Returns the TLS files of the peer port.
     pub fn files(&self) -> TlsFiles {
         let (cert, key) = self.folder.paths(MACHINE);
-        TlsFiles { cert, key, ca: Some(file(self.folder.path())), crl: None, ca_of_others: None }
+        TlsFiles { cert, key, ca: Some(file(self.folder.path())), ..TlsFiles::default() }
     }
 
     /// Returns the validity of a certificate.

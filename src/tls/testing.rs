@@ -31,7 +31,7 @@ impl Port {
         let crl = folder.revoke(&authority, "port").unwrap();
         let ((cert, key), (ca, _)) = (folder.paths("port"), folder.authority_paths());
         let client = ClientTls::open(&ca, Some(folder.paths("client"))).unwrap();
-        let files = TlsFiles { cert, key, ca: Some(ca), crl: Some(crl), ca_of_others: None };
+        let files = TlsFiles { cert, key, ca: Some(ca), crl: Some(crl), ..TlsFiles::default() };
         let tls = ReloadableTls::open(files, Purpose::Clients(ClientProtocols::default())).unwrap();
         Self { tls, client, folder, authority, _dir: dir }
     }

@@ -250,8 +250,7 @@ fn peer_client(ca: &Path, own: &Signed, me: NodeId, cluster: &Cluster) -> Peers 
         cert: own.cert.clone(),
         key: own.key.clone(),
         ca: Some(ca.to_owned()),
-        crl: None,
-        ca_of_others: None,
+        ..TlsFiles::default()
     };
     let tls = ReloadableTls::open(
         files,
@@ -331,8 +330,7 @@ async fn impostor_at_the_address_of_a_member_receives_no_messages() {
     cluster.kill(follower);
     let aaa =
         ca.sign("aaa", &CertSpec { name: "aaa", uri: Some("etcd:aaa"), ..CertSpec::default() });
-    let files =
-        TlsFiles { cert: aaa.cert, key: aaa.key, ca: Some(file), crl: None, ca_of_others: None };
+    let files = TlsFiles { cert: aaa.cert, key: aaa.key, ca: Some(file), ..TlsFiles::default() };
     let tls = ReloadableTls::open(
         files,
         Purpose::Peers { check: PeerCheck::AnyOfAuthority, allow_joining: false },

@@ -35,5 +35,6 @@ mod settings;
 mod startup;
 mod status;
 mod timeout;
+mod unusual_certificates;
 mod values;
 mod watch;

@@ -129,7 +129,8 @@ impl EtcdTlsArgs {
             let (ca, crl) = (self.trusted_ca_file, self.client_crl_file);
             // Machines with this program's own flags stay as strict as with `--client-ca-file`.
             tls.peers.iter_mut().for_each(|peers| peers.ca_of_others.clone_from(&ca));
-            tls.clients = Some(TlsFiles { cert, key, ca, crl, ca_of_others: None });
+            tls.clients =
+                Some(TlsFiles { cert, key, ca, crl, ca_of_others: None, are_of_etcd: true });
             tls.auto = false;
             tls.certificate_user = None;
         }
@@ -138,7 +139,8 @@ impl EtcdTlsArgs {
         }
         if let Some((cert, key)) = self.peer_cert_file.zip(self.peer_key_file) {
             let (ca, crl) = (self.peer_trusted_ca_file, self.peer_crl_file);
-            tls.peers = Some(TlsFiles { cert, key, ca, crl, ca_of_others: None });
+            tls.peers =
+                Some(TlsFiles { cert, key, ca, crl, ca_of_others: None, are_of_etcd: true });
             let names = |list: Option<List<String>>| list.map(|it| it.0).unwrap_or_default();
             let common_names = names(self.peer_cert_allowed_cn);
             let hosts = names(self.peer_cert_allowed_hostname);

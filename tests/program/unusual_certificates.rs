@@ -1,0 +1,271 @@
+//! Certificates that only the flags of etcd accept, and those that they still refuse.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
+    CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod,
+    KeyPair, RevokedCertParams, SigningKey as _, date_time_ymd,
+};
+use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tempfile::TempDir;
+use x509_parser::asn1_rs::{Any, BitString, FromDer as _, Sequence, ToDer as _};
+
+use crate::program::etcd_settings::{command, start_all};
+use crate::support::port::kept_port;
+use crate::support::{Server, WAIT_TIMEOUT};
+
+const OF_ETCD: &str = "--cert-file port.crt --key-file port.key --trusted-ca-file trusted";
+const OWN: &str = "--client-cert port.crt --client-key port.key --client-ca-file trusted";
+const FOR_PEERS: &str =
+    "--peer-cert-file port.crt --peer-key-file port.key --peer-trusted-ca-file trusted";
+
+/// The serial number in revocation lists.
+const REVOKED: u64 = 0x80;
+
+/// How a certificate differs from a valid one.
+type Change = fn(&mut CertificateParams);
+
+const VALID: Change = |_| {};
+const EXPIRED: Change = |it| it.not_after = date_time_ymd(2001, 1, 1);
+const EARLY: Change = |it| it.not_before = date_time_ymd(3001, 1, 1);
+const LISTED: Change = |it| it.serial_number = Some(REVOKED.into());
+const FOR_SERVERS: Change = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
+/// A certificate for 127.0.0.1, and its key.
+struct Party {
+    params: CertificateParams,
+    certificate: Certificate,
+    key: KeyPair,
+}
+
+impl Party {
+    /// Returns a self-signed CA. All have the same name.
+    fn authority(change: Change) -> Self {
+        let (mut params, key) = (params("authority"), KeyPair::generate().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        change(&mut params);
+        Self { certificate: params.self_signed(&key).unwrap(), params, key }
+    }
+
+    fn issuer(&self) -> Issuer<'_, &KeyPair> {
+        Issuer::from_params(&self.params, &self.key)
+    }
+
+    fn issue(&self, change: Change) -> Self {
+        let (mut params, key) = (params("alice"), KeyPair::generate().unwrap());
+        change(&mut params);
+        Self { certificate: params.signed_by(&key, &self.issuer()).unwrap(), params, key }
+    }
+
+    /// Issues a certificate of X.509 v1. It lacks the first field, the version, and the last one, the extensions.
+    fn issue_v1(&self, change: Change) -> Shown {
+        let Shown { certificate, key } = self.issue(change).shown();
+        let outer = fields(&certificate);
+        let signed = sequence(&fields(outer[0])[1..7]);
+        let signature = BitString::new(0, &self.key.sign(&signed).unwrap()).to_der_vec().unwrap();
+        Shown { certificate: sequence(&[&signed, outer[1], &signature]), key }
+    }
+
+    fn revocation_list(&self) -> CertificateRevocationList {
+        let time = date_time_ymd(2001, 1, 1);
+        let revoked = RevokedCertParams {
+            serial_number: REVOKED.into(),
+            revocation_time: time,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: time,
+            next_update: date_time_ymd(3001, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer()).unwrap()
+    }
+
+    fn shown(&self) -> Shown {
+        Shown { certificate: self.certificate.der().to_vec(), key: self.key.serialize_der() }
+    }
+
+    /// Returns a directory in which this is the certificate of a port.
+    fn files(&self, trusted: &[&Self]) -> TempDir {
+        let dir = TempDir::new().unwrap();
+        let trusted = trusted.iter().map(|it| it.certificate.pem()).collect();
+        for (name, text) in [
+            ("port.crt", self.certificate.pem()),
+            ("port.key", self.key.serialize_pem()),
+            ("trusted", trusted),
+        ] {
+            fs::write(dir.path().join(name), text).unwrap();
+        }
+        dir
+    }
+}
+
+fn params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params
+}
+
+/// Splits a sequence in DER.
+fn fields(sequence: &[u8]) -> Vec<&[u8]> {
+    let mut rest = Any::from_der(sequence).unwrap().1.data;
+    let next = || {
+        let length = rest.len() - Any::from_der(rest).ok()?.0.len();
+        rest.split_off(..length)
+    };
+    std::iter::from_fn(next).collect()
+}
+
+fn sequence(fields: &[&[u8]]) -> Vec<u8> {
+    Sequence::new(fields.concat().into()).to_der_vec().unwrap()
+}
+
+/// The certificate of a client, and the key with which it signs, both in DER.
+struct Shown {
+    certificate: Vec<u8>,
+    key: Vec<u8>,
+}
+
+impl Shown {
+    fn with_other_key(self) -> Self {
+        Self { key: KeyPair::generate().unwrap().serialize_der(), ..self }
+    }
+
+    /// Returns whether a machine with a certificate of `ca` serves this client. Both versions of TLS must agree.
+    fn is_served(&self, server: &Server, ca: &Party) -> bool {
+        let [older, newer] = [&TLS12, &TLS13].map(|version| {
+            let key = any_supported_type(&self.key.clone().try_into().unwrap()).unwrap();
+            let own = CertifiedKey::new(vec![self.certificate.clone().into()], key);
+            let mut roots = RootCertStore::empty();
+            roots.add(ca.certificate.der().clone()).unwrap();
+            let config = ClientConfig::builder_with_provider(default_provider().into())
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_root_certificates(roots)
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+            let tls = ClientConnection::new(config.into(), "127.0.0.1".try_into().unwrap());
+            let socket = TcpStream::connect(server.url.trim_start_matches("https://")).unwrap();
+            socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+            let mut stream = StreamOwned::new(tls.unwrap(), socket);
+            let sent = stream.write_all(b"GET /version HTTP/1.0\r\n\r\n");
+            sent.and_then(|()| stream.read_exact(&mut [0])).is_ok()
+        });
+        assert_eq!(older, newer);
+        newer
+    }
+}
+
+fn start(dir: &TempDir, flags: &str) -> Server {
+    Server::start_command(&mut command(dir, &format!("-c 0 -s 0 {flags}")))
+}
+
+#[test]
+fn version_1_needs_a_valid_issuer_key_and_date() {
+    let [ca, expired, unknown] = [VALID, EXPIRED, VALID].map(Party::authority);
+    let no_ca = ca.issue(VALID);
+    let dir = ca.issue(VALID).files(&[&expired, &no_ca, &ca]);
+    assert!(!ca.issue_v1(VALID).is_served(&start(&dir, OWN), &ca));
+    let mut server = start(&dir, OF_ETCD);
+    assert!(ca.issue_v1(VALID).is_served(&server, &ca));
+    assert!(!ca.issue_v1(VALID).with_other_key().is_served(&server, &ca));
+    for issuer in [&expired, &unknown, &no_ca] {
+        assert!(!issuer.issue_v1(VALID).is_served(&server, &ca));
+    }
+    for dates in [EXPIRED, EARLY] {
+        assert!(!ca.issue_v1(dates).is_served(&server, &ca));
+    }
+    let advice = server.wait_for_log("has expired");
+    assert!(advice.ends_with("of a CA in --trusted-ca-file"), "{advice}");
+}
+
+#[test]
+fn certificate_of_a_ca_is_a_client_only_if_it_is_in_the_file() {
+    let [ca, expired, for_servers, unknown] =
+        [VALID, EXPIRED, FOR_SERVERS, VALID].map(Party::authority);
+    let dir = ca.issue(VALID).files(&[&ca, &expired, &for_servers]);
+    assert!(!ca.shown().is_served(&start(&dir, OWN), &ca));
+    let server = start(&dir, OF_ETCD);
+    assert!(ca.shown().is_served(&server, &ca));
+    assert!(!ca.shown().with_other_key().is_served(&server, &ca));
+    for refused in [expired, for_servers, unknown] {
+        assert!(!refused.shown().is_served(&server, &ca));
+    }
+}
+
+#[test]
+fn revocation_list_in_der_or_pem_applies_to_both_versions() {
+    let ca = Party::authority(VALID);
+    let (dir, list) = (ca.issue(VALID).files(&[&ca]), ca.revocation_list());
+    for bytes in [list.pem().unwrap().into_bytes(), list.der().to_vec()] {
+        fs::write(dir.path().join("list"), bytes).unwrap();
+        let server = start(&dir, &format!("{OF_ETCD} --client-crl-file list"));
+        for (change, is_served) in [(VALID, true), (LISTED, false), (EXPIRED, false)] {
+            assert_eq!(ca.issue(change).shown().is_served(&server, &ca), is_served);
+            assert_eq!(ca.issue_v1(change).is_served(&server, &ca), is_served);
+        }
+    }
+    let mut own = command(&dir, &format!("-c 0 -s 0 {OWN} --client-crl list"));
+    Server::launch(&mut own).wait_for_log("no revocation list in the file");
+    // A second list must not be overlooked.
+    fs::write(dir.path().join("list"), list.der().repeat(2)).unwrap();
+    let mut both = command(&dir, &format!("-c 0 -s 0 {OF_ETCD} --client-crl-file list"));
+    Server::launch(&mut both).wait_for_log("invalid revocation list");
+}
+
+#[test]
+fn trusted_certificate_that_is_no_ca_issues_none() {
+    let ca = Party::authority(VALID);
+    let leaf = ca.issue(VALID);
+    let dir = ca.issue(VALID).files(&[&leaf]);
+    let server = start(&dir, OF_ETCD);
+    assert!(!leaf.issue(VALID).shown().is_served(&server, &ca));
+    assert!(leaf.shown().is_served(&server, &ca));
+}
+
+#[test]
+fn members_share_one_self_signed_certificate() {
+    let (only, ports) = (Party::authority(VALID), [(); 2].map(|()| kept_port()));
+    let dir = only.files(&[&only]);
+    let list = format!("a=https://127.0.0.1:{},b=https://127.0.0.1:{}", ports[0], ports[1]);
+    let [a, b] = start_all([("a", ports[0]), ("b", ports[1])].map(|(name, port)| {
+        command(&dir, &format!("--name {name} -c 0 -s {port} {FOR_PEERS} --initial-cluster {list}"))
+    }));
+    assert_eq!(b.put("/v1/keys/a", &[("value", "one")]).status, 200);
+    assert!(a.get("/v1/keys/a").body.contains("one"));
+    assert!(a.startup_log.iter().all(|line| !line.contains("would refuse")));
+}
+
+#[test]
+fn machine_warns_if_others_would_refuse_its_certificate() {
+    let [ca, unknown] = [VALID; 2].map(Party::authority);
+    let own_flags = "--server-cert port.crt --server-key port.key --server-ca-file trusted";
+    for (own, flags, cause) in [
+        (&unknown.issue(VALID), FOR_PEERS.to_owned(), "--peer-cert-file: invalid"),
+        (&unknown, FOR_PEERS.to_owned(), "--peer-cert-file: invalid"),
+        (&ca.issue(FOR_SERVERS), FOR_PEERS.to_owned(), "client authentication"),
+        (
+            &ca,
+            format!("{FOR_PEERS} --advertise-peer localhost:{}", kept_port()),
+            "not valid for name",
+        ),
+        (&ca, format!("{FOR_PEERS} --peer-cert-allowed-cn other"), "--peer-cert-allowed-cn"),
+        (&ca, own_flags.to_owned(), "--server-cert: invalid"),
+    ] {
+        let dir = own.files(&[&ca]);
+        let mut server = Server::launch(&mut command(&dir, &format!("-c 0 -s 0 {flags}")));
+        let warning = server.wait_for_log("would refuse");
+        assert!(warning.contains(cause), "{warning}");
+    }
+}
