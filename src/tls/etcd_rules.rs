@@ -5,7 +5,7 @@
 //! | one that is itself in the file of CAs | within its dates, usages and hosts |
 //! | a client's of X.509 v1, which has no extensions | within its dates, if a CA in that file has signed it |
 //!
-//! A revocation list in DER counts as in etcd: by serial numbers alone, whoever has signed it. For the certificates
+//! A revocation list in DER counts as in etcd: by serial numbers alone, with any signature. For the certificates
 //! above, so does one in PEM. webpki verifies all signatures, with the algorithms of rustls.
 
 use std::sync::Arc;
