@@ -113,11 +113,12 @@ impl Planner<'_> {
         if !is_whole && !has.sealed.is_empty() && offers.is_partial && !offers.is_overdue {
             return None;
         }
-        let wanted = self.wanted(&offer.points);
+        let points: Vec<_> = offer.points.iter().map(|point| point.without_overhang()).collect();
+        let wanted = self.wanted(&points);
         let needs_own = |base: &Point| {
             base.entry <= missing.start
                 || matches!(self.settings.policy(), Retain::Age(_))
-                || offer.points.first() == Some(base)
+                || points.first() == Some(base)
                 || has.backed_up.is_some_and(|last| last < base.index)
         };
         let start = match wanted.first() {
@@ -131,7 +132,7 @@ impl Planner<'_> {
         }
         // It would be spare beside the leader's, but cannot go while the log is mixed: history would go instead.
         let is_spare = |point: &Point| {
-            offer.points.last() == Some(point)
+            points.last() == Some(point)
                 && point.entry > start.0
                 && point.log_after < self.spacing.step / 4
         };

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use etcd_log::{Index, LogTime, RaftIndex, Retain, WalOptions};
+use etcd_log::{Index, LogFile, LogTime, RaftIndex, Retain, WalOptions};
 use serde::{Deserialize, Serialize};
 
 /// What the operator has set.
@@ -44,9 +44,18 @@ pub struct Point {
     pub log_after: u64,
     /// How much of that is sealed.
     pub sealed_after: u64,
+    /// How much of that precedes the point, in the sealed file that contains it; estimated from its entries.
+    pub overhang: u64,
 }
 
 impl Point {
+    /// Returns this point as it is on a machine that fetches only the entries after it.
+    pub(super) fn without_overhang(self) -> Self {
+        let log_after = self.log_after.saturating_sub(self.overhang);
+        let sealed_after = self.sealed_after.saturating_sub(self.overhang);
+        Self { log_after, sealed_after, overhang: 0, ..self }
+    }
+
     /// Returns the time from this point to a later one.
     pub(super) fn age(&self, now: LogTime) -> Duration {
         Duration::from_nanos(now.0.saturating_sub(self.time.0))
@@ -55,6 +64,24 @@ impl Point {
     /// Returns the size of the log from this point to a later one.
     pub(super) fn distance(&self, later: &Self) -> u64 {
         self.log_after.saturating_sub(later.log_after)
+    }
+}
+
+/// Sets the size of the log after each point. Files count whole, since they can only be deleted whole.
+pub fn add_lengths(points: &mut [Point], files: &[LogFile]) {
+    let mut files = files.iter().rev().peekable();
+    let (mut all, mut sealed, mut oldest) = (0, 0, None);
+    for point in points.iter_mut().rev() {
+        while let Some(file) = files.next_if(|file| file.entries.end > point.entry) {
+            all += file.bytes;
+            sealed += if file.sealed.is_some() { file.bytes } else { 0 };
+            oldest = Some(file);
+        }
+        (point.log_after, point.sealed_after) = (all, sealed);
+        point.overhang = oldest.filter(|file| file.sealed.is_some()).map_or(0, |file| {
+            let Range { start, end } = file.entries;
+            file.bytes * point.entry.0.saturating_sub(start.0) / (end.0 - start.0).max(1)
+        });
     }
 }
 

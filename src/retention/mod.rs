@@ -23,7 +23,7 @@ mod tests;
 
 pub(crate) use age_clock::AgeClock;
 pub use fetch::{Fetch, Offer, Offers};
-pub use inventory::{Inventory, LogPart, Memory, Point, Settings, Unerasable, Volume};
+pub use inventory::{Inventory, LogPart, Memory, Point, Settings, Unerasable, Volume, add_lengths};
 pub use plan::{Cause, Plan, Step, plan};
 pub use spacing::MAX_REPLAY;
 pub use status::{HistoryLimit, HistoryStatus, retain_text};

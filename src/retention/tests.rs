@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_log::{Index, LogTime, NodeId, RaftIndex, Retain};
+use etcd_log::{Index, LogFile, LogTime, NodeId, RaftIndex, Retain};
 use proptest::prelude::*;
 
 use super::*;
@@ -288,6 +288,34 @@ fn new_machine_fetches_what_its_disk_allows() {
     };
     assert_eq!(start(4 << 30), source.has.base().entry);
     assert!((350..390).contains(&start(1 << 30).0));
+}
+
+/// A restore seals long files, so a base can lie near the end of one.
+#[test]
+fn new_machine_counts_only_the_entries_that_it_fetches() {
+    let file = |start, end| LogFile {
+        entries: RaftIndex(start)..RaftIndex(end),
+        before: Index(start),
+        bytes: (end - start) * MIB,
+        sealed: Some("sealed".into()),
+    };
+    let point =
+        |at| Point { entry: RaftIndex(at), index: Index(at), bytes: 20 * MIB, ..Point::default() };
+    let mut points = vec![point(380), point(450)];
+    add_lengths(&mut points, &[file(10, 400), file(400, 450)]);
+    let offer = Offer { entries: RaftIndex(10)..RaftIndex(450), before: Index(10), points };
+    let offers = Offers { known: [(NodeId(2), offer)].into(), ..Offers::default() };
+    for retain in [None, Some(Retain::Bytes(100 * MIB))] {
+        let mut new = Machine::new(retain, 20 * MIB, 1 << 30);
+        new.tidy();
+        new.has.points.push(point(450));
+        new.has.missing = Some(RaftIndex(0)..RaftIndex(450));
+        let fetch = plan(&new.settings, &new.has, Some(&offers)).fetch;
+        assert!(
+            matches!(fetch, Some(Fetch::Missing { start: (RaftIndex(380), _), .. })),
+            "{fetch:?}"
+        );
+    }
 }
 
 #[test]

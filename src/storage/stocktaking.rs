@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use etcd_log::{IoError, LogFile, LogStorage, LogTime, RaftIndex, write_durably};
+use etcd_log::{IoError, LogStorage, LogTime, RaftIndex, write_durably};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ use super::checkpoint::{
     CheckpointError, CheckpointFile, CheckpointStore, check_hash, read_position,
 };
 use super::machine_storage::MachineStorage;
-use crate::retention::{Inventory, LogPart, Point};
+use crate::retention::{Inventory, LogPart, Point, add_lengths};
 use crate::util::error_chain::ErrorChain;
 use crate::util::files::paths_in;
 
@@ -226,19 +226,6 @@ impl Stocktaking {
 fn age(path: &Path, now: LogTime) -> Option<Duration> {
     let written = fs::metadata(path).ok()?.modified().ok()?;
     (UNIX_EPOCH + Duration::from_nanos(now.0)).duration_since(written).ok()
-}
-
-/// Sets the size of the log after each point.
-fn add_lengths(points: &mut [Point], files: &[LogFile]) {
-    let mut files = files.iter().rev().peekable();
-    let (mut all, mut sealed) = (0, 0);
-    for point in points.iter_mut().rev() {
-        while let Some(file) = files.next_if(|file| file.entries.end > point.entry) {
-            all += file.bytes;
-            sealed += if file.sealed.is_some() { file.bytes } else { 0 };
-        }
-        (point.log_after, point.sealed_after) = (all, sealed);
-    }
 }
 
 /// The file `checkpoints/granted`, with [`crate::retention::Memory::granted`] as a decimal number.
