@@ -124,8 +124,8 @@ fn unit_restarts_the_service_unless_an_operator_must_act() {
 /// Backups to S3 verify the certificate of the server.
 #[test]
 fn image_and_package_have_ca_certificates() {
-    let (_, images) = include_str!("../../ops/Containerfile").split_once(" AS drop-in\n").unwrap();
-    let (base, _) = images.split_once("\nFROM drop-in\n").unwrap();
+    let (_, images) = include_str!("../../ops/Containerfile").split_once(" AS base\n").unwrap();
+    let (base, _) = images.split_once("\nFROM ").unwrap();
     assert!(base.contains("--no-install-recommends ca-certificates"), "{base}");
     let manifest: toml::Table = toml::from_str(include_str!("../../Cargo.toml")).unwrap();
     let depends = manifest["package"]["metadata"]["deb"]["depends"].as_str().unwrap();
