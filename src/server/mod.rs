@@ -24,6 +24,7 @@ mod listen;
 mod options;
 mod peer_auto_tls;
 mod recovery;
+mod script_lines;
 mod security;
 mod service_manager;
 mod signals;
@@ -112,11 +113,16 @@ pub fn run(mut options: Options) -> Result<(), ServeError> {
     // Abandoned tasks may still write when this function returns, so only the end of the process
     // releases the lock of the directory.
     let data_dir: &'static DataDir = Box::leak(Box::new(data_dir));
+    let is_for_scripts = options.logs_ready_line;
     // On a worker thread, because the log wakes this task often.
     let served = runtime.block_on(async { task::spawn(start_and_run(data_dir, options)).await });
     // An incomplete checkpoint or a replay can be abandoned.
     runtime.shutdown_timeout(ABANDON_TIMEOUT);
-    served.unwrap_or_else(resume_panic)
+    let served = served.unwrap_or_else(resume_panic);
+    if is_for_scripts && let Err(error) = &served {
+        script_lines::log_end(error);
+    }
+    served
 }
 
 /// Resumes the panic of an awaited task.
@@ -412,7 +418,7 @@ impl Server {
             }
             recovery.report(wal.reader().archived(), &node);
             if logs_ready_line {
-                tracing::info!("ready to serve client requests");
+                script_lines::log_ready(&node);
             }
             std::future::pending::<Infallible>().await
         };
