@@ -36,7 +36,7 @@ use super::transport::connection_budget::ConnectionBudget;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
 use super::transport::full_flag::FullFlag;
-use super::transport::grpc::Failure;
+use super::transport::grpc::{Code, Failure};
 use super::transport::http1::Http1;
 use super::transport::limits::{AddressLimits, CountedConnection, Limits, RateKey, RequestRates};
 use super::transport::protocol_detection::{HANDSHAKE, close_with, first_byte, raw_error};
@@ -191,6 +191,8 @@ pub struct ClientPort {
     pub has_page: bool,
     /// The use of `X-Request-Id` in writes.
     pub request_id_use: RequestIdUse,
+    /// Whether clients on other hosts are refused while authentication is disabled.
+    pub awaits_authentication: bool,
 }
 
 impl Default for ClientPort {
@@ -204,11 +206,22 @@ impl Default for ClientPort {
             watch_progress_interval: Duration::from_mins(10),
             has_page: false,
             request_id_use: RequestIdUse::default(),
+            awaits_authentication: false,
         }
     }
 }
 
 impl ClientPort {
+    /// Returns whether a connection is refused while authentication is disabled. Other loopback addresses than the
+    /// usual ones count as other hosts, since a sidecar proxy forwards from them.
+    pub(super) fn awaits_authentication(&self, stream: &TcpStream) -> bool {
+        let is_local = || {
+            let (own, other) = (stream.local_addr().ok()?.ip(), stream.peer_addr().ok()?.ip());
+            Some(other == own || other.to_canonical() == Ipv4Addr::LOCALHOST)
+        };
+        self.awaits_authentication && is_local() != Some(true)
+    }
+
     /// Returns the user that a client certificate names.
     pub(super) fn certificate_user(&self, session: Option<&Session>) -> Option<Principal> {
         let user = session?.user(self.certificate_user?)?.parse().ok()?;
@@ -229,8 +242,7 @@ impl Clients {
     fn with(node: Node, config: ClientPort, service: Service) -> Self {
         let cluster = HeaderValue::try_from(node.cluster().to_string());
         let cluster = cluster.expect("hexadecimal digits are valid in a header");
-        let (address, principal) = (Ipv4Addr::UNSPECIFIED.into(), Principal::Anonymous);
-        let visitor = Arc::new(Visitor { address, principal });
+        let visitor = Arc::new(Visitor::new(Ipv4Addr::UNSPECIFIED.into(), Principal::Anonymous));
         let port = Port {
             access_log: AccessLog::new(node.metrics().clone(), config.slow),
             calls: CallCounters::new(node.metrics()),
@@ -249,8 +261,7 @@ impl Clients {
 
     /// Serves the owner of the data directory. Web pages cannot reach the admin socket.
     pub(super) fn for_owner(node: Node, request_id_use: RequestIdUse) -> Self {
-        let (address, principal) = (Ipv4Addr::LOCALHOST.into(), Principal::Owner);
-        let visitor = Arc::new(Visitor { address, principal });
+        let visitor = Arc::new(Visitor::new(Ipv4Addr::LOCALHOST.into(), Principal::Owner));
         let port = ClientPort { request_id_use, ..ClientPort::default() };
         Self { visitor, ..Self::new(node, port) }
     }
@@ -288,12 +299,13 @@ impl Clients {
         shutdown: Shutdown,
         evicted: G,
     ) -> impl Future<Output = ()> + use<G> {
-        if let Some(address) = stream.address() {
-            // The monitoring port reveals no data, so its clients need no authentication.
-            let shows_nothing = self.port.service == Service::Monitoring;
-            let principal = if shows_nothing { Principal::Owner } else { Principal::Anonymous };
-            self.visitor = Arc::new(Visitor { address, principal });
-        }
+        let address = stream.address().unwrap_or(self.visitor.address);
+        // The monitoring port reveals no data, so its clients need no authentication.
+        let shows_nothing = self.port.service == Service::Monitoring;
+        let principal = if shows_nothing { Principal::Owner } else { Principal::Anonymous };
+        let awaits_authentication =
+            matches!(&stream, Accepted::Tcp(it, _) if self.port.config.awaits_authentication(it));
+        self.visitor = Arc::new(Visitor { address, principal, awaits_authentication });
         let wire = match stream {
             Accepted::Tcp(stream, role) => {
                 self.is_etcd_port = role.is_etcd;
@@ -330,8 +342,7 @@ impl Clients {
         match accepted {
             Ok(Some((socket, session))) => {
                 if let Some(principal) = self.port.config.certificate_user(session.as_ref()) {
-                    let address = self.visitor.address;
-                    self.visitor = Arc::new(Visitor { address, principal });
+                    self.visitor = Arc::new(Visitor { principal, ..*self.visitor });
                 }
                 let expired = until_expired(session);
                 self.serve_http(service, socket, shutdown, evicted, expired).await;
@@ -369,6 +380,12 @@ impl Clients {
         is_counted: bool,
     ) -> Result<Client, NotAdmitted> {
         let (Port { node, rates, .. }, visitor) = (&*self.port, &self.visitor);
+        if visitor.awaits_authentication
+            && !is_health_check
+            && !node.current().state.access().is_enabled()
+        {
+            return Err(NotAdmitted::OtherHost);
+        }
         let principal = match node.recall(visitor, shown) {
             Some(principal) => principal,
             None if is_health_check => Principal::Anonymous,
@@ -400,6 +417,8 @@ pub(super) enum NotAdmitted {
     Login(LoginError),
     /// It has sent too many requests, and has to wait.
     Rate(Duration),
+    /// It has to wait until authentication is enabled.
+    OtherHost,
 }
 
 impl From<NotAdmitted> for Failure {
@@ -407,6 +426,10 @@ impl From<NotAdmitted> for Failure {
         match error {
             NotAdmitted::Login(error) => error.into(),
             NotAdmitted::Rate(_) => v3::TOO_MANY_REQUESTS,
+            NotAdmitted::OtherHost => Self(
+                Code::Unavailable,
+                "ETCD_ROOT_PASSWORD is set, but authentication is disabled: enable it on the host of this member",
+            ),
         }
     }
 }
@@ -418,6 +441,10 @@ impl From<NotAdmitted> for Problem {
             NotAdmitted::Rate(wait) => {
                 Self::too_early(ErrorCode::TooManyRequests, "Too Many Requests", wait)
             }
+            NotAdmitted::OtherHost => Self::unavailable(
+                ErrorCode::NotReady,
+                "ETCD_ROOT_PASSWORD Is Set, But Authentication Is Disabled: Enable It On The Host Of This Machine",
+            ),
         }
     }
 }

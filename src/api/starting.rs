@@ -193,6 +193,8 @@ impl EarlyPort {
     /// Serves one connection.
     async fn serve_connection(self: Arc<Self>, stream: TcpStream) {
         let address = stream.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
+        let awaits_authentication =
+            self.port.as_ref().is_some_and(|it| it.awaits_authentication(&stream));
         let PortRole { is_etcd: is_etcd_port, is_plain } = self.role;
         let tls = self.port.as_ref().filter(|_| !is_plain).and_then(|port| port.tls.clone());
         let accepted = match tls {
@@ -206,7 +208,8 @@ impl EarlyPort {
         };
         let user = self.port.as_ref().and_then(|port| port.certificate_user(session.as_ref()));
         let principal = user.unwrap_or(Principal::Anonymous);
-        let visitor = Arc::new(Visitor { address: address.to_canonical(), principal });
+        let visitor =
+            Arc::new(Visitor { address: address.to_canonical(), principal, awaits_authentication });
         let state = ConnectionState::new(self.memory.clone());
         let handler = |request| {
             self.respond(&state, &visitor, is_etcd_port, request).map(|mut response| {

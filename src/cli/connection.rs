@@ -67,8 +67,8 @@ pub(super) fn merge(
         let Some(flag) = CREDENTIALS.into_iter().find(|flag| given.has(flag)) else {
             return Ok(line);
         };
-        let what = format!("an admin socket takes no --{flag}; name the machine with -u");
-        return Err(SettingError::Value { place: directory.name.clone(), what });
+        let why = format!("an admin socket takes no --{flag}; name the machine with -u");
+        return Err(SettingError(format!("{}: {why}", directory.name)));
     }
     let is_own_user = |(flag, variable): &(&str, &Variable)| {
         *flag == "user" && Some(&variable.value) != given.user.as_ref()
@@ -103,7 +103,7 @@ fn check(used: &[(&str, &Variable)], is_set: impl Fn(&str) -> bool) -> Result<()
             }
             None => continue,
         };
-        return Err(SettingError::Value { place: variable.name.clone(), what });
+        return Err(SettingError(format!("{}: {what}", variable.name)));
     }
     Ok(())
 }

@@ -198,11 +198,14 @@ impl Cli {
                 [environment::warnings_of_tool(&variables), connection::warnings(&variables)];
             (Self::parse_with(command, &line), warnings.concat())
         } else {
-            let MergedSettings { line, ignored, unmapped } = merge(&command, line, variables)?;
-            // First, so that --help and --version work in any environment.
-            let cli = Self::parse_with(command, &line);
-            let unmapped = unmapped.check().map_err(SettingError::from)?;
-            (cli, unmapped.into_iter().chain(environment::warnings(&ignored)).collect())
+            let MergedSettings { line, warnings, errors } = merge(&command, line, variables);
+            let asks = line
+                .iter()
+                .any(|it| ["-h", "--help", "-V", "--version"].iter().any(|flag| it == flag));
+            if !errors.is_empty() && !asks {
+                return Err(SettingError(itertools::join(errors, "; ")).into());
+            }
+            (Self::parse_with(command, &line), warnings)
         };
         Ok(Self { warnings: [warnings, paths.warnings()].concat(), ..cli })
     }

@@ -407,7 +407,7 @@ impl ServeArgs {
     }
 
     fn timing(&self) -> Result<Timing, ServeError> {
-        let default = self.etcd.tuning.timing().unwrap_or(TIMING);
+        let default = self.etcd.tuning.timing(self.etcd.has_network()).unwrap_or(TIMING);
         let heartbeat = self.heartbeat.map_or(default.heartbeat, Duration::from_millis);
         let election = self.election.unwrap_or(default.election);
         if election.0 < 3 * heartbeat {
@@ -504,6 +504,7 @@ mod tests {
             let Timing { heartbeat, election, .. } = options(line).timing;
             [heartbeat, election.0, election.1].map(|it| it.as_millis())
         };
+        assert_eq!(millis("etcd --initial-cluster-state new"), [100, 1000, 2000]);
         assert_eq!(millis("etcd --heartbeat-interval 250"), [250, 1000, 2000]);
         assert_eq!(millis("etcd --election-timeout 5000 --election 700-900"), [100, 700, 900]);
     }

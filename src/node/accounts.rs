@@ -112,7 +112,7 @@ impl Client {
         // As a header, the password has the same cache and the same limits as in other requests.
         let header = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
         let address = self.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        let visitor = Visitor { address, principal: Principal::Anonymous };
+        let visitor = Visitor::new(address, Principal::Anonymous);
         let principal = match self.node.recall(&visitor, Some(header.as_bytes())) {
             Some(principal) => principal,
             None => self.node.log_in(&visitor, header.as_bytes()).await?,

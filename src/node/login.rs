@@ -18,6 +18,15 @@ pub struct Visitor {
     pub address: IpAddr,
     /// The principal of requests without credentials.
     pub principal: Principal,
+    /// Whether it is refused while authentication is disabled.
+    pub awaits_authentication: bool,
+}
+
+impl Visitor {
+    /// Returns a visitor that need not wait for authentication to be enabled.
+    pub fn new(address: IpAddr, principal: Principal) -> Self {
+        Self { address, principal, awaits_authentication: false }
+    }
 }
 
 impl Node {

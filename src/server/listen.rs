@@ -84,6 +84,7 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
         watch_progress_interval,
         has_page,
         request_id_use,
+        awaits_authentication: options.of_etcd.awaits_authentication,
     }
 }
 

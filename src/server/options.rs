@@ -93,6 +93,8 @@ pub struct EtcdFeatures {
     pub requires_stable_members: bool,
     /// Whether new passwords get a hash that etcd verifies, too.
     pub hashes_for_etcd: bool,
+    /// Whether clients on other hosts are refused while authentication is disabled.
+    pub awaits_authentication: bool,
 }
 
 impl EtcdFeatures {
@@ -106,6 +108,11 @@ impl EtcdFeatures {
         }
         if self.hashes_for_etcd {
             node.hash_for_etcd();
+        }
+        if self.awaits_authentication {
+            tracing::warn!(
+                "ETCD_ROOT_PASSWORD is set: refusing clients on other hosts while authentication is disabled; unless a start script does so, run etcd user add root and etcd auth enable"
+            );
         }
         if self.requires_stable_members {
             node.require_stable_members();

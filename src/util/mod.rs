@@ -7,6 +7,7 @@ pub mod error_chain;
 pub(crate) mod files;
 #[cfg(test)]
 pub(crate) mod fuzz;
+pub(crate) mod go_syntax;
 pub(crate) mod host_name;
 pub mod key_pattern;
 pub(crate) mod lock;
@@ -23,3 +24,4 @@ pub(crate) mod text_file;
 #[cfg(test)]
 #[path = "../../tests/support/timeout.rs"]
 pub(crate) mod timeout;
+pub(crate) mod yaml_file;

@@ -4,6 +4,7 @@
 mod accidents;
 mod any_bytes;
 mod any_keys;
+mod bitnami;
 mod caller;
 mod calls;
 mod choices;

@@ -15,11 +15,8 @@ pub(crate) const READY: &str = "ready to serve client requests";
 
 /// The flags of etcd 3.7 for members, security and files that this program does not have.
 const REFUSED: &str = "\
-    discovery-endpoints discovery-token discovery-srv discovery-srv-name discovery-cert \
-    discovery-key discovery-cacert discovery-user discovery-password discovery-insecure-transport \
-    discovery-insecure-skip-tls-verify force-new-cluster client-cert-file client-key-file \
-    client-cert-allowed-hostname peer-client-cert-file peer-client-key-file \
-    auth-token-ttl bcrypt-cost wal-dir";
+    discovery-endpoints discovery-token discovery-srv client-cert-allowed-hostname peer-client-cert-file \
+    peer-client-key-file wal-dir";
 
 /// Returns a command that runs in a directory, with arguments that are separated by spaces.
 pub(crate) fn command(dir: &TempDir, line: &str) -> Command {
@@ -222,9 +219,12 @@ fn settings_that_cannot_be_met_stop_the_start_wherever_they_are() {
     let flags: Vec<_> = REFUSED.split(' ').collect();
     let assert_names = |command: &mut Command, names: &[String]| {
         let error = failure(&dir, command, 2);
-        let words: Vec<_> = error.split([' ', ',', ';']).collect();
+        let words: Vec<_> = error.split([' ', ':']).collect();
         assert!(names.iter().all(|name| words.contains(&&**name)), "{error}");
-        assert!(error.contains("(use --data-dir)") && !error.contains("hidden"), "{error}");
+        assert!(
+            error.contains("(put --data-dir on that disk)") && !error.contains("hidden"),
+            "{error}"
+        );
     };
     let each =
         |write: &dyn Fn(&str) -> String| flags.iter().map(|it| write(it)).collect::<Vec<_>>();
@@ -240,8 +240,6 @@ fn settings_that_cannot_be_met_stop_the_start_wherever_they_are() {
         fs::write(dir.path().join("file"), lines.concat()).unwrap();
         assert_names(machine(&dir).arg(flag), &each(&str::to_owned));
     }
-    // With it, Bitnami's image enables authentication.
-    failure(&dir, machine(&dir).env("ETCD_ROOT_PASSWORD", "hidden"), 2);
     // Such a value is otherwise the sign of a container link.
     failure(&dir, machine(&dir).env("ETCD_INITIAL_CLUSTER", "tcp://127.0.0.1:2380"), 2);
 }

@@ -7,6 +7,7 @@ mod connection;
 mod default_ports;
 mod docs;
 mod etcd_certificates;
+mod etcd_flags;
 mod etcd_settings;
 mod exact_keys;
 mod examples;

@@ -1,21 +1,12 @@
-//! The settings of etcd 3, translated into the options of this program.
+//! The flags of etcd 3, translated into the options of this program.
 //!
-//! ```text
-//! flags with one dash or two (`line`) ─┐                ┌─▶ a flag here ─▶ `network`, `tls`, `tuning` ─▶ options
-//! the YAML file (`yaml`) ──────────────┼─▶ `unmapped` ──┼─▶ ignored, with one line
-//! ETCD_… variables ────────────────────┘                └─▶ refused
-//! ```
-//!
-//! A setting is only ignored if that cannot make a machine less protected, or put its data elsewhere.
-//! Names that both programs have (`name`, `data-dir`, `cors`, `auto-tls`) are flags of `serve`.
+//! Names that both programs have (`name`, `data-dir`, `cors`, `auto-tls`) are flags of `serve`. `settings` says how
+//! flags are read, and what becomes of the other settings of etcd.
 
-mod line;
 mod network;
 mod tls;
 mod tuning;
-mod unmapped;
 mod values;
-mod yaml;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,24 +16,18 @@ use clap::{Arg, Args};
 use crate::security::{InvalidJwtOptions, JwtKeys};
 use crate::server::Options;
 
-pub(super) use line::normalize;
 pub(super) use network::{HAS_NETWORK, Members, parse_members};
-pub(super) use unmapped::{Refused, Unmapped};
 pub(super) use values::parse_switch;
-pub(super) use yaml::{InvalidYaml, parse_yaml};
 
 /// The heading of the flags that etcd alone has.
 const HEADING: &str = "Of etcd 3";
-
-/// The long name of the flag for the YAML file.
-pub(super) const CONFIG_FILE: &str = "config-file";
 
 /// The flags that etcd alone has.
 #[derive(Debug, Args)]
 #[command(next_help_heading = HEADING)]
 pub(super) struct EtcdArgs {
     /// Read settings from this YAML file
-    #[arg(long = CONFIG_FILE, value_name = "FILE")]
+    #[arg(long = "config-file", value_name = "FILE")]
     _config_file: Option<PathBuf>,
     /// simple, or jwt with sign-method, pub-key, priv-key and ttl
     #[arg(long, value_name = "KIND,NAME=VALUE,...")]
@@ -51,6 +36,9 @@ pub(super) struct EtcdArgs {
     #[arg(long, value_name = "true|false", value_parser = parse_switch)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     strict_reconfig_check: Option<bool>,
+    /// Serve other hosts only once authentication is enabled; Bitnami's script does that with this password
+    #[arg(long, alias = "root-password-file", hide = true)]
+    root_password: bool,
     #[command(flatten)]
     network: network::NetworkArgs,
     #[command(flatten)]
@@ -76,6 +64,7 @@ impl EtcdArgs {
         options.of_etcd.requires_stable_members =
             self.strict_reconfig_check.unwrap_or(self.has_network());
         options.of_etcd.hashes_for_etcd = self.has_network();
+        options.of_etcd.awaits_authentication = self.root_password;
         options.of_etcd.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
         self.apply_to_joins(options);
         // Before the URLs, whose schemes must agree with it.
@@ -111,13 +100,4 @@ fn jwt_keys(text: &str) -> Result<Option<JwtKeys>, Contradiction> {
 /// Returns whether etcd alone has a flag.
 pub(super) fn is_of_etcd(flag: &Arg) -> bool {
     flag.get_help_heading() == Some(HEADING)
-}
-
-/// Returns the name of a setting here. Until version 3.7, many of etcd's had a prefix.
-pub(super) fn current_name(name: &str) -> &str {
-    match name.strip_prefix("experimental-").unwrap_or(name) {
-        "watch-progress-notify-interval" => "watch-progress",
-        other if unmapped::is_ignored(other) => other,
-        _ => name,
-    }
 }

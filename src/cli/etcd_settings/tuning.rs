@@ -11,6 +11,7 @@ use crate::cli::values::parse_wait;
 use crate::consensus::Timing;
 use crate::node::AutoCompaction;
 use crate::server::Options;
+use crate::util::go_syntax;
 
 /// The defaults of etcd and the shortest heartbeat interval here, in milliseconds.
 const HEARTBEAT: u64 = 100;
@@ -62,15 +63,16 @@ enum CompactionMode {
 enum Level {
     Debug,
     Info,
+    #[value(alias = "warning")]
     Warn,
-    #[value(aliases = ["panic", "fatal"])]
+    #[value(aliases = ["dpanic", "panic", "fatal"])]
     Error,
 }
 
 impl TuningArgs {
-    /// Returns the timing of elections, if a flag sets it.
-    pub(in crate::cli) fn timing(&self) -> Option<Timing> {
-        self.heartbeat_interval.or(self.election_timeout)?;
+    /// Returns the timing of elections, if a flag sets it or the defaults are those of etcd.
+    pub(in crate::cli) fn timing(&self, has_defaults: bool) -> Option<Timing> {
+        self.heartbeat_interval.or(self.election_timeout).or(has_defaults.then_some(0))?;
         let heartbeat = self.heartbeat_interval.unwrap_or(HEARTBEAT).max(MIN_HEARTBEAT);
         let election = self.election_timeout.unwrap_or(ELECTION).max(3 * heartbeat);
         let [heartbeat, election] = [heartbeat, election].map(Duration::from_millis);
@@ -104,17 +106,28 @@ impl TuningArgs {
 
     fn auto_compaction(&self) -> Result<Option<AutoCompaction>, Contradiction> {
         let Some(text) = &self.auto_compaction_retention else { return Ok(None) };
-        let policy =
-            match (self.auto_compaction_mode == Some(CompactionMode::Revision), text.parse()) {
-                (true, Ok(count)) => Ok(AutoCompaction::Count(count)),
-                (true, Err(_)) => Err("expected a number of revisions".to_owned()),
-                (false, Ok(hours)) => {
-                    Ok(AutoCompaction::Age(Duration::from_secs(u64::saturating_mul(hours, 3600))))
-                }
-                (false, Err(_)) => parse_wait(text).map(AutoCompaction::Age),
-            };
-        let policy =
-            policy.map_err(|why| Contradiction(format!("--auto-compaction-retention: {why}")))?;
+        let is_count = self.auto_compaction_mode == Some(CompactionMode::Revision);
+        let policy = match (
+            text.parse::<u64>(),
+            go_syntax::duration(text).or_else(|| parse_wait(text).ok()),
+        ) {
+            (Ok(count), _) if is_count => AutoCompaction::Count(count),
+            (Ok(hours), _) => AutoCompaction::Age(Duration::from_secs(hours.saturating_mul(3600))),
+            (_, Some(age)) if !is_count => AutoCompaction::Age(age),
+            (_, Some(age)) => {
+                let count = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
+                tracing::warn!(
+                    "--auto-compaction-retention {text} keeps {count} revisions, as in etcd; for a time, set --auto-compaction-mode periodic"
+                );
+                AutoCompaction::Count(count)
+            }
+            _ => {
+                return Err(Contradiction(
+                    "--auto-compaction-retention: expected a number, or a duration like 5m"
+                        .to_owned(),
+                ));
+            }
+        };
         let is_off =
             matches!(policy, AutoCompaction::Count(0) | AutoCompaction::Age(Duration::ZERO));
         Ok((!is_off).then_some(policy))

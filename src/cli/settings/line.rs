@@ -1,61 +1,64 @@
-//! The flags of etcd on a command line, as Go reads them: with one dash or two, a switch with or without
-//! a value, an empty value for none, and the last of several.
+//! The settings on a command line.
+//!
+//! The flags of etcd are read as in Go: with one dash or two, and a switch with or without a value. This program's
+//! own flags stay on the line as they are, for clap.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Arg, Command};
 
-use super::unmapped::{Unmapped, is_switch, is_unmapped};
-use super::values::parse_switch;
-use super::{current_name, is_of_etcd};
+use super::table::{Fate, Kind, rule};
+use super::{MergedSettings, Setting, SettingError, Source, flag};
 
-/// The flags with a value that both programs have.
-const SHARED: [&str; 5] = ["cors", "data-dir", "log-format", "name", "watch-progress"];
-
-/// The switches that both programs have.
-const SHARED_SWITCHES: [&str; 4] = ["auto-tls", "help", "peer-auto-tls", "version"];
-
-/// Rewrites the flags of etcd as `--name=value`, and takes those out that this program does not have.
-pub(in crate::cli) fn normalize(
+/// Returns the settings. All words but the flags of etcd are added to the merged line.
+pub(super) fn read(
     command: &Command,
     line: Vec<OsString>,
-    unmapped: &mut Unmapped,
-) -> Vec<OsString> {
-    let mut words = line.into_iter();
-    let mut normal: Vec<_> = words.next().into_iter().collect();
-    while let Some(word) = words.next() {
+    merged: &mut MergedSettings,
+) -> Vec<Setting> {
+    let (mut words, mut settings) = (line.into_iter().peekable(), Vec::new());
+    merged.line.extend(words.next());
+    while let Some(word) = words.next().filter(|it| it != "--" || words.peek().is_some()) {
         let Some((written, value)) = split(&word) else {
-            normal.push(word);
+            merged.line.push(word);
             continue;
         };
-        let name = current_name(written.trim_start_matches('-'));
-        let flag = command.get_arguments().find(|it| is_of_etcd(it) && it.get_long() == Some(name));
-        // As in Go, the next word is the value whatever it looks like.
-        let mut value_or = |is_switch: bool| {
-            let implied = || if is_switch { Some("true".into()) } else { words.next() };
-            value.map(OsStr::to_owned).or_else(implied)
-        };
-        if is_unmapped(name) {
-            unmapped.take(name, written, &value_or(is_switch(name)).unwrap_or_default());
-        } else if let Some(flag) = flag {
-            let value = value_or(Arg::is_require_equals_set(flag));
-            let start = format!("--{name}=");
-            normal.retain(|earlier| !earlier.as_bytes().starts_with(start.as_bytes()));
-            normal
-                .extend(value.as_ref().is_none_or(|it| !it.is_empty()).then(|| join(name, value)));
-        } else if SHARED_SWITCHES.contains(&name) {
-            match value.map_or(Ok(true), |it| parse_switch(&it.to_string_lossy())) {
-                Ok(is_on) => normal.extend(is_on.then(|| join(name, None))),
-                Err(_) => normal.push(join(name, value.map(OsStr::to_owned))),
+        let (name, value) = (written.trim_start_matches('-'), value.map(OsStr::to_owned));
+        if let Some(rule) = rule(name) {
+            let value = value.or_else(|| match rule.kind {
+                Kind::Switch => Some("true".into()),
+                Kind::Place => {
+                    words.next_if(|next| next == "-" || !next.as_bytes().starts_with(b"-"))
+                }
+                _ => words.next(),
+            });
+            if value.is_some() || rule.fate != Fate::Followed {
+                settings.push(Setting::new(Source::Line, name, value.unwrap_or_default(), written));
+                continue;
             }
-        } else if SHARED.contains(&name) {
-            normal.push(join(name, value.map(OsStr::to_owned)));
+        } else if written.starts_with("--") {
+            let has_value = flag(command, name)
+                .is_some_and(|it| it.get_action().takes_values() && !it.is_require_equals_set());
+            let value = value.or_else(|| words.peek().filter(|_| has_value).cloned());
+            settings.push(Setting::new(Source::Own, name, value.unwrap_or_default(), written));
+        } else if (value.is_some() && name.contains('-'))
+            || name.starts_with("initial-")
+            || flag(command, name).is_some()
+        {
+            // `-disk-reserve=1MiB` would mean `-d isk-reserve=1MiB`, and `-initial-cluser` would mean `-i -n itial-cluser`.
+            merged.errors.push(SettingError(format!(
+                "{written} has one dash, but long flags need two; see etcd --help"
+            )));
+            continue;
         } else {
-            normal.push(word);
+            settings.extend(
+                short_flags(command, name).map(|it| Setting::new(Source::Own, it, "", written)),
+            );
         }
+        merged.line.push(word);
     }
-    normal
+    settings
 }
 
 /// Splits a flag into its name, with the dashes, and its value.
@@ -65,37 +68,11 @@ fn split(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
     Some((name, parts.next().map(OsStr::from_bytes)))
 }
 
-fn join(name: &str, value: Option<OsString>) -> OsString {
-    let mut word = OsString::from(format!("--{name}"));
-    word.extend(value.into_iter().flat_map(|value| ["=".into(), value]));
-    word
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Args as _;
-
-    use super::super::EtcdArgs;
-    use super::*;
-
-    #[test]
-    fn flags_are_read_as_in_go() {
-        for (line, expected) in [
-            ("-name one -data-dir=a=b -dmy-data -v", "--name one --data-dir=a=b -dmy-data -v"),
-            ("-cert-file a --key-file=b --cert-file c", "--key-file=b --cert-file=c"),
-            ("--client-cert-auth -cert-file= -v", "--client-cert-auth=true -v"),
-            ("--auto-tls=false -peer-auto-tls=True", "--peer-auto-tls"),
-            ("--enable-pprof --logger zap --experimental-initial-corrupt-check=true -v", "-v"),
-            ("--experimental-watch-progress-notify-interval=5s", "--watch-progress=5s"),
-            ("--experimental-name=a --cert-file", "--experimental-name=a --cert-file"),
-        ] {
-            let words = ["etcd"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
-            let normal = normalize(
-                &EtcdArgs::augment_args(Command::new("etcd")),
-                words,
-                &mut Unmapped::default(),
-            );
-            assert_eq!(normal[1..].join(" ".as_ref()), expected);
-        }
-    }
+/// Returns the long names of combined short flags. After one with a value, the rest of the word is that value.
+fn short_flags<'c>(command: &'c Command, letters: &str) -> impl Iterator<Item = &'c str> {
+    let flags = letters
+        .chars()
+        .map_while(|it| command.get_arguments().find(|flag| flag.get_short() == Some(it)));
+    itertools::Itertools::take_while_inclusive(flags, |flag| !flag.get_action().takes_values())
+        .filter_map(Arg::get_long)
 }

@@ -1,90 +1,93 @@
-//! Flags of a machine from the environment and the configuration files.
+//! The settings of a machine, from all their sources to one command line.
 //!
 //! ```text
-//! --name one  ▶  name: one, in etcd's --config-file  ▶  ETCD_NAME=one  ▶  name = "one", in --config
+//! --name one (`line`) ─────────────┐                          ┌─▶ followed: a flag on the line
+//! name: one, in etcd's YAML file ──┼─▶ name, value, source ───┼─▶ ignored, with one line in the log
+//! ETCD_NAME=one (`environment`) ───┤        (`table`)         └─▶ refused
+//! name = "one", in the TOML file ──┘
 //! ```
 //!
-//! The leftmost source wins. An unknown name in the TOML file is an error. In the environment it may
-//! belong to another program (see `environment.rs`), and in the YAML file etcd ignores it, too.
+//! The topmost source wins, and within a source the last setting. An unknown name in the TOML file is an error. In the
+//! environment it may belong to another program, and in the YAML file etcd ignores it, too.
 
-use std::collections::BTreeSet;
+mod files;
+mod line;
+mod table;
+
 use std::ffi::{OsStr, OsString};
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
+use itertools::Itertools as _;
 
-use super::environment::Variable;
-use super::etcd_settings::{
-    CONFIG_FILE, InvalidYaml, Refused, Unmapped, current_name, is_of_etcd, normalize, parse_switch,
-    parse_yaml,
-};
+use super::environment::{self, Variable};
+use super::etcd_settings::{is_of_etcd, parse_switch};
 use super::home_dir::PathResolver;
-use crate::util::text_file;
+use crate::util::go_syntax;
+use table::{Fate, Kind, Rule, rule};
 
-/// The reason why a setting is invalid.
+/// A setting that is invalid or refused, with its place and the remedy.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SettingError {
-    /// The file cannot be read.
-    #[error("cannot read {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The error.
-        source: io::Error,
-    },
-    /// The file is not valid TOML.
-    #[error("{}: line {line} is not valid TOML: {why}", path.display())]
-    Syntax {
-        /// The file.
-        path: PathBuf,
-        /// The number of the line. Its text may be a secret, and is not shown.
-        line: usize,
-        /// The error.
-        why: String,
-    },
-    /// There is no such flag.
-    #[error("{place}: unknown flag {name}; see etcd --help")]
-    Unknown {
-        /// The file or the variable.
-        place: String,
-        /// The name of the setting.
-        name: String,
-    },
-    /// A long flag has one dash, and would be read as a short flag with a value.
-    #[error("{0} has one dash, but long flags need two; see etcd --help")]
-    OneDash(String),
-    /// There are settings of etcd 3 that must not be ignored.
-    #[error(transparent)]
-    OfEtcd(#[from] Refused),
-    /// The YAML file is invalid.
-    #[error("{}", path.display())]
-    Yaml {
-        /// The file.
-        path: PathBuf,
-        /// The error.
-        source: InvalidYaml,
-    },
-    /// The flag does not accept the value.
-    #[error("{place}: {what}")]
-    Value {
-        /// The file or the variable.
-        place: String,
-        /// The error.
-        what: String,
-    },
-}
+#[error("{0}")]
+pub(super) struct SettingError(pub(super) String);
 
 /// A command line, completed with the settings of other sources.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(super) struct MergedSettings {
+    /// It lacks the settings that have an error.
     pub(super) line: Vec<OsString>,
-    /// The variables that are not for this program.
-    pub(super) ignored: Vec<Variable>,
-    /// The settings of etcd 3 that have no flag here.
-    pub(super) unmapped: Unmapped,
+    pub(super) warnings: Vec<String>,
+    pub(super) errors: Vec<SettingError>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    /// One of this program's own flags, which is on the merged line already.
+    Own,
+    Line,
+    Yaml,
+    Variable,
+    Toml,
+}
+
+struct Setting {
+    source: Source,
+    name: String,
+    rule: Option<Rule>,
+    /// `None` if it has a type that no flag accepts.
+    value: Option<OsString>,
+    /// Its name for messages, as the user wrote it.
+    place: String,
+}
+
+impl Setting {
+    fn new(source: Source, name: &str, value: impl Into<OsString>, place: &str) -> Self {
+        let rule = rule(name);
+        let name = rule.map_or(name, |it| it.name).to_owned();
+        Self { source, name, rule, value: Some(value.into()), place: place.to_owned() }
+    }
+
+    /// Returns whether it is empty, which etcd takes for its default.
+    fn is_unset(&self) -> bool {
+        let may_be_empty =
+            self.source == Source::Yaml || self.rule.is_some_and(|it| it.kind != Kind::Place);
+        may_be_empty && self.value.as_ref().is_some_and(|it| it.is_empty())
+    }
+
+    /// Returns the value in the notation of this program's flags; `None` if it asks for the default.
+    fn converted(&self, value: &OsStr) -> Option<OsString> {
+        let text = value.to_string_lossy();
+        let converted = match self.rule.map(|it| it.kind) {
+            Some(Kind::Number) => go_syntax::integer(&text).map(|it| it.to_string()),
+            Some(Kind::Duration) => go_syntax::duration(&text)
+                .map(|it| format!("{}ms", it.as_nanos().div_ceil(1_000_000))),
+            Some(Kind::Secret) => Some("true".to_owned()),
+            _ => None,
+        };
+        (converted.as_deref() != Some("0ms"))
+            .then(|| converted.map_or_else(|| value.to_owned(), Into::into))
+    }
 }
 
 /// Returns whether a command line runs a subcommand, not a machine.
@@ -92,315 +95,271 @@ pub(super) fn is_tool(command: &Command, line: &[OsString]) -> bool {
     line.get(1).is_some_and(|word| word == "help" || command.find_subcommand(word).is_some())
 }
 
-/// Adds the settings of the environment and of the configuration file to a machine's command line.
-///
-/// # Errors
-///
-/// If the file cannot be read, or if a setting is invalid.
+/// Adds the settings of the environment and of the configuration files to a machine's command line.
 pub(super) fn merge(
     command: &Command,
     line: Vec<OsString>,
     variables: Vec<Variable>,
-) -> Result<MergedSettings, SettingError> {
-    let mut unmapped = Unmapped::default();
-    let line = normalize(command, line, &mut unmapped);
-    check_dashes(command, &line)?;
-    let mut sources = Sources { command, given: given(command, &line), line, unmapped };
-    let variables: Vec<_> =
-        variables.into_iter().filter(|it| it.flag_of_tools().is_none()).collect();
-    let file = |line: &[OsString], name: &str| {
-        let variable = variables.iter().find(|it| it.flag == name && !it.is_link());
-        let path = value_of(&format!("--{name}"), line).or(variable.map(|it| it.value.clone()))?;
-        // A path that cannot be resolved is reported when the line is parsed.
-        PathResolver::default().resolve(path.into()).ok()
+) -> MergedSettings {
+    let mut merged = MergedSettings::default();
+    let of_line = line::read(command, line, &mut merged);
+    // No container link has the name of one of etcd's flags.
+    let is_setting = |it: &Variable| match flag(command, &it.flag) {
+        Some(flag) => is_of_etcd(flag) || !it.is_link(),
+        None => rule(&it.flag).is_some_and(|it| it.fate != Fate::Followed),
     };
-    let (yaml, toml) = (file(&sources.line, CONFIG_FILE), file(&sources.line, "config"));
-    if let Some(path) = yaml {
-        sources.add_yaml(&path)?;
-    }
-    let mut ignored = Vec::new();
-    for variable in variables {
-        // No container link has the name of one of etcd's flags.
-        let is_link =
-            variable.is_link() && flag(command, &variable.flag).is_some_and(|it| !is_of_etcd(it));
-        if is_link || !sources.add(&variable.flag, &variable.value, &variable.name)? {
-            ignored.push(variable);
-        }
-    }
-    if let Some(path) = toml {
-        sources.add_toml(&path)?;
-    }
-    Ok(MergedSettings { line: sources.line, ignored, unmapped: sources.unmapped })
-}
-
-/// A command line that is being completed.
-struct Sources<'c> {
-    command: &'c Command,
-    line: Vec<OsString>,
-    /// The long names of the flags that a source has set.
-    given: BTreeSet<String>,
-    unmapped: Unmapped,
-}
-
-impl Sources<'_> {
-    /// Adds a setting, unless an earlier source has it. Returns whether its name is known.
-    fn add(&mut self, name: &str, value: &OsStr, place: &str) -> Result<bool, SettingError> {
-        let name = current_name(name);
-        let Some(flag) = flag(self.command, name) else {
-            return Ok(self.unmapped.take(name, place, value));
+    let variables = variables.into_iter().filter(|it| it.flag_of_tools().is_none());
+    let (variables, of_others): (Vec<_>, Vec<_>) = variables.partition(is_setting);
+    let variables = variables
+        .into_iter()
+        .map(|it| Setting::new(Source::Variable, &it.flag, it.value, &it.name));
+    let variables: Vec<_> = variables.collect();
+    let mut of_file = |name: &str, read: fn(&Path) -> Result<Vec<Setting>, SettingError>| {
+        let last = |all: &[Setting]| {
+            all.iter().rfind(|it| it.name == name)?.value.clone().filter(|it| !it.is_empty())
         };
-        if self.given.insert(name.to_owned()) {
-            self.line.extend(written(self.command, flag, value, place)?);
-        }
-        Ok(true)
-    }
-
-    fn add_yaml(&mut self, path: &Path) -> Result<(), SettingError> {
-        let invalid = |source| SettingError::Yaml { path: path.to_owned(), source };
-        for (name, value) in parse_yaml(&read(path)?).map_err(invalid)? {
-            let place = format!("{name} in {}", path.display());
-            if value_of(&format!("--{name}"), &self.line).is_some_and(|flag| flag != *value) {
-                let what = format!("differs from --{name}; remove one of them");
-                return Err(SettingError::Value { place, what });
-            }
-            if is_file(&name) || !self.add(&name, value.as_ref(), &place)? {
-                self.unmapped.ignore(&place);
-            }
-        }
-        Ok(())
-    }
-
-    fn add_toml(&mut self, path: &Path) -> Result<(), SettingError> {
-        for (name, value) in parse_toml(&read(path)?, path)? {
-            let place = format!("{}: {name}", path.display());
-            let Some(value) = text(&value) else {
-                let what = "expected a string, a whole number, true or false, or a list".to_owned();
-                return Err(SettingError::Value { place, what });
-            };
-            if is_file(&name) || !self.add(&name, value.as_ref(), &place)? {
-                return Err(SettingError::Unknown { place: path.display().to_string(), name });
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns whether a setting names a configuration file, which another one cannot.
-fn is_file(name: &str) -> bool {
-    ["config", CONFIG_FILE].contains(&name)
-}
-
-/// Refuses long flags with one dash, unless etcd has them: `-disk-reserve=1MiB` would mean a directory
-/// `isk-reserve=1MiB`, and `-initial-cluser=…` would mean `-i -n itial-cluser=…`.
-fn check_dashes(command: &Command, line: &[OsString]) -> Result<(), SettingError> {
-    let words = line.iter().skip(1).filter_map(|word| word.to_str());
-    let flags = words
-        .filter(|word| word.starts_with('-'))
-        .map(|word| word.split_once('=').map_or((word, false), |(name, _)| (name, true)));
-    for (written, has_value) in flags.filter(|(name, _)| !name.starts_with("--")) {
-        let name = &written[1..];
-        // `-dmy-data` is a short flag with its value.
-        let is_long = (has_value && name.contains('-')) || name.starts_with("initial-");
-        if is_long || flag(command, name).is_some() {
-            return Err(SettingError::OneDash(written.to_owned()));
-        }
-    }
-    Ok(())
-}
-
-fn flag<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
-    command.get_arguments().find(|flag| flag.get_long() == Some(name))
-}
-
-/// Returns the long names of the flags on a command line.
-fn given(command: &Command, line: &[OsString]) -> BTreeSet<String> {
-    let mut given = BTreeSet::new();
-    for word in line.iter().skip(1).filter_map(|word| word.to_str()) {
-        if let Some(long) = word.strip_prefix("--") {
-            given.insert(long.split('=').next().unwrap_or_default().to_owned());
-        } else if let Some(short) = word.strip_prefix('-') {
-            // Short flags can be combined. After one with a value, the rest of the word is its
-            // value.
-            for letter in short.chars() {
-                let flag = command.get_arguments().find(|flag| flag.get_short() == Some(letter));
-                given.extend(flag.and_then(Arg::get_long).map(str::to_owned));
-                if flag.is_none_or(|flag| flag.get_action().takes_values()) {
-                    break;
-                }
-            }
-        }
-    }
-    given
-}
-
-/// Returns the value of a flag on a command line.
-fn value_of(flag: &str, line: &[OsString]) -> Option<OsString> {
-    let joined = |word: &OsString| {
-        let value = word.to_str()?.strip_prefix(flag)?.strip_prefix('=')?;
-        Some(value.into())
+        // A path that cannot be resolved is reported when the line is parsed.
+        let path = PathResolver::default()
+            .resolve(last(&of_line).or_else(|| last(&variables))?.into())
+            .ok()?;
+        read(&path).map_err(|error| merged.errors.push(error)).ok()
     };
-    let at = line.iter().position(|word| word == flag);
-    at.and_then(|at| line.get(at + 1).cloned()).or_else(|| line.iter().find_map(joined))
+    let (yaml, toml) =
+        (of_file("config-file", files::read_yaml), of_file("config", files::read_toml));
+    let mut merger = Merger { command, merged, applied: Vec::new(), ignored: Vec::new() };
+    for source in [Some(of_line), yaml, Some(variables), toml].into_iter().flatten() {
+        merger.add_all(&source);
+    }
+    let Merger { mut merged, ignored, .. } = merger;
+    if !ignored.is_empty() {
+        let names = ignored.iter().unique().join(", ");
+        merged
+            .warnings
+            .push(format!("ignoring settings of etcd 3 that have no meaning here: {names}"));
+    }
+    merged.warnings.extend(environment::warnings(&of_others));
+    merged
+}
+
+struct Merger<'c> {
+    command: &'c Command,
+    merged: MergedSettings,
+    /// The flags that are set, each with its source and value.
+    applied: Vec<(&'c Arg, Source, OsString)>,
+    /// The places of ignored settings. Their values may be secret.
+    ignored: Vec<String>,
+}
+
+impl<'c> Merger<'c> {
+    fn add_all(&mut self, settings: &[Setting]) {
+        for (at, setting) in settings.iter().enumerate() {
+            let is_file = matches!(&*setting.name, "config" | "config-file")
+                && matches!(setting.source, Source::Yaml | Source::Toml);
+            let flag = flag(self.command, &setting.name).filter(|_| !is_file);
+            let is_added_up = setting.source == Source::Line
+                && flag.is_some_and(|it| matches!(it.get_action(), ArgAction::Append));
+            let is_replaced = settings[at + 1..].iter().any(|later| later.name == setting.name);
+            if is_replaced && !is_added_up && setting.source != Source::Own {
+                self.merged
+                    .warnings
+                    .push(format!("{} is given again; the last one applies", setting.place));
+            } else if !setting.is_unset()
+                && let Err(why) = self.add(setting, flag)
+            {
+                self.merged.errors.push(SettingError(format!("{}: {why}", setting.place)));
+            }
+        }
+    }
+
+    fn add(&mut self, setting: &Setting, flag: Option<&'c Arg>) -> Result<(), String> {
+        let is_switch =
+            setting.rule.is_some_and(|it| it.kind == Kind::Switch || it.name == "proxy");
+        let is_off = is_switch
+            && setting
+                .value
+                .as_ref()
+                .is_some_and(|it| parse_switch(&it.to_string_lossy()) == Ok(false));
+        match (flag, setting.rule.map(|it| it.fate), setting.source) {
+            (Some(flag), ..) => return self.follow(setting, flag),
+            (_, Some(Fate::Refused(_)), _) if is_off => {}
+            (_, Some(Fate::Refused(remedy)), _) => return Err(format!("not supported ({remedy})")),
+            (_, Some(Fate::Ignored), _) | (_, _, Source::Yaml) => {
+                self.ignored.push(setting.place.clone())
+            }
+            (_, _, Source::Toml) => return Err("unknown flag; see etcd --help".to_owned()),
+            // clap adds the flags for the help and the version itself.
+            (_, _, Source::Line) if !is_off => {
+                self.merged.line.push(format!("--{}", setting.name).into())
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Sets a flag, unless an earlier source has done that.
+    fn follow(&mut self, setting: &Setting, flag: &'c Arg) -> Result<(), String> {
+        let value = setting
+            .value
+            .as_deref()
+            .ok_or("expected a string, a whole number, true or false, or a list")?;
+        let Some(value) = setting.converted(value) else { return Ok(()) };
+        let earlier = self.applied.iter().find(|(it, ..)| it.get_id() == flag.get_id());
+        match (setting.source, earlier) {
+            (Source::Own, _) => {}
+            (Source::Line, _) | (_, None) => match written(self.command, flag, &value)? {
+                Some(word) => self.merged.line.push(word),
+                None if setting.source == Source::Line => return Ok(()),
+                None => {}
+            },
+            // etcd would ignore the flag, and earlier versions have followed it if it is a short one or a switch.
+            (Source::Yaml, Some((_, Source::Own | Source::Line, given)))
+                if !given.is_empty() && *given != value && flag.get_action().takes_values() =>
+            {
+                return Err(format!("differs from --{}; remove one of them", setting.name));
+            }
+            _ => {}
+        }
+        self.applied.push((flag, setting.source, value));
+        Ok(())
+    }
+}
+
+/// Returns the flag that has a long name, or that of etcd as an alias.
+fn flag<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
+    let name = rule(name).map_or(name, |it| it.name);
+    let has_name = |flag: &&Arg| {
+        flag.get_all_aliases().into_iter().flatten().chain(flag.get_long()).any(|it| it == name)
+    };
+    command.get_arguments().find(has_name)
 }
 
 /// Converts a setting to a command-line argument; `None` for a switch that is off.
-fn written(
-    command: &Command,
-    flag: &Arg,
-    value: &OsStr,
-    place: &str,
-) -> Result<Option<OsString>, SettingError> {
-    let refused = |what: String| SettingError::Value { place: place.to_owned(), what };
-    let mut word = OsString::from("--");
-    word.push(flag.get_long().unwrap_or_default());
-    if matches!(flag.get_action(), ArgAction::SetTrue) {
-        return Ok(parse_switch(&value.to_string_lossy()).map_err(refused)?.then_some(word));
+fn written(command: &Command, flag: &Arg, value: &OsStr) -> Result<Option<OsString>, String> {
+    let mut word = OsString::from(format!("--{}", flag.get_long().unwrap_or_default()));
+    if !flag.get_action().takes_values() {
+        return Ok(parse_switch(&value.to_string_lossy())?.then_some(word));
     }
-    word.push("=");
-    word.push(value);
-    // Parse the flag on its own, to report an invalid value with its source. Missing other flags do
-    // not matter here.
-    let alone = command.clone().try_get_matches_from([OsStr::new("etcd"), &word]);
-    match alone {
+    word.extend([OsStr::new("="), value]);
+    // The flag is parsed alone, to report an invalid value with its source. Other flags may be missing.
+    match command.clone().try_get_matches_from([OsStr::new("etcd"), &word]) {
         Err(error)
             if matches!(error.kind(), ErrorKind::InvalidValue | ErrorKind::ValueValidation) =>
         {
             let message = error.to_string();
-            let first = message.lines().next().unwrap_or_default();
-            Err(refused(first.trim_start_matches("error: ").to_owned()))
+            let lines =
+                message.trim_start_matches("error: ").lines().take_while(|it| !it.is_empty());
+            Err(lines.map(str::trim).join(" "))
         }
         _ => Ok(Some(word)),
-    }
-}
-
-fn read(path: &Path) -> Result<String, SettingError> {
-    let text = fs::read(path).and_then(text_file::text);
-    text.map_err(|source| SettingError::File { path: path.to_owned(), source })
-}
-
-fn parse_toml(text: &str, path: &Path) -> Result<toml::Table, SettingError> {
-    text.parse().map_err(|error: toml::de::Error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let (line, why) = (1 + before.matches('\n').count(), error.message().to_owned());
-        SettingError::Syntax { path: path.to_owned(), line, why }
-    })
-}
-
-/// Converts a value to the text that a flag would have; `None` for types that no flag accepts.
-fn text(value: &toml::Value) -> Option<String> {
-    match value {
-        toml::Value::String(text) => Some(text.clone()),
-        toml::Value::Integer(number) => Some(number.to_string()),
-        toml::Value::Boolean(is_so) => Some(is_so.to_string()),
-        toml::Value::Array(all) => {
-            let all: Option<Vec<_>> = all.iter().map(text).collect();
-            all.map(|all| all.join(","))
-        }
-        toml::Value::Float(_) | toml::Value::Datetime(_) | toml::Value::Table(_) => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;
-    use tempfile::TempDir;
 
     use super::*;
-    use crate::cli::{Cli, environment};
-    use crate::util::error_chain::ErrorChain;
+    use crate::cli::Cli;
 
-    fn merged(line: &str, variables: &[(&str, &str)]) -> Result<(String, Vec<String>), String> {
-        let line = line.split(' ').map(OsString::from).collect();
-        let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
-        let merged = merge(&Cli::command(), line, environment::read(variables));
-        let MergedSettings { line, ignored, .. } = merged.map_err(|error| error.to_string())?;
-        let line: Vec<_> = line.iter().map(|word| word.to_string_lossy()).collect();
-        Ok((line.join(" "), ignored.into_iter().map(|variable| variable.name).collect()))
-    }
-
-    fn alone(line: &str) -> (String, Vec<String>) {
-        (line.to_owned(), Vec::new())
+    /// Returns the merged line, and then the errors. `FILE` stands for the path of a file with a text.
+    fn merged(line: &str, variables: &str, file: &str) -> String {
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        std::fs::write(&path, file).unwrap();
+        let expand = |word: &str| OsString::from(word.replace("FILE", path.to_str().unwrap()));
+        let variables = variables.split(' ').filter_map(|it| it.split_once('='));
+        let variables = environment::read(variables.map(|(name, it)| (name.into(), expand(it))));
+        let line = ["etcd"].into_iter().chain(line.split_whitespace()).map(expand).collect();
+        let MergedSettings { line, errors, .. } = merge(&Cli::command(), line, variables);
+        let words = line[1..].iter().map(|it| it.to_string_lossy().into_owned());
+        words
+            .chain(errors.iter().map(|it| format!("! {it}")))
+            .join(" ")
+            .replace(path.to_str().unwrap(), "FILE")
     }
 
     #[test]
-    fn flag_overrides_environment_and_environment_overrides_file() {
-        let dir = TempDir::new().unwrap();
-        let path = dir.path().join("etcd.toml");
-        let text = "client-port = 1\npeer-port = 2\nname = \"three\"\nverbose = true\n\
-                    join = [\"a:1\", \"b:2\"]\n";
-        fs::write(&path, text).unwrap();
-        let line = format!("etcd -vc 9 --config {}", path.display());
-        let variables = [("ETCD_CLIENT_PORT", "8"), ("ETCD_PEER_PORT", "7"), ("HOME", "/")];
-        let all = format!("{line} --peer-port=7 --join=a:1,b:2 --name=three");
-        assert_eq!(merged(&line, &variables), Ok(alone(&all)));
-        let variables = [("ETCD_CONFIG", path.to_str().unwrap()), ("ETCD_VERBOSE", "0")];
-        let (line, _) = merged("etcd", &variables).unwrap();
-        assert!(line.ends_with("--join=a:1,b:2 --name=three --peer-port=2"), "{line}");
-    }
-
-    /// A setting of etcd that this program gets must leave the tables of those that it lacks.
-    #[test]
-    fn no_flag_is_unmapped() {
-        for name in Cli::command().get_arguments().filter_map(Arg::get_long) {
-            assert!(!Unmapped::default().take(name, name, "1".as_ref()), "{name}");
+    fn table_follows_exactly_the_names_that_have_a_flag() {
+        let command = Cli::command();
+        assert!(table::rules().map(|it| it.name).all_unique());
+        for rule in table::rules().filter(|it| !["help", "version"].contains(&it.name)) {
+            assert_eq!(
+                flag(&command, rule.name).is_some(),
+                rule.fate == Fate::Followed,
+                "{rule:?}"
+            );
+        }
+        for name in command.get_arguments().filter(|it| is_of_etcd(it)).filter_map(Arg::get_long) {
+            assert!(rule(name).is_some(), "{name}");
         }
     }
 
     #[test]
-    fn variables_of_others_are_ignored() {
-        let variables = [
-            ("ETCD_PORT", "tcp://10.0.0.1:4001"),
-            ("ETCD_CLIENT_PORT", "tcp://10.0.0.1:4001"),
-            ("ETCD_SERVICE_HOST", "10.0.0.1"),
-            ("ETCD_NAME", "/web/etcd"),
-            ("ETCD_PEER_PORT", ""),
-        ];
-        let ignored = ["ETCD_CLIENT_PORT", "ETCD_NAME", "ETCD_PORT", "ETCD_SERVICE_HOST"];
-        let ignored = ignored.map(str::to_owned).into();
-        assert_eq!(merged("etcd", &variables), Ok(("etcd".to_owned(), ignored)));
-    }
-
-    /// Editors on Windows save such files.
-    #[test]
-    fn file_may_have_a_byte_order_mark_and_other_newlines() {
-        let dir = TempDir::new().unwrap();
-        let path = dir.path().join("etcd.toml");
-        let line = format!("etcd --config={}", path.display());
-        let text = "# caf\u{e9}\nname = \"one\"\nclient-port = 1";
-        let expected = format!("{line} --client-port=1 --name=one");
-        for text in [text.to_owned(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
-            fs::write(&path, text).unwrap();
-            assert_eq!(merged(&line, &[]), Ok(alone(&expected)));
-        }
-        let utf16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        fs::write(&path, [&b"\xff\xfe"[..], &utf16].concat()).unwrap();
-        let refused = merge(&Cli::command(), vec!["etcd".into(), line[5..].into()], Vec::new());
-        let message = ErrorChain(&refused.unwrap_err()).to_string();
-        let expected = "the file is UTF-16; save it as UTF-8";
-        assert_eq!(message, format!("cannot read {}: {expected}", path.display()));
-    }
-
-    #[test]
-    fn error_names_the_variable_or_file() {
-        let message = merged("etcd", &[("ETCD_CLIENT_PORT", "many")]).unwrap_err();
-        assert!(message.starts_with("ETCD_CLIENT_PORT: invalid value 'many' for"), "{message}");
-        let message = merged("etcd", &[("ETCD_NAME", "a/b")]).unwrap_err();
-        assert!(message.starts_with("ETCD_NAME: invalid value 'a/b' for"), "{message}");
-        let message = merged("etcd", &[("ETCD_VERBOSE", "much")]);
-        assert_eq!(message, Err("ETCD_VERBOSE: expected true or false".to_owned()));
-        let dir = TempDir::new().unwrap();
-        let path = dir.path().join("etcd.toml");
-        let line = format!("etcd --config={}", path.display());
-        for (text, wrong) in [
-            ("colour = 1", "unknown flag colour; see etcd --help"),
-            ("config = \"x\"", "unknown flag config; see etcd --help"),
+    fn flags_of_etcd_are_read_as_in_go() {
+        for (line, expected) in [
+            ("-name one -data-dir=a=b -dmy-data -v", "-dmy-data -v --name=one --data-dir=a=b"),
             (
-                "peer-port = 1.5",
-                "peer-port: expected a string, a whole number, true or false, or a list",
+                "-cert-file a --key-file=b --cert-file c --name a --name b",
+                "--key-file=b --cert-file=c --name=b",
+            ),
+            ("--client-cert-auth -cert-file a -cert-file=", "--client-cert-auth=true"),
+            ("--auto-tls=false -peer-auto-tls=True -version -help=0", "--peer-auto-tls --version"),
+            (
+                "--enable-pprof --logger zap --experimental-initial-corrupt-check=true -proxy=off -v",
+                "-v",
+            ),
+            (
+                "--experimental-watch-progress-notify-interval=1.5s --max-txn-ops 0x100",
+                "--watch-progress=1500ms --max-txn-ops=256",
+            ),
+            (
+                "--experimental-name=a -m 1 -m 2 --data-dir -v --cert-file",
+                "--experimental-name=a -m 1 -m 2 --data-dir -v --cert-file",
             ),
         ] {
-            fs::write(&path, text).unwrap();
-            assert_eq!(merged(&line, &[]), Err(format!("{}: {wrong}", path.display())));
+            assert_eq!(merged(line, "", ""), expected);
         }
+    }
+
+    #[test]
+    fn flag_overrides_environment_and_environment_overrides_toml() {
+        let file = "\u{feff}client-port = 1\r\npeer-port = 2\r\nverbose = true\r\njoin = [\"a:1\", \"b:2\"]";
+        let variables =
+            "ETCD_CLIENT_PORT=8 ETCD_PEER_PORT=7 ETCD_NAME=/web/etcd ETCD_ROOT_PASSWORD=secret";
+        let expected = "-vc 9 --config FILE --peer-port=7 --root-password --join=a:1,b:2";
+        assert_eq!(merged("-vc 9 --config FILE", variables, file), expected);
+        let expected = "--config=FILE --client-port=1 --join=a:1,b:2 --peer-port=2";
+        assert_eq!(merged("", "ETCD_CONFIG=FILE ETCD_VERBOSE=0", file), expected);
+    }
+
+    #[test]
+    fn nested_settings_of_yaml_get_the_names_of_their_flags() {
+        let file = "name: 6\nname: 7\nwal-dir:\nwatch-progress-notify-interval: 5e+09\nsocket-options: {reuse-port: true}\n\
+            peer-transport-security: {cert-file: replaced}\nclient-transport-security: {Cert-File: a, auto-tls: false}\n\
+            peer-transport-security: {key-file: b, allowed-cn: [one, two]}\nquota-backend-bytes: 2.147483648e+09";
+        let expected = "--config-file=FILE --name=7 --watch-progress=5000ms --cert-file=a --peer-key-file=b \
+            --peer-cert-allowed-cn=one,two --quota-backend-bytes=2147483648";
+        assert_eq!(merged("--config-file FILE", "ETCD_NAME=8", file), expected);
+    }
+
+    #[test]
+    fn all_errors_are_reported_with_their_places() {
+        let errors = merged(
+            "--config FILE --wal-dir a",
+            "ETCD_NAME=a/b ETCD_VERBOSE=much",
+            "config = 'x'\nslow = 1.5",
+        );
+        let places: Vec<_> =
+            errors.split(" ! ").skip(1).map(|it| it.split(": ").take(2).join(": ")).collect();
+        let invalid = "ETCD_NAME: invalid value 'a/b' for '--name <NAME>'";
+        let expected = [
+            "--wal-dir: not supported (put --data-dir on that disk)",
+            invalid,
+            "ETCD_VERBOSE: expected true or false",
+            "FILE: config",
+            "FILE: slow",
+        ];
+        assert_eq!(places, expected);
+        let error = merged("--config-file FILE", "", "peer-transport-security: {allowd-cn: a}");
+        assert!(error.contains("! FILE: unknown setting allowd-cn"), "{error}");
     }
 }
