@@ -50,7 +50,10 @@ pub(super) fn read_yaml(path: &Path) -> Result<Vec<Setting>, SettingError> {
                 // A later section replaces an earlier one as a whole.
                 named.push((name.clone(), Value::Text(String::new())));
                 let is_last = entries[at + 1..].iter().all(|(later, _)| later != name);
-                for (inner, value) in section.iter().filter(|_| is_last) {
+                // Discovery needs a token, and nothing else of it matters.
+                let counts =
+                    |inner: &str| is_last && (name != "discovery-config" || inner == "token");
+                for (inner, value) in section.iter().filter(|(inner, _)| counts(inner)) {
                     named.push((flag_name(name, inner).map_err(invalid)?, value.clone()));
                 }
             }

@@ -25,6 +25,9 @@ pub(super) fn read(
             continue;
         };
         let (name, value) = (written.trim_start_matches('-'), value.map(OsStr::to_owned));
+        // This flag of ours may have one dash, too.
+        let name =
+            if written == "-watch-progress" { "watch-progress-notify-interval" } else { name };
         if let Some(rule) = rule(name) {
             let value = value.or_else(|| match rule.kind {
                 Kind::Switch => Some("true".into()),

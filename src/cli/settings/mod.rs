@@ -211,9 +211,12 @@ impl<'c> Merger<'c> {
                 None if setting.source == Source::Line => return Ok(()),
                 None => {}
             },
-            // etcd would ignore the flag, and earlier versions have followed it if it is a short one or a switch.
+            // etcd would ignore the flag. A short one wins, as do a switch and one with another name.
             (Source::Yaml, Some((_, Source::Own | Source::Line, given)))
-                if !given.is_empty() && *given != value && flag.get_action().takes_values() =>
+                if !given.is_empty()
+                    && *given != value
+                    && flag.get_action().takes_values()
+                    && flag.get_long() == Some(&setting.name) =>
             {
                 return Err(format!("differs from --{}; remove one of them", setting.name));
             }
@@ -339,6 +342,9 @@ mod tests {
         let expected = "--config-file=FILE --name=7 --watch-progress=5000ms --cert-file=a --peer-key-file=b \
             --peer-cert-allowed-cn=one,two --quota-backend-bytes=2147483648";
         assert_eq!(merged("--config-file FILE", "ETCD_NAME=8", file), expected);
+        let file = "watch-progress-notify-interval: 1\ndiscovery-config: {endpoints: [a]}";
+        let line = "--watch-progress 5s --config-file=FILE";
+        assert_eq!(merged(line, "", file), line);
     }
 
     #[test]

@@ -45,7 +45,7 @@ const TABLE: &[(Fate, Kind, &str)] = &[
         cipher-suites client-crl-file config-file cors host-whitelist initial-advertise-peer-urls initial-cluster \
         initial-cluster-state key-file listen-client-http-urls listen-client-urls listen-metrics-urls listen-peer-urls \
         log-format log-level peer-cert-allowed-cn peer-cert-allowed-hostname peer-cert-file peer-crl-file peer-key-file \
-        peer-trusted-ca-file tls-max-version tls-min-version trusted-ca-file watch-progress"),
+        peer-trusted-ca-file tls-max-version tls-min-version trusted-ca-file"),
 
     (Ignored, Switch, "compact-hash-check-enabled debug discovery-insecure-skip-tls-verify discovery-insecure-transport \
         enable-distributed-tracing enable-lease-checkpoint enable-lease-checkpoint-persist enable-log-rotation \
