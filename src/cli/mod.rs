@@ -51,11 +51,11 @@ use crate::server::{self, ServeError};
 use crate::storage::checkpoint::CheckpointError;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::recovery::RecoveryError;
-use crate::tools::TrustError;
 use crate::tools::import::ImportError;
 use crate::tools::keys::{CommandStatus, KeyError};
 use crate::tools::log::ToolError;
 use crate::tools::status::Unhealthy;
+use crate::tools::{AT_START, NoProxy, TrustError, refuse_proxy};
 use crate::util::error_chain;
 use crate::util::printable::Printable;
 use accounts::{AuthCommand, RoleCommand, TokenCommand, UserCommand};
@@ -185,6 +185,7 @@ impl Cli {
     /// If the environment or the configuration file is invalid.
     pub fn read() -> Result<Self, Box<dyn Error>> {
         let line: Vec<_> = std::env::args_os().map(current_flag).collect();
+        refuse_proxy(&line)?;
         let (paths, variables) = (PathResolver::default(), environment::read(std::env::vars_os()));
         let mut command = paths.install(Self::command());
         let (cli, warnings) = if is_tool(&command, &line) {
@@ -235,7 +236,7 @@ impl Cli {
             tracing::warn!("{warning}");
         }
         match self.command {
-            None => Ok(server::run(self.serve.into_options()?)?),
+            None => Ok(server::run(self.serve.into_options()?, AT_START)?),
             Some(Command::Auth(command)) => command.run(),
             Some(Command::Backup(command)) => command.run(),
             Some(Command::Bench(command)) => command.run(),
@@ -274,7 +275,7 @@ pub fn runs_machine(mut line: impl Iterator<Item = OsString>) -> bool {
 pub fn status(error: &(dyn Error + 'static)) -> u8 {
     use ServeError::{
         Consensus, Election, Elsewhere, Join, Joining, Name, NoAuthority, NoCluster, OtherName,
-        Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
+        Plan, Removed, RestoredAlone, Tls, Unadvertised, WasRemoved,
     };
     if let Some(CommandStatus(status)) = error.downcast_ref() {
         return *status;
@@ -287,6 +288,7 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
     }
     let is_of_line = matches!(error.downcast_ref(), Some(ToolError::Trust(_)))
         || error.is::<TrustError>()
+        || error.is::<NoProxy>()
         || error.is::<SettingError>()
         || error.is::<Contradiction>();
     if let Some(error) = error.downcast_ref::<ImportError>() {
@@ -302,6 +304,7 @@ pub fn status(error: &(dyn Error + 'static)) -> u8 {
             | Joining(_)
             | Join(_)
             | NoCluster
+            | Plan(_)
             | RestoredAlone,
         ) => 3,
         Some(error) if is_of_later_version(error) => 3,

@@ -36,7 +36,7 @@ Go back to an older snapshot, so that watching clients notice it:
 
 To restore earlier values of keys while the cluster runs, use etcd revert.")]
 pub(super) struct RestoreArgs {
-    /// Path or URL of the backups, or a snapshot of etcd
+    /// Backups, or a snapshot or data directory of etcd
     #[arg(value_name = "PATH|URL")]
     from: BackupUrl,
     /// Restore the state at this point in time: an index, a
@@ -103,7 +103,7 @@ impl RestoreArgs {
             );
         }
         match from {
-            BackupUrl::Folder(file) if file.is_file() || is_for_snapshot => {
+            BackupUrl::Folder(file) if SnapshotRestore::takes(&file) || is_for_snapshot => {
                 if at.is_some() {
                     return Err(usage("--at is for backups; a snapshot has no times").into());
                 }

@@ -381,6 +381,7 @@ impl ServeArgs {
             logs_ready_line: false,
             log_format: LogFormat(self.plays_format),
             start_empty: self.ignore,
+            force_new_cluster: self.etcd.force_new_cluster == Some(true),
         };
         self.etcd.apply(&mut options)?;
         if let Some(address) = self.advertise_client {

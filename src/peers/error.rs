@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::frame::FrameError;
+use super::network::is_other_protocol;
 use super::refusal::{PeerRefusal, ProposalError};
 
 /// Why a request got no response.
@@ -63,6 +64,11 @@ impl CallError {
     /// Returns whether the machine uses another version of the peer protocol.
     pub fn is_version_mismatch(&self) -> bool {
         matches!(self, Self::Lost { source: FrameError::Version { .. }, .. })
+    }
+
+    /// Returns whether the port has TLS, but for HTTP: it is a client port, or a peer port of etcd.
+    pub fn offers_only_http(&self) -> bool {
+        matches!(self, Self::NotSent { source, .. } if is_other_protocol(source))
     }
 
     /// Returns whether the request was sent, and timed out.

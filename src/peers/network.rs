@@ -114,6 +114,11 @@ impl Connect for Sockets {
     }
 }
 
+/// Returns whether a handshake has failed because the port has no protocol in common with a machine.
+pub(super) fn is_other_protocol(error: &io::Error) -> bool {
+    error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&WrongProtocol::ClientPort)
+}
+
 /// Replaces a failed TLS handshake by its probable cause, where the alert reveals it.
 fn explained(error: io::Error) -> io::Error {
     use rustls::{AlertDescription, Error};

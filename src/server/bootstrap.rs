@@ -21,14 +21,15 @@ use crate::storage::restored_file::RestoredFile;
 use crate::storage::unstarted::{self, is_unstarted};
 
 /// Makes a machine that `etcd restore` has prepared join the members that were named there. Refuses
-/// to start one that was restored alone among others, which would each be a cluster.
+/// to start one that was restored alone among others, which would each be a cluster, unless that is
+/// forced.
 pub(super) fn follow_restore(data_dir: &DataDir, options: &mut Options) -> Result<(), ServeError> {
     let restored = RestoredFile::read(data_dir.path()).map_err(DataDirError::from)?;
     let Some(RestoredFile { origin, others, .. }) = restored.filter(|_| !options.start_empty)
     else {
         return Ok(());
     };
-    if others.is_empty() && options.join.len() > usize::from(options.may_found) {
+    if others.is_empty() && options.lists_others() && !options.force_new_cluster {
         return Err(ServeError::RestoredAlone);
     }
     if data_dir.identity()?.is_none() {
@@ -49,7 +50,7 @@ pub(super) fn name_restored(
         return Ok(known);
     }
     let has_others = RestoredFile::read(dir)?.is_some_and(|restored| !restored.others.is_empty());
-    if has_others || options.join.len() > usize::from(options.may_found) {
+    if has_others || options.lists_others() {
         return Err(DataDirError::RestoredForOther(dir.to_owned(), known.name.to_string()));
     }
     let named = Identity { name: Arc::from(&*options.name), ..known };

@@ -12,6 +12,7 @@ use std::time::Duration;
 use etcd_log::LogError;
 
 use super::join::JoinRefused;
+use super::plan::PlanError;
 use crate::consensus::ConsensusError;
 use crate::storage::data_dir::DataDirError;
 use crate::storage::recovery::RecoveryError;
@@ -96,6 +97,9 @@ pub enum ServeError {
         "this machine was restored as the only member, but its settings list others; restore each member with the same --initial-cluster, or start this one alone first"
     )]
     RestoredAlone,
+    /// A member of etcd cannot be adopted, or a new cluster cannot be forced.
+    #[error(transparent)]
+    Plan(#[from] PlanError),
     /// The log cannot be opened or written.
     #[error(transparent)]
     Log(#[from] LogError),

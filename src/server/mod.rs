@@ -16,6 +16,7 @@ mod admin_socket;
 mod allocator;
 mod auto_tls;
 mod bootstrap;
+mod earlier_cluster;
 mod early;
 mod error;
 mod founding;
@@ -23,6 +24,8 @@ pub mod join;
 mod listen;
 mod options;
 mod peer_auto_tls;
+mod plan;
+mod prepare;
 mod recovery;
 mod script_lines;
 mod security;
@@ -63,7 +66,7 @@ use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
 use crate::storage::recovery::start_state;
-use crate::storage::unstarted;
+use crate::storage::{forced, unstarted};
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
@@ -74,6 +77,7 @@ use early::EarlyPorts;
 use error::system;
 use join::warn_of_other_cluster;
 use listen::{Listeners, Ports, describe};
+use prepare::Preparation;
 use recovery::{Recovery, open_log};
 use security::{Security, client_tls};
 use signals::{log_reloads, stop_signal};
@@ -84,6 +88,8 @@ pub use allocator::configure_allocator;
 pub use error::ServeError;
 pub(crate) use error::end_process;
 pub use options::{EtcdFeatures, ListenAddresses, Options, TlsOptions};
+pub use plan::{PlanError, StartPlan};
+pub use prepare::{StartTools, ToolResult};
 pub use signals::survive_hangup;
 
 /// How long consensus may take to stop.
@@ -98,9 +104,8 @@ const ABANDON_TIMEOUT: Duration = Duration::from_millis(100);
 ///
 /// If it cannot start, if consensus fails, or if the log cannot be closed. A failed write to the
 /// log ends the process immediately.
-pub fn run(mut options: Options) -> Result<(), ServeError> {
+pub fn run(options: Options, tools: StartTools) -> Result<(), ServeError> {
     let data_dir = DataDir::open(&options.data_dir)?.with_log_format(options.log_format);
-    follow_restore(&data_dir, &mut options)?;
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
@@ -115,7 +120,8 @@ pub fn run(mut options: Options) -> Result<(), ServeError> {
     let data_dir: &'static DataDir = Box::leak(Box::new(data_dir));
     let is_for_scripts = options.logs_ready_line;
     // On a worker thread, because the log wakes this task often.
-    let served = runtime.block_on(async { task::spawn(start_and_run(data_dir, options)).await });
+    let served =
+        runtime.block_on(async { task::spawn(start_and_run(data_dir, options, tools)).await });
     // An incomplete checkpoint or a replay can be abandoned.
     runtime.shutdown_timeout(ABANDON_TIMEOUT);
     let served = served.unwrap_or_else(resume_panic);
@@ -130,13 +136,17 @@ fn resume_panic<T>(failure: JoinError) -> T {
     std::panic::resume_unwind(failure.into_panic())
 }
 
-async fn start_and_run(data_dir: &'static DataDir, options: Options) -> Result<(), ServeError> {
+async fn start_and_run(
+    data_dir: &'static DataDir,
+    options: Options,
+    tools: StartTools,
+) -> Result<(), ServeError> {
     let mut stop = pin!(stop_signal()?);
     task::spawn(log_reloads());
     let startup = Startup::default();
     let notifier = task::spawn(service_manager::notify(startup.clone()));
     // In a task of its own, so that a signal is handled while a long log is read.
-    let mut starting = task::spawn(Server::start(data_dir, options, startup.clone()));
+    let mut starting = task::spawn(Server::start(data_dir, options, tools, startup.clone()));
     let ended = tokio::select! {
         server = &mut starting => {
             let server = server.unwrap_or_else(resume_panic)?;
@@ -188,11 +198,12 @@ impl LocalParts {
     /// restored to its previous state.
     async fn open(
         data_dir: &DataDir,
-        options: &Options,
+        options: &mut Options,
+        tools: StartTools,
         startup: &Startup,
     ) -> Result<Self, ServeError> {
         let mut aside = None;
-        let opened = Self::try_open(data_dir, options, startup, &mut aside).await;
+        let opened = Self::try_open(data_dir, options, tools, startup, &mut aside).await;
         if opened.is_err() {
             if let Some(aside) = aside {
                 data_dir.undo_move_aside(&aside)?;
@@ -205,12 +216,14 @@ impl LocalParts {
 
     async fn try_open(
         data_dir: &DataDir,
-        options: &Options,
+        options: &mut Options,
+        tools: StartTools,
         startup: &Startup,
         aside: &mut Option<PathBuf>,
     ) -> Result<Self, ServeError> {
-        if !options.start_empty {
-            data_dir.check_other_etcd()?;
+        let plan = StartPlan::of(options)?;
+        if matches!(plan, StartPlan::New | StartPlan::Resume) {
+            follow_restore(data_dir, options)?;
         }
         let (ports, metrics) = (Ports::bind(&options.listen)?, Metrics::default());
         let is_joining =
@@ -238,9 +251,12 @@ impl LocalParts {
                 tracing::info!("moved the previous data to {}", aside.display());
             }
         }
-        let network = Arc::new(security.sockets());
+        let network: Arc<dyn Connect> = Arc::new(security.sockets());
+        let preparation = Preparation { data_dir, listeners: &listeners, network: &network, tools };
+        preparation.run(plan, options).await?;
         let (identity, is_known) = identify(data_dir, options, &listeners, network).await?;
         *aside = None;
+        forced::record(data_dir.path(), options.force_new_cluster).map_err(DataDirError::from)?;
         startup.reach(Stage::Recovering);
         announce(&identity, &describe(&identity, &listeners.addresses), data_dir);
         if !is_joining {
@@ -301,12 +317,13 @@ fn settle(
 impl Server {
     async fn start(
         data_dir: &DataDir,
-        options: Options,
+        mut options: Options,
+        tools: StartTools,
         startup: Startup,
     ) -> Result<Self, ServeError> {
         let started = Instant::now();
         let LocalParts { listeners, security, identity, is_known, wal, recovered, metrics } =
-            LocalParts::open(data_dir, &options, &startup).await?;
+            LocalParts::open(data_dir, &mut options, tools, &startup).await?;
         listeners.warn()?;
         let addresses = &listeners.addresses;
         security.log_hint(&addresses.clients);

@@ -193,12 +193,19 @@ pub struct Options {
     pub log_format: LogFormat,
     /// Whether the existing data is moved aside.
     pub start_empty: bool,
+    /// Whether the machine drops all other members, unless its last start had this option too.
+    pub force_new_cluster: bool,
 }
 
 impl Options {
     /// Returns where other machines reach this one: `host:port`.
     pub(crate) fn peer_address(&self) -> String {
         self.advertise_peer.clone().unwrap_or_else(|| self.listen.peers[0].to_string())
+    }
+
+    /// Returns whether the settings list other members than this machine.
+    pub(super) fn lists_others(&self) -> bool {
+        self.join.len() > usize::from(self.may_found)
     }
 
     /// Checks an explicitly given name against that of an existing machine.

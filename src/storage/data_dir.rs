@@ -26,6 +26,7 @@ use chrono::Utc;
 use etcd_log::{IoError, LogFormat, sync_dir, write_durably};
 
 use super::etcd_guard::{self, GUARDED, MEMBER};
+use super::forced::FORCED;
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
 use super::other_etcd::OtherEtcd;
@@ -46,7 +47,7 @@ const TLS_REQUIRED: &str = "tls-required";
 pub(super) const ASIDE_PREFIX: &str = "replaced-";
 
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
-const CONTENTS: [&str; 11] = [
+pub(super) const CONTENTS: [&str; 12] = [
     "node.json",
     "joining.json",
     "founding.json",
@@ -58,6 +59,7 @@ const CONTENTS: [&str; 11] = [
     "clock.json",
     TLS_REQUIRED,
     UNSTARTED,
+    FORCED,
 ];
 
 /// The reason why a data directory cannot be used.
@@ -211,25 +213,7 @@ impl DataDir {
         }
     }
 
-    /// Checks that the directory does not contain data of another etcd, unless its machine has been
-    /// running beside that.
-    ///
-    /// # Errors
-    ///
-    /// If there is such data.
-    pub fn check_other_etcd(&self) -> Result<(), DataDirError> {
-        match OtherEtcd::find(&self.path) {
-            Some(found) if !self.path.join("node.json").exists() => {
-                Err(DataDirError::OtherEtcd { dir: self.path.clone(), found })
-            }
-            Some(_) if self.path.join(MEMBER).is_dir() && etcd_guard::was_written(&self.path) => {
-                Err(DataDirError::MemberReplaced(self.path.clone()))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Keeps etcd from starting on a directory that has passed [`Self::check_other_etcd`].
+    /// Keeps etcd from starting on a directory that has passed [`check_other_etcd`].
     ///
     /// # Errors
     ///
@@ -406,10 +390,17 @@ impl DataDir {
         self.move_to_subdirectory(&present).map(Some)
     }
 
-    fn move_to_subdirectory(&self, names: &[&str]) -> Result<PathBuf, DataDirError> {
+    /// Creates a subdirectory for data that is moved aside.
+    pub(super) fn create_aside(&self) -> Result<PathBuf, IoError> {
         let time = Utc::now().format("%Y%m%dT%H%M%S%.3fZ");
         let aside = self.path.join(format!("{ASIDE_PREFIX}{time}"));
         fs::create_dir(&aside).map_err(IoError::at("create", &aside))?;
+        sync_dir(&self.path)?;
+        Ok(aside)
+    }
+
+    fn move_to_subdirectory(&self, names: &[&str]) -> Result<PathBuf, DataDirError> {
+        let aside = self.create_aside()?;
         for name in names {
             let path = self.path.join(name);
             fs::rename(&path, aside.join(name)).map_err(IoError::at("move", &path))?;
@@ -431,6 +422,24 @@ impl DataDir {
         }
         fs::remove_dir(aside).map_err(IoError::at("remove", aside))?;
         Ok(sync_dir(&self.path)?)
+    }
+}
+
+/// Checks that a directory does not contain data of another etcd, unless its machine has been running
+/// beside that.
+///
+/// # Errors
+///
+/// If there is such data.
+pub fn check_other_etcd(dir: &Path) -> Result<(), DataDirError> {
+    match OtherEtcd::find(dir) {
+        Some(found) if !dir.join("node.json").exists() => {
+            Err(DataDirError::OtherEtcd { dir: dir.to_owned(), found })
+        }
+        Some(_) if dir.join(MEMBER).is_dir() && etcd_guard::was_written(dir) => {
+            Err(DataDirError::MemberReplaced(dir.to_owned()))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -7,7 +7,7 @@
 //!
 //! | `member` | with `guarded` | without: the directory is of an earlier release |
 //! |---|---|---|
-//! | a directory | an operator expects that data to be served: the start stops | it was ignored so far, and is moved aside |
+//! | a directory | an operator expects that data to be served: the start adopts it, or stops | it was ignored so far, and is moved aside |
 //! | missing | an operator may expect the data to be gone: a warning | it is written |
 //!
 //! The record is not in `node.json`, where earlier releases refuse unknown fields.
@@ -28,9 +28,11 @@ pub(super) const GUARDED: &str = "guarded";
 const FILES: [(&str, &str); 2] = [
     (
         MEMBER,
-        "This file keeps etcd 3 from creating an empty cluster beside data that it cannot read.",
+        "This file keeps etcd 3 from creating an empty cluster beside data that it cannot read.\n\
+         There is no member/snap/db: copy the data with etcdctl snapshot save. It needs no defragmentation.\n\
+         To purge this member, remove it from its cluster, add it again, and start it with -i.",
     ),
-    (GUARDED, "This machine does not start if a directory has replaced the file named member."),
+    (GUARDED, "This machine does not ignore a directory that has replaced the file named member."),
 ];
 
 /// Writes the files that are missing, durably.

@@ -1,13 +1,16 @@
-//! The files of a data directory other than the log itself, the log as a stream, and snapshots of etcd.
+//! The files of a data directory other than the log itself, the log as a stream, and the files of etcd.
 
+pub(crate) mod adoption;
 pub mod backfill;
 pub mod checkpoint;
 pub mod clock_file;
 pub mod data_dir;
 pub mod disk_space;
 pub(crate) mod etcd_guard;
+pub mod etcd_member;
 pub(crate) mod etcd_snapshot;
 pub mod events;
+pub(crate) mod forced;
 pub mod founding_file;
 pub mod identity;
 pub(crate) mod keeper;

@@ -33,7 +33,7 @@ pub(super) struct SurvivingLog {
     /// The last command that is known to be committed.
     certain: Index,
     /// The number of commands after it.
-    uncertain: usize,
+    pub(super) uncertain: usize,
 }
 
 /// Turns the machine in a directory into a cluster of one, and reports what it keeps.
@@ -51,31 +51,52 @@ pub fn run(dir: &Path, out: &mut impl io::Write) -> Result<(), ToolError> {
         data_dir.remove_created();
         return Err(ToolError::NoMachine(dir.to_owned()));
     };
-    let mut log = LogWriter::open(&data_dir, identity.node)?;
-    let survived = replay(&data_dir, &log.wal)?;
-    let unfetched = unfetched(&log.wal);
-    let state = &survived.state;
-    let tls = PreviousTls::of(state.machines().iter());
+    let survivor = Survivor::open(&data_dir, identity)?;
+    let tls = PreviousTls::of(survivor.survived.state.machines().iter());
     tls.keep_in(&data_dir)?;
-    let cluster = NewCluster::Replacement { reached: state.position().index };
-    // Write the identity before the log. After a crash in between, the machine has a new cluster ID
-    // and no other members, and can be recovered again. In the other order, it would continue under
-    // the old ID.
-    let identity =
-        Identity { cluster: ClusterId::random(), joined: false, removed: false, ..identity };
-    data_dir.update_identity(&identity.clone().requiring(cluster.format(state)))?;
-    log.begin(state.machines().iter().find(|machine| machine.node == identity.node))?;
-    log.close(cluster.batches(state, &identity))?;
-    data_dir.restore_ownership();
-    if let Some(commands) = unfetched {
-        tracing::warn!(
-            "this machine lacks the commands {} to {last}, which it was still fetching, so the history up to {last} is lost; current keys are complete, and a backup may have that history",
-            commands.start(),
-            last = commands.end()
-        );
-    }
+    let (survived, identity) = survivor.create_cluster()?;
     report(out, &survived, &identity, dir)?;
     Ok(tls.report(dir, out)?)
+}
+
+/// A surviving machine whose log is open and replayed.
+pub(super) struct Survivor<'d> {
+    data_dir: &'d DataDir,
+    identity: Identity,
+    log: LogWriter,
+    survived: SurvivingLog,
+}
+
+impl<'d> Survivor<'d> {
+    pub(super) fn open(data_dir: &'d DataDir, identity: Identity) -> Result<Self, ToolError> {
+        let log = LogWriter::open(data_dir, identity.node)?;
+        let survived = replay(data_dir, &log.wal)?;
+        Ok(Self { data_dir, identity, log, survived })
+    }
+
+    /// Makes it the only member of a new cluster. Returns what its log had, and its new identity.
+    pub(super) fn create_cluster(self) -> Result<(SurvivingLog, Identity), ToolError> {
+        let Self { data_dir, identity, mut log, survived } = self;
+        let (state, unfetched) = (&survived.state, unfetched(&log.wal));
+        let cluster = NewCluster::Replacement { reached: state.position().index };
+        // Write the identity before the log. After a crash in between, the machine has a new cluster ID
+        // and no other members, and can be recovered again. In the other order, it would continue under
+        // the old ID.
+        let identity =
+            Identity { cluster: ClusterId::random(), joined: false, removed: false, ..identity };
+        data_dir.update_identity(&identity.clone().requiring(cluster.format(state)))?;
+        log.begin(state.machines().iter().find(|machine| machine.node == identity.node))?;
+        log.close(cluster.batches(state, &identity))?;
+        data_dir.restore_ownership();
+        if let Some(commands) = unfetched {
+            tracing::warn!(
+                "this machine lacks the commands {} to {last}, which it was still fetching, so the history up to {last} is lost; current keys are complete, and a backup may have that history",
+                commands.start(),
+                last = commands.end()
+            );
+        }
+        Ok((survived, identity))
+    }
 }
 
 /// Returns the commands between the sealed files and a checkpoint that the machine has received.

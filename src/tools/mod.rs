@@ -1,6 +1,7 @@
 //! The command-line tools: clients of a running cluster, tools for logs and backups, and recovery.
 
 pub mod accounts;
+mod at_start;
 pub mod backup;
 pub mod bench;
 pub mod certificates;
@@ -15,6 +16,7 @@ pub mod log;
 pub mod machines;
 mod new_cluster;
 mod previous_tls;
+mod proxies;
 pub mod quotas;
 pub mod restore;
 mod scratch_dir;
@@ -23,6 +25,8 @@ pub mod status;
 mod table;
 pub mod take_over;
 
+pub use at_start::AT_START;
 pub use client::{RequestError, TrustError, admin_client, admin_socket_url, client_of};
 pub use key_name::{KeyName, warn_of_unknown_key};
+pub use proxies::{NoProxy, refuse_proxy};
 pub use starting::{NotRunning, has_machine};

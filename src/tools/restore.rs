@@ -27,6 +27,7 @@ use crate::backup::{
     BackupError, BackupStore, BackupUrl, FetchAttempts, Identities, Purpose, Series, fetch,
 };
 use crate::storage::data_dir::{DataDirError, Identity};
+use crate::storage::etcd_member::UnusableMember;
 use crate::storage::unstarted;
 use crate::util::error_chain::ErrorChain;
 use crate::util::point_in_time::PointInTime;
@@ -81,6 +82,14 @@ pub enum RestoreError {
         /// The cause.
         source: io::Error,
     },
+    /// The database in a data directory of etcd may lack writes.
+    #[error("cannot restore {}: {}; {}", dir.display(), ErrorChain(why), remedy(why))]
+    Member {
+        /// The data directory.
+        dir: PathBuf,
+        /// The reason.
+        why: UnusableMember,
+    },
     /// The machine is not in the list of its cluster.
     #[error("--initial-cluster has no member {0}; set --name to that of this member")]
     Unlisted(String),
@@ -99,6 +108,15 @@ pub enum RestoreError {
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[from] io::Error),
+}
+
+fn remedy(why: &UnusableMember) -> &'static str {
+    match why {
+        UnusableMember::Running => "stop it with SIGTERM, or use etcdctl snapshot save",
+        _ => {
+            "start its cluster, and use etcdctl snapshot save, or put a key and stop it with SIGTERM; to accept a loss of writes, restore member/snap/db with --skip-hash-check"
+        }
+    }
 }
 
 /// A machine that was restored.

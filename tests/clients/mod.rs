@@ -2,6 +2,7 @@
 //! requests to etcd itself.
 
 mod accidents;
+mod adoption;
 mod any_bytes;
 mod any_keys;
 mod bitnami;
@@ -37,6 +38,7 @@ mod ports;
 mod probes;
 mod proxies;
 mod restricted_joins;
+mod runbooks;
 mod served_data;
 mod snapshot_settings;
 mod snapshots;

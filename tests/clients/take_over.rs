@@ -25,14 +25,14 @@ pub(crate) fn restore(file: &Path, dir: &Path, more: &str) -> Result<String, Str
 }
 
 /// Returns all keys at a revision, and the current revision.
-fn keys_at(caller: &Caller, at: u64) -> (Value, u64) {
+pub(crate) fn keys_at(caller: &Caller, at: u64) -> (Value, u64) {
     let mut response =
         caller.succeed("kv/range", &json!({"key": "AA==", "range_end": "AA==", "revision": at}));
     (response["kvs"].take(), revision(&response))
 }
 
 /// Writes keys that no path names, a large one, and versions. The last revision is a deletion.
-fn fill(caller: &Caller) {
+pub(crate) fn fill(caller: &Caller) {
     caller.succeed("lease/grant", &json!({"ID": -7, "TTL": 900}));
     for key in ["foo", "/app", "/app/port", "/routes/", "/a//b", "foo", "/gone", "foo"] {
         caller.put(key, key);

@@ -8,7 +8,7 @@ mod default_ports;
 mod docs;
 mod etcd_certificates;
 mod etcd_flags;
-mod etcd_settings;
+pub(crate) mod etcd_settings;
 mod exact_keys;
 mod examples;
 mod formats;

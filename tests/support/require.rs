@@ -27,7 +27,7 @@ impl<T> Tool<T> {
 pub static ETCD_3_4: Tool =
     Tool::new("etcd 3.4 from Debian's packages", || provide("tests/clients/etcd.sh"));
 
-/// The folder with `etcd`, and with `client`, which uses its Go client.
+/// The folder with `etcd`, `etcdctl`, `etcdutl`, and with `client`, which uses its Go client.
 pub static ETCD_3_7: Tool =
     Tool::new("Go 1.26, to build etcd 3.7", || provide("tests/clients/reference/build.sh"));
 

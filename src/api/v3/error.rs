@@ -17,7 +17,11 @@ pub(super) const VALUE_PROVIDED: Failure =
 pub(super) const LEASE_PROVIDED: Failure =
     Failure(InvalidArgument, "etcdserver: lease is provided");
 const LEASE_NOT_FOUND: Failure = Failure(NotFound, "etcdserver: requested lease not found");
-pub(super) const UNKNOWN_METHOD: Failure = Failure(Unimplemented, "unknown service or method");
+const UNKNOWN_METHOD: Failure = Failure(Unimplemented, "unknown service or method");
+const NO_DOWNGRADE: Failure = Failure(
+    Unimplemented,
+    "this store cannot be downgraded in place; save a snapshot, and restore it on all members with the other version",
+);
 pub(super) const SORT_OPTION: Failure = Failure(InvalidArgument, "etcdserver: invalid sort option");
 pub(super) const STREAM_SORTS: Failure =
     Failure(Unimplemented, "RangeStream does not support custom sort orders");
@@ -91,6 +95,11 @@ pub(in crate::api) fn resumable(method: &str, failure: Failure) -> Failure {
     let begins_watch =
         matches!(method, "/etcdserverpb.Watch/Watch" | "/etcdserverpb.Auth/Authenticate");
     if begins_watch && failure == TOO_MANY_REQUESTS { WATCH_LATER } else { failure }
+}
+
+/// Returns the failure of a method that this store does not have.
+pub(super) fn unknown_method(method: &str) -> Failure {
+    if method == "/etcdserverpb.Maintenance/Downgrade" { NO_DOWNGRADE } else { UNKNOWN_METHOD }
 }
 
 impl From<Unavailable> for Failure {

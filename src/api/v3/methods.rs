@@ -32,7 +32,7 @@ macro_rules! methods {
             match method {
                 $($frequent => call.respond($f_handler).await,)*
                 $($unary => boxed(|| call.respond($u_handler)).await,)*
-                _ => boxed(|| call.form.respond::<Empty>(Err(error::UNKNOWN_METHOD))).await,
+                _ => boxed(|| call.form.respond::<Empty>(Err(error::unknown_method(method)))).await,
             }
         }
 

@@ -39,6 +39,10 @@ pub(super) struct EtcdArgs {
     /// Serve other hosts only once authentication is enabled; Bitnami's script does that with this password
     #[arg(long, alias = "root-password-file", hide = true)]
     root_password: bool,
+    /// Drop all other members, as etcd recover does; acts once
+    #[arg(long, value_name = "true|false", value_parser = parse_switch)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(super) force_new_cluster: Option<bool>,
     #[command(flatten)]
     network: network::NetworkArgs,
     #[command(flatten)]

@@ -76,6 +76,19 @@ impl<R: Read + Seek> SnapshotReader<R> {
         Ok(compacted)
     }
 
+    /// Returns the last entry of etcd's WAL that the database is known to contain.
+    pub(crate) fn applied(&mut self) -> io::Result<u64> {
+        let mut applied = 0;
+        self.database.bucket(META, &mut |name, value| {
+            if name == b"consistent_index" {
+                let index = value.try_into().map_err(|_| damaged("its index is not 8 bytes long"));
+                applied = u64::from_be_bytes(index?);
+            }
+            Ok(())
+        })?;
+        Ok(applied)
+    }
+
     /// Passes all versions of all keys to a function, in the order of their revisions.
     pub(crate) fn versions(&mut self, each: EachVersion<'_>) -> io::Result<()> {
         self.database.bucket(KEYS, &mut |revision, value| {

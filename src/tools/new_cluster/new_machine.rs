@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use etcd_log::LogFormat;
 
 use super::log_writer::LogWriter;
-use crate::storage::data_dir::{DataDir, DataDirError, Identity};
+use crate::storage::data_dir::{DataDir, DataDirError, Identity, check_other_etcd};
 use crate::storage::etcd_guard;
 use crate::tools::log::ToolError;
 use crate::util::files::paths_in;
@@ -33,7 +33,7 @@ impl NewMachine {
             dir.remove_created();
             return Err(DataDirError::NotEmpty(path.to_owned()));
         }
-        dir.check_other_etcd().inspect_err(|_| dir.remove_created())?;
+        check_other_etcd(path).inspect_err(|_| dir.remove_created())?;
         let own = dir.data_paths().chain(etcd_guard::paths(path));
         let missing = own.filter(|path| path.symlink_metadata().is_err()).collect();
         Ok(Self { dir, identity: Identity::founder(name), missing, is_finished: false })

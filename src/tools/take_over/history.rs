@@ -35,13 +35,13 @@ const UNENDING: Ttl = Ttl::new(1_000_000_000).expect("it is not 0");
 
 /// What a log has.
 #[derive(Debug)]
-pub(super) struct Summary {
-    pub(super) keys: usize,
-    pub(super) revision: Revision,
+pub(crate) struct Summary {
+    pub(crate) keys: usize,
+    pub(crate) revision: Revision,
     /// The first revision that can be read.
-    pub(super) compacted: Revision,
-    pub(super) leases: usize,
-    pub(super) users: usize,
+    pub(crate) compacted: Revision,
+    pub(crate) leases: usize,
+    pub(crate) users: usize,
 }
 
 /// What has to be known of a snapshot before its first version.

@@ -1,4 +1,5 @@
-//! `etcd restore SNAPSHOT`: creates the machines of a cluster that replaces an etcd.
+//! `etcd restore SNAPSHOT`: creates the machines of a cluster that replaces an etcd. The data directory of a
+//! stopped etcd serves as a snapshot if its database is complete.
 //!
 //! ```text
 //! the first member   snapshot ─▶ log: sync │ leases │ revisions │ accounts     creates the cluster
@@ -20,18 +21,21 @@ use etcd_log::LogFormat;
 
 use super::new_cluster::NewMachine;
 use super::restore::RestoreError;
+use crate::storage::etcd_member::EtcdMember;
 use crate::storage::etcd_snapshot::{SnapshotReader, is_snapshot};
 use crate::storage::founding_file::{Founding, FoundingFile};
 use crate::storage::restored_file::{RestoreOrigin, RestoredFile};
 use crate::util::printable::Printable;
-use history::{Summary, Survey, convert};
+use history::{Survey, convert};
+
+pub(super) use history::Summary;
 
 type Snapshot = SnapshotReader<BufReader<File>>;
 
 /// The arguments of a restore from a snapshot of etcd.
 #[derive(Clone, Debug)]
 pub struct SnapshotRestore {
-    /// The snapshot.
+    /// The snapshot, or a data directory of etcd.
     pub file: PathBuf,
     /// Whether to accept one without a hash, such as the database of a stopped etcd.
     pub without_hash: bool,
@@ -46,6 +50,11 @@ pub struct SnapshotRestore {
 }
 
 impl SnapshotRestore {
+    /// Returns whether a path is a file or a data directory of etcd, and so no directory with backups.
+    pub fn takes(path: &Path) -> bool {
+        path.is_file() || EtcdMember::is_in(path)
+    }
+
     /// Creates the data directory of one member.
     ///
     /// # Errors
@@ -53,13 +62,16 @@ impl SnapshotRestore {
     /// If the snapshot is damaged or cannot be taken over exactly, or if the directory is in use or not
     /// empty. The directory is then left unchanged.
     pub fn run(&self, out: &mut impl Write) -> Result<(), RestoreError> {
-        let first = self.members.first().map_or(&self.name, |(name, _)| name);
+        let first = self.first();
         if *first != self.name && !self.members.iter().any(|(name, _)| *name == self.name) {
             return Err(RestoreError::Unlisted(self.name.clone()));
         }
-        let snapshot = open(&self.file, self.without_hash).map_err(|it| self.invalid(it))?;
-        let Summary { keys, revision, compacted, leases, users } =
-            self.create(snapshot, *first == self.name)?;
+        let Summary { keys, revision, compacted, leases, users } = if EtcdMember::is_in(&self.file)
+        {
+            self.run_for_stopped_member()?
+        } else {
+            self.create(open(&self.file, self.without_hash).map_err(|it| self.invalid(it))?)?
+        };
         writeln!(out, "restored {revision}, with the history from {compacted} on")?;
         writeln!(out, "keys: {keys}, leases: {leases}, users: {users}")?;
         let (name, dir) = (Printable(&self.name), Printable(self.into.display()));
@@ -76,7 +88,25 @@ impl SnapshotRestore {
         Ok(writeln!(out, "start {name} with the settings of etcd, and the data directory {dir}")?)
     }
 
-    fn create(&self, mut snapshot: Snapshot, is_first: bool) -> Result<Summary, RestoreError> {
+    fn run_for_stopped_member(&self) -> Result<Summary, RestoreError> {
+        let unusable = |why| RestoreError::Member { dir: self.file.clone(), why };
+        let member = EtcdMember::open(&self.file).map_err(unusable)?;
+        member.check_complete().map_err(unusable)?;
+        self.run_for_database(&member.database())
+    }
+
+    /// Restores a database of etcd that is known to be complete.
+    pub(super) fn run_for_database(&self, path: &Path) -> Result<Summary, RestoreError> {
+        let opened = File::open(path).and_then(|file| SnapshotReader::open(BufReader::new(file)));
+        self.create(opened.map_err(|it| self.invalid(it))?)
+    }
+
+    /// Returns the name of the member that gets the log.
+    fn first(&self) -> &String {
+        self.members.first().map_or(&self.name, |(name, _)| name)
+    }
+
+    fn create(&self, mut snapshot: Snapshot) -> Result<Summary, RestoreError> {
         NewMachine::check_unused(&self.into)?;
         let mut machine = NewMachine::create(&self.into, &self.name)?;
         let survey = Survey::of(&mut snapshot).map_err(|it| self.invalid(it))?;
@@ -86,7 +116,7 @@ impl SnapshotRestore {
         let others = others.map(|(_, address)| address.clone()).collect();
         let restored = RestoredFile::new(RestoreOrigin::of(survey.last, &all), others);
         let cluster = restored.origin.new_cluster();
-        if !is_first {
+        if *self.first() != self.name {
             // Without a log, but so that a restore fails on all members if it fails on one.
             let converted = convert(&mut snapshot, survey, cluster, &mut |_| Ok(()));
             let summary = converted.map_err(|it| self.invalid(it))?;
@@ -125,7 +155,7 @@ impl SnapshotRestore {
 fn open(path: &Path, without_hash: bool) -> io::Result<Snapshot> {
     if path.is_dir() {
         return Err(io::Error::other(
-            "it is a directory; for backups, omit the flags for snapshots",
+            "it is a directory without member/snap/db; for backups, omit the flags for snapshots",
         ));
     }
     let (file, mut start) = (File::open(path)?, Vec::new());

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the etcd that go.mod names, a program with its Go client, and one with its descriptors, unless they are built
-# already. Prints their folder. Exits with status 3 if Go is missing or too old, or cannot fetch the modules.
+# Builds the etcd that go.mod names with its tools, a program with its Go client, and one with its descriptors, unless they
+# are built already. Prints their folder. Exits with status 3 if Go is missing or too old, or cannot fetch the modules.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 module=tests/clients/reference
@@ -22,4 +22,7 @@ if [ ! -x "$place/client" ]; then
   build samples ./samples
   build client ./client
 fi
+for tool in etcdctl etcdutl; do
+  [ -x "$place/$tool" ] || build "$tool" "go.etcd.io/etcd/$tool/v3"
+done
 echo "$place"

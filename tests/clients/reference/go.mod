@@ -1,5 +1,5 @@
-// The etcd whose responses the differential tests expect, and its Go client. build.sh builds both.
-// The suite `drill` also builds etcdctl and etcdutl.
+// The etcd whose responses the differential tests expect, and its Go client. build.sh builds both,
+// and etcdctl and etcdutl.
 module reference
 
 go 1.26.0
