@@ -372,11 +372,11 @@ impl Clients {
     }
 
     /// Authenticates a client by the credentials that it shows, and counts its request. Without valid
-    /// credentials, a health check is admitted too.
+    /// credentials, a request that `is_open` is admitted too.
     pub(super) async fn admit(
         &self,
         shown: Option<&[u8]>,
-        is_health_check: bool,
+        is_open: bool,
         is_counted: bool,
     ) -> Result<Client, NotAdmitted> {
         let (Port { node, rates, .. }, visitor) = (&*self.port, &self.visitor);
@@ -388,7 +388,7 @@ impl Clients {
         }
         let principal = match node.recall(visitor, shown) {
             Some(principal) => principal,
-            None if is_health_check => Principal::Anonymous,
+            None if is_open => Principal::Anonymous,
             // Boxed, because few requests need a full login, and all others would reserve memory for
             // it.
             None => {

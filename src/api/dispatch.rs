@@ -85,9 +85,9 @@ async fn route(
         return response.await.map(Reply::Response);
     }
     let shown = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let is_health_check = is_health_check(path);
-    let is_counted = !is_health_check && path != METRICS;
-    let client = clients.admit(shown, is_health_check, is_counted).await?;
+    let is_open =
+        is_health_check(path) || (path == METRICS && clients.port.node.has_open_metrics());
+    let client = clients.admit(shown, is_open, !is_open && path != METRICS).await?;
     let reply = if clients.is_etcd_port && path == "/version" {
         Ok(Reply::Response(v3::version()))
     } else {

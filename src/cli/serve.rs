@@ -24,7 +24,7 @@ use super::values::{
 use crate::api::{CLIENT_PORT, ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
-use crate::node::JoinPolicy;
+use crate::node::{JoinPolicy, MetricsPolicy};
 use crate::server::{EtcdFeatures, ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::Identity;
@@ -140,6 +140,13 @@ pub(super) struct ServeArgs {
     #[arg(long, value_name = "IP:PORT", verbatim_doc_comment)]
     #[arg(help_heading = "Monitoring")]
     metrics_address: Option<SocketAddr>,
+
+    /// Serve /metrics without a user [default:
+    /// with the flags of etcd, in a new cluster]
+    #[arg(long, value_name = "BOOL", verbatim_doc_comment, value_parser = parse_switch)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = "Monitoring")]
+    open_metrics: Option<bool>,
 
     /// Permanent name of this machine in the
     /// cluster [default: that of the directory;
@@ -360,6 +367,7 @@ impl ServeArgs {
             tls: self.tls.into_options(),
             join: self.join,
             join_policy: JoinPolicy { flag: self.restrict_joins, ..JoinPolicy::default() },
+            metrics_policy: MetricsPolicy { flag: self.open_metrics, is_of_etcd: false },
             may_found: true,
             origin: None,
             role: if self.replica { MemberRole::Replica } else { MemberRole::Voter },

@@ -4,7 +4,7 @@
 //! only `root` add members. A cluster that is created with etcd's flags does the same:
 //!
 //! ```text
-//! sync │ restrictJoins │ member add, for each other founder │ join of the first machine
+//! sync │ restrictJoins │ member add, for each other founder │ … │ join of the first machine
 //! ```
 //!
 //! No other machine can join before the first one, so there is no moment without the restriction. It is
@@ -81,7 +81,7 @@ impl Members {
     }
 
     /// Proposes a command as the leader, unless the log format does not have it yet.
-    async fn propose_if_readable(&self, command: Command) -> Result<(), WriteError> {
+    pub(super) async fn propose_if_readable(&self, command: Command) -> Result<(), WriteError> {
         if command.format() <= self.published.format() {
             self.begin_change(CHANGE_TIMEOUT).await?.propose(command).await?;
         }

@@ -18,6 +18,7 @@
 //! | a member moves to another address | `relocation` |
 //! | a member is removed, and learns of it | `removal` |
 //! | the machines of a new cluster are started together | `founding` |
+//! | a cluster is created with etcd's flags, whose metrics need no user | `open_metrics` |
 //! | this machine starts: it registers its address, and waits for its vote | `register` |
 //! | two processes run on copies of one directory | `duplicates` |
 //! | a machine that may be no member sends a message | `admission` |
@@ -33,6 +34,7 @@ mod duplicates;
 mod founding;
 mod join;
 mod join_policy;
+mod open_metrics;
 pub(crate) mod peer_urls;
 mod reconcile;
 mod register;
@@ -65,6 +67,7 @@ pub use action::MemberError;
 pub use join::JoinError;
 pub(crate) use join::taken_name;
 pub use join_policy::JoinPolicy;
+pub use open_metrics::MetricsPolicy;
 pub use removal::LeaveError;
 pub(crate) use stability::Reconfiguration;
 
@@ -107,6 +110,7 @@ pub(crate) struct Members {
 struct Inner {
     context: MembersContext,
     join_policy: OnceLock<JoinPolicy>,
+    metrics_policy: OnceLock<MetricsPolicy>,
     known_peers: Mutex<KnownPeers>,
     address_checks: Mutex<AddressChecks>,
     registration: Mutex<Registration>,
@@ -147,6 +151,7 @@ impl Members {
         let inner = Inner {
             context,
             join_policy: OnceLock::new(),
+            metrics_policy: OnceLock::new(),
             known_peers: Mutex::default(),
             address_checks: Mutex::default(),
             registration: Mutex::default(),

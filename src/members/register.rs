@@ -82,7 +82,10 @@ impl Members {
                 self.stop_unless_voter();
                 return Ok(());
             }
-            None if machines.iter().next().is_none() => self.restrict_new_cluster().await?,
+            None if machines.iter().next().is_none() => {
+                self.restrict_new_cluster().await?;
+                self.open_metrics_of_new_cluster().await?;
+            }
             Some(known) if known.peer_url != machine.peer_url => {
                 self.yield_to_process_at(known.peer_address()).await;
             }

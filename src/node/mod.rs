@@ -43,7 +43,9 @@ pub use operator::BackUpError;
 pub use reads::Freshness;
 pub use transactions::{RaftStatus, Responder, TxnError, TxnReceipt};
 
-pub use crate::members::{JoinError, JoinPolicy, LeaveError, MemberError, MemberStatus};
+pub use crate::members::{
+    JoinError, JoinPolicy, LeaveError, MemberError, MemberStatus, MetricsPolicy,
+};
 pub use crate::past::{
     CommitStream, CommitsError, Conflict, ConflictReason, Cursor, Diff, Erasable, HistoryQuery,
     Items, KeySelection, NetChange, PastError, PastEvents, PointInTime, Preview, RangeLookup,

@@ -118,9 +118,11 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// If the client is not authenticated.
+    /// If they need a user, and the client is not authenticated.
     pub fn metrics(&self) -> Result<String, Denied> {
-        self.require_user()?;
+        if !self.node.has_open_metrics() {
+            self.require_user()?;
+        }
         Ok(self.node.metrics().text(self.node.readings()))
     }
 

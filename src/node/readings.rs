@@ -6,6 +6,7 @@ use etcd_log::LogId;
 use etcd_projections::Quota;
 
 use super::Node;
+use crate::members::MetricsPolicy;
 use crate::memory::Pool;
 use crate::metrics::{Metrics, Readings};
 use crate::retention::HistoryLimit;
@@ -14,6 +15,21 @@ impl Node {
     /// Returns the counters and histograms of this machine.
     pub fn metrics(&self) -> &Metrics {
         &self.inner.metrics
+    }
+
+    /// Sets who may read the metrics. Call this before the machine registers.
+    pub(crate) fn set_metrics_policy(&self, policy: MetricsPolicy) {
+        self.inner.members.set_metrics_policy(policy);
+    }
+
+    /// Returns whether the metrics need no user.
+    pub(crate) fn has_open_metrics(&self) -> bool {
+        self.inner.members.has_open_metrics()
+    }
+
+    /// Logs who may read the metrics, if etcd's flags decide that.
+    pub(crate) fn log_metrics_access(&self) {
+        self.inner.members.log_metrics_access();
     }
 
     /// Reads the current metrics of this machine.

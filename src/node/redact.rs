@@ -34,6 +34,7 @@ pub(super) fn key_with_previous(command: &Command) -> Option<&KeyPath> {
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
         | Command::RestrictJoins { .. }
+        | Command::OpenMetrics {}
         | Command::TakeOver(_)
         | Command::DeleteDir { .. }
         | Command::Restore(_)

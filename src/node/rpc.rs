@@ -157,8 +157,8 @@ impl Node {
         }
         let is_for_leader = |command: &Command| {
             use Command::{
-                ExtendLeases, Join, Leave, Member, RestrictJoins, ShiftLeases, Skip, Sync,
-                TakeOver, Upgrade,
+                ExtendLeases, Join, Leave, Member, OpenMetrics, RestrictJoins, ShiftLeases, Skip,
+                Sync, TakeOver, Upgrade,
             };
             matches!(
                 command.inner(),
@@ -168,6 +168,7 @@ impl Node {
                     | Leave { .. }
                     | Member { .. }
                     | RestrictJoins { .. }
+                    | OpenMetrics {}
                     | Upgrade { .. }
                     | ExtendLeases { .. }
                     | ShiftLeases(_)

@@ -383,6 +383,7 @@ impl Server {
         .await?;
         node.prepare_joins(options.join_policy, FoundingFile::of(data_dir.path()))
             .map_err(DataDirError::from)?;
+        node.set_metrics_policy(options.metrics_policy);
         security.recycle_connections(&node);
         options.of_etcd.enable(&node);
         startup.reach(Stage::CatchingUp(node.clone()));
@@ -433,6 +434,7 @@ impl Server {
                 node.introduce().await;
                 node.until_in_role().await;
             }
+            node.log_metrics_access();
             recovery.report(wal.reader().archived(), &node);
             if logs_ready_line {
                 script_lines::log_ready(&node);

@@ -11,7 +11,7 @@ use super::error::ServeError;
 use crate::api::{Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
-use crate::node::{AutoCompaction, JoinPolicy, Node};
+use crate::node::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
 use crate::security::{JoinToken, JwtKeys};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
@@ -157,6 +157,8 @@ pub struct Options {
     pub join: Vec<String>,
     /// Which other machines may join.
     pub join_policy: JoinPolicy,
+    /// Who may read the metrics.
+    pub metrics_policy: MetricsPolicy,
     /// Whether a new machine may create a cluster.
     pub may_found: bool,
     /// The origin of the cluster that a restored machine has to join.

@@ -90,8 +90,8 @@
 //! | `erase`, `retain` | see [`Erase`](crate::Erase); `range`, and optionally `seconds` |
 //! | `tested`, `refused` | what an erasure leaves of earlier commands: see `log/src/types/redacted.rs` |
 //!
-//! Format 10 adds `restrictJoins`, with `enabled`. The hash of a password may be followed by a space and a
-//! second hash: see [`SecretHash`](crate::SecretHash).
+//! Format 10 adds `restrictJoins`, with `enabled`, and `openMetrics`. The hash of a password may be followed by a
+//! space and a second hash: see [`SecretHash`](crate::SecretHash).
 //!
 //! Keys are clean paths: one slash before each part, and none at the end. Since format 7 they can be
 //! any text of up to 4096 bytes and 128 slashes. Since format 9, any other key is an object with its

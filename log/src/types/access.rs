@@ -349,6 +349,7 @@ impl TryFrom<Read> for AuthenticatedCommand {
             | Command::ExtendLeases { .. }
             | Command::ShiftLeases(_)
             | Command::RestrictJoins { .. }
+            | Command::OpenMetrics {}
             | Command::TakeOver(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { user, command }),

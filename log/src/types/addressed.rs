@@ -45,6 +45,7 @@ impl TryFrom<Read> for AddressedCommand {
             | Command::ExtendLeases { .. }
             | Command::ShiftLeases(_)
             | Command::RestrictJoins { .. }
+            | Command::OpenMetrics {}
             | Command::TakeOver(_)
             | Command::Join(_) => Err("only machines send this command"),
             _ => Ok(Self { address, command }),

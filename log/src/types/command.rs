@@ -247,6 +247,9 @@ pub enum Command {
         /// Whether it must.
         enabled: bool,
     },
+    /// Records that the cluster is created with the flags of etcd, whose metrics need no user (format 10).
+    /// Each machine decides with its settings whether they do.
+    OpenMetrics {},
 }
 
 /// The fields of [`Command::TestAndSet`].
@@ -346,7 +349,7 @@ impl Command {
             | Self::Retain { .. }
             | Self::Tested(_)
             | Self::Refused {} => LogFormat(9),
-            Self::RestrictJoins { .. } => LogFormat(10),
+            Self::RestrictJoins { .. } | Self::OpenMetrics {} => LogFormat(10),
         }
     }
 

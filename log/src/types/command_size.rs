@@ -86,6 +86,7 @@ impl Command {
             | Self::Alarm { .. }
             | Self::ShiftLeases(_)
             | Self::RestrictJoins { .. }
+            | Self::OpenMetrics {}
             | Self::ExtendLeases { .. } => 0,
             Self::Restore(restore) => restore.sum(size),
             Self::Stage(stage) => {

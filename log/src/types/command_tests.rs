@@ -121,6 +121,7 @@ fn each_command_requires_its_log_format() {
         (r#"{"user":{"name":"a","change":{"add":{}}}}"#, 4),
         (r#"{"role":{"name":"a","change":"add"}}"#, 4),
         (r#"{"restrictJoins":{"enabled":true}}"#, 10),
+        (r#"{"openMetrics":{}}"#, 10),
         (r#"{"user":{"name":"a","change":{"password":"$2a$b"}}}"#, 4),
         (r#"{"user":{"name":"a","change":{"password":"$argon2id$a $2a$b"}}}"#, 10),
         (r#"{"user":{"name":"a","change":{"add":{"password":"$argon2id$a $2a$b"}}}}"#, 10),

@@ -126,6 +126,7 @@ impl Command {
             | Self::ExtendLeases { .. }
             | Self::ShiftLeases(_)
             | Self::RestrictJoins { .. }
+            | Self::OpenMetrics {}
             | Self::Skip {}
             | Self::Alarm { .. }
             | Self::Join(_)

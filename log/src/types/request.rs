@@ -182,6 +182,7 @@ fn said(command: &Command) -> Option<RequestHash> {
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
         | Command::RestrictJoins { .. }
+        | Command::OpenMetrics {}
         | Command::TakeOver(_)
         | Command::From(_)
         | Command::As(_)

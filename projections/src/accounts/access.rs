@@ -170,6 +170,7 @@ impl Access {
             | Command::ExtendLeases { .. }
             | Command::ShiftLeases(_)
             | Command::RestrictJoins { .. }
+            | Command::OpenMetrics {}
             | Command::TakeOver(_)
             | Command::Join(_)
             | Command::Sync { .. }

@@ -6,4 +6,5 @@ pub(crate) mod identity;
 pub(crate) mod joins;
 pub(crate) mod machines;
 pub(crate) mod members;
+pub(crate) mod metrics;
 pub(crate) mod skipped;

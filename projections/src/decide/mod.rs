@@ -26,6 +26,7 @@ use crate::accounts::access::Access;
 use crate::cluster::alarms::decide_alarm;
 use crate::cluster::erasures::decide_retain;
 use crate::cluster::joins::restrict_joins;
+use crate::cluster::metrics::open_metrics;
 use crate::keys::tree::{KeyTree, TreeEntry};
 use crate::model::cluster_value::ClusterValue;
 use crate::model::event::{TreeChange, deadline};
@@ -143,6 +144,7 @@ pub(crate) fn decide<'c>(
         Command::Leave { name } => leave(tree, name)?,
         Command::Member { node, change } => Change(change_member(tree, *node, change)?),
         Command::RestrictJoins { enabled } => Change(restrict_joins(tree, *enabled)?),
+        Command::OpenMetrics {} => Change(open_metrics(tree)),
         _ => unknown_variant(command),
     })
 }

@@ -19,6 +19,7 @@
 //! │  ├─ node1            the machine `node1`
 //! │  └─ node2
 //! ├─ members/a4          what an operator has set for the member `a4`
+//! ├─ metrics             exists if the cluster was created with metrics that need no user
 //! ├─ quotas/%2Fapp       the quota of the subtree `/app`
 //! ├─ retention/c0        how long the replaced values of a range are kept
 //! ├─ shifted             the time up to which the leases are shifted
@@ -194,6 +195,11 @@ pub(crate) fn alarms_key() -> KeyPath {
 /// Returns the key that exists while joins are restricted.
 pub(crate) fn joins_key() -> KeyPath {
     system_key().child("joins")
+}
+
+/// Returns the key that exists in a cluster that was created with open metrics.
+pub(crate) fn metrics_key() -> KeyPath {
+    system_key().child("metrics")
 }
 
 /// Returns the directory with the erasures.

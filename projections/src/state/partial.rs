@@ -282,6 +282,7 @@ fn keys_of_command(
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
         | Command::RestrictJoins { .. }
+        | Command::OpenMetrics {}
         | Command::Stage(_)
         | Command::Sync { .. }
         | Command::Upgrade { .. }

@@ -70,6 +70,7 @@ impl EtcdArgs {
         options.of_etcd.hashes_for_etcd = self.has_network();
         options.of_etcd.awaits_authentication = self.root_password;
         options.of_etcd.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
+        options.metrics_policy.is_of_etcd = self.has_network();
         self.apply_to_joins(options);
         // Before the URLs, whose schemes must agree with it.
         self.tls.apply(&mut options.tls, self.network.initial_cluster.is_some())?;

@@ -90,6 +90,7 @@ fn touches(command: &Command, key: &KeyPath) -> bool {
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
         | Command::RestrictJoins { .. }
+        | Command::OpenMetrics {}
         | Command::Join(_)
         | Command::Member { .. }
         | Command::Leave { .. } => false,

@@ -42,9 +42,10 @@ pub enum Action {
     Retain,
     Refused,
     RestrictJoins,
+    OpenMetrics,
 }
 
-const NAMES: [(Action, &str); 32] = [
+const NAMES: [(Action, &str); 33] = [
     (Action::Set, "set"),
     (Action::Create, "create"),
     (Action::TestAndSet, "testAndSet"),
@@ -77,6 +78,7 @@ const NAMES: [(Action, &str); 32] = [
     (Action::Retain, "retain"),
     (Action::Refused, "refused"),
     (Action::RestrictJoins, "restrictJoins"),
+    (Action::OpenMetrics, "openMetrics"),
 ];
 
 impl Action {
@@ -108,6 +110,7 @@ impl Action {
             Command::Leave { .. } => Self::Leave,
             Command::Member { .. } => Self::Member,
             Command::RestrictJoins { .. } => Self::RestrictJoins,
+            Command::OpenMetrics {} => Self::OpenMetrics,
             Command::Upgrade { .. } => Self::Upgrade,
             Command::User { .. } => Self::User,
             Command::Role { .. } => Self::Role,

@@ -318,6 +318,7 @@ fn key_of_command(command: &Command) -> Option<KeyPath> {
         | Command::ExtendLeases { .. }
         | Command::ShiftLeases(_)
         | Command::RestrictJoins { .. }
+        | Command::OpenMetrics {}
         | Command::TakeOver(_)
         | Command::Alarm { .. }
         | Command::Retain { .. }

@@ -150,6 +150,7 @@ impl fmt::Display for CommandText<'_> {
             }
             Command::Leave { name } => write!(f, "leave {}", Printable(name)),
             Command::RestrictJoins { enabled } => write!(f, "restrict joins: {enabled}"),
+            Command::OpenMetrics {} => f.write_str("open metrics"),
             Command::Member { node, change } => MemberText(*node, change).fmt(f),
             Command::By(AuthenticatedCommand { user, command }) => {
                 write!(f, "{}, by {user}", CommandText(command))
