@@ -189,6 +189,8 @@ pub struct ClientPort {
     pub watch_progress_interval: Duration,
     /// Whether the web page is served.
     pub has_page: bool,
+    /// Whether the JSON gateway of etcd v3 is served.
+    pub has_gateway: bool,
     /// The use of `X-Request-Id` in writes.
     pub request_id_use: RequestIdUse,
     /// Whether clients on other hosts are refused while authentication is disabled.
@@ -205,6 +207,7 @@ impl Default for ClientPort {
             slow: Duration::MAX,
             watch_progress_interval: Duration::from_mins(10),
             has_page: false,
+            has_gateway: true,
             request_id_use: RequestIdUse::default(),
             awaits_authentication: false,
         }
@@ -381,7 +384,7 @@ impl Clients {
     ) -> Result<Client, NotAdmitted> {
         let (Port { node, rates, .. }, visitor) = (&*self.port, &self.visitor);
         if visitor.awaits_authentication
-            && !is_health_check
+            && !is_open
             && !node.current().state.access().is_enabled()
         {
             return Err(NotAdmitted::OtherHost);

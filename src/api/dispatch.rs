@@ -80,7 +80,7 @@ async fn route(
     if has_page && let Some(response) = page::respond(request) {
         return Ok(Reply::Response(response));
     }
-    if let Some(method) = v3::gateway_method(path) {
+    if let Some(method) = v3::gateway_method(path).filter(|_| clients.port.config.has_gateway) {
         let response = Box::pin(call_gateway(clients, method, request, &mut framing.entry));
         return response.await.map(Reply::Response);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_projections::Access;
 
 use super::handle::{Inner, Node};
-use crate::security::{JwtKeys, LoginError, Principal};
+use crate::security::{LoginError, LoginSettings, Principal};
 
 /// How long to wait for users that other machines know, if this one does not know the credentials.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,14 +30,9 @@ impl Visitor {
 }
 
 impl Node {
-    /// Accepts JSON Web Tokens. Call this before the machine serves clients.
-    pub(crate) fn use_jwt(&self, keys: JwtKeys) {
-        self.inner.logins.use_jwt(keys);
-    }
-
-    /// Gives new passwords a hash that etcd verifies, too. Call this before the machine serves clients.
-    pub(crate) fn hash_for_etcd(&self) {
-        self.inner.logins.hash_for_etcd();
+    /// Applies the settings for logins. Call this before the machine serves clients.
+    pub(crate) fn configure_logins(&self, settings: LoginSettings) {
+        self.inner.logins.configure(settings);
     }
 
     /// Returns the principal of a request if that is possible without waiting.

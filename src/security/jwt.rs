@@ -17,12 +17,17 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+use super::jwt_keys::{key_pair, public_key};
 use super::password::hexadecimal;
 use super::principal::{Principal, Proof};
+use crate::util::go_syntax;
 use crate::util::point_in_time::span_of;
 
 /// The default lifetime of a token.
 const LIFE: Duration = Duration::from_mins(5);
+
+const SIGN_METHODS: &str =
+    "a sign-method: RS, PS or HS with 256, 384 or 512, ES256, ES384 or EdDSA";
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -42,21 +47,15 @@ pub enum InvalidJwtOptions {
     /// An option is missing, or has an invalid value.
     #[error("expected {0}")]
     Expected(&'static str),
-    /// There is no such option.
-    #[error("unknown option {0}")]
-    Unknown(String),
     /// A file cannot be read.
     #[error("cannot read {0}: {1}")]
     File(String, std::io::Error),
     /// A file has no key for the method.
-    #[error("a file has no key in PEM for this sign-method, or the two keys are no pair")]
-    Key,
-}
-
-impl From<jsonwebtoken::errors::Error> for InvalidJwtOptions {
-    fn from(_: jsonwebtoken::errors::Error) -> Self {
-        Self::Key
-    }
+    #[error("{0} has no unencrypted key in PEM for this sign-method; RSA needs 2048 to 4096 bits")]
+    Key(&'static str),
+    /// The two keys are no pair.
+    #[error("pub-key is not the public key of priv-key")]
+    NoPair,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -74,53 +73,46 @@ struct Claims {
 }
 
 impl JwtKeys {
-    /// Reads the keys of options such as `pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m`.
+    /// Reads the keys of a value such as `jwt,priv-key=FILE,sign-method=RS256,ttl=10m`; `None` for `simple`.
+    /// As in etcd, an unknown option is only logged, and an empty one is absent.
     ///
     /// # Errors
     ///
     /// If an option or a file is missing or invalid.
-    pub fn open(options: &str) -> Result<Self, InvalidJwtOptions> {
-        use Algorithm::{ES256, ES384, EdDSA, HS256, HS384, HS512};
-        use InvalidJwtOptions::{Expected, File, Unknown};
-        let options: Option<BTreeMap<_, _>> =
-            options.split(',').map(|it| it.split_once('=')).collect();
+    pub fn open(text: &str) -> Result<Option<Self>, InvalidJwtOptions> {
+        use InvalidJwtOptions::{Expected, File};
+        let mut items = text.split(',');
+        let kind = items.next().unwrap_or_default();
+        let options: Option<BTreeMap<_, _>> = items.map(|it| it.split_once('=')).collect();
         let mut options = options.ok_or(Expected("options of the form name=value"))?;
+        match kind {
+            "" | "simple" => return Ok(None),
+            "jwt" => options.retain(|_, value| !value.is_empty()),
+            _ => return Err(Expected("simple, or jwt with its options")),
+        }
         let algorithm = options.remove("sign-method").and_then(|it| it.parse().ok());
-        let algorithm = algorithm.ok_or(Expected("a sign-method such as RS256, ES256 or HS256"))?;
-        let life =
-            options.remove("ttl").map_or(Some(LIFE), |it| span_of(it).map(Duration::from_nanos));
+        let algorithm = algorithm.ok_or(Expected(SIGN_METHODS))?;
+        let life = options.remove("ttl").map_or(Some(LIFE), lifetime);
         let life = life.filter(|it| !it.is_zero()).ok_or(Expected("a ttl such as 10m"))?;
         let read = |path: &str| std::fs::read(path).map_err(|error| File(path.to_owned(), error));
-        let public = options.remove("pub-key").map(read).transpose()?.ok_or(Expected("a pub-key"));
+        let public = options.remove("pub-key").map(read).transpose()?;
         let private = options.remove("priv-key").map(read).transpose()?;
-        if let Some((name, _)) = options.pop_first() {
-            return Err(Unknown(name.to_owned()));
+        for name in options.keys() {
+            tracing::warn!("ignoring unknown option {name} of --auth-token");
         }
-        let private = private.as_deref();
-        let (verifying, signing) = match algorithm {
-            HS256 | HS384 | HS512 => {
-                let secret = private.filter(|it| !it.is_empty()).ok_or(Expected("a priv-key"))?;
-                (DecodingKey::from_secret(secret), Some(Ok(EncodingKey::from_secret(secret))))
-            }
-            ES256 | ES384 => {
-                (DecodingKey::from_ec_pem(&public?)?, private.map(EncodingKey::from_ec_pem))
-            }
-            EdDSA => (DecodingKey::from_ed_pem(&public?)?, private.map(EncodingKey::from_ed_pem)),
-            _ => (DecodingKey::from_rsa_pem(&public?)?, private.map(EncodingKey::from_rsa_pem)),
-        };
-        let keys = Self { algorithm, verifying, signing: signing.transpose()?, life };
-        if let Some(key) = &keys.signing {
-            let claims = Claims {
-                username: UserName::root(),
-                nbf: None,
-                exp: 0,
-                revision: 0,
-                password: None,
-            };
-            let token = jsonwebtoken::encode(&Header::new(algorithm), &claims, key)?;
-            keys.claims(&token).ok_or(InvalidJwtOptions::Key)?;
-        }
-        Ok(keys)
+        let (signing, verifying) = keys(algorithm, private.as_deref(), public.as_deref())?;
+        let keys = Self { algorithm, verifying, signing, life };
+        keys.are_a_pair().then_some(Some(keys)).ok_or(InvalidJwtOptions::NoPair)
+    }
+
+    /// Returns whether this machine accepts the tokens that it issues, if it issues any.
+    fn are_a_pair(&self) -> bool {
+        let claims =
+            Claims { username: UserName::root(), nbf: None, exp: 0, revision: 0, password: None };
+        self.signing.as_ref().is_none_or(|key| {
+            let token = jsonwebtoken::encode(&Header::new(self.algorithm), &claims, key);
+            token.is_ok_and(|token| self.claims(&token).is_some())
+        })
     }
 
     /// Returns a token for a user with a password; `None` without a private key.
@@ -159,6 +151,29 @@ impl JwtKeys {
     }
 }
 
+/// Returns the keys for signing and for verifying, from the contents of their files.
+fn keys(
+    algorithm: Algorithm,
+    private: Option<&[u8]>,
+    public: Option<&[u8]>,
+) -> Result<(Option<EncodingKey>, DecodingKey), InvalidJwtOptions> {
+    use InvalidJwtOptions::{Expected, Key};
+    let [private, public] = [private, public].map(|file| file.filter(|it| !it.is_empty()));
+    if matches!(algorithm, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {
+        let secret = private.ok_or(Expected("a priv-key"))?;
+        return Ok((Some(EncodingKey::from_secret(secret)), DecodingKey::from_secret(secret)));
+    }
+    let pair = private.map(|pem| key_pair(algorithm, pem).ok_or(Key("priv-key"))).transpose()?;
+    let given = public.map(|pem| public_key(algorithm, pem).ok_or(Key("pub-key"))).transpose()?;
+    let (signing, derived) = pair.unzip();
+    Ok((signing, given.or(derived).ok_or(Expected("a priv-key or a pub-key"))?))
+}
+
+/// Parses a duration of Go, or one with days or weeks.
+fn lifetime(text: &str) -> Option<Duration> {
+    go_syntax::duration(text).or_else(|| span_of(text).map(Duration::from_nanos))
+}
+
 /// Identifies a hash. Without its salt, this tells nothing about the password.
 fn fingerprint(hash: &SecretHash) -> String {
     hexadecimal(&digest(&SHA256, hash.as_str().as_bytes()).as_ref()[..8])
@@ -193,9 +208,9 @@ mod tests {
         std::fs::write(dir.path().join("public"), public.public_key_pem()).unwrap();
         std::fs::write(dir.path().join("private"), private.serialize_pem()).unwrap();
         let dir = dir.path().display();
-        JwtKeys::open(&format!(
-            "pub-key={dir}/public,priv-key={dir}/private,sign-method=ES256,ttl=3s"
-        ))
+        let text =
+            format!("jwt,pub-key={dir}/public,priv-key={dir}/private,sign-method=ES256,ttl=3s");
+        JwtKeys::open(&text).map(Option::unwrap)
     }
 
     #[test]
@@ -212,7 +227,7 @@ mod tests {
         let changed = root_with("another");
         assert_eq!(verify(&keys, &changed, 0), None);
         assert_eq!(verify(&open(&other, &other).unwrap(), &access, 0), None);
-        assert!(matches!(open(&pair, &other), Err(InvalidJwtOptions::Key)));
+        assert!(matches!(open(&pair, &other), Err(InvalidJwtOptions::NoPair)));
     }
 
     #[test]

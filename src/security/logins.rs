@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,10 +11,12 @@ use etcd_projections::{Access, unknown_variant};
 use super::credentials::{Credentials, is_password};
 use super::jwt::JwtKeys;
 use super::login_throttle::LoginThrottle;
-use super::password::{Busy, add_bcrypt, hash_password, verify_password, verify_token};
+use super::password::{
+    BCRYPT_COST, Busy, add_bcrypt, bcrypt_cost, hash_password, verify_password, verify_token,
+};
 use super::principal::{Principal, Proof};
 use super::session_token;
-use super::verified_passwords::VerifiedPasswords;
+use super::verified_passwords::{PASSWORD_LIFE, VerifiedPasswords};
 use crate::util::rate_limit::RateLimit;
 
 /// The login state of a machine. Clones share it.
@@ -26,11 +27,22 @@ pub struct Logins(Arc<Inner>);
 struct Inner {
     verified: VerifiedPasswords,
     login_throttle: LoginThrottle,
-    jwt: OnceLock<JwtKeys>,
-    /// Whether new passwords get a hash that etcd verifies, too.
-    hashes_for_etcd: AtomicBool,
+    settings: OnceLock<LoginSettings>,
     /// Limits the log lines about refused credentials.
     warnings: RateLimit,
+}
+
+/// What the flags of etcd say about logins.
+#[derive(Clone, Debug, Default)]
+pub struct LoginSettings {
+    /// The keys of JSON Web Tokens, if clients may use them.
+    pub jwt: Option<JwtKeys>,
+    /// The lifetime of session tokens, in seconds; 0 for the default.
+    pub session_seconds: u64,
+    /// Whether new passwords get a hash that etcd verifies, too.
+    pub hashes_for_etcd: bool,
+    /// The cost of that hash; `None` for the default.
+    pub bcrypt_cost: Option<u64>,
 }
 
 /// Why authentication failed.
@@ -64,19 +76,32 @@ impl Logins {
         }
     }
 
-    /// Accepts JSON Web Tokens from now on, and issues them if the keys can. Only the first call counts.
-    pub(crate) fn use_jwt(&self, keys: JwtKeys) {
-        self.0.jwt.get_or_init(|| keys);
+    /// Applies settings from now on. Only the first call counts.
+    pub(crate) fn configure(&self, settings: LoginSettings) {
+        if let Some(set) = settings.bcrypt_cost {
+            let cost = bcrypt_cost(Some(set));
+            if u64::from(cost) != set {
+                tracing::warn!("ignoring --bcrypt-cost {set}: it must be from 4 to 31");
+            } else if cost < BCRYPT_COST {
+                tracing::warn!(
+                    "--bcrypt-cost {cost} makes stolen hashes of passwords easier to crack"
+                );
+            }
+        }
+        self.0.settings.get_or_init(|| settings);
     }
 
-    /// Gives new passwords a hash that etcd verifies, too.
-    pub(crate) fn hash_for_etcd(&self) {
-        self.0.hashes_for_etcd.store(true, Ordering::Relaxed);
+    fn jwt(&self) -> Option<&JwtKeys> {
+        self.0.settings.get()?.jwt.as_ref()
+    }
+
+    fn session_life(&self) -> Duration {
+        session_token::life(self.0.settings.get().map_or(0, |it| it.session_seconds))
     }
 
     /// Returns whether new passwords are meant to work in etcd.
     pub(crate) fn hashes_for_etcd(&self) -> bool {
-        self.0.hashes_for_etcd.load(Ordering::Relaxed)
+        self.0.settings.get().is_some_and(|settings| settings.hashes_for_etcd)
     }
 
     /// Hashes a new password, for a log of this format.
@@ -87,7 +112,8 @@ impl Logins {
     ) -> Result<SecretHash, LoginError> {
         let hash = hash_password(password.clone()).await?;
         if self.hashes_for_etcd() && format >= SecretHash::SECOND_HASH_FORMAT {
-            return Ok(add_bcrypt(hash, password).await?);
+            let cost = bcrypt_cost(self.0.settings.get().and_then(|it| it.bcrypt_cost));
+            return Ok(add_bcrypt(hash, password, cost).await?);
         }
         Ok(hash)
     }
@@ -101,8 +127,8 @@ impl Logins {
     ) -> Option<String> {
         let Principal::User(user) = principal else { return None };
         let (name, Proof::Password(hash)) = &**user else { return None };
-        let jwt = self.0.jwt.get().and_then(|keys| keys.issue((name, hash), access, now));
-        jwt.or_else(|| session_token::issue_session_token(principal, now))
+        let jwt = self.jwt().and_then(|keys| keys.issue((name, hash), access, now));
+        jwt.or_else(|| session_token::issue_session_token(principal, now, self.session_life()))
     }
 
     /// Returns the user of a request with a valid session token, or JSON Web Token.
@@ -114,10 +140,13 @@ impl Logins {
     ) -> Option<Principal> {
         let Some(token) = session_token::in_header(shown) else {
             let token = str::from_utf8(shown.strip_prefix(b"Bearer ")?).ok()?;
-            return self.0.jwt.get()?.verify(token, access, now());
+            return self.jwt()?.verify(token, access, now());
         };
-        let verified = &self.0.verified;
-        let first_use = || Some(verified.note(shown, session_token::verify(token, access, now())?));
+        let (verified, life) = (&self.0.verified, self.session_life());
+        let first_use = || {
+            let principal = session_token::verify(token, access, now(), life)?;
+            Some(verified.note(shown, principal, life))
+        };
         verified.find(access, shown).or_else(first_use)
     }
 
@@ -155,7 +184,7 @@ impl Logins {
             return Err(LoginError::Wrong);
         };
         attempt.record_success();
-        Ok(verified.note(shown, Principal::user(name, Proof::Password(hash))))
+        Ok(verified.note(shown, Principal::user(name, Proof::Password(hash)), PASSWORD_LIFE))
     }
 
     /// Returns whether refused credentials may be logged now, and records it.

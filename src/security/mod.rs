@@ -14,6 +14,7 @@
 mod credentials;
 mod join_token;
 mod jwt;
+mod jwt_keys;
 mod login_throttle;
 mod logins;
 mod password;
@@ -24,6 +25,6 @@ mod verified_passwords;
 pub use credentials::Credentials;
 pub use join_token::{InvalidJoinToken, JoinToken};
 pub use jwt::{InvalidJwtOptions, JwtKeys};
-pub use logins::{LoginError, Logins, is_valid_join_token};
+pub use logins::{LoginError, LoginSettings, Logins, is_valid_join_token};
 pub use password::{PASSWORD_BYTES, generate_token, hash_password};
 pub use principal::{Principal, Proof};

@@ -35,8 +35,8 @@ const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyBpdC4uLg$
 /// physical memory. Allocators return blocks of this size to the system, but keep smaller ones.
 const MEMORY: usize = 40 << 10;
 
-/// The cost of bcrypt, as in etcd.
-const BCRYPT_COST: u32 = 10;
+/// The default cost of bcrypt, as in etcd.
+pub(super) const BCRYPT_COST: u32 = 10;
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -135,10 +135,20 @@ pub async fn hash_password(password: String) -> Result<SecretHash, Busy> {
     .await
 }
 
+/// Returns the cost of bcrypt for a setting. As in etcd, an invalid one stands for the default.
+pub(super) fn bcrypt_cost(set: Option<u64>) -> u32 {
+    let cost = set.and_then(|cost| u32::try_from(cost).ok());
+    cost.filter(|cost| (4..=31).contains(cost)).unwrap_or(BCRYPT_COST)
+}
+
 /// Adds the hash that etcd verifies. As there, only the first 72 bytes of the password count for it.
-pub(super) async fn add_bcrypt(hash: SecretHash, password: String) -> Result<SecretHash, Busy> {
+pub(super) async fn add_bcrypt(
+    hash: SecretHash,
+    password: String,
+    cost: u32,
+) -> Result<SecretHash, Busy> {
     run_hashing(move || {
-        let second = bcrypt::hash(password, BCRYPT_COST);
+        let second = bcrypt::hash(password, cost);
         hash.with_bcrypt(&second.expect("the cost is valid, and the system provides randomness"))
     })
     .await

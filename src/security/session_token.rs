@@ -8,6 +8,8 @@
 //! Nothing is stored for a token. So it needs no write, is valid on every machine, and ends when the
 //! password changes.
 
+use std::time::Duration;
+
 use etcd_log::{LogTime, SecretHash, UserName};
 use etcd_projections::Access;
 use ring::hmac;
@@ -16,21 +18,34 @@ use subtle::ConstantTimeEq as _;
 use super::password::hexadecimal;
 use super::principal::{Principal, Proof};
 
-/// The lifetime in seconds, as in etcd. A machine extends it with each use (`verified_passwords`).
-const LIFE: u64 = 300;
+/// The default lifetime, as in etcd. A machine extends it with each use (`verified_passwords`).
+const LIFE: Duration = Duration::from_mins(5);
 
-/// Ends are rounded up to a minute, in nanoseconds. So a user has few different tokens for a machine to
-/// remember, however often it authenticates.
-const ROUNDING: u64 = 60_000_000_000;
+/// The longest lifetime: about ten years, so that no time overflows.
+const MAX_LIFE: Duration = Duration::from_hours(10 * 365 * 24);
+
+/// Ends are rounded up to a fifth of the lifetime: this many nanoseconds for each of its seconds. So a user
+/// has few different tokens for a machine to remember, however often it authenticates.
+const ROUNDING: u64 = 200_000_000;
 
 /// Separates the parts. No name and no other token contains it.
 const SEPARATOR: char = '~';
 
+/// Returns the lifetime for a setting in seconds, in which 0 stands for the default.
+pub(super) fn life(seconds: u64) -> Duration {
+    if seconds == 0 { LIFE } else { Duration::from_secs(seconds).min(MAX_LIFE) }
+}
+
 /// Returns a token for a principal; `None` unless it was authenticated by a password.
-pub(super) fn issue_session_token(principal: &Principal, now: LogTime) -> Option<String> {
+pub(super) fn issue_session_token(
+    principal: &Principal,
+    now: LogTime,
+    life: Duration,
+) -> Option<String> {
     let Principal::User(user) = principal else { return None };
     let (name, Proof::Password(hash)) = &**user else { return None };
-    Some(signed(name, LogTime(now.plus_seconds(LIFE).0.next_multiple_of(ROUNDING)), hash))
+    let end = now.plus_seconds(life.as_secs()).0.next_multiple_of(life.as_secs() * ROUNDING);
+    Some(signed(name, LogTime(end), hash))
 }
 
 /// Returns the session token in an `Authorization` header, if it has one.
@@ -40,7 +55,12 @@ pub(super) fn in_header(field: &[u8]) -> Option<&str> {
 }
 
 /// Returns the user of a valid token.
-pub(super) fn verify(token: &str, access: &Access, now: LogTime) -> Option<Principal> {
+pub(super) fn verify(
+    token: &str,
+    access: &Access,
+    now: LogTime,
+    life: Duration,
+) -> Option<Principal> {
     let mut parts = token.split(SEPARATOR);
     let name: UserName = parts.next()?.parse().ok()?;
     let end = LogTime(parts.next()?.parse().ok()?);
@@ -48,7 +68,7 @@ pub(super) fn verify(token: &str, access: &Access, now: LogTime) -> Option<Princ
     let hash = access.user(name.as_str())?.password.as_ref().filter(|hash| !hash.is_locked())?;
     let is_authentic = bool::from(signed(&name, end, hash).as_bytes().ct_eq(token.as_bytes()));
     // A machine whose clock is far ahead must not issue tokens that last.
-    let is_current = now < end && end < now.plus_seconds(3 * LIFE);
+    let is_current = now < end && end < now.plus_seconds(3 * life.max(LIFE).as_secs());
     (is_authentic && is_current).then(|| Principal::user(name, Proof::Session(hash.clone())))
 }
 
@@ -75,23 +95,39 @@ mod tests {
             vec![Command::User { name: UserName::root(), change }],
         ));
         let root = Principal::user(UserName::root(), Proof::Password(hash));
-        (state.access().clone(), issue_session_token(&root, LogTime(0)).unwrap())
+        (state.access().clone(), issue_session_token(&root, LogTime(0), LIFE).unwrap())
     }
 
     #[test]
     fn token_ends_with_its_time_and_with_the_password() {
         let (access, token) = root_with("hash");
-        let user = verify(&token, &access, LogTime(0).plus_seconds(LIFE - 1)).unwrap();
+        let user = verify(&token, &access, LogTime(0).plus_seconds(299), LIFE).unwrap();
         assert_eq!(user.name(&access), Some(UserName::root()));
-        assert_eq!(issue_session_token(&user, LogTime(0)), None, "a token gives no further one");
-        assert_eq!(verify(&token, &access, LogTime(0).plus_seconds(LIFE)), None);
-        assert_eq!(verify(&token, &root_with("another").0, LogTime(0)), None);
+        assert_eq!(
+            issue_session_token(&user, LogTime(0), LIFE),
+            None,
+            "a token gives no further one"
+        );
+        assert_eq!(verify(&token, &access, LogTime(0).plus_seconds(300), LIFE), None);
+        assert_eq!(verify(&token, &root_with("another").0, LogTime(0), LIFE), None);
+    }
+
+    #[test]
+    fn token_has_any_lifetime() {
+        let (access, _) = root_with("hash");
+        let root = Principal::user(UserName::root(), Proof::Password("hash".to_owned().into()));
+        for life in [1, 86_400, u64::MAX].map(life) {
+            let (now, seconds) = (LogTime(1_800_000_000_123_456_789), life.as_secs());
+            let token = issue_session_token(&root, now, life).unwrap();
+            let is_valid = |after| verify(&token, &access, now.plus_seconds(after), life).is_some();
+            assert!(is_valid(0) && is_valid(seconds) && !is_valid(seconds + seconds.div_ceil(5)));
+        }
     }
 
     #[test]
     fn locked_hash_signs_no_token() {
         let (access, token) = root_with(SecretHash::LOCKED);
-        assert_eq!(verify(&token, &access, LogTime(0)), None);
+        assert_eq!(verify(&token, &access, LogTime(0), LIFE), None);
     }
 
     #[test]
@@ -99,7 +135,7 @@ mod tests {
         let (access, token) = root_with("hash");
         let valid = format!("Bearer {token}");
         fuzz(&[&valid], &["~", "root", "0", "+", " "], |field| {
-            let user = in_header(field).and_then(|token| verify(token, &access, LogTime(0)));
+            let user = in_header(field).and_then(|token| verify(token, &access, LogTime(0), LIFE));
             assert_eq!(user.is_some(), field == valid.as_bytes());
         });
     }

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::principal::Principal;
 
-/// How long an entry is kept after its last use.
-const LIFE: Duration = Duration::from_mins(5);
+/// How long a password is kept after its last use.
+pub(super) const PASSWORD_LIFE: Duration = Duration::from_mins(5);
 
 /// The maximum number of entries.
 const MAX_ENTRIES: usize = 10_000;
@@ -30,6 +30,8 @@ pub(super) struct VerifiedPasswords {
 
 struct Known {
     principal: Principal,
+    /// How long it is kept after each use.
+    life: Duration,
     until: Instant,
 }
 
@@ -49,12 +51,12 @@ impl VerifiedPasswords {
             (self.known.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
         let found = known.get_mut(&code).filter(|known| known.until > now)?;
         found.principal.name(access)?;
-        found.until = now + LIFE;
+        found.until = now + found.life;
         Some(found.principal.clone())
     }
 
-    /// Adds a verified password or session token.
-    pub(super) fn note(&self, shown: &[u8], principal: Principal) -> Principal {
+    /// Adds a verified password or session token, until it has not been used for `life`.
+    pub(super) fn note(&self, shown: &[u8], principal: Principal, life: Duration) -> Principal {
         let (code, now) = (self.code(shown), Instant::now());
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= MAX_ENTRIES {
@@ -64,7 +66,7 @@ impl VerifiedPasswords {
             // Each removed entry costs one more hash of 20 ms.
             known.clear();
         }
-        known.insert(code, Known { principal: principal.clone(), until: now + LIFE });
+        known.insert(code, Known { principal: principal.clone(), life, until: now + life });
         principal
     }
 

@@ -83,6 +83,7 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
         slow,
         watch_progress_interval,
         has_page,
+        has_gateway: !options.of_etcd.disables_gateway,
         request_id_use,
         awaits_authentication: options.of_etcd.awaits_authentication,
     }

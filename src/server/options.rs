@@ -12,7 +12,7 @@ use crate::api::{Limits, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
 use crate::node::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
-use crate::security::{JoinToken, JwtKeys};
+use crate::security::{JoinToken, LoginSettings};
 use crate::storage::checkpoint::CheckpointDistance;
 use crate::storage::data_dir::{DataDir, Identity};
 use crate::storage::disk_space::Reserve;
@@ -85,29 +85,24 @@ impl TlsOptions {
 /// The features that only settings of etcd enable.
 #[derive(Clone, Debug, Default)]
 pub struct EtcdFeatures {
-    /// The keys of JSON Web Tokens, if clients may use them.
-    pub jwt: Option<JwtKeys>,
+    /// The tokens of clients, and the hashes of their passwords.
+    pub logins: LoginSettings,
     /// Which revisions remain readable for clients of etcd v3; `None` for all.
     pub auto_compaction: Option<AutoCompaction>,
     /// Whether clients of etcd v3 can change the members only after those have responded for a while.
     pub requires_stable_members: bool,
-    /// Whether new passwords get a hash that etcd verifies, too.
-    pub hashes_for_etcd: bool,
     /// Whether clients on other hosts are refused while authentication is disabled.
     pub awaits_authentication: bool,
+    /// Whether the client ports do not serve the JSON gateway.
+    pub disables_gateway: bool,
 }
 
 impl EtcdFeatures {
     /// Enables them on a machine that does not serve clients yet.
     pub(super) fn enable(self, node: &Node) {
-        if let Some(keys) = self.jwt {
-            node.use_jwt(keys);
-        }
+        node.configure_logins(self.logins);
         if let Some(policy) = self.auto_compaction {
             task::spawn(node.clone().compact_regularly(policy));
-        }
-        if self.hashes_for_etcd {
-            node.hash_for_etcd();
         }
         if self.awaits_authentication {
             tracing::warn!(

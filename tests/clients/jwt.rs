@@ -1,11 +1,16 @@
-//! JSON Web Tokens of another issuer.
+//! The settings for the tokens of `Authenticate`, and JSON Web Tokens of another issuer.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use jsonwebtoken::{EncodingKey, Header, encode, get_current_timestamp};
+use std::process::Command;
+use std::time::Duration;
+
+use jsonwebtoken::{EncodingKey, Header, decode_header, encode, get_current_timestamp};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes};
-use crate::support::{Credentials, Server};
+use crate::support::require::{OPENSSL, require};
+use crate::support::{Credentials, Server, etcd, eventually};
 
 #[test]
 fn token_is_refused_before_its_start() {
@@ -23,4 +28,75 @@ fn token_is_refused_before_its_start() {
     };
     assert_eq!(status_from(get_current_timestamp() + 50), 401);
     assert_eq!(status_from(get_current_timestamp() - 1), 200);
+}
+
+/// Starts a machine with authentication, in a directory with key files.
+fn start_with_auth(dir: &TempDir, flag: &str) -> (Server, Caller) {
+    let data = TempDir::new_in(dir).unwrap().keep();
+    let mut command = etcd(&["-c", "0", "-s", "0", "-d", data.to_str().unwrap(), flag]);
+    let server = Server::start_command(command.current_dir(dir));
+    let [root, _] = Caller::of(&server.url).enable_auth();
+    (server, root)
+}
+
+fn openssl(dir: &TempDir, line: &str) {
+    let output = Command::new("openssl").args(line.split(' ')).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Bitnami's chart gives only the private key, and etcd's own tests a certificate as the public one.
+#[test]
+fn keys_are_read_as_openssl_writes_them() {
+    let Some(()) = require(&OPENSSL) else { return };
+    let dir = TempDir::new().unwrap();
+    for line in [
+        "genrsa -out rsa8 2048",
+        "rsa -in rsa8 -traditional -out rsa1",
+        "req -x509 -key rsa8 -subj /CN=a -out certificate",
+        "ecparam -genkey -name prime256v1 -out p256",
+        "ecparam -genkey -name secp384r1 -noout -out p384",
+        "pkey -in p256 -out p256-8",
+        "genpkey -algorithm ed25519 -out ed",
+    ] {
+        openssl(&dir, line);
+    }
+    for (method, options) in [
+        ("RS256", "priv-key=rsa1,ttl=10m"),
+        ("PS512", "priv-key=rsa8,pub-key=,unknown=1"),
+        ("RS384", "priv-key=rsa1,pub-key=certificate,ttl=1.5h"),
+        ("ES256", "priv-key=p256"),
+        ("ES256", "priv-key=p256-8"),
+        ("ES384", "priv-key=p384"),
+        ("EdDSA", "priv-key=ed"),
+    ] {
+        let flag = format!("--auth-token=jwt,sign-method={method},{options}");
+        let (server, root) = start_with_auth(&dir, &flag);
+        root.put("a", "1");
+        let login = json!({"name": "root", "password": "secret"});
+        let token = root.succeed("auth/authenticate", &login)["token"].take();
+        assert_eq!(decode_header(token.as_str().unwrap()).unwrap().alg, method.parse().unwrap());
+        let warns = server.startup_log.iter().any(|line| line.contains("unknown option unknown"));
+        assert_eq!(warns, options.contains("unknown"));
+    }
+    for (options, expected) in [
+        ("sign-method=ES384,priv-key=p256", "priv-key has no unencrypted key"),
+        ("sign-method=RS256,priv-key=rsa1,pub-key=ed", "pub-key has no unencrypted key"),
+        ("sign-method=RS256", "expected a priv-key or a pub-key"),
+        ("sign-method=ES512,priv-key=p256", "expected a sign-method"),
+    ] {
+        let mut command = etcd(&["-c", "0", "-s", "0", &format!("--auth-token=jwt,{options}")]);
+        let error = Server::launch(command.current_dir(&dir)).wait_for_log("etcd: ");
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn session_token_ends_when_it_is_not_used_for_its_lifetime() {
+    let dir = TempDir::new().unwrap();
+    let (_server, root) = start_with_auth(&dir, "--auth-token-ttl=1");
+    // Each attempt extends the token. By default, it would last beyond the timeout of the test.
+    eventually("the token has ended", || {
+        std::thread::sleep(Duration::from_millis(1300));
+        root.call("kv/range", &json!({"key": bytes("a")})).0 == 401
+    });
 }

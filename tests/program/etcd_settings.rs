@@ -188,6 +188,18 @@ fn clients_are_served_at_every_url() {
 }
 
 #[test]
+fn gateway_can_be_closed_and_the_cost_of_bcrypt_set() {
+    let dir = TempDir::new().unwrap();
+    let line = "-s 0 --listen-client-urls http://127.0.0.1:0 --bcrypt-cost 5";
+    let [server] = start_all([command(&dir, &format!("{line} --enable-grpc-gateway=false"))]);
+    assert_eq!(server.post("/v3/maintenance/status", &[]).status, 404);
+    assert!(server.put("/v1/auth/users/root", &[("password", "secret")]).status < 300);
+    let segments = fs::read_dir(dir.path().join("default.etcd/wal")).unwrap();
+    let mut contents = segments.map(|file| fs::read(file.unwrap().path()).unwrap());
+    assert!(contents.any(|bytes| memchr::memmem::find(&bytes, b" $2b$05$").is_some()));
+}
+
+#[test]
 fn existing_cluster_is_joined_and_never_created() {
     let dir = TempDir::new().unwrap();
     let peers = [(); 2].map(|()| format!("http://127.0.0.1:{}", kept_port()));

@@ -40,6 +40,8 @@ pub static RELEASE_0_5: Tool = Tool::new("the Git history, or ETCD_RELEASE_0_5",
     named_by("ETCD_RELEASE_0_5").or_else(|| provide("tests/support/last-release/build.sh 7094f630"))
 });
 
+pub static OPENSSL: Tool<()> = Tool::new("OpenSSL 3", || probe("openssl version"));
+
 pub static STRACE: Tool<()> = Tool::new("strace, and the permission to trace", || {
     probe("strace -f -o /dev/null -e inject=fdatasync:error=EIO true")
 });

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args};
 
-use crate::security::{InvalidJwtOptions, JwtKeys};
+use crate::security::{JwtKeys, LoginSettings};
 use crate::server::Options;
 
 pub(super) use network::{HAS_NETWORK, Members, parse_members};
@@ -32,6 +32,16 @@ pub(super) struct EtcdArgs {
     /// simple, or jwt with sign-method, pub-key, priv-key and ttl
     #[arg(long, value_name = "KIND,NAME=VALUE,...")]
     auth_token: Option<String>,
+    /// Lifetime of a session token after its last use [default: 300]
+    #[arg(long, value_name = "SECONDS")]
+    auth_token_ttl: Option<u64>,
+    /// Cost of the hashes of passwords for etcd [default: 10]
+    #[arg(long, value_name = "N")]
+    bcrypt_cost: Option<u64>,
+    /// With false, serve no JSON at /v3/
+    #[arg(long, value_name = "true|false", value_parser = parse_switch)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    enable_grpc_gateway: Option<bool>,
     /// Change members only after a majority has responded for 5 s
     #[arg(long, value_name = "true|false", value_parser = parse_switch)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -67,9 +77,15 @@ impl EtcdArgs {
     pub(super) fn apply(self, options: &mut Options) -> Result<(), Contradiction> {
         options.of_etcd.requires_stable_members =
             self.strict_reconfig_check.unwrap_or(self.has_network());
-        options.of_etcd.hashes_for_etcd = self.has_network();
         options.of_etcd.awaits_authentication = self.root_password;
-        options.of_etcd.jwt = self.auth_token.as_deref().map(jwt_keys).transpose()?.flatten();
+        let jwt = JwtKeys::open(self.auth_token.as_deref().unwrap_or_default());
+        options.of_etcd.logins = LoginSettings {
+            jwt: jwt.map_err(|error| Contradiction(format!("--auth-token: {error}")))?,
+            session_seconds: self.auth_token_ttl.unwrap_or_default(),
+            hashes_for_etcd: self.has_network(),
+            bcrypt_cost: self.bcrypt_cost,
+        };
+        options.of_etcd.disables_gateway = self.enable_grpc_gateway == Some(false);
         options.metrics_policy.is_of_etcd = self.has_network();
         self.apply_to_joins(options);
         // Before the URLs, whose schemes must agree with it.
@@ -90,16 +106,6 @@ impl EtcdArgs {
         }
         options.join_policy.founders = members.into_values().collect();
     }
-}
-
-/// Reads the keys that `--auth-token` names; `None` for the tokens that this program has anyway.
-fn jwt_keys(text: &str) -> Result<Option<JwtKeys>, Contradiction> {
-    let keys = match text.split_once(',') {
-        None if text == "simple" => return Ok(None),
-        Some(("jwt", options)) => JwtKeys::open(options),
-        _ => Err(InvalidJwtOptions::Expected("simple, or jwt with its options")),
-    };
-    keys.map(Some).map_err(|error| Contradiction(format!("--auth-token: {error}")))
 }
 
 /// Returns whether etcd alone has a flag.

@@ -36,9 +36,10 @@ pub(super) enum Kind {
 
 #[rustfmt::skip]
 const TABLE: &[(Fate, Kind, &str)] = &[
-    (Followed, Switch, "auto-tls client-cert-auth force-new-cluster help peer-auto-tls peer-client-cert-auth \
-        strict-reconfig-check version"),
-    (Followed, Number, "election-timeout heartbeat-interval max-request-bytes max-txn-ops quota-backend-bytes"),
+    (Followed, Switch, "auto-tls client-cert-auth enable-grpc-gateway force-new-cluster help peer-auto-tls \
+        peer-client-cert-auth strict-reconfig-check version"),
+    (Followed, Number, "auth-token-ttl bcrypt-cost election-timeout heartbeat-interval max-request-bytes max-txn-ops \
+        quota-backend-bytes"),
     (Followed, Duration, "watch-progress-notify-interval"),
     (Followed, Place, "data-dir name"),
     (Followed, Secret, "root-password root-password-file"),
@@ -80,8 +81,6 @@ const TABLE: &[(Fate, Kind, &str)] = &[
     (Refused("use one --peer-cert-file for servers and clients"), Text, "peer-client-cert-file peer-client-key-file"),
     (Refused("use a CA for these clients alone, or users"), Text, "client-cert-allowed-cn client-cert-allowed-hostname"),
     (Refused("put --data-dir on that disk"), Text, "wal-dir"),
-    (Ignored, Text, "auth-token-ttl bcrypt-cost"),
-    (Ignored, Switch, "enable-grpc-gateway"),
 ];
 
 /// The row of a setting.
