@@ -1,12 +1,16 @@
 //! The sockets at which clients connect. They share one service, and its limits.
 
+use std::fmt;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd as _;
+use std::path::PathBuf;
 use std::task::{Context, Poll};
 
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use super::transport::socket::{Socket, Wire};
 use crate::util::accept::{accept_last, accept_next};
 use crate::util::rate_limit::RateLimit;
 
@@ -25,20 +29,56 @@ pub struct PortRole {
     pub is_plain: bool,
 }
 
+/// Where clients connect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ListenAddress {
+    /// A port; 0 stands for any free one.
+    Port(SocketAddr),
+    /// The file of a Unix socket.
+    Socket(PathBuf),
+}
+
+impl ListenAddress {
+    /// Returns the address if it is that of a port.
+    pub fn as_port(&self) -> Option<SocketAddr> {
+        if let Self::Port(address) = self { Some(*address) } else { None }
+    }
+
+    /// Returns whether only this computer can connect.
+    pub fn is_local(&self) -> bool {
+        self.as_port().is_none_or(|address| address.ip().is_loopback())
+    }
+
+    /// Returns the URL, with the scheme that etcd has for it.
+    pub fn url(&self, has_tls: bool) -> String {
+        let scheme = if self.as_port().is_some() { "http" } else { "unix" };
+        format!("{scheme}{}://{self}", if has_tls { "s" } else { "" })
+    }
+}
+
+impl fmt::Display for ListenAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Port(address) => address.fmt(f),
+            Self::Socket(path) => path.display().fmt(f),
+        }
+    }
+}
+
 /// A socket at which clients connect.
 #[derive(Debug)]
 pub enum ClientListener {
     /// A port.
     Tcp(TcpListener, PortRole),
-    /// A Unix socket. It responds as etcd does, and has no TLS.
-    Unix(UnixListener),
+    /// A Unix socket.
+    Unix(UnixListener, PortRole),
 }
 
 /// A connection of a client.
 #[derive(Debug)]
 pub(super) enum Accepted {
     Tcp(TcpStream, PortRole),
-    Unix(UnixStream),
+    Unix(UnixStream, PortRole),
 }
 
 impl From<TcpListener> for ClientListener {
@@ -48,6 +88,36 @@ impl From<TcpListener> for ClientListener {
 }
 
 impl ClientListener {
+    /// Returns how it differs from others.
+    pub fn role(&self) -> PortRole {
+        let (Self::Tcp(_, role) | Self::Unix(_, role)) = self;
+        *role
+    }
+
+    /// Returns the address to which it is bound.
+    pub fn address(&self) -> io::Result<ListenAddress> {
+        Ok(match self {
+            Self::Tcp(port, _) => ListenAddress::Port(port.local_addr()?),
+            Self::Unix(socket, _) => {
+                let path = socket.local_addr()?.as_pathname().map(PathBuf::from);
+                ListenAddress::Socket(path.unwrap_or_default())
+            }
+        })
+    }
+
+    /// Returns a second handle, so that the machine can take the socket over without closing it.
+    pub fn share(&self) -> io::Result<Self> {
+        Ok(match self {
+            Self::Tcp(port, role) => {
+                Self::Tcp(TcpListener::from_std(port.as_fd().try_clone_to_owned()?.into())?, *role)
+            }
+            Self::Unix(socket, role) => {
+                let shared = socket.as_fd().try_clone_to_owned()?;
+                Self::Unix(UnixListener::from_std(shared.into())?, *role)
+            }
+        })
+    }
+
     /// Waits for the next connection to any of these sockets.
     pub(super) async fn accept_any(
         all: &[Self],
@@ -66,7 +136,9 @@ impl ClientListener {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted>> {
         match self {
             Self::Tcp(port, role) => port.poll_accept(cx).map_ok(|it| Accepted::Tcp(it.0, *role)),
-            Self::Unix(socket) => socket.poll_accept(cx).map_ok(|it| Accepted::Unix(it.0)),
+            Self::Unix(socket, role) => {
+                socket.poll_accept(cx).map_ok(|it| Accepted::Unix(it.0, *role))
+            }
         }
     }
 
@@ -78,12 +150,25 @@ impl ClientListener {
 }
 
 impl Accepted {
+    pub(super) fn role(&self) -> PortRole {
+        let (Self::Tcp(_, role) | Self::Unix(_, role)) = self;
+        *role
+    }
+
+    /// Returns the socket for a connection without TLS.
+    pub(super) fn into_plain(self) -> Socket {
+        Socket::new(match self {
+            Self::Tcp(stream, _) => Wire::Plain(stream),
+            Self::Unix(stream, _) => Wire::Unix(stream),
+        })
+    }
+
     /// Returns the address of the client; `None` if it has already disconnected. Clients of a Unix
     /// socket are on this computer.
     pub(super) fn address(&self) -> Option<IpAddr> {
         match self {
             Self::Tcp(stream, _) => Some(stream.peer_addr().ok()?.ip().to_canonical()),
-            Self::Unix(_) => Some(Ipv4Addr::LOCALHOST.into()),
+            Self::Unix(..) => Some(Ipv4Addr::LOCALHOST.into()),
         }
     }
 }

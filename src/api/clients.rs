@@ -22,7 +22,6 @@ use std::time::Duration;
 use futures_util::future::Either;
 use hyper::Request;
 use hyper::header::HeaderValue;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
@@ -217,7 +216,8 @@ impl Default for ClientPort {
 impl ClientPort {
     /// Returns whether a connection is refused while authentication is disabled. Other loopback addresses than the
     /// usual ones count as other hosts, since a sidecar proxy forwards from them.
-    pub(super) fn awaits_authentication(&self, stream: &TcpStream) -> bool {
+    pub(super) fn awaits_authentication(&self, stream: &Accepted) -> bool {
+        let Accepted::Tcp(stream, _) = stream else { return false };
         let is_local = || {
             let (own, other) = (stream.local_addr().ok()?.ip(), stream.peer_addr().ok()?.ip());
             Some(other == own || other.to_canonical() == Ipv4Addr::LOCALHOST)
@@ -237,9 +237,10 @@ impl Clients {
         Self::with(node, port, Service::Full)
     }
 
-    /// Serves health and metrics only.
-    pub(super) fn for_monitoring(node: Node) -> Self {
-        Self::with(node, ClientPort::default(), Service::Monitoring)
+    /// Serves health and metrics only. A certificate is no user there.
+    pub(super) fn for_monitoring(node: Node, tls: Option<ReloadableTls>) -> Self {
+        let port = ClientPort { tls, certificate_user: None, ..ClientPort::default() };
+        Self::with(node, port, Service::Monitoring)
     }
 
     fn with(node: Node, config: ClientPort, service: Service) -> Self {
@@ -306,25 +307,17 @@ impl Clients {
         // The monitoring port reveals no data, so its clients need no authentication.
         let shows_nothing = self.port.service == Service::Monitoring;
         let principal = if shows_nothing { Principal::Owner } else { Principal::Anonymous };
-        let awaits_authentication =
-            matches!(&stream, Accepted::Tcp(it, _) if self.port.config.awaits_authentication(it));
+        let awaits_authentication = self.port.config.awaits_authentication(&stream);
         self.visitor = Arc::new(Visitor { address, principal, awaits_authentication });
-        let wire = match stream {
-            Accepted::Tcp(stream, role) => {
-                self.is_etcd_port = role.is_etcd;
-                if let Some(tls) = self.port.config.tls.clone().filter(|_| !role.is_plain) {
-                    // Boxed, so that connections without TLS do not reserve memory for the handshake.
-                    let served = self.serve_tls(tls, service, stream, shutdown, evicted);
-                    return Either::Right(Box::pin(served));
-                }
-                Wire::Plain(stream)
-            }
-            Accepted::Unix(stream) => {
-                self.is_etcd_port = true;
-                Wire::Unix(stream)
-            }
-        };
-        Either::Left(self.serve_http(service, Socket::new(wire), shutdown, evicted, pending()))
+        let role = stream.role();
+        self.is_etcd_port = role.is_etcd;
+        if let Some(tls) = self.port.config.tls.clone().filter(|_| !role.is_plain) {
+            // Boxed, so that connections without TLS do not reserve memory for the handshake.
+            return Either::Right(Box::pin(
+                self.serve_tls(tls, service, stream, shutdown, evicted),
+            ));
+        }
+        Either::Left(self.serve_http(service, stream.into_plain(), shutdown, evicted, pending()))
     }
 
     /// Performs the TLS handshake, then serves the connection.
@@ -332,7 +325,7 @@ impl Clients {
         mut self,
         tls: ReloadableTls,
         service: Service,
-        stream: TcpStream,
+        stream: Accepted,
         mut shutdown: Shutdown,
         evicted: impl Future<Output = ()> + Send,
     ) {
@@ -383,9 +376,7 @@ impl Clients {
         is_counted: bool,
     ) -> Result<Client, NotAdmitted> {
         let (Port { node, rates, .. }, visitor) = (&*self.port, &self.visitor);
-        if visitor.awaits_authentication
-            && !is_open
-            && !node.current().state.access().is_enabled()
+        if visitor.awaits_authentication && !is_open && !node.current().state.access().is_enabled()
         {
             return Err(NotAdmitted::OtherHost);
         }
@@ -452,20 +443,23 @@ impl From<NotAdmitted> for Problem {
     }
 }
 
-/// Performs the TLS handshake. A client that speaks plain HTTP gets a response that names
-/// `https://`, and the result is `None`.
+/// Performs the TLS handshake. A client that speaks plain HTTP at a port gets a response that
+/// names `https://`, and the result is `None`.
 pub(super) async fn accept_tls(
     tls: &ReloadableTls,
-    stream: TcpStream,
+    stream: Accepted,
     serves_http2: bool,
 ) -> io::Result<Option<(Socket, Option<Session>)>> {
+    let stream = match stream {
+        Accepted::Tcp(stream, _) => stream,
+        Accepted::Unix(stream, _) => {
+            let (stream, session) = tls.handshake(stream, serves_http2).await?;
+            return Ok(Some((Socket::new(Wire::UnixTls(stream)), session)));
+        }
+    };
     match first_byte(&stream).await {
         Some(HANDSHAKE) => {
-            let (stream, session) = if serves_http2 {
-                tls.accept(stream).await?
-            } else {
-                tls.accept_http1(stream).await?
-            };
+            let (stream, session) = tls.accept_at_port(stream, serves_http2).await?;
             Ok(Some((Socket::new(Wire::Tls(stream)), session)))
         }
         Some(_) => {

@@ -32,7 +32,7 @@ pub mod v1;
 mod v3;
 
 pub use admin_socket::serve_admin_socket;
-pub use client_listener::{CLIENT_PORT, ClientListener, ETCD_PORT, PortRole};
+pub use client_listener::{CLIENT_PORT, ClientListener, ETCD_PORT, ListenAddress, PortRole};
 pub use clients::{ClientPort, serve_clients};
 pub use monitoring::{serve_monitoring, serve_page};
 pub(crate) use new_machine::NewMachine;

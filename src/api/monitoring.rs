@@ -1,21 +1,28 @@
 //! Two restricted ports: one for monitoring, and one for the web page.
 //!
 //! Monitoring systems often have neither a certificate nor a password for the machines. So there
-//! can be a port that serves metrics and health without TLS and authentication. It reveals no key,
-//! value or user; restricting access to it is up to the operator.
+//! can be a port that serves metrics and health without a user. It reveals no key, value or user;
+//! restricting access to it is up to the operator. With TLS, it requires the certificates that the client
+//! port requires.
 
 use tokio::net::TcpListener;
 
+use super::client_listener::ClientListener;
 use super::clients::{ClientPort, ClientSlots, Clients, serve_port};
 use crate::node::Node;
+use crate::tls::ReloadableTls;
 
 /// The connections of these ports. A browser opens only a few.
 const SLOTS: ClientSlots = ClientSlots { regular: 32, reserve: 4 };
 
 /// Serves metrics and health without authentication, until the machine closes.
-pub async fn serve_monitoring(listeners: Vec<TcpListener>, node: Node) {
-    let listeners = listeners.into_iter().map(Into::into).collect();
-    serve_port(listeners, "monitoring connections", SLOTS, Clients::for_monitoring(node)).await;
+pub async fn serve_monitoring(
+    listeners: Vec<ClientListener>,
+    node: Node,
+    tls: Option<ReloadableTls>,
+) {
+    serve_port(listeners, "monitoring connections", SLOTS, Clients::for_monitoring(node, tls))
+        .await;
 }
 
 /// Serves the same API as the client port, for users of the web page, until the machine closes.

@@ -17,11 +17,10 @@ use futures_util::FutureExt as _;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use super::client_listener::PortRole;
+use super::client_listener::{Accepted, ClientListener};
 use super::clients::{ClientPort, Clients, Service, accept_tls, until_expired};
 use super::dispatch::respond;
 use super::error_form::ErrorForm;
@@ -29,7 +28,6 @@ use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
 use super::transport::http1::{HandlerResult, Http1};
 use super::transport::response::{Body, Response};
-use super::transport::socket::{Socket, Wire};
 use super::v1;
 use super::v1::Probe;
 use super::v1::problem::Problem;
@@ -39,7 +37,7 @@ use crate::memory::Memory;
 use crate::metrics::{Metrics, Readings};
 use crate::node::{Node, Shutdown, Visitor};
 use crate::security::Principal;
-use crate::util::accept::accept;
+use crate::tls::ReloadableTls;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
@@ -122,15 +120,10 @@ impl Startup {
     }
 
     /// Serves the client port until the machine takes it over, and completes the accepted requests.
-    pub async fn serve_clients(
-        self,
-        (listener, role): (TcpListener, PortRole),
-        port: ClientPort,
-        metrics: Metrics,
-    ) {
+    pub async fn serve_clients(self, listener: ClientListener, port: ClientPort, metrics: Metrics) {
         let early = EarlyPort {
             startup: self,
-            role,
+            tls: port.tls.clone(),
             port: Some(port),
             metrics,
             waiting: Semaphore::new(WAITING),
@@ -140,8 +133,13 @@ impl Startup {
     }
 
     /// Serves the monitoring port until the machine takes it over.
-    pub async fn serve_monitoring(self, listener: TcpListener, metrics: Metrics) {
-        let early = EarlyPort::for_monitoring(self, metrics);
+    pub async fn serve_monitoring(
+        self,
+        listener: ClientListener,
+        tls: Option<ReloadableTls>,
+        metrics: Metrics,
+    ) {
+        let early = EarlyPort::for_monitoring(self, tls, metrics);
         early.serve(listener, |stage| stage.node().is_some()).await;
     }
 }
@@ -149,10 +147,10 @@ impl Startup {
 /// A port of a starting machine.
 struct EarlyPort {
     startup: Startup,
-    /// The configuration of the client port; `None` for the monitoring port, which has no TLS and
-    /// serves only health and metrics.
+    /// The configuration of the client port; `None` for the monitoring port, which serves
+    /// only health and metrics.
     port: Option<ClientPort>,
-    role: PortRole,
+    tls: Option<ReloadableTls>,
     metrics: Metrics,
     waiting: Semaphore,
     /// For the requests that arrive before the machine has its own.
@@ -160,19 +158,19 @@ struct EarlyPort {
 }
 
 impl EarlyPort {
-    fn for_monitoring(startup: Startup, metrics: Metrics) -> Self {
+    fn for_monitoring(startup: Startup, tls: Option<ReloadableTls>, metrics: Metrics) -> Self {
         Self {
             startup,
             port: None,
-            role: PortRole::default(),
+            tls,
             metrics,
             waiting: Semaphore::new(0),
             memory: Memory::of(0),
         }
     }
 
-    async fn serve(self, listener: TcpListener, is_over: impl Fn(&Stage) -> bool) {
-        let (early, failed) = (Arc::new(self), RateLimit::default());
+    async fn serve(self, listener: ClientListener, is_over: impl Fn(&Stage) -> bool) {
+        let (early, listener, failed) = (Arc::new(self), [listener], RateLimit::default());
         let (mut stage, mut shutdown) = (early.startup.stage.subscribe(), early.startup.shutdown());
         let mut connections = JoinSet::new();
         loop {
@@ -182,7 +180,7 @@ impl EarlyPort {
                 _ = stage.wait_for(&is_over) => break,
                 () = shutdown.begun() => break,
                 Some(_) = connections.join_next() => continue,
-                stream = accept(&listener, "client connections", &failed), if connections.len() < SLOTS => stream,
+                stream = ClientListener::accept_any(&listener, "client connections", &failed), if connections.len() < SLOTS => stream,
             };
             task::spawn_in(&mut connections, Arc::clone(&early).serve_connection(stream));
         }
@@ -191,15 +189,14 @@ impl EarlyPort {
     }
 
     /// Serves one connection.
-    async fn serve_connection(self: Arc<Self>, stream: TcpStream) {
-        let address = stream.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
+    async fn serve_connection(self: Arc<Self>, stream: Accepted) {
+        let (address, role) =
+            (stream.address().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), stream.role());
         let awaits_authentication =
             self.port.as_ref().is_some_and(|it| it.awaits_authentication(&stream));
-        let PortRole { is_etcd: is_etcd_port, is_plain } = self.role;
-        let tls = self.port.as_ref().filter(|_| !is_plain).and_then(|port| port.tls.clone());
-        let accepted = match tls {
-            None => Ok(Some((Socket::new(Wire::Plain(stream)), None))),
-            Some(tls) => accept_tls(&tls, stream, false).await,
+        let accepted = match self.tls.as_ref().filter(|_| !role.is_plain) {
+            None => Ok(Some((stream.into_plain(), None))),
+            Some(tls) => accept_tls(tls, stream, false).await,
         };
         let (socket, session) = match accepted {
             Ok(Some(accepted)) => accepted,
@@ -208,11 +205,10 @@ impl EarlyPort {
         };
         let user = self.port.as_ref().and_then(|port| port.certificate_user(session.as_ref()));
         let principal = user.unwrap_or(Principal::Anonymous);
-        let visitor =
-            Arc::new(Visitor { address: address.to_canonical(), principal, awaits_authentication });
+        let visitor = Arc::new(Visitor { address, principal, awaits_authentication });
         let state = ConnectionState::new(self.memory.clone());
         let handler = |request| {
-            self.respond(&state, &visitor, is_etcd_port, request).map(|mut response| {
+            self.respond(&state, &visitor, role.is_etcd, request).map(|mut response| {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
                 HandlerResult::Ready(response)
@@ -282,6 +278,8 @@ impl EarlyPort {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::{TcpListener, TcpStream};
+
     use super::*;
     use crate::util::timeout;
 
@@ -296,8 +294,8 @@ mod tests {
             let shared = TcpListener::from_std(machine.try_clone().unwrap()).unwrap();
             let _client = TcpStream::connect(machine.local_addr().unwrap()).await.unwrap();
             let (startup, metrics) = (Startup::default(), Metrics::default());
-            let early = EarlyPort::for_monitoring(startup, metrics);
-            early.serve(shared, |_| true).await;
+            let early = EarlyPort::for_monitoring(startup, None, metrics);
+            early.serve(shared.into(), |_| true).await;
             // The system may list a connection a moment after its client knows of it.
             let machine = TcpListener::from_std(machine).unwrap();
             let accepted = tokio::time::timeout(Duration::from_secs(30), machine.accept()).await;

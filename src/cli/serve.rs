@@ -21,7 +21,7 @@ use super::values::{
     parse_address, parse_data_limit, parse_election, parse_host, parse_host_and_port,
     parse_interval, parse_name, parse_segment_size, parse_size, parse_wait, secret,
 };
-use crate::api::{CLIENT_PORT, ETCD_PORT, Limits, Origin, PortRole, RequestIdUse};
+use crate::api::{CLIENT_PORT, ETCD_PORT, Limits, ListenAddress, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
 use crate::node::{JoinPolicy, MetricsPolicy};
@@ -393,7 +393,8 @@ impl ServeArgs {
         };
         self.etcd.apply(&mut options)?;
         if let Some(address) = self.advertise_client {
-            let has_tls = options.tls.is_for_clients() && !options.listen.clients[0].1.is_plain;
+            let is_plain = options.listen.first_port().is_some_and(|(_, role)| role.is_plain);
+            let has_tls = options.tls.is_for_clients() && !is_plain;
             let scheme = if has_tls { "https" } else { "http" };
             options.client_url = Some(format!("{scheme}://{address}"));
         }
@@ -427,16 +428,16 @@ impl ServeArgs {
 
     fn listen_addresses(&self) -> ListenAddresses {
         let at = |port| SocketAddr::new(self.address, port);
-        let role = |is_etcd| PortRole { is_etcd, is_plain: false };
-        let own = (at(self.client_port), role(self.client_port == ETCD_PORT));
-        let of_etcd = self.etcd_port.map(|port| (at(port), role(true)));
+        let port =
+            |at, is_etcd, is_plain| (ListenAddress::Port(at), PortRole { is_etcd, is_plain });
+        let own = port(at(self.client_port), self.client_port == ETCD_PORT, false);
+        let of_etcd = self.etcd_port.map(|number| port(at(number), true, false));
         let has_defaults = self.client_port == CLIENT_PORT && of_etcd.is_none();
         ListenAddresses {
             clients: [own].into_iter().chain(of_etcd).collect(),
             clients_if_free: has_defaults.then(|| at(ETCD_PORT)),
-            sockets: Vec::new(),
             peers: vec![at(self.peer_port)],
-            monitoring: self.metrics_address.into_iter().collect(),
+            monitoring: Vec::from_iter(self.metrics_address.map(|at| port(at, false, true))),
             page: self.web_port.map(at),
         }
     }
@@ -455,8 +456,9 @@ fn default_dir(name: Option<&str>) -> PathBuf {
 /// Checks that no address is announced that stands for all addresses.
 fn check_advertised(options: &Options) -> Result<(), ServeError> {
     let peers = options.advertise_peer.is_none().then(|| options.listen.peers[0].ip());
-    let clients = options.client_url.is_none().then(|| options.listen.clients[0].0.ip());
-    let unspecified = peers.into_iter().chain(clients).find(IpAddr::is_unspecified);
+    let clients = options.listen.first_port().filter(|_| options.client_url.is_none());
+    let unspecified =
+        peers.into_iter().chain(clients.map(|it| it.0.ip())).find(IpAddr::is_unspecified);
     unspecified.map_or(Ok(()), |address| Err(ServeError::Unadvertised(address)))
 }
 
@@ -497,7 +499,7 @@ mod tests {
             let Options { listen, name, data_dir, .. } = options(line);
             format!(
                 "{} {} {name} {}",
-                listen.clients[0].0.port(),
+                listen.first_port().unwrap().0.port(),
                 listen.peers[0].port(),
                 data_dir.display()
             )

@@ -4,13 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use etcd_log::Machine;
-use tokio::net::{TcpListener, TcpSocket, UnixListener};
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::error::{ServeError, system};
 use super::options::{ListenAddresses, Options};
 use super::security::Security;
 use super::socket_file::SocketFile;
-use crate::api::{ClientPort, ETCD_PORT, PeerPort, PortRole, SameOrigin};
+use crate::api::{
+    ClientListener, ClientPort, ETCD_PORT, ListenAddress, PeerPort, PortRole, SameOrigin,
+};
 use crate::storage::data_dir::Identity;
 use crate::tls::ReloadableTls;
 use crate::util::error_chain::ErrorChain;
@@ -21,47 +23,52 @@ const MAX_WAITING: u32 = 4096;
 
 /// The bound ports of a starting machine.
 pub(super) struct Ports {
-    /// At least one.
-    pub(super) clients: Vec<(TcpListener, PortRole)>,
-    /// For clients, too.
-    pub(super) sockets: Vec<(UnixListener, SocketFile)>,
+    /// At least one. Ports come before Unix sockets.
+    pub(super) clients: Vec<ClientListener>,
     /// At least one.
     pub(super) peers: Vec<TcpListener>,
     /// For metrics and health only.
-    pub(super) monitoring: Vec<TcpListener>,
+    pub(super) monitoring: Vec<ClientListener>,
     /// For the web page only.
     pub(super) page: Option<TcpListener>,
+    /// The files of the Unix sockets among them.
+    pub(super) files: Vec<SocketFile>,
 }
 
 impl Ports {
     pub(super) fn bind(addresses: &ListenAddresses) -> Result<Self, ServeError> {
-        let all = |all: &[SocketAddr]| all.iter().copied().map(listen).collect::<Result<_, _>>();
-        let clients = addresses.clients.iter().map(|(at, role)| Ok((listen(*at)?, *role)));
-        let mut clients = clients.collect::<Result<Vec<_>, ServeError>>()?;
-        let (peers, monitoring) = (all(&addresses.peers)?, all(&addresses.monitoring)?);
+        let mut files = Vec::new();
+        let mut bind = |(address, role): &(ListenAddress, PortRole)| match address {
+            ListenAddress::Port(address) => Ok(ClientListener::Tcp(listen(*address)?, *role)),
+            ListenAddress::Socket(path) => SocketFile::bind(path).map(|(socket, file)| {
+                files.push(file);
+                ClientListener::Unix(socket, *role)
+            }),
+        };
+        let mut clients = addresses.clients.iter().map(&mut bind).collect::<Result<Vec<_>, _>>()?;
+        let peers = addresses.peers.iter().copied().map(listen).collect::<Result<_, _>>()?;
+        let monitoring = addresses.monitoring.iter().map(bind).collect::<Result<_, _>>()?;
         let page = addresses.page.map(listen).transpose()?;
-        let sockets = addresses.sockets.iter().map(|it| SocketFile::bind(it));
-        let sockets = sockets.collect::<Result<_, _>>()?;
         // Last, since another port may have this address.
         clients.extend(addresses.clients_if_free.and_then(listen_if_free));
-        Ok(Self { clients, sockets, peers, monitoring, page })
+        clients.sort_by_key(|listener| matches!(listener, ClientListener::Unix(..)));
+        Ok(Self { clients, peers, monitoring, page, files })
     }
 
     /// Logs the local address of each port.
     pub(super) fn announce(&self) -> Result<(), ServeError> {
-        let clients = self.clients.iter().enumerate().map(|(at, (listener, role))| {
-            let further = if role.is_etcd { "clients of etcd v3" } else { "clients of the v1 API" };
-            (if at == 0 { "clients" } else { further }, listener)
+        let clients = self.clients.iter().enumerate().map(|(at, listener)| {
+            let is_etcd = listener.role().is_etcd;
+            let further = if is_etcd { "clients of etcd v3" } else { "clients of the v1 API" };
+            (if at == 0 { "clients" } else { further }, listen_address(listener))
         });
-        let ports = clients
-            .chain(self.peers.iter().map(|it| ("peers", it)))
-            .chain(self.monitoring.iter().map(|it| ("monitoring", it)))
-            .chain(self.page.iter().map(|it| ("the web page", it)));
-        for (purpose, listener) in ports {
-            tracing::info!("listening on {} for {purpose}", local(listener)?);
-        }
-        for (_, file) in &self.sockets {
-            tracing::info!("listening on {} for clients of etcd v3", file.path().display());
+        let port = |listener| local(listener).map(ListenAddress::Port);
+        let all = clients
+            .chain(self.peers.iter().map(|it| ("peers", port(it))))
+            .chain(self.monitoring.iter().map(|it| ("monitoring", listen_address(it))))
+            .chain(self.page.iter().map(|it| ("the web page", port(it))));
+        for (purpose, address) in all {
+            tracing::info!("listening on {} for {purpose}", address?);
         }
         Ok(())
     }
@@ -69,7 +76,7 @@ impl Ports {
 
 /// Returns the configuration of the client port.
 pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> ClientPort {
-    let is_loopback = options.listen.clients.iter().all(|(at, _)| at.ip().is_loopback());
+    let is_loopback = options.listen.clients.iter().all(|(at, _)| at.is_local());
     let (cors, hosts) = (options.cors.clone(), options.allowed_hosts.clone());
     let same_origin = SameOrigin::new(cors, hosts, is_loopback);
     let (limits, slow) = (options.limits, options.slow);
@@ -107,14 +114,14 @@ impl Listeners {
     ) -> Result<Self, ServeError> {
         let client_port = client_port(security.clients(), options);
         let peer_port = security.peer_port();
-        let (clients, role) = &ports.clients[0];
+        let (clients, has_tls) = (&ports.clients[0], client_port.tls.is_some());
         // With TLS being optional, some machines may not support it yet.
         let wants_tls = matches!(peer_port, PeerPort::Tls(_));
         let addresses = Addresses {
             peers: url(&ports.peers[0], wants_tls, options.advertise_peer.as_deref())?,
             clients: match options.client_url.as_deref() {
                 Some(url) => url.into(),
-                None => url(clients, client_port.tls.is_some() && !role.is_plain, None)?,
+                None => listen_address(clients)?.url(has_tls && !clients.role().is_plain).into(),
             },
         };
         Ok(Self { ports, addresses, client_port, peer_port })
@@ -123,26 +130,35 @@ impl Listeners {
     /// Returns the URL of the web page, if it is served.
     pub(super) fn page_url(&self) -> Result<Option<String>, ServeError> {
         let clients = &*self.addresses.clients;
-        let url = match (&self.ports.page, clients.rsplit_once(':')) {
-            (Some(page), Some((host, _))) => format!("{host}:{}", local(page)?.port()),
-            _ => clients.to_owned(),
+        let host = clients.rsplit_once(':').filter(|_| clients.starts_with("http"));
+        let url = match (&self.ports.page, host) {
+            (Some(page), Some((host, _))) => Some(format!("{host}:{}", local(page)?.port())),
+            (Some(page), None) => {
+                Some(url(page, self.client_port.tls.is_some(), None)?.to_string())
+            }
+            (None, host) => host.map(|_| clients.to_owned()),
         };
-        Ok(self.client_port.has_page.then_some(url))
+        Ok(url.filter(|_| self.client_port.has_page))
     }
 
     /// Warns of ports that are reachable from other hosts without TLS.
     pub(super) fn warn(&self) -> Result<(), ServeError> {
-        let clients = self.ports.clients.iter().map(|(listener, role)| {
-            let has_tls = self.client_port.tls.is_some() && !role.is_plain;
-            ("clients", listener, has_tls, "read and write every key")
+        let clients = self.ports.clients.iter().map(|listener| {
+            let has_tls = self.client_port.tls.is_some() && !listener.role().is_plain;
+            ("clients", listen_address(listener), has_tls, "read and write every key")
         });
         let peers = self.ports.peers.iter().map(|listener| {
             let has_tls = matches!(self.peer_port, PeerPort::Tls(_));
-            ("peers", listener, has_tls, "act as a machine of the cluster")
+            (
+                "peers",
+                local(listener).map(ListenAddress::Port),
+                has_tls,
+                "act as a machine of the cluster",
+            )
         });
-        for (of, listener, has_tls, risk) in clients.chain(peers) {
-            let address = local(listener)?;
-            if !has_tls && !address.ip().is_loopback() {
+        for (of, address, has_tls, risk) in clients.chain(peers) {
+            let address = address?;
+            if !has_tls && !address.is_local() {
                 tracing::warn!(
                     "the port for {of} accepts connections from other computers at {address} without TLS: anyone who reaches it can {risk}"
                 );
@@ -172,7 +188,7 @@ pub(crate) fn describe(identity: &Identity, addresses: &Addresses) -> Machine {
 }
 
 /// Binds the second of the usual ports for clients. Another machine on this host, or etcd itself, may have it.
-fn listen_if_free(address: SocketAddr) -> Option<(TcpListener, PortRole)> {
+fn listen_if_free(address: SocketAddr) -> Option<ClientListener> {
     let is_etcd = address.port() == ETCD_PORT;
     let advice = if is_etcd {
         "clients of etcd v3 must use port 4001, or set --etcd-port"
@@ -180,7 +196,10 @@ fn listen_if_free(address: SocketAddr) -> Option<(TcpListener, PortRole)> {
         "clients must use port 2379"
     };
     let warn = |error| tracing::warn!("{}; {advice}", ErrorChain(&error));
-    Some((listen(address).map_err(warn).ok()?, PortRole { is_etcd, is_plain: false }))
+    Some(ClientListener::Tcp(
+        listen(address).map_err(warn).ok()?,
+        PortRole { is_etcd, is_plain: false },
+    ))
 }
 
 fn listen(address: SocketAddr) -> Result<TcpListener, ServeError> {
@@ -206,6 +225,11 @@ fn url(
 }
 
 /// Returns the local address of a port.
-pub(super) fn local(listener: &TcpListener) -> Result<SocketAddr, ServeError> {
+fn local(listener: &TcpListener) -> Result<SocketAddr, ServeError> {
     listener.local_addr().map_err(system("determine the port"))
+}
+
+/// Returns the local address of a port or a Unix socket.
+pub(super) fn listen_address(listener: &ClientListener) -> Result<ListenAddress, ServeError> {
+    listener.address().map_err(system("determine the port"))
 }

@@ -46,7 +46,7 @@ use etcd_projections::Position;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
 
-use crate::api::{self, ClientListener, Stage, Startup};
+use crate::api::{self, Stage, Startup};
 use crate::backup::{BackupTask, BackupUrl, Recipient};
 use crate::consensus::{Consensus, Environment, NodeIdentity};
 use crate::memory::Memory;
@@ -402,10 +402,7 @@ impl Server {
     ) -> Result<(), ServeError> {
         let Self { node, consensus, wal, listeners, identity, recovery, logs_ready_line } = self;
         let Listeners { ports, client_port, peer_port, .. } = listeners;
-        let Ports { clients, sockets, peers, monitoring, page } = ports;
-        let (sockets, _files): (Vec<_>, Vec<_>) = sockets.into_iter().unzip();
-        let clients = clients.into_iter().map(|(port, role)| ClientListener::Tcp(port, role));
-        let clients = clients.chain(sockets.into_iter().map(ClientListener::Unix)).collect();
+        let Ports { clients, peers, monitoring, page, files: _files } = ports;
         let _owner = AdminSocket::open(data_dir.path(), node.clone(), client_port.request_id_use);
         let (close_peers, peers_close) = watch::channel(false);
         let peers = api::serve_peers(peers, node.clone(), peer_port, peers_close.into());
@@ -413,7 +410,8 @@ impl Server {
         let mut serving = JoinSet::new();
         if !monitoring.is_empty() {
             // Also while the machine is not ready.
-            task::spawn_in(&mut serving, api::serve_monitoring(monitoring, node.clone()));
+            let tls = client_port.tls.clone();
+            task::spawn_in(&mut serving, api::serve_monitoring(monitoring, node.clone(), tls));
         }
         if let Some(listener) = page {
             task::spawn_in(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_log::{LogFormat, MemberRole, Retain};
 
 use super::error::ServeError;
-use crate::api::{Limits, Origin, PortRole, RequestIdUse};
+use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
 use crate::node::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
@@ -23,18 +23,41 @@ use crate::util::task;
 /// The addresses at which a machine listens. Port 0 stands for any free one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddresses {
-    /// For clients; at least one. The first is advertised by default.
-    pub clients: Vec<(SocketAddr, PortRole)>,
+    /// For clients; at least one. The first port is advertised by default, or else the first Unix socket.
+    pub clients: Vec<(ListenAddress, PortRole)>,
     /// For clients, if it is free: the other one of the ports 4001 and 2379.
     pub clients_if_free: Option<SocketAddr>,
-    /// The Unix sockets for clients.
-    pub sockets: Vec<PathBuf>,
     /// For other machines; at least one. The first is advertised by default.
     pub peers: Vec<SocketAddr>,
-    /// For metrics and health only, without TLS and authentication.
-    pub monitoring: Vec<SocketAddr>,
+    /// For metrics and health only, without authentication.
+    pub monitoring: Vec<(ListenAddress, PortRole)>,
     /// For the web page.
     pub page: Option<SocketAddr>,
+}
+
+impl ListenAddresses {
+    /// Returns the first port for clients; `None` if they have only Unix sockets.
+    pub fn first_port(&self) -> Option<(SocketAddr, PortRole)> {
+        self.clients.iter().find_map(|(address, role)| Some((address.as_port()?, *role)))
+    }
+
+    /// Checks that a certificate for clients is used, and warns of addresses that do not use it.
+    ///
+    /// # Errors
+    ///
+    /// The contradiction, in terms of etcd's flags: only they can make one.
+    pub fn check_tls(&self, has_tls: bool) -> Result<(), String> {
+        let secured = self.clients.iter().chain(&self.monitoring).any(|(_, role)| !role.is_plain);
+        if has_tls && !secured {
+            let text =
+                "clients have a certificate, but no URL in --listen-client-urls has https://";
+            return Err(text.to_owned());
+        }
+        if has_tls && self.clients.iter().any(|(_, role)| role.is_plain) {
+            tracing::warn!("clients of http:// and unix:// URLs use neither TLS nor certificates");
+        }
+        Ok(())
+    }
 }
 
 /// The TLS options of the ports.

@@ -172,7 +172,8 @@ async fn renew(own: PeerAutoTls) {
 /// Returns the host names and addresses at which clients reach the machine.
 fn hosts(options: &Options) -> Vec<String> {
     let mut hosts: Vec<_> = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into();
-    let own = options.listen.clients.iter().map(|(address, _)| address.ip());
+    let own =
+        options.listen.clients.iter().filter_map(|(address, _)| Some(address.as_port()?.ip()));
     hosts.extend(own.filter(|it| !it.is_unspecified()).map(|it| it.to_string()));
     hosts.extend(options.client_url.as_deref().and_then(|url| host_of(url.split_once("://")?.1)));
     hosts.extend(options.allowed_hosts.iter().cloned());

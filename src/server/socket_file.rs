@@ -25,10 +25,6 @@ impl SocketFile {
         }
         Ok((UnixListener::bind(path).map_err(failed)?, Self(path.to_owned())))
     }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.0
-    }
 }
 
 impl Drop for SocketFile {

@@ -15,6 +15,7 @@ use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -203,38 +204,40 @@ impl ReloadableTls {
         &self,
         stream: TcpStream,
     ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
-        self.accept_with(stream, TlsAcceptor::clone).await
+        self.accept_at_port(stream, true).await
     }
 
-    /// As [`Self::accept`], but chooses HTTP/1.1 if the client offers it.
-    pub async fn accept_http1(
+    /// As [`Self::accept`]. Unless it `serves_http2`, it chooses HTTP/1.1 if the client offers it.
+    pub(crate) async fn accept_at_port(
         &self,
         stream: TcpStream,
+        serves_http2: bool,
     ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
-        self.accept_with(stream, |acceptor| {
-            let mut config = ServerConfig::clone(acceptor.config());
-            config.alpn_protocols.reverse();
-            Arc::new(config).into()
-        })
-        .await
-    }
-
-    async fn accept_with(
-        &self,
-        stream: TcpStream,
-        choose: fn(&TlsAcceptor) -> TlsAcceptor,
-    ) -> io::Result<(Box<server::TlsStream<TcpStream>>, Option<Session>)> {
-        let changes = self.0.current.subscribe();
-        let current = Arc::clone(&changes.borrow());
         let kind = match self.0.purpose {
             Purpose::Clients(_) => PortKind::Clients,
             Purpose::Peers { .. } => PortKind::Peers,
         };
         let endpoints = HandshakeAddresses::of(&stream, kind).of_etcd(self.is_of_etcd());
-        let handshake =
-            tokio::time::timeout(HANDSHAKE_TIMEOUT, choose(&current.acceptor).accept(stream));
-        let accepted = handshake.await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let stream = Box::new(accepted.inspect_err(|error| endpoints.log_failure(error))?);
+        self.handshake(stream, serves_http2).await.inspect_err(|error| endpoints.log_failure(error))
+    }
+
+    /// As [`Self::accept_at_port`], for any stream. It logs nothing.
+    pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        serves_http2: bool,
+    ) -> io::Result<(Box<server::TlsStream<S>>, Option<Session>)> {
+        let changes = self.0.current.subscribe();
+        let current = Arc::clone(&changes.borrow());
+        let acceptor = if serves_http2 {
+            current.acceptor.clone()
+        } else {
+            let mut config = ServerConfig::clone(current.acceptor.config());
+            config.alpn_protocols.reverse();
+            Arc::new(config).into()
+        };
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream));
+        let stream = Box::new(handshake.await??);
         let chain = stream.get_ref().1.peer_certificates();
         let session =
             chain.map(|chain| Session::new(changes, &current, chain, None)).transpose()?;

@@ -27,7 +27,8 @@ impl PreviousTls {
     pub(super) fn of<'a>(machines: impl IntoIterator<Item = &'a Machine>) -> Self {
         machines.into_iter().fold(Self::default(), |others, machine| Self {
             peers: others.peers || machine.peer_url.starts_with("https://"),
-            clients: others.clients || machine.client_url.starts_with("https://"),
+            clients: others.clients
+                || matches!(machine.client_url.split_once("://"), Some(("https" | "unixs", _))),
         })
     }
 

@@ -193,7 +193,7 @@ fn gateway_can_be_closed_and_the_cost_of_bcrypt_set() {
     let line = "-s 0 --listen-client-urls http://127.0.0.1:0 --bcrypt-cost 5";
     let [server] = start_all([command(&dir, &format!("{line} --enable-grpc-gateway=false"))]);
     assert_eq!(server.post("/v3/maintenance/status", &[]).status, 404);
-    assert!(server.put("/v1/auth/users/root", &[("password", "secret")]).status < 300);
+    assert_eq!(server.post("/v1/auth/users/root", &[("password", "secret")]).status, 200);
     let segments = fs::read_dir(dir.path().join("default.etcd/wal")).unwrap();
     let mut contents = segments.map(|file| fs::read(file.unwrap().path()).unwrap());
     assert!(contents.any(|bytes| memchr::memmem::find(&bytes, b" $2b$05$").is_some()));
@@ -266,7 +266,8 @@ fn urls_must_agree_with_the_certificates() {
         ("-c 0 --listen-peer-urls http://127.0.0.1:0 --peer-auto-tls", "use https://"),
         ("-c 0 -s 0 --client-cert-auth", "needs --cert-file"),
         ("-c 0 -s 0 --peer-client-cert-auth", "needs --peer-cert-file"),
-        ("-c 0 -s 0 --listen-metrics-urls https://127.0.0.1:0", "has no TLS"),
+        ("-c 0 -s 0 --listen-metrics-urls https://127.0.0.1:0", "needs --cert-file"),
+        ("-s 0 --listen-client-urls unixs://etcd.sock", "unixs://etcd.sock needs --cert-file"),
         ("-s 0 --listen-client-urls http://0.0.0.0:0", "set --advertise-client-urls"),
     ] {
         let error = failure(&dir, &mut command(&dir, line), 2);

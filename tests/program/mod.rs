@@ -8,6 +8,7 @@ mod default_ports;
 mod docs;
 mod etcd_certificates;
 mod etcd_flags;
+mod etcd_listeners;
 pub(crate) mod etcd_settings;
 mod exact_keys;
 mod examples;

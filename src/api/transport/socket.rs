@@ -52,6 +52,7 @@ pub(in crate::api) enum Wire {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     Unix(UnixStream),
+    UnixTls(Box<TlsStream<UnixStream>>),
 }
 
 impl Socket {
@@ -78,7 +79,7 @@ impl SocketState {
         match &self.wire {
             Wire::Plain(stream) => Some(stream),
             Wire::Tls(stream) => Some(stream.get_ref().0),
-            Wire::Unix(_) => None,
+            Wire::Unix(_) | Wire::UnixTls(_) => None,
         }
     }
 
@@ -88,11 +89,12 @@ impl SocketState {
             Wire::Plain(stream) => stream.into(),
             Wire::Tls(stream) => stream.get_ref().0.into(),
             Wire::Unix(stream) => stream.into(),
+            Wire::UnixTls(stream) => stream.get_ref().0.into(),
         }
     }
 
     pub(super) fn is_plain(&self) -> bool {
-        !matches!(self.wire, Wire::Tls(_))
+        matches!(self.wire, Wire::Plain(_) | Wire::Unix(_))
     }
 
     /// Reads ahead. Returns `false` if the client has closed its sending side.
@@ -144,6 +146,7 @@ impl SocketState {
             Wire::Plain(stream) => Pin::new(stream),
             Wire::Tls(stream) => Pin::new(stream),
             Wire::Unix(stream) => Pin::new(stream),
+            Wire::UnixTls(stream) => Pin::new(stream),
         }
     }
 }

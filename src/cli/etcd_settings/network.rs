@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 
 use super::Contradiction;
 use super::values::{ClientUrl, List, Url, list, parse_member};
-use crate::api::{CLIENT_PORT, ETCD_PORT, PortRole};
+use crate::api::{CLIENT_PORT, ETCD_PORT, ListenAddress, PortRole};
 use crate::cli::values::{parse_host, parse_own_host};
 use crate::server::Options;
 
@@ -17,7 +17,7 @@ pub(in crate::cli) const HAS_NETWORK: &str = "network_of_etcd";
 #[derive(Debug, Args)]
 #[group(id = HAS_NETWORK)]
 pub(super) struct NetworkArgs {
-    /// Serve clients at these URLs, also unix://
+    /// Serve clients at these URLs, also unix:// and unixs://
     #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
     #[arg(conflicts_with_all = ["address", "client_port", "etcd_port"])]
     listen_client_urls: Option<List<ClientUrl>>,
@@ -32,8 +32,8 @@ pub(super) struct NetworkArgs {
     listen_peer_urls: Option<List<Url>>,
 
     /// Serve metrics and health checks at these URLs
-    #[arg(long, value_name = "URL,...", value_parser = list(Url::to_listen))]
-    listen_metrics_urls: Option<List<Url>>,
+    #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
+    listen_metrics_urls: Option<List<ClientUrl>>,
 
     /// Announce the first of these URLs to clients
     #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_connect))]
@@ -94,17 +94,9 @@ impl NetworkArgs {
         options.logs_ready_line = self.is_given();
         self.apply_to_clients(options)?;
         self.apply_to_peers(options)?;
-        for url in items(self.listen_metrics_urls.as_ref()) {
-            if url.has_tls {
-                return Err(Contradiction(format!(
-                    "cannot serve metrics at {url}: that port has no TLS; use http://, or read /metrics at a client port"
-                )));
-            }
-            options.listen.monitoring.push(resolve(url)?);
-        }
         let hosts: Option<Vec<_>> = items(self.host_whitelist.as_ref()).iter().cloned().collect();
         options.allowed_hosts.extend(hosts.unwrap_or_default());
-        if options.listen.clients.iter().all(|(at, _)| at.ip().is_loopback()) {
+        if options.listen.clients.iter().all(|(at, _)| at.is_local()) {
             // Such ports refuse other names than `localhost`, but that of a computer may lead there, too.
             let lists = [&self.listen_client_urls, &self.advertise_client_urls];
             for url in lists.into_iter().flat_map(|list| items(list.as_ref())) {
@@ -120,46 +112,33 @@ impl NetworkArgs {
         let (has_tls, listen) = (options.tls.is_for_clients(), &mut options.listen);
         if self.listen_client_urls.is_some() {
             listen.clients.clear();
-        } else if self.is_given() && listen.clients[0].0.port() == ETCD_PORT {
+        } else if let Some((own, _)) = listen.first_port()
+            && self.is_given()
+            && own.port() == ETCD_PORT
+        {
             // A setting that names no port for clients must not close their usual one.
-            let own = listen.clients[0].0.ip();
-            let loopback = if own.is_loopback() { own } else { Ipv4Addr::LOCALHOST.into() };
+            let loopback =
+                if own.ip().is_loopback() { own.ip() } else { Ipv4Addr::LOCALHOST.into() };
             listen.clients_if_free = Some(SocketAddr::new(loopback, CLIENT_PORT));
         }
         let lists = [&self.listen_client_urls, &self.listen_client_http_urls];
         for url in lists.into_iter().flat_map(|list| items(list.as_ref())) {
-            match url {
-                ClientUrl::Socket(path) => listen.sockets.push(path.clone()),
-                ClientUrl::Port(url) if url.has_tls && !has_tls => {
-                    return Err(Contradiction(format!(
-                        "{url} needs --cert-file and --key-file, or --auto-tls"
-                    )));
-                }
-                ClientUrl::Port(url) => {
-                    let port = (resolve(url)?, PortRole { is_etcd: true, is_plain: !url.has_tls });
-                    if port.0.port() == 0 || !listen.clients.contains(&port) {
-                        listen.clients.push(port);
-                    }
-                }
+            let port = listener(url, true, has_tls)?;
+            if port.0.as_port().is_some_and(|at| at.port() == 0) || !listen.clients.contains(&port)
+            {
+                listen.clients.push(port);
             }
         }
-        let plain = listen.clients.iter().filter(|(_, role)| role.is_plain).count();
-        if listen.clients.is_empty() {
-            let text = "--listen-client-urls needs a URL with http:// or https://";
-            return Err(Contradiction(text.to_owned()));
-        } else if has_tls && plain == listen.clients.len() {
-            let text =
-                "clients have a certificate, but no URL in --listen-client-urls has https://";
-            return Err(Contradiction(text.to_owned()));
-        } else if has_tls && plain + listen.sockets.len() > 0 {
-            tracing::warn!("clients of http:// and unix:// URLs use neither TLS nor certificates");
+        for url in items(self.listen_metrics_urls.as_ref()) {
+            listen.monitoring.push(listener(url, false, has_tls)?);
         }
+        listen.check_tls(has_tls).map_err(Contradiction)?;
         let advertised =
             items(self.advertise_client_urls.as_ref()).iter().find_map(|it| match it {
                 ClientUrl::Port(url) => Some(url.to_string()),
-                ClientUrl::Socket(_) => None,
+                ClientUrl::Socket(..) => None,
             });
-        let first = options.listen.clients[0].0.ip();
+        let first = listen.first_port().map_or(Ipv4Addr::LOCALHOST.into(), |(at, _)| at.ip());
         if self.listen_client_urls.is_some() && advertised.is_none() && first.is_unspecified() {
             let text =
                 format!("clients cannot use the address {first}; set --advertise-client-urls");
@@ -235,6 +214,25 @@ fn members(listed: &[(String, Url)]) -> BTreeMap<&str, &Url> {
         *first = url.min(first);
     }
     members
+}
+
+/// Returns where and how to listen. `is_etcd` is for its role, `has_tls` whether clients have a certificate.
+fn listener(
+    url: &ClientUrl,
+    is_etcd: bool,
+    has_tls: bool,
+) -> Result<(ListenAddress, PortRole), Contradiction> {
+    let (address, needs_tls) = match url {
+        ClientUrl::Port(url) => (ListenAddress::Port(resolve(url)?), url.has_tls),
+        ClientUrl::Socket(path, has_tls) => (ListenAddress::Socket(path.clone()), *has_tls),
+    };
+    if needs_tls && !has_tls {
+        let url = address.url(true);
+        return Err(Contradiction(format!(
+            "{url} needs --cert-file and --key-file, or --auto-tls"
+        )));
+    }
+    Ok((address, PortRole { is_etcd, is_plain: !needs_tls }))
 }
 
 /// Returns the address to listen on. Like etcd, it prefers IPv4.

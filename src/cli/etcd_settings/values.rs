@@ -46,6 +46,9 @@ impl Url {
         let has_tls = match &*scheme.to_lowercase() {
             "http" => false,
             "https" => true,
+            "unix" | "unixs" => {
+                return Err("machines cannot connect through Unix sockets".to_owned());
+            }
             _ => return Err(expected()),
         };
         let (host, port) = address.trim_end_matches('/').rsplit_once(':').ok_or_else(expected)?;
@@ -57,8 +60,7 @@ impl Url {
     /// Parses a URL that others connect to.
     pub(super) fn to_connect(text: &str) -> Result<Self, String> {
         let url = Self::to_listen(text)?;
-        parse_host_and_port(&url.address())?;
-        Ok(url)
+        if url.port == 0 { Err("others cannot connect to port 0".to_owned()) } else { Ok(url) }
     }
 
     /// Returns `host:port`.
@@ -77,25 +79,23 @@ impl fmt::Display for Url {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ClientUrl {
     Port(Url),
-    Socket(PathBuf),
+    /// The file, and whether it has TLS.
+    Socket(PathBuf, bool),
 }
 
 impl ClientUrl {
     pub(super) fn to_listen(text: &str) -> Result<Self, String> {
-        Self::socket(text).unwrap_or_else(|| Url::to_listen(text).map(Self::Port))
+        Self::socket(text).map_or_else(|| Url::to_listen(text).map(Self::Port), Ok)
     }
 
     pub(super) fn to_connect(text: &str) -> Result<Self, String> {
-        Self::socket(text).unwrap_or_else(|| Url::to_connect(text).map(Self::Port))
+        Self::socket(text).map_or_else(|| Url::to_connect(text).map(Self::Port), Ok)
     }
 
     /// Parses `unix:///run/etcd.sock`. As in etcd, `unix://localhost:1` is a file of that name.
-    fn socket(text: &str) -> Option<Result<Self, String>> {
-        match text.split_once("://")? {
-            ("unix", path) if !path.is_empty() => Some(Ok(Self::Socket(path.into()))),
-            ("unixs", _) => Some(Err("a Unix socket has no TLS here; use unix://".to_owned())),
-            _ => None,
-        }
+    fn socket(text: &str) -> Option<Self> {
+        let (scheme, path) = text.split_once("://").filter(|(_, path)| !path.is_empty())?;
+        matches!(scheme, "unix" | "unixs").then(|| Self::Socket(path.into(), scheme == "unixs"))
     }
 }
 
