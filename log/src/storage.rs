@@ -157,6 +157,11 @@ pub trait LogStorage: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Returns how many bytes were written to the segments since the log was opened.
+    fn written_bytes(&self) -> u64 {
+        0
+    }
+
     /// Returns the size of all segments in bytes, including the spare ones. Blocks.
     fn segment_bytes(&self) -> u64 {
         0

@@ -95,7 +95,7 @@ pub use model::refusal::Refusal;
 pub use model::request::{RecordedResult, RequestRecord, Requested};
 pub use model::revisions::{EventRevisions, KeyRevisions};
 pub use model::system_keys::{
-    Account, CLUSTER_KEY, is_reserved, lease_key, machine_key, member_key, quota_key,
+    Account, CLUSTER_KEY, is_reserved, lease_key, lease_of_key, machine_key, member_key, quota_key,
 };
 pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;

@@ -28,7 +28,8 @@ pub(super) async fn respond(
     request: Request<Incoming>,
 ) -> Response<GrpcBody> {
     let mut entry = AccessLogEntry::of(&request);
-    let mut counted = clients.port.calls.begin(request.uri().path());
+    let mut counted =
+        clients.port.calls.begin(request.uri().path(), &Metadata::of(request.headers()));
     let response = call(clients, connection, request, &mut entry, &mut counted).await;
     let response = response.unwrap_or_else(grpc::failed);
     let code = grpc::code_of(&response);

@@ -105,7 +105,7 @@ async fn call_gateway(
     entry: &mut AccessLogEntry,
 ) -> Result<Response, Problem> {
     let metadata = Metadata::of_gateway(request.headers());
-    let mut counted = clients.port.calls.begin(method);
+    let mut counted = clients.port.calls.begin(method, &metadata);
     let response = async {
         let admitted = clients.admit(metadata.credentials(method).as_deref(), false, true).await;
         let client = admitted.map_err(Failure::from)?;

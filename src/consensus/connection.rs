@@ -185,6 +185,8 @@ impl NetSnapshot<TypeConfig> for Connection {
         let (network, target, own) = (&self.network, self.target, to_vote(vote));
         network.check_leads(own)?;
         network.sent_checkpoints.note(target, data.applied.index);
+        let peers = &network.peers;
+        let transfer = peers.metrics().raft.sent_checkpoints.begin(&peers.label_of(target));
         let sent = tokio::select! {
             sent = self.send(own, &data) => sent,
             closed = cancel => return Err(closed.into()),
@@ -199,6 +201,7 @@ impl NetSnapshot<TypeConfig> for Connection {
             }
             Unreachable::new(&error)
         })?;
+        transfer.succeed();
         if known <= vote {
             // openraft counts the checkpoint as acknowledged from here on.
             network.acknowledged.note(target, own, data.applied);

@@ -45,6 +45,8 @@ struct HeartbeatState {
     missed: u32,
     /// Since when this machine leads.
     since: Option<Instant>,
+    /// When it has last looked whether heartbeats are due, if there were other members.
+    last_round: Option<Instant>,
 }
 
 /// Why a leader steps down.
@@ -95,7 +97,12 @@ impl HeartbeatState {
     /// Sends a heartbeat to every machine that has not answered recently.
     fn send_heartbeats(&mut self, consensus: &Consensus, vote: Vote) {
         let ConsensusParts { liveness, timing, .. } = &**consensus;
-        for node in consensus.membership().nodes.into_keys() {
+        let members = consensus.membership().nodes;
+        if self.last_round.is_some_and(|last| last.elapsed() > timing.heartbeat * 2) {
+            consensus.peers.metrics().raft.late_heartbeats.inc();
+        }
+        self.last_round = (members.len() > 1).then(Instant::now);
+        for node in members.into_keys() {
             let is_waiting =
                 self.without_response.get(&node).is_some_and(|request| !request.is_finished());
             let has_responded = liveness.has_responded(node, timing.heartbeat * 2);

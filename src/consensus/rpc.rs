@@ -1,7 +1,7 @@
 //! Responses to the Raft requests of other machines: append, heartbeat, vote, checkpoint.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_log::{LogId, NodeId, RaftIndex, Vote};
@@ -244,9 +244,13 @@ impl Consensus {
             tracing::warn!("cannot receive a checkpoint: {}", ErrorChain(&error));
             error.refusal()
         };
+        let (metrics, begun) = (&self.peers.metrics().raft, Instant::now());
+        let transfer = metrics.received_checkpoints.begin(&self.peers.label_of(from));
         let pending = self.incoming_checkpoints.receive(incoming, vote.term, offer).await;
         let mut pending = pending.map_err(failed)?;
+        metrics.checkpoint_downloads.observe(begun.elapsed().as_secs_f64());
         let installing = async {
+            let _shown = metrics.installing();
             let data = self
                 .incoming_checkpoints
                 .check(&mut pending, applied, self.published.clone())
@@ -264,6 +268,7 @@ impl Consensus {
             .await
         };
         let installed = incoming.busy(installing).await?;
+        transfer.succeed();
         tracing::info!("received a checkpoint at index {index} from machine {}", incoming.from);
         Ok(Response::Installed { vote: installed })
     }

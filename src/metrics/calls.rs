@@ -6,9 +6,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
 
-use super::{counted, registered, timed_each};
+use super::{counted, counted_by, registered, timed, timed_each};
 
 /// The code of a call that has succeeded.
 const OK: &str = "OK";
@@ -18,6 +18,17 @@ const CANCELED: &str = "Canceled";
 
 /// The codes that are exported before they occur. A sum of successes or of failures is then 0, not absent.
 const INITIAL_CODES: [&str; 2] = [OK, "Unavailable"];
+
+/// The labels for the versions that clients state. They are fixed, since a client may state any text.
+const CLIENT_VERSIONS: [&str; 11] =
+    ["3.0", "3.1", "3.2", "3.3", "3.4", "3.5", "3.6", "3.7", "3.8", "3.9", "unknown"];
+
+/// The methods whose successful calls have a histogram of their own, with its name.
+const TIMED_METHODS: [(&str, &str); 3] = [
+    ("Hash", "etcd_mvcc_hash_duration_seconds"),
+    ("HashKV", "etcd_mvcc_hash_rev_duration_seconds"),
+    ("Snapshot", "etcd_disk_backend_snapshot_duration_seconds"),
+];
 
 /// How the messages of a method flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,49 +53,106 @@ impl MethodKind {
     }
 }
 
+/// Returns the label `type` of a method, if etcd times it as a request.
+fn request_type(service: &str, method: &str) -> Option<String> {
+    match (service.strip_prefix("etcdserverpb.")?, method) {
+        ("KV", "Compact") => Some("Compaction".to_owned()),
+        ("Auth", _) if !method.starts_with("Auth") => Some(format!("Auth{method}")),
+        ("KV" | "Auth", _) | (_, "LeaseGrant" | "LeaseRevoke" | "Alarm") => Some(method.to_owned()),
+        _ => None,
+    }
+}
+
 /// The metrics of all methods.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct CallMetrics {
     started: IntCounterVec,
     handled: IntCounterVec,
     seconds: HistogramVec,
+    request_seconds: HistogramVec,
+    timed_methods: [(&'static str, Histogram); 3],
+    received: IntCounterVec,
+    sent: IntCounterVec,
     received_bytes: IntCounter,
     sent_bytes: IntCounter,
+    by_client_version: IntCounterVec,
+    api_version: IntGaugeVec,
 }
 
 impl CallMetrics {
     pub(super) fn new(all: &Registry) -> Self {
         let with_code = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
         let labels = &with_code[..3];
-        let started = Opts::new("grpc_server_started_total", "Calls that have begun.");
-        let handled = Opts::new("grpc_server_handled_total", "Calls that have ended, by code.");
-        let help = "Duration of calls that are no streams, and wait for no other client.";
+        let count = |name, help| counted_by(all, name, help, labels);
         let bytes = |direction: &str| {
             let name = format!("etcd_network_client_grpc_{direction}_bytes_total");
             counted(all, &name, &format!("Bytes of the messages that calls have {direction}."))
         };
+        let timed_method = |(method, name)| {
+            (method, timed(all, name, &format!("Duration of successful calls of {method}.")))
+        };
+        let version = Opts::new("etcd_cluster_version", "Version of etcd whose API is served.");
         Self {
-            started: registered(all, IntCounterVec::new(started, labels)),
-            handled: registered(all, IntCounterVec::new(handled, &with_code)),
-            seconds: timed_each(all, "grpc_server_handling_seconds", help, labels),
+            started: count("grpc_server_started_total", "Calls that have begun."),
+            handled: counted_by(
+                all,
+                "grpc_server_handled_total",
+                "Calls that have ended, by code.",
+                &with_code,
+            ),
+            seconds: timed_each(
+                all,
+                "grpc_server_handling_seconds",
+                "Duration of calls that are no streams, and wait for no other client.",
+                labels,
+            ),
+            request_seconds: timed_each(
+                all,
+                "etcd_server_request_duration_seconds",
+                "Duration of calls for keys, leases, alarms and accounts.",
+                &["type", "success"],
+            ),
+            timed_methods: TIMED_METHODS.map(timed_method),
+            received: count("grpc_server_msg_received_total", "Messages that calls have received."),
+            sent: count("grpc_server_msg_sent_total", "Messages that calls have sent."),
             received_bytes: bytes("received"),
             sent_bytes: bytes("sent"),
+            by_client_version: counted_by(
+                all,
+                "etcd_server_client_requests_total",
+                "Calls, by the version that their client states.",
+                &["type", "client_api_version"],
+            ),
+            api_version: registered(all, IntGaugeVec::new(version, &["cluster_version"])),
         }
     }
 
+    /// Exports the version of the API. As in etcd, it has no patch number.
+    pub(crate) fn set_api_version(&self, version: &str) {
+        let minor = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
+        self.api_version.with_label_values(&[minor]).set(1);
+    }
+
     /// Creates the series of a method, whose path is `/SERVICE/METHOD`.
-    pub(crate) fn method(&self, path: &'static str, kind: MethodKind) -> Arc<MethodMetrics> {
+    pub(crate) fn method(
+        self: &Arc<Self>,
+        path: &'static str,
+        kind: MethodKind,
+    ) -> Arc<MethodMetrics> {
         let (service, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
         let handled = |code| self.handled.with_label_values(&[kind.label(), service, name, code]);
         let [succeeded, _] = INITIAL_CODES.map(handled);
         let labels = [kind.label(), service, name];
         Arc::new(MethodMetrics {
-            all: self.clone(),
+            all: Arc::clone(self),
             kind,
             labels,
             started: self.started.with_label_values(&labels),
             succeeded,
-            seconds: OnceLock::new(),
+            received: self.received.with_label_values(&labels),
+            sent: self.sent.with_label_values(&labels),
+            by_client_version: Default::default(),
+            seconds: Default::default(),
         })
     }
 }
@@ -92,20 +160,62 @@ impl CallMetrics {
 /// The series of one method, so that a call need not look them up.
 #[derive(Debug)]
 pub(crate) struct MethodMetrics {
-    all: CallMetrics,
+    all: Arc<CallMetrics>,
     kind: MethodKind,
     labels: [&'static str; 3],
     started: IntCounter,
     succeeded: IntCounter,
-    /// Created at the first call, since it has many series.
-    seconds: OnceLock<Histogram>,
+    received: IntCounter,
+    sent: IntCounter,
+    by_client_version: [OnceLock<IntCounter>; CLIENT_VERSIONS.len()],
+    /// For failures, and for successes. Created at the first call, since they have many series.
+    seconds: [OnceLock<Vec<Histogram>>; 2],
 }
 
 impl MethodMetrics {
-    /// Counts a call as started.
-    pub(crate) fn begin(self: &Arc<Self>) -> CountedCall {
+    /// Counts a call as started, whose client may state its version.
+    pub(crate) fn begin(self: &Arc<Self>, client_version: &[u8]) -> CountedCall {
         self.started.inc();
+        let at = match client_version {
+            [b'3', b'.', minor @ b'0'..=b'9'] | [b'3', b'.', minor @ b'0'..=b'9', b'.', ..] => {
+                usize::from(minor - b'0')
+            }
+            _ => CLIENT_VERSIONS.len() - 1,
+        };
+        let create = || {
+            let is_unary = matches!(self.kind, MethodKind::Unary | MethodKind::Waiting);
+            let labels = [if is_unary { "unary" } else { "stream" }, CLIENT_VERSIONS[at]];
+            self.all.by_client_version.with_label_values(&labels)
+        };
+        self.by_client_version[at].get_or_init(create).inc();
         CountedCall(Some(OpenCall { method: Arc::clone(self), begun: Instant::now() }))
+    }
+
+    fn count_request(&self, bytes: usize) {
+        self.received.inc();
+        self.all.received_bytes.inc_by(bytes as u64);
+    }
+
+    /// Returns the histograms that have the duration of a call.
+    fn histograms(&self, has_succeeded: bool) -> Vec<Histogram> {
+        let Self { all, labels: labels @ [_, service, name], .. } = self;
+        let is_timed = self.kind == MethodKind::Unary;
+        let of_grpc = is_timed.then(|| all.seconds.with_label_values(labels));
+        let of_request = request_type(service, name)
+            .filter(|_| is_timed)
+            .map(|kind| all.request_seconds.with_label_values(&[kind, has_succeeded.to_string()]));
+        let own = all.timed_methods.iter().find(|(method, _)| has_succeeded && method == name);
+        [of_grpc, of_request, own.map(|(_, it)| it.clone())].into_iter().flatten().collect()
+    }
+}
+
+/// Counts the responses of a stream. The default one counts nothing.
+#[derive(Debug, Default)]
+pub(crate) struct MessageCounter(Option<IntCounter>);
+
+impl MessageCounter {
+    pub(crate) fn count(&self) {
+        self.0.iter().for_each(IntCounter::inc);
     }
 }
 
@@ -121,18 +231,29 @@ struct OpenCall {
 }
 
 impl CountedCall {
-    /// Counts the bytes of a request.
+    /// Counts a request of this size.
     pub(crate) fn received(&self, bytes: usize) {
-        self.0.iter().for_each(|call| call.method.all.received_bytes.inc_by(bytes as u64));
+        self.0.iter().for_each(|call| call.method.count_request(bytes));
     }
 
-    /// Returns what counts the bytes of a request, for the task of a stream.
+    /// Returns what counts a request of some size, for the task of a stream.
     pub(crate) fn request_counter(&self) -> impl Fn(usize) + use<> {
-        let counter = self.0.as_ref().map(|call| call.method.all.received_bytes.clone());
-        move |bytes| counter.iter().for_each(|counter| counter.inc_by(bytes as u64))
+        let method = self.0.as_ref().map(|call| Arc::clone(&call.method));
+        move |bytes| method.iter().for_each(|method| method.count_request(bytes))
     }
 
-    /// Counts the bytes of a response.
+    /// Counts the only response of a call, which has this size.
+    pub(crate) fn responded(&self, bytes: usize) {
+        self.0.iter().for_each(|call| call.method.sent.inc());
+        self.sent(bytes);
+    }
+
+    /// Returns what counts the responses of a stream. [`Self::sent`] counts their bytes.
+    pub(crate) fn response_counter(&self) -> MessageCounter {
+        MessageCounter(self.0.as_ref().map(|call| call.method.sent.clone()))
+    }
+
+    /// Counts bytes of responses.
     pub(crate) fn sent(&self, bytes: usize) {
         self.0.iter().for_each(|call| call.method.all.sent_bytes.inc_by(bytes as u64));
     }
@@ -140,14 +261,15 @@ impl CountedCall {
     /// Counts the call as handled, with the name of its code if it has failed. Only the first end counts.
     pub(crate) fn end(&mut self, failure: Option<&str>) {
         let Some(OpenCall { method, begun }) = self.0.take() else { return };
-        let MethodMetrics { all, labels: labels @ [kind, service, name], .. } = &*method;
+        let MethodMetrics { all, labels: [kind, service, name], .. } = &*method;
         match failure {
             None => method.succeeded.inc(),
             Some(code) => all.handled.with_label_values(&[*kind, service, name, code]).inc(),
         }
-        if method.kind == MethodKind::Unary {
-            let seconds = method.seconds.get_or_init(|| all.seconds.with_label_values(labels));
-            seconds.observe(begun.elapsed().as_secs_f64());
+        let (seconds, has_succeeded) = (begun.elapsed().as_secs_f64(), failure.is_none());
+        let histograms = &method.seconds[usize::from(has_succeeded)];
+        for histogram in histograms.get_or_init(|| method.histograms(has_succeeded)) {
+            histogram.observe(seconds);
         }
     }
 }

@@ -7,29 +7,40 @@
 //! ```
 //!
 //! A metric has the name that etcd uses for its counterpart, so that existing dashboards and
-//! alerts work. Metrics of etcd without one are omitted. Labels contain no keys, values or users.
+//! alerts work. `tests/clients/etcd_metrics.rs` lists those of etcd without one. Metrics may be open to
+//! anyone, so labels contain no keys, values, users or other text of clients.
 //!
 //! The readings are taken in `node`, and `api` decides who may see them.
 
 mod calls;
+mod commits;
+mod health;
 mod process;
+mod raft;
 mod readings;
+mod reads;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use etcd_log::{NodeId, RaftIndex};
 use prometheus::core::Collector;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,
-    TextEncoder,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
+    Registry, TextEncoder,
 };
 
 use crate::util::lock::lock;
 
 use calls::CallMetrics;
-pub(crate) use calls::{CountedCall, MethodKind, MethodMetrics};
+pub(crate) use calls::{CountedCall, MessageCounter, MethodKind, MethodMetrics};
+pub(crate) use commits::CommitCounter;
+use commits::CommitMetrics;
+use health::HealthMetrics;
+use raft::RaftMetrics;
 pub use readings::Readings;
+use reads::ReadMetrics;
 
 /// The upper bounds of the histogram buckets, in seconds.
 const SECONDS: [f64; 15] = [
@@ -42,7 +53,11 @@ const SECONDS: [f64; 15] = [
 pub struct Metrics {
     registry: Registry,
     requests: HistogramVec,
-    calls: CallMetrics,
+    calls: Arc<CallMetrics>,
+    applied: Arc<CommitMetrics>,
+    pub(crate) reads: Arc<ReadMetrics>,
+    pub(crate) raft: Arc<RaftMetrics>,
+    pub(crate) health: Arc<HealthMetrics>,
     commits: Histogram,
     event_writes: Histogram,
     leaders: IntCounter,
@@ -78,8 +93,8 @@ impl Default for Metrics {
         let failed_proposals = counted(&all, "etcd_server_proposals_failed_total", help);
         let help = "Requests refused for a wrong password or token, or for too many attempts.";
         let failed_logins = counted(&all, "etcd_auth_failures_total", help);
-        let shed = Opts::new("etcd_shed_total", "Requests and connections refused, by reason.");
-        let shed = registered(&all, IntCounterVec::new(shed, &["why"]));
+        let help = "Requests and connections refused, by reason.";
+        let shed = counted_by(&all, "etcd_shed_total", help, &["why"]);
         // Creates the series, so that they are exported with the value zero.
         for why in [ShedReason::Connections, ShedReason::Overloaded, ShedReason::Rate] {
             shed.with_label_values(&[why.label()]);
@@ -95,7 +110,11 @@ impl Default for Metrics {
         let help = "Round-trip time of a leader's heartbeat.";
         let round_trips = timed_each(&all, name, help, &["To"]);
         Self {
-            calls: CallMetrics::new(&all),
+            calls: CallMetrics::new(&all).into(),
+            applied: CommitMetrics::new(&all).into(),
+            reads: ReadMetrics::new(&all).into(),
+            raft: RaftMetrics::new(&all).into(),
+            health: HealthMetrics::new(&all).into(),
             registry: all,
             requests,
             commits,
@@ -137,6 +156,23 @@ impl ShedReason {
     }
 }
 
+/// Raises a gauge by one, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Raised(IntGauge);
+
+impl Raised {
+    fn new(gauge: IntGauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
+
+impl Drop for Raised {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
 /// Every metric has a valid, unique name.
 const NAMES: &str = "a name that no other metric has";
 
@@ -153,8 +189,15 @@ fn counted(all: &Registry, name: &str, help: &str) -> IntCounter {
 
 /// Registers a counter for each other machine.
 fn counted_each(all: &Registry, what: &str, help: &str, label: &str) -> IntCounterVec {
-    let name = format!("etcd_network_peer_{what}_total");
-    registered(all, IntCounterVec::new(Opts::new(name, help), &[label]))
+    counted_by(all, &format!("etcd_network_peer_{what}_total"), help, &[label])
+}
+
+fn counted_by(all: &Registry, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
+    registered(all, IntCounterVec::new(Opts::new(name, help), labels))
+}
+
+fn gauged(all: &Registry, name: &str, help: &str) -> IntGauge {
+    registered(all, IntGauge::new(name, help))
 }
 
 fn timed(all: &Registry, name: &str, help: &str) -> Histogram {
@@ -173,8 +216,13 @@ impl Metrics {
     }
 
     /// Returns the metrics of the calls of etcd v3.
-    pub(crate) fn calls(&self) -> &CallMetrics {
+    pub(crate) fn calls(&self) -> &Arc<CallMetrics> {
         &self.calls
+    }
+
+    /// Returns what counts the entries that a machine applies after those that its start replays.
+    pub(crate) fn commit_counter(&self, me: NodeId, replayed: Option<RaftIndex>) -> CommitCounter {
+        CommitCounter { metrics: Arc::clone(&self.applied), me, replayed }
     }
 
     /// Returns the histogram of the time to write a block of the event store.

@@ -45,12 +45,22 @@ impl Readings {
     /// Adds the metrics of this process. Those that the system does not provide are missing.
     pub(super) fn process(&mut self) {
         if let Ok(files) = fs::read_dir("/proc/self/fd") {
-            let help = "Number of open file descriptors.";
-            self.count("process_open_fds", help, files.count() as u64);
+            let open = files.count() as u64;
+            for name in ["process_open_fds", "os_fd_used"] {
+                self.count(name, "Number of open file descriptors.", open);
+            }
         }
         if let Some(max) = getrlimit(Resource::Nofile).current {
-            self.count("process_max_fds", "Maximum number of open file descriptors.", max);
+            for name in ["process_max_fds", "os_fd_limit"] {
+                self.count(name, "Maximum number of open file descriptors.", max);
+            }
         }
+        let max = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
+        self.count(
+            "process_virtual_memory_max_bytes",
+            "Limit of the virtual memory in bytes.",
+            max,
+        );
         let stat = fs::read_to_string("/proc/self/stat").ok();
         let Some(stat) = stat.and_then(|text| Stat::read(&text)) else { return };
         let ticks = clock_ticks_per_second();
@@ -91,6 +101,6 @@ mod tests {
     fn all_process_metrics_exist() {
         let mut readings = Readings::default();
         readings.process();
-        assert_eq!(readings.families.len(), 7);
+        assert_eq!(readings.families.len(), 10);
     }
 }

@@ -41,6 +41,20 @@ impl Readings {
         self.families.extend(gauges.collect());
     }
 
+    /// Adds a gauge that is 0 or 1 for each pair of texts of two labels, unless there is none.
+    pub(crate) fn flags(
+        &mut self,
+        (name, help): (&str, &str),
+        labels: [&str; 2],
+        values: impl IntoIterator<Item = ([String; 2], bool)>,
+    ) {
+        let gauges = IntGaugeVec::new(Opts::new(name, help), &labels).expect(NAMES);
+        for (texts, is_so) in values {
+            gauges.with_label_values(&texts).set(is_so.into());
+        }
+        self.families.extend(gauges.collect().into_iter().filter(|it| !it.get_metric().is_empty()));
+    }
+
     /// Adds a counter.
     pub(crate) fn total(&mut self, name: &str, help: &str, value: u64) {
         let counter = IntCounter::new(name, help).expect(NAMES);

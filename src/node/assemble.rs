@@ -106,18 +106,26 @@ pub async fn start<L: LogStorage>(
         events.note_erasures(&reader.erasures());
     }
     let stores_events = recording.is_some();
-    let publisher = publisher.storing(recording.clone());
+    let replayed = stored.log.state().last.map(|last| last.index);
+    let counter = environment.metrics.commit_counter(identity.machine.node, replayed);
+    let publisher = publisher.storing(recording.clone()).counting(counter);
     let stored_clock = parts.clock_file.as_ref().and_then(ClockFile::read);
     let log_clock = LogClock::resumed(environment.clock.clone(), stored_clock);
     let (sender, written) = mpsc::unbounded_channel();
     let (noted, distance) = (current.clone(), parts.checkpoint_distance);
-    let writer =
-        CheckpointWriter::start(stored.clone(), distance, recording, move |checkpoint, file| {
+    let write_times = environment.metrics.raft.checkpoint_writes.clone();
+    let writer = CheckpointWriter::start(
+        stored.clone(),
+        distance,
+        recording,
+        move |checkpoint, file, took| {
+            write_times.observe(took.as_secs_f64());
             noted.written(checkpoint, file);
             // The receiver is gone once the engine has stopped.
             let _sent = sender.send(file.clone());
-        })
-        .using(parts.memory.clone());
+        },
+    )
+    .using(parts.memory.clone());
     let state_machine = StateMachine::new(checkpoint.membership, publisher, current, writer)
         .of_machine(identity.cluster, identity.reads);
     // Boxed: the future is large, and would enlarge that of every caller.

@@ -104,6 +104,7 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
+        self.counters().reads.ranges.inc();
         self.read_permitted(|tree| reading(tree.entry(key), key), freshness, timeout).await
     }
 

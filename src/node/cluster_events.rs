@@ -64,7 +64,7 @@ impl Node {
     }
 
     fn log_members(&self, logged: &mut Logged) {
-        let Inner { consensus, members, .. } = &*self.inner;
+        let Inner { consensus, members, metrics, .. } = &*self.inner;
         let nodes = consensus.membership().nodes;
         logged.silent.retain(|node, _| nodes.contains_key(node));
         for node in nodes.into_keys().filter(|node| *node != consensus.me()) {
@@ -73,6 +73,7 @@ impl Node {
                     logged.silent.entry(node).or_insert((Instant::now(), false));
                 if !*is_logged && since.elapsed() >= consensus.timing.election.1 {
                     *is_logged = true;
+                    metrics.raft.disconnected(consensus.me(), node);
                     tracing::warn!("machine {} is unreachable", members.name_of(node));
                 }
             } else if let Some((since, true)) = logged.silent.remove(&node) {

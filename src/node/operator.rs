@@ -11,6 +11,7 @@ use super::client::Client;
 use super::reads::Freshness;
 use crate::backup::{BackupError, BackupStatus, BackupUrl, Recipient};
 use crate::members::MemberStatus;
+use crate::metrics::Metrics;
 use crate::peers::Details;
 use crate::replica::error::{ReadError, Unavailable};
 use crate::security::Principal;
@@ -123,7 +124,12 @@ impl Client {
         if !self.node.has_open_metrics() {
             self.require_user()?;
         }
-        Ok(self.node.metrics().text(self.node.readings()))
+        Ok(self.node.metrics().text(self.node.readings(&self.known_alarms())))
+    }
+
+    /// Returns the counters and histograms of the machine, to record what is done for this client.
+    pub(crate) fn counters(&self) -> &Metrics {
+        self.node.metrics()
     }
 
     /// Waits until this machine can serve a linearizable read. Requires no permission.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use etcd_log::LogId;
-use etcd_projections::Quota;
+use etcd_log::{Alarm, LogId, NodeId};
+use etcd_projections::{Quota, compacted};
 
 use super::Node;
 use crate::members::MetricsPolicy;
@@ -32,10 +32,12 @@ impl Node {
         self.inner.members.log_metrics_access();
     }
 
-    /// Reads the current metrics of this machine.
-    pub(super) fn readings(&self) -> Readings {
+    /// Reads the current metrics of this machine, which knows these alarms.
+    pub(super) fn readings(&self, alarms: &[Alarm]) -> Readings {
         let mut read = Readings::new(self.inner.consensus.leader().is_some());
         self.read_server(&mut read);
+        self.read_members(&mut read, alarms);
+        self.read_revisions(&mut read);
         self.read_state(&mut read);
         self.read_history(&mut read);
         self.read_memory(&mut read);
@@ -70,6 +72,42 @@ impl Node {
         );
         let waiting = inner.proposer.waiting() as u64;
         read.count("etcd_server_proposals_pending", "Requests that wait to be proposed.", waiting);
+        let help = "Bytes written to the log since the start.";
+        read.count("etcd_disk_wal_write_bytes_total", help, inner.log.written_bytes());
+    }
+
+    /// Reads what this machine knows of the members. Followers are connected only to the leader.
+    fn read_members(&self, read: &mut Readings, alarms: &[Alarm]) {
+        let consensus = &self.inner.consensus;
+        let (me, members) = (consensus.me(), consensus.membership().nodes);
+        let (labels, with_me) =
+            (["Local", "Remote"], |node: NodeId| [me, node].map(|it| it.to_string()));
+        let known = members.keys().map(|node| (with_me(*node), true));
+        read.flags(("etcd_network_known_peers", "Members that this machine knows."), labels, known);
+        let active: Vec<_> = if consensus.leads() {
+            let others = members.into_keys().filter(|node| *node != me);
+            others.map(|node| (with_me(node), consensus.hears(node))).collect()
+        } else {
+            consensus.leader().map(|leader| (with_me(leader), true)).into_iter().collect()
+        };
+        let help = "Whether a member responds to this leader; on a follower, its leader.";
+        read.flags(("etcd_network_active_peers", help), labels, active);
+        let raised = alarms.iter().map(|Alarm { machine, kind }| {
+            ([machine.to_string(), format!("{kind:?}").to_uppercase()], true)
+        });
+        let labels = ["server_id", "alarm_type"];
+        read.flags(("etcd_debugging_server_alarms", "Alarms that are raised."), labels, raised);
+    }
+
+    /// Reads the revisions that clients of etcd v3 see.
+    fn read_revisions(&self, read: &mut Readings) {
+        let now = self.current();
+        let (tree, of_accounts) = (now.state.tree(), now.state.access().changed().0.max(1));
+        let help = "Revision of the keys.";
+        read.count("etcd_debugging_mvcc_current_revision", help, tree.revision().0);
+        let (help, first) = ("Revision of the last compaction, or 0.", compacted(tree));
+        read.count("etcd_debugging_mvcc_compact_revision", help, first.map_or(0, |it| it.0));
+        read.count("etcd_debugging_auth_revision", "Revision of users and roles.", of_accounts);
     }
 
     /// Reads the pools of the memory.

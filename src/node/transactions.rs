@@ -129,6 +129,7 @@ impl Client {
         freshness: Freshness,
         timeout: Duration,
     ) -> Result<StateGuard, ReadError> {
+        self.counters().reads.ranges.inc();
         self.read_permitted(|_| Permission::ReadRange(range.clone()), freshness, timeout).await
     }
 

@@ -129,6 +129,16 @@ impl Peers {
         self.inner.process
     }
 
+    /// Returns the metrics of this machine.
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.inner.metrics
+    }
+
+    /// Returns how metrics name another machine: by its id until its name is known.
+    pub(crate) fn label_of(&self, node: NodeId) -> Arc<str> {
+        self.name(node).unwrap_or_else(|| node.to_string().into())
+    }
+
     /// Records the address of a machine: `host:port`.
     pub fn learn(&self, node: NodeId, address: &str) {
         if node == self.inner.me {

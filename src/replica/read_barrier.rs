@@ -29,6 +29,9 @@ const QUEUE: usize = 16 << 10;
 /// How long a round may take on short links, without connecting. Its reads have timeouts of their own.
 pub(crate) const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// From this duration on, a round counts as slow, as in etcd.
+const SLOW_ROUND: Duration = Duration::from_millis(500);
+
 /// The entry that must be applied before a read.
 type Passed = Result<Option<RaftIndex>, Unavailable>;
 
@@ -140,7 +143,8 @@ impl Barrier {
 }
 
 async fn round(consensus: Consensus, peers: Peers) -> Passed {
-    match consensus.role() {
+    let (metrics, begun) = (&peers.metrics().raft, Instant::now());
+    let passed = match consensus.role() {
         Role::Leader => {
             let timeout = consensus.timing.for_links(ROUND_TIMEOUT);
             let confirmed = tokio::time::timeout(timeout, consensus.read_barrier()).await;
@@ -149,7 +153,10 @@ async fn round(consensus: Consensus, peers: Peers) -> Passed {
         Role::Follower(leader) => ask(&peers, leader).await,
         Role::LeaderWithoutQuorum => Err(Unavailable::NoMajority),
         Role::NoLeader => Err(Unavailable::NoLeader),
-    }
+    };
+    metrics.failed_barriers.inc_by(passed.is_err().into());
+    metrics.slow_barriers.inc_by((begun.elapsed() >= SLOW_ROUND).into());
+    passed
 }
 
 /// Uses the leader's barrier, together with the reads that wait there.

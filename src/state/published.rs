@@ -20,6 +20,7 @@
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Instant;
 
 use etcd_log::{Batch, Check, EventNumber, Index, LogFormat, LogId, LogTime};
 use etcd_projections::{Access, CheckpointItem, Diverged, Erasures, Machines, Position, State};
@@ -29,6 +30,7 @@ use super::filter::Filter;
 use super::recent_commits::{Receipt, RecentCommits, Ticket};
 use super::watch_hub::{Listener, WatchHub};
 use crate::memory::{Memory, Pool, Reservation};
+use crate::metrics::CommitCounter;
 use crate::storage::events::{EventWriter, Record};
 
 /// A state, and the last entry applied to it.
@@ -78,6 +80,7 @@ pub struct Publisher {
     commits: RecentCommits,
     hub: WatchHub,
     events: Option<Arc<EventWriter>>,
+    counter: Option<CommitCounter>,
     memory: Memory,
 }
 
@@ -104,7 +107,7 @@ pub fn channel(state: State, applied: Option<LogId>, memory: Memory) -> (Publish
         hub: hub.clone(),
         memory: memory.clone(),
     };
-    (Publisher { current, erasures, commits, hub, events: None, memory }, reader)
+    (Publisher { current, erasures, commits, hub, events: None, counter: None, memory }, reader)
 }
 
 impl Publisher {
@@ -112,6 +115,12 @@ impl Publisher {
     #[must_use]
     pub fn storing(self, events: Option<Arc<EventWriter>>) -> Self {
         Self { events, ..self }
+    }
+
+    /// Also counts the commits for the metrics.
+    #[must_use]
+    pub(crate) fn counting(self, counter: CommitCounter) -> Self {
+        Self { counter: Some(counter), ..self }
     }
 
     /// Returns the current state.
@@ -130,7 +139,7 @@ impl Publisher {
     /// New readers wait meanwhile, unless `takes_long`.
     pub fn apply(&self, entry: LogId, batch: Option<&Batch>, takes_long: bool) {
         let mut receipts = Vec::with_capacity(batch.map_or(0, |batch| batch.commands.len()));
-        let mut is_stored = true;
+        let (mut is_stored, begun) = (true, Instant::now());
         let mut advance = |Published { state, applied }: &mut Published| {
             let before = state.bookmark();
             let sink = |commit, keys_before| receipts.push(Receipt::new(commit, keys_before));
@@ -144,6 +153,11 @@ impl Publisher {
             }
             if batch.is_some_and(Batch::has_erasure) {
                 self.note_erasures(state);
+            }
+            // Before the state is published, so that a client finds its write in the metrics.
+            if let (Some(counter), Some(batch)) = (&self.counter, batch) {
+                let commits = receipts.iter().map(|receipt| &*receipt.commit);
+                counter.count((entry, batch), commits, begun.elapsed());
             }
             state.shorten_ring(self.memory.share(Pool::Ring));
             self.memory.note_state(state);

@@ -25,6 +25,7 @@ trait Read: Send + Sync {
     fn state(&self) -> LogState;
     fn first(&self) -> RaftIndex;
     fn sealed_bytes(&self) -> Option<u64>;
+    fn written_bytes(&self) -> u64;
     fn damaged_file(&self) -> Option<PathBuf>;
     fn intact_since(&self) -> (RaftIndex, Index);
     fn is_hanging(&self) -> bool;
@@ -43,6 +44,10 @@ impl<L: LogStorage> Read for L {
 
     fn sealed_bytes(&self) -> Option<u64> {
         LogStorage::sealed_bytes(self)
+    }
+
+    fn written_bytes(&self) -> u64 {
+        LogStorage::written_bytes(self)
     }
 
     fn damaged_file(&self) -> Option<PathBuf> {
@@ -101,6 +106,11 @@ impl LogSource {
     /// Returns the total size of the sealed files; `None` if this log has none.
     pub fn sealed_bytes(&self) -> Option<u64> {
         self.log.sealed_bytes()
+    }
+
+    /// Returns how many bytes were written to the segments since the start.
+    pub fn written_bytes(&self) -> u64 {
+        self.log.written_bytes()
     }
 
     /// Returns the first retained entry, and the last command before it.

@@ -62,11 +62,23 @@ fn metrics_show_requests_and_the_state_of_the_machine() {
     assert!(values["etcd_disk_wal_fsync_duration_seconds_count"] >= 3.0);
     assert!(values["process_resident_memory_bytes"] > 1e6);
     assert!(!reply.body.contains("canary"), "{}", reply.body);
-    // As `promtool check metrics` requires, except for two names that are taken from etcd.
+    // As `promtool check metrics` requires, except for names that are taken from etcd.
     let is_called_counter =
         |(name, kind): &(&&str, &&str)| name.ends_with("_total") != (**kind == "counter");
     let wrong: Vec<_> = types.iter().filter(is_called_counter).map(|(name, _)| *name).collect();
-    assert_eq!(wrong, ["etcd_debugging_mvcc_keys_total", "etcd_debugging_mvcc_watcher_total"]);
+    let of_etcd = [
+        "etcd_debugging_lease_ttl_total",
+        "etcd_debugging_mvcc_keys_total",
+        "etcd_debugging_mvcc_slow_watcher_total",
+        "etcd_debugging_mvcc_watch_stream_total",
+        "etcd_debugging_mvcc_watcher_total",
+        "etcd_disk_wal_write_bytes_total",
+        "etcd_server_health_failures",
+        "etcd_server_health_success",
+        "etcd_server_learner_promote_successes",
+        "etcd_server_snapshot_apply_in_progress_total",
+    ];
+    assert_eq!(wrong, of_etcd);
 }
 
 /// The provided alerts and dashboard only use metrics that exist.

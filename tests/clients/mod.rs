@@ -13,6 +13,7 @@ mod connections;
 mod crowds;
 mod data_limit;
 mod differential;
+mod etcd_metrics;
 mod etcdctl;
 mod every_read;
 mod failover;

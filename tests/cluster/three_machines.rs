@@ -12,6 +12,7 @@ use etcd::peers::{CallError, PeerRefusal, Peers, Request, Sockets};
 use etcd_log::{ClusterId, NodeId};
 
 use crate::support::cluster::Cluster;
+use crate::support::metrics::Metrics;
 use crate::support::{Server, etcd, eventually};
 
 /// The output of the program with these arguments.
@@ -262,6 +263,12 @@ fn machine_that_lags_far_behind_receives_a_checkpoint() {
     cluster.launch(2, &[]);
     cluster.wait(2);
     cluster.wait_for_log(2, "received a checkpoint at index");
+    for direction in ["send", "receive"] {
+        let name = format!("etcd_network_snapshot_{direction}_success");
+        let has_it =
+            |server: &Server| Metrics::of(server).values(&name, &[]).any(|count| count > 0);
+        eventually("the transfer is counted", || cluster.running().any(has_it));
+    }
     cluster.add();
     // A machine without the history forwards the watch to one that has it.
     for at in [2, 3] {

@@ -31,7 +31,7 @@ fn state_machine(dir: &TempDir, log: &impl LogStorage) -> StateMachine {
     let (log, disk) = (log.clone(), DiskSpace::default());
     let stored = MachineStorage { log, checkpoints: store.clone(), disk };
     let writer =
-        CheckpointWriter::start(stored, CheckpointDistance::Fixed(u64::MAX), None, |_, _| {});
+        CheckpointWriter::start(stored, CheckpointDistance::Fixed(u64::MAX), None, |_, _, _| {});
     let checkpoints = Checkpoints::new(store, &start, None);
     StateMachine::new(start.membership, publisher, checkpoints, writer)
 }

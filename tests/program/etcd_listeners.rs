@@ -54,7 +54,7 @@ fn machine_with_only_unix_sockets_opens_no_port_for_clients() {
     assert!(members.contains(r#""clientURLs":["unix://etcd.sock"]"#), "{members}");
     assert!(ask("metrics.sock", "/metrics").unwrap().contains("etcd_server_has_leader 1"));
     assert_eq!(ask("metrics.sock", "/v3/cluster/member/list -d {}"), None);
-    assert!(server.stop("TERM").0.success());
+    assert!(server.stop("-TERM").0.success());
     assert!(!dir.path().join("etcd.sock").exists() && !dir.path().join("metrics.sock").exists());
 }
 

@@ -74,6 +74,8 @@ pub(crate) struct Tail {
     uncached: usize,
     cached_bytes: usize,
     max_cached_bytes: usize,
+    /// The bytes that were written to the segments since the log was opened.
+    pub(crate) written_bytes: u64,
 }
 
 impl Tail {

@@ -308,6 +308,10 @@ impl LogStorage for Wal {
         Some(self.reader.archived().1)
     }
 
+    fn written_bytes(&self) -> u64 {
+        self.reader.tail().written_bytes
+    }
+
     fn segment_bytes(&self) -> u64 {
         let files = fs::read_dir(self.reader.dir()).into_iter().flatten().flatten();
         files.flat_map(|file| file.metadata()).map(|file| file.len().min(file.blocks() * 512)).sum()

@@ -341,6 +341,7 @@ impl Writer {
         let segment = NonZeroU64::new(segment).expect("okaywal counts from 1");
         let frames = usize::try_from(at).expect("segments are small") + BEFORE_FRAMES;
         let mut tail = self.reader.tail();
+        tail.written_bytes += (BEFORE_FRAMES + self.buffer.len() + AFTER_FRAMES) as u64;
         for (item, (start, length)) in items.iter().zip(places) {
             if let Item::Entry(entry) = item {
                 let offset = u32::try_from(frames + start).expect("segments are small");

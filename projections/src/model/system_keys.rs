@@ -229,7 +229,7 @@ pub(crate) fn attachment_key(id: LeaseId, key: &KeyPath) -> Option<KeyPath> {
 }
 
 /// Returns the lease whose key this is; `None` if it is another key.
-pub(crate) fn lease_of_key(key: &KeyPath) -> Option<LeaseId> {
+pub fn lease_of_key(key: &KeyPath) -> Option<LeaseId> {
     key.as_text()?.strip_prefix(LEASES_KEY)?.strip_prefix('/')?.parse().ok()
 }
 

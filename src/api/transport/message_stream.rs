@@ -23,7 +23,7 @@ use super::grpc::{Code, Failure};
 use super::response::TruncatedBody;
 use super::slow_readers::{RESPONSE_TIMEOUT, until_read};
 use crate::memory::Pool;
-use crate::metrics::CountedCall;
+use crate::metrics::{CountedCall, MessageCounter};
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -171,7 +171,7 @@ pub(in crate::api) struct MessageSender {
 impl MessageSender {
     /// Returns a sender that encodes its messages.
     pub(in crate::api) fn encoding<M>(self, encode: Encode<M>) -> ResponseSender<M> {
-        ResponseSender { output: self, encode }
+        ResponseSender { output: self, encode, counter: MessageCounter::default() }
     }
 
     /// Sends a message of this length in parts, and waits until the connection has taken all. Returns
@@ -228,13 +228,24 @@ pub(in crate::api) struct Gathered(Vec<u8>);
 pub(in crate::api) struct ResponseSender<M> {
     output: MessageSender,
     encode: Encode<M>,
+    counter: MessageCounter,
 }
 
 impl<M> ResponseSender<M> {
+    /// Counts the responses.
+    pub(in crate::api) fn counting(self, counter: MessageCounter) -> Self {
+        Self { counter, ..self }
+    }
+
+    fn append(&self, message: &M, further: &[u8], out: &mut Vec<u8>) {
+        self.counter.count();
+        (self.encode)(message, further, out);
+    }
+
     /// Sends a small response.
     pub(in crate::api) async fn send(&self, message: M) -> bool {
         let mut gathered = Gathered::default();
-        (self.encode)(&message, &[], &mut gathered.0);
+        self.append(&message, &[], &mut gathered.0);
         self.send_gathered(&mut gathered).await
     }
 
@@ -246,7 +257,7 @@ impl<M> ResponseSender<M> {
         message: &M,
         further: &[u8],
     ) -> bool {
-        (self.encode)(message, further, &mut gathered.0);
+        self.append(message, further, &mut gathered.0);
         gathered.0.len() < PIECE_BYTES / 2 || self.send_gathered(gathered).await
     }
 
@@ -268,7 +279,7 @@ impl<M> ResponseSender<M> {
                 () = self.closed() => return false,
             };
             let mut message = Vec::new();
-            (self.encode)(&make(), &[], &mut message);
+            self.append(&make(), &[], &mut message);
             // JSON is longer.
             memory.set(bytes.max(message.len()) as u64);
             let (length, parts) = (message.len(), std::iter::once(message.into()));

@@ -55,7 +55,7 @@ pub(super) async fn route(client: &Client, request: &mut ApiRequest) -> Result<R
         "/metrics" => Ok(Response::metrics(client.metrics()?)),
         "/debug" => client.debug().map(Response::lines).ok_or(Problem::owner_only()),
         _ => match probe {
-            Some(Probe::Live) => Ok(health::live()),
+            Some(Probe::Live) => Ok(health::counted_live(client)),
             Some(Probe::Ready(only)) => health::ready(client, request, only).await,
             None => health::health(client, request).await,
         },

@@ -31,6 +31,9 @@ const CHECKS: [&str; 6] = [
     "events_stored",
 ];
 
+/// The check that has another name in etcd, and that name.
+const ARCHIVE_INTACT: (&str, &str) = ("archive_intact", "data_corruption");
+
 /// The check of etcd that passes whenever a machine serves.
 const SERIALIZABLE_READ: &str = "serializable_read";
 
@@ -60,7 +63,7 @@ pub(in crate::api) fn probe(path: &str) -> Option<Probe> {
 
 /// Returns the check that has a name here or in etcd.
 fn check_named(name: &str) -> Option<&'static str> {
-    let name = if name == "data_corruption" { "archive_intact" } else { name };
+    let name = if name == ARCHIVE_INTACT.1 { ARCHIVE_INTACT.0 } else { name };
     CHECKS.into_iter().chain([SERIALIZABLE_READ]).find(|check| *check == name)
 }
 
@@ -75,15 +78,26 @@ fn exclusions<B>(request: &Request<B>) -> Vec<String> {
 /// Reports whether clients can rely on the machine. With `serializable=true`, other machines do not count.
 pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<Response, Problem> {
     let fields = Fields::of_query(request);
-    let max_wait = timeout(&fields)?;
+    let (max_wait, is_local) =
+        (timeout(&fields)?, fields.text("serializable")?.as_deref() == Some("true"));
+    let needs_space = !exclusions(request).iter().any(|alarm| alarm == "NOSPACE");
+    let checked = check_health(client, (is_local, needs_space), max_wait).await;
+    client.counters().health.asked(checked.is_ok());
+    checked.map(|()| Response::json(br#"{"health":"true"}"#.to_vec()))
+}
+
+async fn check_health(
+    client: &Client,
+    (is_local, needs_space): (bool, bool),
+    max_wait: Duration,
+) -> Result<(), Problem> {
     if !client.has_working_disk() {
         return Err(not_ready("Disk Stalled: A Write Has Not Finished"));
     }
-    let needs_space = !exclusions(request).iter().any(|alarm| alarm == "NOSPACE");
     if needs_space && !client.has_room() {
         return Err(not_ready("Disk Nearly Full: Writes Are Refused"));
     }
-    if fields.text("serializable")?.as_deref() != Some("true") {
+    if !is_local {
         client.until_readable(max_wait).await?;
         if client.lacks_vote() {
             return Err(not_ready("This Machine Has No Vote Yet"));
@@ -97,7 +111,7 @@ pub(super) async fn health<B>(client: &Client, request: &Request<B>) -> Result<R
     if needs_space && client.is_at_data_limit() {
         return Err(not_ready("Data Limit Reached: Writes That Add Data Are Refused"));
     }
-    Ok(Response::json(br#"{"health":"true"}"#.to_vec()))
+    Ok(())
 }
 
 fn not_ready(why: &'static str) -> Problem {
@@ -108,6 +122,12 @@ fn not_ready(why: &'static str) -> Problem {
 /// is no reason for a restart, which would not help.
 pub(in crate::api) fn live() -> Response {
     Response::text("ok")
+}
+
+/// As [`live`], on a machine that has started.
+pub(super) fn counted_live(client: &Client) -> Response {
+    client.counters().health.checked("livez", SERIALIZABLE_READ, true);
+    live()
 }
 
 /// Reports whether one check passes, or all. Excluded ones do not count. As in etcd, a probe may exclude
@@ -127,6 +147,8 @@ pub(super) async fn ready<B>(
             continue;
         }
         let failure = check(client, name, max_wait).await;
+        let in_etcd = if name == ARCHIVE_INTACT.0 { ARCHIVE_INTACT.1 } else { name };
+        client.counters().health.checked("readyz", in_etcd, failure.is_none());
         is_ready &= failure.is_none();
         let written = match failure {
             None => writeln!(lines, "[+]{name} ok"),

@@ -153,7 +153,9 @@ pub(super) async fn member_promote(
     request: MemberPromoteRequest,
     timeout: Duration,
 ) -> Result<Reply<MemberListResponse>, Failure> {
-    Ok(change(client, NodeId(request.id), MemberChange::Promote, timeout).await?.into())
+    let members = change(client, NodeId(request.id), MemberChange::Promote, timeout).await;
+    client.counters().raft.promoted(members.as_ref().err().map(|failure| failure.1));
+    Ok(members?.into())
 }
 
 /// Removes a member, and returns the others.

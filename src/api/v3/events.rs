@@ -88,6 +88,10 @@ pub(super) struct Fragment<'c> {
 }
 
 impl Fragment<'_> {
+    pub(super) fn count(&self) -> usize {
+        self.changes.len()
+    }
+
     pub(super) fn events(&self, options: Options) -> Vec<Event> {
         self.changes.iter().map(|change| event(change, options.shows_previous(change))).collect()
     }

@@ -1,6 +1,6 @@
 //! The service `KV`: reading ranges, writing keys, transactions, compaction.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_log::{Command, KeyPath, KeyRange, PutLease, Revision, Txn, TxnStep, Value};
 use etcd_projections::{KeyChange, Permission};
@@ -48,8 +48,10 @@ pub(super) async fn range(
     }
     let query = Query::of(&request)?;
     let range = range_of(&request.key, &request.range_end);
+    let (metrics, begun);
     let (revision, response) = {
         let now = read_now(client, &request, timeout).await?;
+        (metrics, begun) = (&client.counters().reads, Instant::now());
         let (tree, current) = (now.state.tree(), now.state.tree().revision());
         let is_current = txn::past_revision(&request).is_none_or(|requested| requested == current);
         let respond = || query.respond(tree, range.as_ref(), ResponseLimits::SMALL);
@@ -60,12 +62,14 @@ pub(super) async fn range(
         Reply { message, parts: parts::of_range, permit, unsent: NO_MEMORY }
     };
     if let Some(response) = response {
+        metrics.range_read(begun, true);
         return Ok(reply(response, revision, None));
     }
     let respond =
         |view: RangeView| query.respond_from(view, range.is_none(), ResponseLimits::LARGE.bytes);
-    let ((response, permit), revision) =
-        read_lasting(client, &request, revision, timeout, respond).await?;
+    let read = read_lasting(client, &request, revision, timeout, respond).await;
+    metrics.range_read(begun, matches!(read, Ok(((Some(_), _), _))));
+    let ((response, permit), revision) = read?;
     Ok(reply(response.ok_or(error::RESPONSE_TOO_LARGE)?, revision, permit))
 }
 

@@ -15,6 +15,9 @@ const TOKEN: HeaderName = HeaderName::from_static("token");
 /// The header with which a client prefers an error to a machine without a leader.
 const REQUIRES_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
+/// The header in which the client for Go states its version.
+const CLIENT_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// What the names of metadata may begin with in a request to the gateway.
@@ -67,6 +70,11 @@ impl<'h> Metadata<'h> {
     pub(in crate::api) fn timeout(&self) -> Result<Option<Duration>, Failure> {
         let parse = |value: &HeaderValue| grpc::parse_timeout(value.to_str().ok()?);
         self.0.get(TIMEOUT).map(|value| parse(value).ok_or(INVALID_TIMEOUT)).transpose()
+    }
+
+    /// Returns the version that the client states; empty if it states none.
+    pub(super) fn client_version(&self) -> &[u8] {
+        self.0.get(CLIENT_VERSION).map_or(&[], HeaderValue::as_bytes)
     }
 
     pub(in crate::api) fn requires_leader(&self) -> bool {

@@ -7,8 +7,8 @@ use super::form::Encoding;
 use super::streams::{Stream, StreamBody, serve};
 use super::wire::Empty;
 use super::{
-    Call, auth, cluster, election, error, kv, lease, lock, maintenance, range_stream, roles,
-    snapshot, users, watch,
+    Call, ETCD_VERSION, Metadata, auth, cluster, election, error, kv, lease, lock, maintenance,
+    range_stream, roles, snapshot, users, watch,
 };
 use crate::metrics::MethodKind::{self, Bidirectional, ServerStream, Unary, Waiting};
 use crate::metrics::{CountedCall, MethodMetrics, Metrics};
@@ -155,11 +155,12 @@ pub(in crate::api) struct CallCounters(Vec<Arc<MethodMetrics>>);
 
 impl CallCounters {
     pub(in crate::api) fn new(metrics: &Metrics) -> Self {
+        metrics.calls().set_api_version(ETCD_VERSION);
         Self(METHODS.iter().map(|(path, kind, _)| metrics.calls().method(path, *kind)).collect())
     }
 
     /// Counts a call as started. An unknown method is not counted, since a client may name any number.
-    pub(in crate::api) fn begin(&self, method: &str) -> CountedCall {
-        position(method).map(|at| self.0[at].begin()).unwrap_or_default()
+    pub(in crate::api) fn begin(&self, method: &str, metadata: &Metadata<'_>) -> CountedCall {
+        position(method).map(|at| self.0[at].begin(metadata.client_version())).unwrap_or_default()
     }
 }

@@ -113,7 +113,9 @@ impl<'c, F: Encoding> Call<'c, F> {
         } else {
             method(client, request, timeout.unwrap_or(DEFAULT_TIMEOUT)).await
         };
-        counted.sent(response.as_ref().map_or(0, |reply| reply.message.encoded_len()));
+        if let Ok(reply) = &response {
+            counted.responded(reply.message.encoded_len());
+        }
         form.respond(response).await
     }
 }

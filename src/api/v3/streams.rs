@@ -73,7 +73,11 @@ where
     let requests = Box::pin(requests.inspect_ok(move |request: &Q| count(request.encoded_len())));
     let mut shutdown = client.shutdown();
     let responses = MessageStream::spawn(Arc::clone(connection), |output| {
-        let serving = method(client.clone(), requests, output.encoding(B::encode));
+        let serving = method(
+            client.clone(),
+            requests,
+            output.encoding(B::encode).counting(counted.response_counter()),
+        );
         let client = client.clone();
         async move {
             tokio::select! {

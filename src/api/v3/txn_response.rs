@@ -151,6 +151,7 @@ impl<'r> Responder<'r> {
     }
 
     async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
+        self.client.counters().reads.ranges.inc();
         let (query, range) = (Query::of(request)?, range_of(&request.key, &request.range_end));
         let before = self.receipt.keys_before.as_deref().ok_or(error::OUTCOME_UNKNOWN)?;
         let revision = past_revision(request);

@@ -53,6 +53,7 @@ pub(super) async fn watch(
     responses: ResponseSender<WatchResponse>,
     notify_interval: Duration,
 ) -> Result<(), Failure> {
+    let _counted = client.counters().reads.watch_stream();
     let mut notify = interval(notify_interval);
     notify.set_missed_tick_behavior(MissedTickBehavior::Delay);
     notify.reset();
@@ -291,7 +292,9 @@ impl WatchStream<'_> {
                 self.responses.send_all(notice.flatten()).await
             }
             RangeLookup::Behind => {
+                let counted = self.client.counters().reads.slow_watch();
                 let read = async move {
+                    let _counted = counted;
                     StoreRead { id, watch: watch.read_store().await.map(|()| watch) }
                 };
                 watched.reading = Some(task::spawn_in(&mut self.reading, read));

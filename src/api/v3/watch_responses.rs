@@ -80,6 +80,7 @@ impl<'s> WatchResponses<'s> {
         part: &Fragment<'_>,
         options: Options,
     ) -> bool {
+        self.client.counters().reads.events.inc_by(part.count() as u64);
         if part.bytes > SMALL_BYTES {
             let whole = || WatchResponse { events: part.events(options), ..response };
             return self.flush().await && self.sender.send_large(part.bytes, whole).await;

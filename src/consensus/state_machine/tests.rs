@@ -36,7 +36,10 @@ fn start(
     let store = CheckpointStore::new(dir.join("checkpoints"), 1);
     let stored = MachineStorage { log: MemoryLog::new(), checkpoints: store.clone(), disk };
     let distance = CheckpointDistance::Fixed(distance);
-    let writer = CheckpointWriter::start(stored, distance, recording, written);
+    let writer =
+        CheckpointWriter::start(stored, distance, recording, move |checkpoint, file, _took| {
+            written(checkpoint, file)
+        });
     let checkpoints = Checkpoints::new(store, &start, None);
     (StateMachine::new(start.membership, publisher, checkpoints, writer), events)
 }

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use etcd_log::{Batch, IoError, LogStorage, RaftIndex};
 use etcd_projections::{Position, State};
@@ -45,7 +46,7 @@ pub struct CheckpointWriter {
 }
 
 impl CheckpointWriter {
-    /// Starts the writer's task, which calls `written` after each checkpoint.
+    /// Starts the writer's task, which calls `written` after each checkpoint, with the time that it took.
     ///
     /// # Panics
     ///
@@ -54,7 +55,7 @@ impl CheckpointWriter {
         stored: MachineStorage<L>,
         distance: CheckpointDistance,
         events: Option<Arc<EventWriter>>,
-        written: impl Fn(&Checkpoint<Position>, &CheckpointFile) + Send + 'static,
+        written: impl Fn(&Checkpoint<Position>, &CheckpointFile, Duration) + Send + 'static,
     ) -> Self {
         let (queue, mut waiting) = mpsc::channel::<(Checkpoint, Hold)>(1);
         let last_bytes = Arc::new(AtomicU64::new(newest_bytes(&stored)));
@@ -80,10 +81,11 @@ impl CheckpointWriter {
                 }
                 let (stored, described) =
                     (stored.clone(), checkpoint.with(checkpoint.state.position()));
+                let begun = Instant::now();
                 match blocking(move || write(&stored, checkpoint)).await {
                     Ok(None) | Err(CheckpointError::Outdated) => {}
                     Ok(Some((file, length))) => {
-                        written(&described, &file);
+                        written(&described, &file, begun.elapsed());
                         bytes.store(length, Ordering::Relaxed);
                         tracing::debug!("wrote a checkpoint at index {}", file.index);
                     }
@@ -232,7 +234,12 @@ mod tests {
         let stored =
             MachineStorage { log: MemoryLog::new(), checkpoints, disk: DiskSpace::default() };
         let start = || {
-            CheckpointWriter::start(stored.clone(), CheckpointDistance::Fixed(1), None, |_, _| {})
+            CheckpointWriter::start(
+                stored.clone(),
+                CheckpointDistance::Fixed(1),
+                None,
+                |_, _, _| {},
+            )
         };
         assert_eq!(start().space_needed(&State::new(10)), 1);
         let file = stored.checkpoints.write(&Checkpoint::empty(State::new(10))).unwrap();
