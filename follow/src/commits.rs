@@ -81,7 +81,7 @@ impl Route for Commits {
     async fn open(&mut self, source: &mut Source) -> Result<Lines, Fault> {
         self.changes = Vec::new();
         let request = Request::new(Method::GET, "/v1/commits").query("after", self.after);
-        source.open(request).await.map(|lines| lines.max_bytes(MAX_LINE_BYTES))
+        source.open(request).await
     }
 
     fn read(&mut self, line: &[u8]) -> Result<Step<Box<Commit>>, Fault> {
@@ -110,6 +110,3 @@ impl Route for Commits {
         self.after.position.event
     }
 }
-
-/// The limit of a line: a change with two of the largest values, all of whose bytes are escaped.
-const MAX_LINE_BYTES: usize = 32 << 20;

@@ -37,9 +37,9 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// The maximum length of a line or an element. An event has a key and two values of at most
-    /// 1 MiB, and JSON escapes make each up to six times as long.
-    pub const MAX_BYTES: usize = 16 << 20;
+    /// The maximum length of a line or an element. An event has a key of at most 4 MiB and two values
+    /// of at most 50 MiB. JSON makes the key up to six times as long, and such a value half as long again.
+    pub const MAX_BYTES: usize = 192 << 20;
 
     pub(crate) fn new(
         url: String,
@@ -56,7 +56,7 @@ impl Lines {
     }
 
     /// Sets the maximum length of a line, instead of [`Self::MAX_BYTES`].
-    pub(crate) fn max_bytes(self, max_bytes: usize) -> Self {
+    pub fn max_bytes(self, max_bytes: usize) -> Self {
         Self { max_bytes, ..self }
     }
 

@@ -46,7 +46,7 @@ impl Request {
             body: Bytes::new(),
             timeout: Duration::from_secs(8),
             retry_for: Duration::from_secs(10),
-            max_bytes: 64 << 20,
+            max_bytes: crate::Lines::MAX_BYTES,
             is_streamed: false,
         }
     }
@@ -121,7 +121,7 @@ impl Request {
         Self { retry_for, ..self }
     }
 
-    /// Sets the maximum length of a response that is not streamed. The default is 64 MiB.
+    /// Sets the maximum length of a response that is not streamed. The default is 192 MiB.
     pub fn max_bytes(self, max_bytes: usize) -> Self {
         Self { max_bytes, ..self }
     }

@@ -64,9 +64,11 @@ async fn call(
         Ok(response) => return Ok(response),
         Err(body) => body,
     };
-    let (body, _memory) = body.message(&connection).await?;
+    let limits = clients.port.config.request_limits.of_method(method);
+    let (body, _memory) = body.message(limits.bytes, &connection).await?;
     entry.may_wait = v3::may_wait(method);
-    let call = Call { client: &client, body, timeout, form: Protobuf { connection }, counted };
+    let form = Protobuf { connection };
+    let call = Call { client: &client, body, limits, timeout, form, counted };
     let response = v3::route(method, call).await;
     entry.note_proposal(&client);
     Ok(response)

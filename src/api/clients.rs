@@ -42,7 +42,7 @@ use super::transport::protocol_detection::{HANDSHAKE, close_with, first_byte, ra
 use super::transport::socket::{Socket, Wire};
 use super::v1::idempotency::RequestIdUse;
 use super::v1::problem::Problem;
-use super::v3::{self, CallCounters};
+use super::v3::{self, CallCounters, RequestLimits};
 use crate::metrics::ShedReason;
 use crate::node::{Client, Node, Shutdown, Visitor};
 use crate::security::{LoginError, Principal, Proof};
@@ -182,6 +182,8 @@ pub struct ClientPort {
     pub certificate_user: Option<CommonName>,
     /// The limits of each client.
     pub limits: Limits,
+    /// The limits of each request of etcd v3.
+    pub request_limits: RequestLimits,
     /// The duration from which a request is logged as slow.
     pub slow: Duration,
     /// The interval at which idle watches of etcd v3 report their progress, if they are asked to.
@@ -203,6 +205,7 @@ impl Default for ClientPort {
             tls: None,
             certificate_user: Some(CommonName::First),
             limits: Limits::default(),
+            request_limits: RequestLimits::DEFAULT,
             slow: Duration::MAX,
             watch_progress_interval: Duration::from_mins(10),
             has_page: false,

@@ -110,9 +110,10 @@ async fn call_gateway(
         let admitted = clients.admit(metadata.credentials(method).as_deref(), false, true).await;
         let client = admitted.map_err(Failure::from)?;
         entry.may_wait = v3::may_wait(method);
-        let interval = clients.port.config.watch_progress_interval;
+        let config = &clients.port.config;
+        let settings = (config.watch_progress_interval, config.request_limits.of_method(method));
         let response =
-            v3::gateway(&client, method, request, &metadata, interval, &mut counted).await;
+            v3::gateway(&client, method, request, &metadata, settings, &mut counted).await;
         entry.note_proposal(&client);
         response
     };

@@ -41,7 +41,7 @@ pub use same_origin::{Origin, SameOrigin};
 pub use starting::{Stage, Startup};
 pub use transport::limits::Limits;
 pub use v1::idempotency::RequestIdUse;
-pub(crate) use v3::{MAX_STEPS as MAX_TXN_STEPS, REQUEST_BYTES as V3_REQUEST_BYTES};
+pub use v3::RequestLimits;
 
 /// Returns the routes of the client port, as metrics name them.
 pub fn routes() -> impl Iterator<Item = &'static str> {

@@ -167,7 +167,10 @@ impl<L: LogStorage> RaftLogReader<TypeConfig> for LogStore<L> {
         if entries.len() > 1 {
             let mut bytes = 0;
             let fits = |entry: &EntryOf<TypeConfig>| {
-                bytes += to_entry(entry.clone()).written_size();
+                let entry = to_entry(entry.clone());
+                // Measuring a large one would take long, and change nothing.
+                bytes +=
+                    if entry.size() > MESSAGE_BYTES { entry.size() } else { entry.written_size() };
                 bytes <= MESSAGE_BYTES
             };
             let count = entries.iter().map(fits).take_while(|fits| *fits).count();

@@ -22,7 +22,7 @@ use crate::state::published::{Published, Publisher};
 use crate::storage::checkpoint::{Checkpoint, CheckpointWriter};
 use crate::storage::data_dir::DataDirError;
 use crate::storage::identity::{NewerLogFormat, reader_of};
-use crate::util::blocking::{blocking, busy};
+use crate::util::blocking::{LARGE_BYTES, blocking, busy};
 
 /// An entry with more changes than this takes long to apply: about a millisecond.
 const LONG: usize = 512;
@@ -128,7 +128,7 @@ impl StateMachine {
             if let Some(check) = &batch.check {
                 now.state.compare(check).inspect_err(|_| self.publisher.mark_diverged())?;
             }
-            now.state.changes_of(batch, LONG) > LONG
+            now.state.changes_of(batch, LONG) > LONG || batch.size() > LARGE_BYTES
         };
         self.writer.add(id.index, batch);
         // In a blocking section, so that a slow machine still responds to heartbeats.

@@ -16,4 +16,4 @@ mod tests;
 
 pub use hold::{Hold, Shortage};
 pub use ledger::{Memory, Reservation};
-pub use plan::{CHANGE_BYTES, MemoryPlan, Pool};
+pub use plan::{CHANGE_BYTES, COMMAND_COPIES, MemoryPlan, Pool, room_for_write};

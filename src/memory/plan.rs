@@ -8,6 +8,16 @@ pub(super) const MIN_MEMORY: u64 = 256 * MIB;
 /// The memory that one change takes until its event is in a file, besides its key and its values.
 pub const CHANGE_BYTES: u64 = 512;
 
+/// How many copies of a large command a machine has at once: in messages, the log, the state, its files and
+/// their caches. With values of 50 MiB, eleven were measured.
+pub const COMMAND_COPIES: u64 = 12;
+
+/// Returns the memory that one write may take on a machine that has room for so much data. It is lent by the
+/// copies of that data. No request within the default limits takes more than the minimum.
+pub fn room_for_write(capacity: u64) -> u64 {
+    capacity.max(128 * MIB)
+}
+
 /// A use of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {

@@ -23,6 +23,9 @@ use crate::state::published::StateGuard;
 use crate::state::recent_commits::Receipt;
 use crate::util::blocking::busy;
 
+/// A transaction that compares or reads more ranges takes long to evaluate.
+const MANY_RANGES: usize = 1000;
+
 /// The identities that each response of the etcd v3 API has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Responder {
@@ -285,9 +288,12 @@ impl Client {
         let tree = now.state.tree();
         // This includes the ranges of the conditions.
         let by = self.author(&now.state);
-        now.state.access().permit_command(by.as_ref(), &Command::Txn(txn.clone()))?;
-        self.permit_txn(&now.state, txn, reads)?;
-        let (result, keys_before) = (tree.evaluate(txn)?, Some(Arc::new(tree.clone())));
+        let result = busy(txn.conditions.len() + reads.len() > MANY_RANGES, || {
+            now.state.access().permit_command(by.as_ref(), &Command::Txn(txn.clone()))?;
+            self.permit_txn(&now.state, txn, reads)?;
+            Ok::<_, TxnError>(tree.evaluate(txn)?)
+        })?;
+        let keys_before = Some(Arc::new(tree.clone()));
         Ok(TxnReceipt { result, revision: tree.revision(), commit: None, keys_before })
     }
 

@@ -15,6 +15,7 @@ use crate::peers::{
     ProgressTimeout, Request, Response,
 };
 use crate::state::published::StateReader;
+use crate::util::blocking::{LONG_BYTES, busy};
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
 use crate::util::rate_limit::RateLimit;
@@ -233,7 +234,7 @@ impl Receiving<'_> {
                 // A sign of life: the machine is still searching.
                 ResponsePart::Piece(text) if text.is_empty() => {}
                 ResponsePart::Piece(text) => {
-                    let event = self.valid_event(&text);
+                    let event = busy(text.len() > LONG_BYTES, || self.valid_event(&text));
                     let event = event.map_err(|what| EventsError::Invalid(self.node, what))?;
                     self.last = Some(event.number);
                     return Ok(Item::Event(event));

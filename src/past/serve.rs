@@ -20,7 +20,7 @@ use super::old_events::{EventSource, Wanted};
 use crate::peers::{HistoryPart, HistoryRequest, Incoming, PeerRefusal, Response, encode_entries};
 use crate::replica::is_confirmed;
 use crate::retention::Offer;
-use crate::util::blocking::blocking;
+use crate::util::blocking::{LONG_BYTES, blocking, busy};
 use crate::util::error_chain::ErrorChain;
 use crate::util::lock::lock;
 
@@ -59,7 +59,8 @@ impl Past {
             };
             let is_match = |event: &&Arc<TreeEvent>| event.index >= index && event.number <= upto;
             for event in part.events.iter().filter(is_match) {
-                let text = serde_json::to_vec(&**event).expect("an event is plain data");
+                let text = busy(event.size() > LONG_BYTES, || serde_json::to_vec(&**event));
+                let text = text.expect("an event is plain data");
                 incoming.send_piece(&text).await.map_err(|_| PeerRefusal::NotReady)?;
                 sent_at = Instant::now();
             }

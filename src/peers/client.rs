@@ -27,7 +27,7 @@ use super::progress::ProgressTimeout;
 use super::protocol;
 use super::refusal::PeerRefusal;
 use crate::metrics::Metrics;
-use crate::util::blocking::busy;
+use crate::util::blocking::{LARGE_BYTES, busy};
 use crate::util::lock::lock;
 use crate::util::task;
 
@@ -193,7 +193,8 @@ impl Peers {
         payload: &[u8],
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        let body = busy(request.is_long(), || encoding::encode_request(request, payload));
+        let is_long = request.is_long() || payload.len() > LARGE_BYTES;
+        let body = busy(is_long, || encoding::encode_request(request, payload));
         let is_clients = matches!(request, Request::Member { .. } | Request::Leave { .. });
         let timeout = if is_clients { timeout } else { timeout.max(self.min_timeout) };
         let begun = Instant::now();

@@ -26,6 +26,8 @@ use etcd_log::{ClusterId, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::util::blocking::{LARGE_BYTES, busy};
+
 /// The first bytes of every frame.
 pub(super) const MAGIC: [u8; 4] = *b"etcd";
 
@@ -39,9 +41,9 @@ pub(super) const HEADER: usize = 44;
 /// The offset of the hash in the header. The hash covers all bytes before it.
 const HASH: usize = 36;
 
-/// The maximum size of a body: the largest log entry, with some margin. Bounds what a receiver
-/// allocates.
-pub const MAX_BYTES: usize = 80 << 20;
+/// The maximum size of a body: the largest log entry, or an event with two of the largest values as JSON.
+/// Bounds what a receiver allocates.
+pub const MAX_BYTES: usize = 192 << 20;
 
 /// The maximum size of a body from a machine that is not a member, or for another machine. A join
 /// request needs far less.
@@ -148,7 +150,9 @@ pub(super) async fn write(
     envelope: Envelope,
     body: &[u8],
 ) -> io::Result<()> {
-    assert!(body.len() <= MAX_BYTES, "a message of {} bytes is over the limit", body.len());
+    if body.len() > MAX_BYTES {
+        return Err(io::Error::other(FrameError::Length { found: body.len(), max: MAX_BYTES }));
+    }
     let (first, rest) = body.split_at(portion(kind, body.len()));
     let mut bytes = Vec::with_capacity(HEADER + first.len().min(COPIED_BYTES));
     write_header(&mut bytes, VERSION, kind, envelope, body);
@@ -308,7 +312,7 @@ fn number(header: &[u8; HEADER], at: usize) -> u64 {
 }
 
 fn hash(header: &[u8], body: &[u8]) -> u64 {
-    xxh3_64_with_seed(body, xxh3_64(&header[..HASH]))
+    busy(body.len() > LARGE_BYTES, || xxh3_64_with_seed(body, xxh3_64(&header[..HASH])))
 }
 
 #[cfg(test)]

@@ -260,10 +260,10 @@ mod tests {
     #[test]
     fn response_is_no_longer_than_a_frame() {
         let short = Err(PeerRefusal::NotUnderstood("what?".to_owned()));
-        let name = "x".repeat(MAX_BYTES - 16);
+        let name = "x".repeat(RESPONSE_BYTES - 16);
         let request = encoding::encode(&std::collections::BTreeMap::from([(name, 0)]), &[]);
         let unread = encoding::decode::<Request>(&request).map(drop).unwrap_err();
-        assert!(unread.len() > MAX_BYTES, "the error quotes the whole request");
+        assert!(unread.len() > RESPONSE_BYTES, "the error quotes the whole request");
         for (response, max) in [(short, 40), (Err(PeerRefusal::NotUnderstood(unread)), 200)] {
             let (kind, body) = encode(&response);
             assert!(kind == FrameKind::PeerRefusal && body.len() < max, "{} bytes", body.len());

@@ -25,13 +25,15 @@ use futures_util::future::join_all;
 
 use super::deletions::{BATCH_DELETIONS, deletes_many, deletions};
 use super::error::WriteError;
+use super::large_command;
 use super::shutdown::Shutdown;
 use crate::consensus::Consensus;
 use crate::memory::{CHANGE_BYTES, MemoryPlan, Pool};
 use crate::peers::{CallError, PeerRefusal, Peers, Request, Response};
 use crate::state::published::StateReader;
-use crate::util::blocking::busy;
+use crate::util::blocking::{LARGE_BYTES, busy};
 use crate::util::lock::lock;
+use crate::util::rate_limit::RateLimit;
 
 /// The first log format in which all machines know the quotas of others.
 const QUOTAS: LogFormat = LogFormat(10);
@@ -141,12 +143,14 @@ pub(crate) struct DataLimits {
     /// The last response of each other machine; `None` if its version has no limit.
     others: Arc<Mutex<BTreeMap<NodeId, Option<Limits>>>>,
     logged: Arc<Mutex<Usage>>,
+    refusal_warning: Arc<RateLimit>,
 }
 
 impl DataLimits {
     /// Begins with the limits of this machine.
     pub(crate) fn new(own: Limits, consensus: Consensus, published: StateReader) -> Self {
-        Self { own, consensus, published, others: Arc::default(), logged: Arc::default() }
+        let (others, logged, refusal_warning) = Default::default();
+        Self { own, consensus, published, others, logged, refusal_warning }
     }
 
     /// Returns the limit of this machine.
@@ -188,14 +192,27 @@ impl DataLimits {
         self.all().reduce(lower).unwrap_or_else(|| self.own())
     }
 
-    /// Refuses a command whose changes do not fit into the memory beside the data.
+    /// Returns the largest footprint that all voters have the memory for.
+    fn capacity(&self) -> u64 {
+        let capacities = self.of_voters().map(|(_, it)| it.capacity.unwrap_or(it.footprint));
+        capacities.min().unwrap_or(u64::MAX)
+    }
+
+    /// Refuses a command that does not fit into the memory beside the data, or whose changes do not.
     pub(crate) fn admit(&self, command: &Command) -> Result<(), WriteError> {
+        if command.size() > LARGE_BYTES
+            && let Err(why) = large_command::check(command, self.capacity())
+        {
+            if self.refusal_warning.is_due() {
+                tracing::warn!("refused a write: {why}");
+            }
+            return Err(WriteError::TooLarge);
+        }
         if !deletes_many(command) && !matches!(command.inner(), Command::RestoreStaged(_)) {
             return Ok(());
         }
         let state = &self.published.now().state;
-        let capacity = self.of_voters().map(|(_, it)| it.capacity.unwrap_or(it.footprint)).min();
-        let room = capacity.unwrap_or(u64::MAX).saturating_mul(2).saturating_sub(state.footprint());
+        let room = self.capacity().saturating_mul(2).saturating_sub(state.footprint());
         let max = usize::try_from(room / CHANGE_BYTES).unwrap_or(usize::MAX).max(BATCH_DELETIONS);
         let changes = match command.inner() {
             Command::RestoreStaged(revert) => state.staged().changes(&revert.scope()).count(),

@@ -62,6 +62,9 @@ pub enum WriteError {
     /// It changes more keys than a voter has memory for at once. It was not proposed, and will not be.
     #[error("too many changes at once: delete or revert in parts")]
     TooManyDeletions,
+    /// It is too large for the log, or for the memory of a voter. It was not proposed, and will not be.
+    #[error("the request is too large")]
+    TooLarge,
     /// Not all machines can read such a command yet. It was not proposed, and will not be.
     #[error("upgrade not finished: {0}")]
     UpgradeNotFinished(Arc<str>),

@@ -5,6 +5,7 @@ pub(crate) mod data_limit;
 mod deletions;
 pub(crate) mod error;
 pub(crate) mod keep_alive;
+mod large_command;
 pub(crate) mod permit;
 pub(crate) mod proposed;
 pub(crate) mod proposer;

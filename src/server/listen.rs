@@ -13,6 +13,7 @@ use super::socket_file::SocketFile;
 use crate::api::{
     ClientListener, ClientPort, ETCD_PORT, ListenAddress, PeerPort, PortRole, SameOrigin,
 };
+use crate::memory::Memory;
 use crate::storage::data_dir::Identity;
 use crate::tls::ReloadableTls;
 use crate::util::error_chain::ErrorChain;
@@ -87,6 +88,7 @@ pub(super) fn client_port(tls: Option<ReloadableTls>, options: &Options) -> Clie
         tls,
         certificate_user: options.tls.certificate_user,
         limits,
+        request_limits: options.of_etcd.request_limits.followed(Memory::default().plan()),
         slow,
         watch_progress_interval,
         has_page,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_log::{LogFormat, MemberRole, Retain};
 
 use super::error::ServeError;
-use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse};
+use crate::api::{Limits, ListenAddress, Origin, PortRole, RequestIdUse, RequestLimits};
 use crate::backup::{BackupUrl, Recipient};
 use crate::consensus::Timing;
 use crate::node::{AutoCompaction, JoinPolicy, MetricsPolicy, Node};
@@ -118,11 +118,16 @@ pub struct EtcdFeatures {
     pub awaits_authentication: bool,
     /// Whether the client ports do not serve the JSON gateway.
     pub disables_gateway: bool,
+    /// The limits of requests that the flags ask for.
+    pub request_limits: RequestLimits,
 }
 
 impl EtcdFeatures {
     /// Enables them on a machine that does not serve clients yet.
     pub(super) fn enable(self, node: &Node) {
+        for warning in self.request_limits.warnings(node.memory().plan()) {
+            tracing::warn!("{warning}");
+        }
         node.configure_logins(self.logins);
         if let Some(policy) = self.auto_compaction {
             task::spawn(node.clone().compact_regularly(policy));

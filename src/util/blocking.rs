@@ -55,6 +55,9 @@ pub(crate) fn spawn_busy(work: impl Future<Output = ()> + Send + 'static) {
 /// milliseconds in others.
 pub(crate) const LONG_BYTES: usize = 64 << 10;
 
+/// The size from which data takes long to copy, to hash or to apply. Only raised limits permit such requests.
+pub(crate) const LARGE_BYTES: usize = 2 << 20;
+
 /// Runs CPU-bound work. If it `is_long`, the other tasks of this worker thread move to another
 /// thread first.
 pub(crate) fn busy<T>(is_long: bool, work: impl FnOnce() -> T) -> T {

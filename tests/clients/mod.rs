@@ -38,6 +38,7 @@ mod permissions;
 mod ports;
 mod probes;
 mod proxies;
+mod request_limits;
 mod restricted_joins;
 mod runbooks;
 mod served_data;

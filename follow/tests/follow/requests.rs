@@ -142,11 +142,12 @@ async fn missing_key_is_no_error() {
 #[tokio::test]
 async fn line_length_is_limited() {
     timeout::begin();
-    let long = "x".repeat(Lines::MAX_BYTES - 1);
-    let mut lines = lines_of(response("200 OK", &format!("{long}\n1"))).await;
+    let max = 16 << 20;
+    let long = "x".repeat(max - 1);
+    let mut lines = lines_of(response("200 OK", &format!("{long}\n1"))).await.max_bytes(max);
     assert_eq!(lines.next().await.unwrap().unwrap(), long);
     assert_eq!(lines.next().await.unwrap().unwrap(), "1");
-    let mut lines = lines_of(response("200 OK", &long.repeat(2))).await;
+    let mut lines = lines_of(response("200 OK", &long.repeat(2))).await.max_bytes(max);
     let error = lines.next().await.unwrap_err();
     assert!(matches!(error, ClientError::Body { source: Fault::TooLong { .. }, .. }), "{error}");
 }

@@ -10,8 +10,9 @@
 //!
 //! # A line
 //!
-//! Each line is a JSON object in UTF-8 that ends with `\n`, up to 32 MiB long. Empty lines are
-//! ignored, and so is a byte-order mark before the first line.
+//! Each line is a JSON object in UTF-8 that ends with `\n`, up to 32 MiB long. If its commands need format 9
+//! or later, they may have [`Command::MAX_BYTES`] instead. Empty lines are ignored, and so is a byte-order mark
+//! before the first line.
 //!
 //! | field | meaning |
 //! |---|---|
@@ -133,9 +134,11 @@ use crate::types::{Batch, Check, Command, Digest, Index, LaterWord, LogFormat, L
 
 pub use self::reader::RecordingReader;
 
-/// The maximum length of a line, in bytes. JSON escaping can make a batch of 4 MiB six times as
-/// long.
-const LINE_BYTES: usize = 32 << 20;
+/// The maximum length of a line, in bytes. JSON escaping can make the largest command six times as long.
+const LINE_BYTES: usize = 6 * Command::MAX_BYTES;
+
+/// The maximum length of a line whose batch is not packed in the log.
+const UNPACKED_LINE_BYTES: usize = 32 << 20;
 
 /// A batch, as a line of a recorded log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,7 +246,7 @@ pub enum RecordingError {
         from: Index,
     },
     /// The line is longer than any batch that a machine writes.
-    #[error("line {line}: {length} bytes exceed the limit of a batch, {LINE_BYTES}")]
+    #[error("line {line}: {length} bytes exceed the limit of a batch")]
     TooLong {
         /// The line number, from 1.
         line: usize,

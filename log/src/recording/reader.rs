@@ -9,8 +9,11 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{End, LINE_BYTES, Part, RecordedBatch, RecordedEnd, RecordedPart, RecordingError};
-use crate::types::{Index, IndexedBatch, LaterWord};
+use super::{
+    End, LINE_BYTES, Part, RecordedBatch, RecordedEnd, RecordedPart, RecordingError,
+    UNPACKED_LINE_BYTES,
+};
+use crate::types::{Batch, Command, Index, IndexedBatch, LaterWord, LogFormat};
 
 /// The byte-order mark, in UTF-8.
 const MARK: &[u8] = "\u{feff}".as_bytes();
@@ -108,6 +111,9 @@ impl<R: BufRead> RecordingReader<R> {
             }
             Line::Batch(batch) => {
                 let (index, batch) = (batch.index, Arc::new(batch.into_batch()));
+                if text.len() > UNPACKED_LINE_BYTES && !fits_packed(&batch) {
+                    return Err(RecordingError::TooLong { line, length: text.len() });
+                }
                 self.last = Index(last.0 + batch.indexes());
                 Ok(Some(IndexedBatch { index, entry: None, batch }))
             }
@@ -134,6 +140,12 @@ impl<R: BufRead> Iterator for RecordingReader<R> {
         self.is_over = !matches!(read, Some(Ok(_)));
         read
     }
+}
+
+/// Returns whether a batch is packed in the log, and no larger than one with the largest command.
+fn fits_packed(batch: &Batch) -> bool {
+    batch.format() >= LogFormat::BYTES
+        && batch.commands.iter().map(Command::size).sum::<usize>() <= Command::MAX_BYTES
 }
 
 /// Returns the unknown word of a later version that made a line unreadable; `None` if the text is

@@ -34,15 +34,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Damage, LogError};
 use crate::types::{
-    Entry, Index, LaterWord, LogFormat, LogId, NodeId, RaftIndex, Term, Vote, is_packed, unpack,
+    Command, Entry, Index, LaterWord, LogFormat, LogId, NodeId, RaftIndex, Term, Vote, is_packed,
+    unpack,
 };
 
 /// The length of a frame without its payload, in bytes.
 pub(crate) const HEADER: usize = 40;
 
-/// The maximum length of a payload, in bytes, which bounds the memory of a reader. JSON escaping
-/// can make a batch of 4 MiB six times as long.
-pub(crate) const MAX_PAYLOAD: usize = 64 << 20;
+/// The maximum length of a payload, in bytes, which bounds the memory of a reader. An erasure can
+/// make the largest command longer: its placeholders replace values that may be empty.
+pub(crate) const MAX_PAYLOAD: usize = Command::MAX_BYTES + (64 << 20);
 
 // The length of a frame is stored in 32 bits.
 const _: () = assert!(HEADER + MAX_PAYLOAD <= u32::MAX as usize);

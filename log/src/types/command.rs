@@ -314,6 +314,7 @@ impl Command {
                 change: UserChange::Add { password: Some(hash) } | UserChange::Password(hash),
                 ..
             } if hash.both().is_some() => SecretHash::SECOND_HASH_FORMAT,
+            Self::Txn(txn) if txn.is_large() => LogFormat(10),
             Self::Txn(txn) if txn.needs_bytes() => LogFormat::BYTES,
             Self::Restore(restore) if restore.needs_bytes() => LogFormat::BYTES,
             Self::Role { change, .. } if change.has_long_range() => LogFormat::BYTES,

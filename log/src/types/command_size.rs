@@ -5,6 +5,7 @@ use super::command::{Command, TestAndSet};
 use super::json_text::written;
 use super::key_path::KeyPath;
 use super::redacted::{Tested, TestedChange};
+use super::txn::{Txn, TxnStep};
 use super::value::Value;
 
 /// Which size is wanted.
@@ -43,7 +44,35 @@ impl Measure {
     }
 }
 
+impl Txn {
+    /// Returns whether it is too large for JSON, and for what machines forward before log format 10.
+    pub(super) fn is_large(&self) -> bool {
+        // The rest is for the user or address around it.
+        const MAX: usize = Command::MAX_JSON_BYTES - 256;
+        // No byte takes more than six, so few transactions have to be read.
+        let size = self.sum(Measure::Memory);
+        let is_large = size > MAX || (6 * size > MAX && self.sum(Measure::Written) > MAX);
+        // An erasure may make it longer, but must not raise its format. It is packed then anyway.
+        is_large && !self.has_placeholder()
+    }
+
+    fn has_placeholder(&self) -> bool {
+        self.steps().any(|step| match step {
+            TxnStep::PutBytes { value, .. } => value.is_erased(),
+            TxnStep::Txn(nested) => nested.has_placeholder(),
+            _ => false,
+        })
+    }
+}
+
 impl Command {
+    /// The maximum [size](Self::size) of a command. No machine proposes a larger one.
+    pub const MAX_BYTES: usize = 96 << 20;
+
+    /// The maximum [encoded size](Self::written_size) of a command that is not packed. It is more than 1.5 MiB of
+    /// control characters take.
+    pub const MAX_JSON_BYTES: usize = 12 << 20;
+
     /// Returns the approximate size of the command in memory, in bytes.
     pub fn size(&self) -> usize {
         64 + self.sum(Measure::Memory)

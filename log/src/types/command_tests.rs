@@ -238,3 +238,16 @@ fn unknown_field_is_refused() {
         assert!(serde_json::from_str::<Command>(text).is_err(), "{text}");
     }
 }
+
+#[test]
+fn large_transaction_needs_format_10_unless_an_erasure_has_made_it_so() {
+    use crate::types::{Erased, PutLease, TxnStep, Value};
+    let format = |value: Value, count| {
+        let put = TxnStep::put(KeyPath::clean("/a").unwrap(), Some(value), PutLease::None);
+        Command::Txn(Txn::of(vec![put; count])).format().0
+    };
+    let zeros = Value::from("\0".repeat(3 << 19));
+    assert_eq!([format(zeros.clone(), 1), format(zeros, 2)], [7, 10]);
+    let erased = Value::from("v").erase(&Erased { index: Index(1), by: None, retention: false });
+    assert_eq!([format("v".into(), 100_000), format(erased, 100_000)], [7, 9]);
+}

@@ -11,6 +11,14 @@ pub(super) fn written(text: &str) -> usize {
     text.len() + more.sum::<usize>()
 }
 
+/// As [`written`], if the characters that are unsafe in HTML are escaped too, as in the v1 API.
+pub(super) fn written_for_html(text: &str) -> usize {
+    let markup = text.bytes().filter(|byte| matches!(byte, b'<' | b'>' | b'&')).count();
+    let separators =
+        if text.is_ascii() { 0 } else { text.matches(['\u{2028}', '\u{2029}']).count() };
+    written(text) + 5 * markup + 3 * separators
+}
+
 /// Returns whether JSON needs no escapes for a text. Reads all of it, so that the compiler can
 /// vectorize the loop.
 pub(super) fn needs_no_escape(text: &str) -> bool {

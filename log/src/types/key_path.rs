@@ -73,8 +73,8 @@ impl KeyPath {
     /// The maximum depth of a path, in parts.
     pub const MAX_PARTS: usize = 128;
 
-    /// The maximum length of any key, in bytes. It is more than a request can contain, also after the
-    /// encoding in the key that records its lease.
+    /// The maximum length of any key, in bytes. It also applies to the key that records a lease,
+    /// which has up to three bytes for each of the attached key.
     pub const MAX_RAW_BYTES: usize = 8 << 20;
 
     /// Returns the root directory, `/`.

@@ -134,6 +134,19 @@ impl KeyRange {
         begins_before_end(self, other) && begins_before_end(other, self)
     }
 
+    /// Returns sorted ranges that hold the same keys, and do not overlap.
+    pub fn union(mut ranges: Vec<Self>) -> Vec<Self> {
+        ranges.sort_unstable();
+        ranges.dedup_by(|next, last| {
+            let overlaps = last.overlaps(next);
+            if overlaps {
+                last.end = last.end.take().zip(next.end.take()).map(|(one, other)| one.max(other));
+            }
+            overlaps
+        });
+        ranges
+    }
+
     /// Returns the maximum length of the text form. Percent-encoding turns one byte into three.
     pub(super) fn encoded_size(&self) -> usize {
         8 + 3 * (self.start.len() + self.end.iter().map(|end| end.len()).sum::<usize>())
@@ -172,6 +185,13 @@ serialize_as_text!(KeyRange);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn union_joins_ranges_that_overlap() {
+        let ranges = ["x,", "c,d", "a,c", "y,z", "b,bb", "cc,e"].map(|text| text.parse().unwrap());
+        let union = KeyRange::union(ranges.into());
+        assert_eq!(union.iter().map(ToString::to_string).collect::<Vec<_>>(), ["a,c", "c,e", "x,"]);
+    }
 
     fn key(path: &str) -> KeyPath {
         KeyPath::clean(path).unwrap()

@@ -23,6 +23,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::access::UserName;
+use super::json_text::written_for_html;
 use super::numbers::Index;
 
 /// The beginning of an encoded value.
@@ -94,6 +95,15 @@ impl Value {
     pub fn from_bytes(bytes: &[u8]) -> Self {
         plain_text(bytes)
             .map_or_else(|| Self::binary(bytes), |text| Self(Content::Text(text.into())))
+    }
+
+    /// As [`Self::from_bytes`], but a text over 2 MiB is binary if JSON would make it half as long again.
+    /// So no large value is much larger in JSON.
+    pub fn compact_from_bytes(bytes: &[u8]) -> Self {
+        let is_compact =
+            |text: &&str| text.len() <= 2 << 20 || written_for_html(text) <= text.len() / 2 * 3;
+        let text = plain_text(bytes).filter(is_compact);
+        text.map_or_else(|| Self::binary(bytes), |text| Self(Content::Text(text.into())))
     }
 
     /// Returns the value with these bytes whose text is a data URL, even if they are UTF-8.
@@ -329,6 +339,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn large_text_with_many_escapes_is_binary() {
+        let is_text = |text: &str, bytes: usize| {
+            Value::compact_from_bytes(text.repeat(bytes / text.len()).as_bytes()).is_text()
+        };
+        assert!(is_text("\0", 2 << 20) && is_text("a line of some length\n", 3 << 20));
+        assert!(["\0", "<", "\u{2028}"].iter().all(|text| !is_text(text, 3 << 20)));
+    }
 
     #[test]
     fn text_is_stored_as_it_is() {

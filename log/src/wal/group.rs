@@ -8,7 +8,7 @@ use crate::storage::{Done, LogState, WRITE_ENTRIES, Write};
 use crate::types::{Entry, Index, Vote};
 
 /// The size of entries from which on a commit accepts no more writes, in bytes.
-const COMMIT_BYTES: usize = 8 << 20;
+pub(super) const COMMIT_BYTES: usize = 8 << 20;
 
 /// The number of records from which on a commit accepts no more writes.
 const COMMIT_RECORDS: usize = 4096;

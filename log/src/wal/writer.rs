@@ -33,7 +33,7 @@ use crate::segments::segment::{self, AFTER_FRAMES, BEFORE_FRAMES, FILE_HEADER};
 use crate::segments::tail::Place;
 use crate::storage::{Done, LogState, Write};
 use crate::types::NodeId;
-use crate::wal::group::{Group, Item, Written};
+use crate::wal::group::{COMMIT_BYTES, Group, Item, Written};
 use crate::wal::options::WalOptions;
 use crate::wal::watchdog::Watchdog;
 use crate::wal::wiper::SegmentEnds;
@@ -306,6 +306,8 @@ impl Writer {
     fn encode(&mut self, items: &[Item]) -> Vec<(usize, usize)> {
         let mut out = mem::take(&mut self.buffer);
         out.clear();
+        // The memory of a very large commit is not kept.
+        out.shrink_to(2 * COMMIT_BYTES);
         let mut encoder =
             Encoder { out: &mut out, chain: &mut self.chain, salt: self.salt, commit: self.commit };
         let mut places = Vec::with_capacity(items.len());

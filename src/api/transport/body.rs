@@ -37,6 +37,9 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bodies up to this size are not counted, since a connection uses more memory than that anyway.
 const SMALL_BYTES: usize = 4 << 10;
 
+/// A body over this size counts three times: it stays in memory decoded, as a command, and as a message.
+const COPIED_BYTES: usize = 4 << 20;
+
 /// A body, and the memory that is reserved for it.
 pub(in crate::api) type ReadBody = (Vec<u8>, Option<Reservation>);
 
@@ -54,7 +57,8 @@ pub enum BodyError {
 }
 
 /// Reads a body of at most `max` bytes. Once it is no longer small, memory is reserved for its length. That
-/// is announced by a header, or by its first bytes (`length_of`), or else `max`.
+/// is announced by a header, or by its first bytes (`length_of`). An unknown length counts as
+/// [`COPIED_BYTES`] until the body exceeds that, and then as `max`.
 pub(in crate::api) async fn read(
     body: &mut Incoming,
     max: usize,
@@ -63,7 +67,7 @@ pub(in crate::api) async fn read(
 ) -> Result<ReadBody, BodyError> {
     let mut announced =
         body.size_hint().exact().map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-    let (mut bytes, mut reserved) = (Vec::new(), None);
+    let (mut bytes, mut reserved, mut is_large) = (Vec::new(), None, false);
     let mut time = BodyTimeout::new(TIMEOUT, connection);
     loop {
         announced = announced.or_else(|| length_of(&bytes));
@@ -72,7 +76,10 @@ pub(in crate::api) async fn read(
             return Err(BodyError::TooLarge);
         }
         if reserved.is_none() && length > SMALL_BYTES {
-            reserved = reserve(limit, connection).await?;
+            reserved = reserve(announced.unwrap_or(max.min(COPIED_BYTES)), connection).await?;
+        }
+        if announced.is_none() && length > COPIED_BYTES && !std::mem::replace(&mut is_large, true) {
+            reserved = Box::pin(reserve_instead(reserved, length, max, connection)).await?;
         }
         if body.is_end_stream() {
             break;
@@ -101,10 +108,26 @@ pub(super) async fn reserve(
     } else {
         None
     };
+    let bytes = if bytes > COPIED_BYTES { 3 * bytes } else { bytes };
     let mut time = BodyTimeout::new(TIMEOUT, connection);
     // Boxed, since most bodies are small.
     let reserved = Box::pin(time.wait(connection.memory.reserve(Pool::Requests, bytes))).await;
     reserved.map(Some).map_err(|TimedOut| BodyError::NoMemory)
+}
+
+/// Replaces the reservation of `held` bytes by a larger one. A large body counts as waiting meanwhile: otherwise two
+/// of them would wait for each other's memory.
+pub(super) async fn reserve_instead(
+    mut earlier: Option<Reservation>,
+    held: usize,
+    bytes: usize,
+    connection: &ConnectionState,
+) -> Result<Option<Reservation>, BodyError> {
+    if held > COPIED_BYTES {
+        let waiting = connection.memory.try_reserve(Pool::WaitingRequests, held);
+        drop(earlier.replace(waiting.ok_or(BodyError::NoMemory)?));
+    }
+    reserve(bytes, connection).await
 }
 
 /// As [`read`], for HTTP/1, whose clients read no response before they have sent the whole body.

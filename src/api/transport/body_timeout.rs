@@ -29,7 +29,7 @@ const MIN_RATE: u32 = 4 << 10;
 /// keep it from others.
 const MIN_CONTENDED_RATE: u32 = 200 << 10;
 
-/// How long one body may keep the server waiting in all. The largest arrives earlier at the slowest rate.
+/// How long one body may keep the server waiting in all. At the slowest rate, 2 MiB arrive earlier.
 const MAX_TOTAL: Duration = Duration::from_mins(10);
 
 /// The client did not send in time.

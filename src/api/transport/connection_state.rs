@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::memory::{Memory, Pool};
+use crate::memory::{Memory, Pool, Reservation};
 
 /// The state of a connection.
 #[derive(Debug)]
@@ -48,8 +48,9 @@ impl ConnectionState {
     }
 
     /// Waits until there is memory for a large response. It must be made and counted without waiting again.
-    pub(in crate::api) async fn until_room(&self, bytes: usize) {
-        drop(self.memory.reserve(Pool::Responses, bytes).await);
+    /// The reservation stands for it while it is made.
+    pub(in crate::api) async fn until_room(&self, bytes: usize) -> Reservation {
+        self.memory.reserve(Pool::Responses, bytes).await
     }
 
     pub(in crate::api) fn begin_request(self: &Arc<Self>) -> InProgress {

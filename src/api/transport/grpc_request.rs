@@ -19,8 +19,9 @@ use crate::util::blocking::{LONG_BYTES, busy};
 
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// The maximum size of the only message of a call with its frame, compressed or not.
-const MAX_BYTES: usize = 2 << 20;
+/// How much the only message of a call may exceed its limit and still be read, as in etcd. That includes its
+/// frame, compressed or not.
+const MARGIN_BYTES: usize = 512 << 10;
 
 /// The maximum size of a message that a client sends on a stream. They have a key or two.
 const MAX_STREAMED_BYTES: usize = 16 << 10;
@@ -29,10 +30,14 @@ const MAX_STREAMED_BYTES: usize = 16 << 10;
 /// hundred times as much memory once it is decoded.
 const MAX_READS: usize = 200_000;
 
+/// Further reads for each operation of a transaction, if these were counted.
+const OPERATION_READS: usize = 32;
+
 const MALFORMED: Failure = Failure(Code::Internal, "malformed message");
 pub(in crate::api) const TOO_MANY_FIELDS: Failure =
     Failure(Code::InvalidArgument, "the message has too many fields");
-const TOO_LARGE: Failure = Failure(Code::ResourceExhausted, "the message is larger than 2 MiB");
+const TOO_LARGE: Failure =
+    Failure(Code::ResourceExhausted, "the message is larger than the limit of requests");
 const TOO_LONG: Failure =
     Failure(Code::ResourceExhausted, "a message of a stream is larger than 16 KiB");
 const NOT_GZIP: Failure = Failure(Code::Unimplemented, "only gzip is supported as compression");
@@ -66,21 +71,22 @@ impl GrpcRequest {
         (parts.uri, Self { body, is_gzip })
     }
 
-    /// Reads the only message, without its frame and its compression.
+    /// Reads the only message, without its frame and its compression. It may be a little over `limit`.
     pub(in crate::api) async fn message(
         mut self,
+        limit: usize,
         connection: &ConnectionState,
     ) -> Result<ReadBody, Failure> {
-        let (mut frame, memory) =
-            body::read(&mut self.body, MAX_BYTES, frame_length, connection).await?;
+        let max = limit + MARGIN_BYTES;
+        let (mut frame, memory) = body::read(&mut self.body, max, frame_length, connection).await?;
         let Some(length) = decompressed_length(&frame, self.is_gzip)? else {
             frame.drain(..FRAME_BYTES);
             return Ok((frame, memory));
         };
-        if length > MAX_BYTES {
+        if length > max {
             return Err(TOO_LARGE);
         }
-        let memory = body::reserve(length, connection).await?;
+        let memory = body::reserve_instead(memory, frame.len(), length, connection).await?;
         Ok((busy(length > LONG_BYTES, || decompress(&frame, length))?, memory))
     }
 
@@ -88,7 +94,10 @@ impl GrpcRequest {
     pub(in crate::api) fn messages<M: Message + Default + 'static>(self) -> Requests<M> {
         Box::pin(stream::try_unfold((self, BytesMut::new()), async |(mut call, mut received)| {
             let message = call.next_message(&mut received).await?;
-            Ok(message.map(decode).transpose()?.map(|message| (message, (call, received))))
+            Ok(message
+                .map(|it| decode(it, 0))
+                .transpose()?
+                .map(|message| (message, (call, received))))
         }))
     }
 
@@ -143,9 +152,13 @@ fn decompress(frame: &[u8], length: usize) -> Result<Vec<u8>, Failure> {
     has_ended.then_some(message).ok_or(MALFORMED)
 }
 
-/// Decodes a message.
-pub(in crate::api) fn decode<M: Message + Default>(message: Vec<u8>) -> Result<M, Failure> {
-    let mut bytes = CountedReads { bytes: Bytes::from(message), left: MAX_READS };
+/// Decodes a message that is known to have so many operations.
+pub(in crate::api) fn decode<M: Message + Default>(
+    message: Vec<u8>,
+    operations: usize,
+) -> Result<M, Failure> {
+    let left = MAX_READS + OPERATION_READS * operations;
+    let mut bytes = CountedReads { bytes: Bytes::from(message), left };
     let message = M::decode(&mut bytes);
     if bytes.left == 0 {
         return Err(TOO_MANY_FIELDS);
@@ -218,7 +231,7 @@ mod tests {
     #[test]
     fn fuzz_no_changed_message_is_accepted() {
         fuzz(&[&compressed(b"a message")], &["\0", "\x01"], |frame| {
-            if let Ok(Some(length @ ..=MAX_BYTES)) = decompressed_length(frame, true) {
+            if let Ok(Some(length @ ..=MARGIN_BYTES)) = decompressed_length(frame, true) {
                 assert!(decompress(frame, length).ok().is_none_or(|it| it == b"a message"));
             }
         });

@@ -34,6 +34,7 @@ impl ApiRequest {
         }
         tokio::time::timeout(timeout, self.connection.until_room(bytes))
             .await
+            .map(drop)
             .map_err(|_| Unavailable::NoMemory)
     }
 

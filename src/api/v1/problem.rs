@@ -430,6 +430,9 @@ impl From<WriteError> for Problem {
                 ErrorCode::TooMuch,
                 "Too Many Changes At Once For The Memory Of The Machines: Delete Or Revert In Parts",
             ),
+            WriteError::TooLarge => {
+                Self::new(ErrorCode::TooMuch, "Too Large For The Memory Of The Machines")
+            }
             WriteError::UpgradeNotFinished(why) => {
                 Self::new(ErrorCode::UpgradeNotFinished, format!("Upgrade Not Finished: {why}"))
             }

@@ -28,6 +28,7 @@ use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::response::{Pieces, TruncatedBody};
 use crate::api::transport::slow_readers::{Counted, PIECE_BYTES, counted};
 use crate::node::{Seen, Watch, WatchError};
+use crate::util::blocking::{LARGE_BYTES, busy};
 use crate::util::error_chain::ErrorChain;
 
 /// How long a stream is quiet before it sends a bookmark.
@@ -182,8 +183,11 @@ impl EventStream {
                 Ok(event) => return Some(Ok(Frame::data(self.format.event(&event)))),
                 Err(other) => return Some(Ok(Frame::data(other.into()))),
             };
-            Box::pin(connection.until_room(event.size())).await;
-            match counted(self.format.event(&event), connection) {
+            let line = {
+                let _room = Box::pin(connection.until_room(event.size())).await;
+                busy(event.size() > LARGE_BYTES, || self.format.event(&event))
+            };
+            match counted(line, connection) {
                 Counted::Whole(line) => return Some(Ok(Frame::data(line))),
                 Counted::InPieces(pieces) => self.rest = Some(pieces),
             }

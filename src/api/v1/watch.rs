@@ -77,12 +77,13 @@ async fn one(
     };
     match event {
         Ok(event) => {
-            if event.size() > PIECE_BYTES {
-                Box::pin(connection.until_room(event.size())).await;
-            }
-            Ok(Response::json(json::event(&event))
-                .with_event(Some(event.number))
-                .counted(connection))
+            let line = if event.size() > PIECE_BYTES {
+                let _room = Box::pin(connection.until_room(event.size())).await;
+                json::event(&event)
+            } else {
+                json::event(&event)
+            };
+            Ok(Response::json(line).with_event(Some(event.number)).counted(connection))
         }
         Err(WatchError::Shutdown) => Ok(empty(watch)),
         Err(error) => Err(problem(error)),

@@ -74,7 +74,7 @@ const REFUSED: Failure = Failure(FailedPrecondition, "etcdserver: request was re
 const NOT_CAPABLE: Failure = Failure(FailedPrecondition, "etcdserver: not capable");
 const NOT_STORED: Failure =
     Failure(IsUnavailable, "etcdserver: history is still being read from the log");
-const TOO_MUCH: Failure = Failure(
+pub(super) const TOO_MUCH: Failure = Failure(
     ResourceExhausted,
     "etcdserver: the response needs more memory than this machine has: use a limit",
 );
@@ -155,6 +155,7 @@ impl From<WriteError> for Failure {
         match error {
             WriteError::Unavailable(unavailable) => unavailable.into(),
             WriteError::DiskFull | WriteError::DataLimit => NO_SPACE,
+            WriteError::TooLarge => REQUEST_TOO_LARGE,
             WriteError::TooManyDeletions => TOO_MANY_DELETIONS,
             WriteError::UpgradeNotFinished(_) => NOT_CAPABLE,
             WriteError::Denied(denied) => denied.into(),

@@ -9,18 +9,23 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::Reply;
+use super::txn_size::operations_in_protobuf;
+use super::{Reply, RequestLimits};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Code, Failure, GrpcBody};
 use crate::api::transport::grpc_request::{self, TOO_MANY_FIELDS};
 use crate::api::transport::response::Response;
 use crate::api::transport::slow_readers::written_by;
 use crate::api::v1::problem::Problem;
+use crate::util::blocking::{LONG_BYTES, busy};
 use crate::util::text_file::without_mark;
 
 /// The maximum number of fields, objects and lists in a request. An object needs a few bytes, but a hundred
 /// times as much memory once it is read.
 const MAX_FIELDS: usize = 100_000;
+
+/// Further ones for each operation that a raised limit permits.
+const OPERATION_FIELDS: usize = 6;
 
 /// The fields of requests that etcd's definition has in camel case.
 const IN_CAMEL_CASE: [&str; 5] = ["isLearner", "memberID", "peerURLs", "permType", "targetID"];
@@ -29,10 +34,14 @@ const IN_CAMEL_CASE: [&str; 5] = ["isLearner", "memberID", "peerURLs", "permType
 pub(in crate::api) trait Encoding {
     type Response;
 
-    /// Decodes a request, or returns the response to an invalid one.
+    /// Returns at least how many operations and conditions the body of a transaction has, without decoding it.
+    fn operations(body: &[u8]) -> usize;
+
+    /// Decodes a request in which so many operations were counted, or returns the response to an invalid one.
     fn decode<M: Message + Default + DeserializeOwned>(
         &self,
         body: Vec<u8>,
+        operations: usize,
     ) -> Result<M, Self::Response>;
 
     async fn respond<M: Message + Serialize + 'static>(
@@ -49,8 +58,16 @@ pub(in crate::api) struct Protobuf {
 impl Encoding for Protobuf {
     type Response = hyper::Response<GrpcBody>;
 
-    fn decode<M: Message + Default>(&self, body: Vec<u8>) -> Result<M, Self::Response> {
-        grpc_request::decode(body).map_err(grpc::failed)
+    fn operations(body: &[u8]) -> usize {
+        operations_in_protobuf(body)
+    }
+
+    fn decode<M: Message + Default>(
+        &self,
+        body: Vec<u8>,
+        operations: usize,
+    ) -> Result<M, Self::Response> {
+        grpc_request::decode(body, operations).map_err(grpc::failed)
     }
 
     async fn respond<M: Message + 'static>(
@@ -74,19 +91,27 @@ pub(super) struct Json {
 impl Encoding for Json {
     type Response = Result<Response, GatewayError>;
 
-    fn decode<M: DeserializeOwned>(&self, body: Vec<u8>) -> Result<M, Self::Response> {
+    /// An operation has two objects, a condition has one, and so has the transaction.
+    fn operations(body: &[u8]) -> usize {
+        memchr::memchr_iter(b'{', body).count() / 2
+    }
+
+    fn decode<M: DeserializeOwned>(&self, body: Vec<u8>, _: usize) -> Result<M, Self::Response> {
         // An empty body stands for a request without fields.
         let body = if body.trim_ascii().is_empty() { b"{}".to_vec() } else { body };
         let value = serde_json::from_slice(&body).map(in_snake_case);
+        drop(body);
         value.and_then(serde_json::from_value).map_err(|error| Err(GatewayError::invalid(error)))
     }
 
-    async fn respond<M: Serialize + Send + 'static>(
+    async fn respond<M: Message + Serialize + 'static>(
         self,
         response: Result<Reply<M>, Failure>,
     ) -> Self::Response {
         let Reply { message, permit, .. } = response?;
-        let Some(permit) = permit else { return Ok(Response::json(line(&message))) };
+        let Some(permit) = permit else {
+            return Ok(Response::json(busy(message.encoded_len() > LONG_BYTES, || line(&message))));
+        };
         Ok(Response::pieces(written_by(self.connection, permit.hold.clone(), move |out| {
             let _permit = permit;
             serde_json::to_writer(&mut *out, &message)?;
@@ -101,8 +126,9 @@ pub(super) fn line(message: &impl Serialize) -> Vec<u8> {
 }
 
 /// Checks the text of a request, before it is read as JSON.
-pub(super) fn check(body: Vec<u8>) -> io::Result<Vec<u8>> {
-    if body.iter().filter(|byte| b"{[,".contains(byte)).count() > MAX_FIELDS {
+pub(super) fn check(body: Vec<u8>, limits: RequestLimits) -> io::Result<Vec<u8>> {
+    let max = MAX_FIELDS + OPERATION_FIELDS * limits.further_operations();
+    if memchr::memchr3_iter(b'{', b'[', b',', &body).count() > max {
         return Err(io::Error::other(TOO_MANY_FIELDS.1));
     }
     without_mark(body)

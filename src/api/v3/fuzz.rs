@@ -7,12 +7,15 @@ use serde::de::DeserializeOwned;
 
 use super::form::{Encoding as _, Json, check, line};
 use super::range::range_of;
+use super::txn_size::operations_in_protobuf;
 use super::wire::{TxnRequest, WatchRequest, WatchRequestUnion};
-use super::{Metadata, auth, election, gateway_method, roles, txn, users};
+use super::{Metadata, RequestLimits, auth, election, gateway_method, roles, txn, users};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc_request::decode;
 use crate::memory::Memory;
 use crate::util::fuzz::fuzz;
+
+const LIMITS: RequestLimits = RequestLimits::DEFAULT;
 
 const WORDS: [&str; 12] =
     ["{", "}", "[", "]", "\"", ",", "null", "-1", "1e99", "AA==", "/", "\"request_txn\":"];
@@ -23,10 +26,10 @@ where
     M: Message + Default + DeserializeOwned + Serialize + PartialEq,
 {
     let json = Json { connection: ConnectionState::new(Memory::of(0)) };
-    let from_json = |bytes: &[u8]| json.decode::<M>(check(bytes.to_vec()).ok()?).ok();
+    let from_json = |bytes: &[u8]| json.decode::<M>(check(bytes.to_vec(), LIMITS).ok()?, 0).ok();
     let protobuf = from_json(valid.as_bytes()).unwrap().encode_to_vec();
     fuzz(&[valid.as_bytes(), &protobuf], &WORDS, |bytes| {
-        for request in [decode(bytes.to_vec()).ok(), from_json(bytes)].into_iter().flatten() {
+        for request in [decode(bytes.to_vec(), 0).ok(), from_json(bytes)].into_iter().flatten() {
             next(&request);
             assert!(from_json(&line(&request)).is_none_or(|again| again == request));
             assert!(M::decode(&*request.encode_to_vec()).ok().is_none_or(|again| again == request));
@@ -41,8 +44,9 @@ fn transactions() {
         {"request_txn":{"failure":[{"request_delete_range":{"key":"Yg==","range_end":"AA=="}}]}},
         {"request_range":{"key":"L2Ev","range_end":"L2Ew","revision":3,"sort_order":"DESCEND"}}]}"#;
     fuzz_request(valid, |request: &TxnRequest| {
+        assert_eq!(operations_in_protobuf(&request.encode_to_vec()), txn::operations(request));
         // Every machine must be able to read the command from its log.
-        if let Ok(command) = txn::convert(request) {
+        if let Ok(command) = txn::convert(request, LIMITS) {
             assert_eq!(serde_json::from_slice(&line(&command)).ok(), Some(command));
         }
         let _directories: Vec<_> =

@@ -14,16 +14,16 @@ use serde_json::json;
 
 use super::form::{GatewayError, Json, check, line};
 use super::streams::{Stream, StreamSettings, until_late};
-use super::{Call, ETCD_VERSION, Metadata, error, may_wait, methods, route, route_stream};
+use super::{
+    Call, ETCD_VERSION, Metadata, RequestLimits, error, may_wait, methods, route, route_stream,
+};
 use crate::api::transport::body::BodyError;
 use crate::api::transport::response::Response;
 use crate::api::v1::api_request::ApiRequest;
 use crate::api::v1::problem::Problem;
 use crate::metrics::CountedCall;
 use crate::node::Client;
-
-/// The maximum size of a body: the largest request in Base64, and the JSON around it.
-const BODY_BYTES: usize = super::REQUEST_BYTES / 3 * 4 + (1 << 10);
+use crate::util::blocking::{LARGE_BYTES, busy};
 
 const NO_WEBSOCKET: &str =
     "WebSocket is not supported: send a POST, and read a line for each response";
@@ -48,13 +48,18 @@ pub(in crate::api) fn version() -> Response {
     Response::json(line(&json!({"etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION})))
 }
 
+/// Returns the maximum size of a body: the largest request in Base64, and the JSON around it.
+fn max_body_bytes(limits: RequestLimits) -> usize {
+    limits.bytes / 3 * 4 + (1 << 10) + 64 * limits.further_operations()
+}
+
 /// Responds to a request to the gateway.
 pub(in crate::api) async fn gateway(
     client: &Client,
     method: &str,
     request: &mut ApiRequest,
     metadata: &Metadata<'_>,
-    notify_interval: Duration,
+    (notify_interval, limits): (Duration, RequestLimits),
     counted: &mut CountedCall,
 ) -> Result<Response, GatewayError> {
     if request.method() != Method::POST {
@@ -65,11 +70,13 @@ pub(in crate::api) async fn gateway(
         return Err(if is_websocket { problem.with_text(NO_WEBSOCKET) } else { problem }.into());
     }
     let connection = Arc::clone(&request.connection);
-    let (body, _memory) = request.read_body(BODY_BYTES).await.map_err(|error| match error {
-        BodyError::TooLarge => Problem::invalid(error::REQUEST_TOO_LARGE.1).closing(),
-        error => error.into(),
-    })?;
-    let body = check(body).map_err(GatewayError::invalid)?;
+    let (body, _memory) =
+        request.read_body(max_body_bytes(limits)).await.map_err(|error| match error {
+            BodyError::TooLarge => Problem::invalid(error::REQUEST_TOO_LARGE.1).closing(),
+            error => error.into(),
+        })?;
+    let body = busy(body.len() > LARGE_BYTES, || check(body, limits));
+    let body = body.map_err(GatewayError::invalid)?;
     metadata.check_leader(client)?;
     let (timeout, requires_leader) = (metadata.timeout()?, metadata.requires_leader());
     let settings = StreamSettings { notify_interval, requires_leader, timeout };
@@ -81,7 +88,7 @@ pub(in crate::api) async fn gateway(
     // A client that has stopped waiting must not get the lock.
     let ends_at_half_close = &request.connection.ends_at_half_close;
     ends_at_half_close.store(may_wait(method), Ordering::Relaxed);
-    let call = Call { client, body, timeout, form: Json { connection }, counted };
+    let call = Call { client, body, limits, timeout, form: Json { connection }, counted };
     let response = tokio::select! {
         biased;
         () = until_late(timeout) => Err(error::LATE.into()),

@@ -8,16 +8,19 @@ use prost::Message;
 
 use super::Reply;
 use super::lease::lease_id;
-use super::range::{Query, ResponseLimits, guarded_range, key_value, range_of, signed};
+use super::range::{
+    Query, ResponseLimits, check_range, guarded_range, key_value, range_of, signed,
+};
 use super::txn_response::Responder;
 use super::wire::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
-use super::{cap_timeout, error, parts, txn, txn_past};
+use super::{RequestLimits, cap_timeout, error, parts, txn, txn_past};
 use crate::api::transport::grpc::{Failure, NO_MEMORY};
 use crate::node::{Client, Freshness, PastError, RangeView, View};
 use crate::state::published::StateGuard;
+use crate::util::blocking::{LARGE_BYTES, busy};
 
 /// Returns the header of a response.
 #[expect(clippy::unnecessary_wraps, reason = "messages have it as an optional field")]
@@ -43,9 +46,7 @@ pub(super) async fn range(
     request: RangeRequest,
     timeout: Duration,
 ) -> Result<Reply<RangeResponse>, Failure> {
-    if request.key.is_empty() {
-        return Err(error::EMPTY_KEY);
-    }
+    check_range(&request.key, &request.range_end)?;
     let query = Query::of(&request)?;
     let range = range_of(&request.key, &request.range_end);
     let (metrics, begun);
@@ -134,9 +135,7 @@ pub(super) fn key_of(bytes: &[u8]) -> Result<KeyPath, Failure> {
 
 /// Checks a put, and converts it. Also returns its key.
 pub(super) fn put_step(request: &PutRequest) -> Result<(TxnStep, KeyPath), Failure> {
-    if request.key.is_empty() {
-        return Err(error::EMPTY_KEY);
-    }
+    check_range(&request.key, b"")?;
     if request.ignore_value && !request.value.is_empty() {
         return Err(error::VALUE_PROVIDED);
     }
@@ -144,7 +143,9 @@ pub(super) fn put_step(request: &PutRequest) -> Result<(TxnStep, KeyPath), Failu
         return Err(error::LEASE_PROVIDED);
     }
     let key = key_of(&request.key)?;
-    let value = (!request.ignore_value).then(|| Value::from_bytes(&request.value));
+    let value =
+        || busy(request.value.len() > LARGE_BYTES, || Value::compact_from_bytes(&request.value));
+    let value = (!request.ignore_value).then(value);
     let lease = match request.lease {
         _ if request.ignore_lease => PutLease::Keep,
         0 => PutLease::None,
@@ -159,9 +160,7 @@ pub(super) async fn delete_range(
     request: DeleteRangeRequest,
     timeout: Duration,
 ) -> Result<Reply<DeleteRangeResponse>, Failure> {
-    if request.key.is_empty() {
-        return Err(error::EMPTY_KEY);
-    }
+    check_range(&request.key, &request.range_end)?;
     let range = range_of(&request.key, &request.range_end);
     let guarded = || guarded_range(&request.key, &request.range_end);
     if range.is_none() {
@@ -183,14 +182,15 @@ pub(super) async fn txn(
     client: &Client,
     mut request: TxnRequest,
     timeout: Duration,
+    limits: RequestLimits,
 ) -> Result<Reply<TxnResponse>, Failure> {
-    let converted = txn::convert(&request)?;
+    let converted = txn::convert(&request, limits)?;
     let reads = txn::reads(&request);
     client.require(&txn::empty_deletions(&request), timeout).await?;
     let has_writes = txn::has_writes(&converted);
     let receipt = if has_writes && txn_past::has_reads(&request) {
         // Boxed: this is rare, and otherwise the future of each transaction would be larger.
-        Box::pin(txn_past::execute(client, &mut request, &reads, timeout)).await?
+        Box::pin(txn_past::execute(client, &mut request, &reads, timeout, limits)).await?
     } else if has_writes {
         client.execute(converted, &reads, timeout).await?
     } else {

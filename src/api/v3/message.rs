@@ -15,7 +15,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize as _, Deserializer};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 /// Base64 whose padding may be missing.
 const BASE64: GeneralPurpose = {
@@ -212,7 +212,7 @@ pub(super) fn oneof<'de, T: Oneof, D: Deserializer<'de>>(
     let mut fields = Map::deserialize(deserializer)?;
     let found = T::NAMES.iter().find_map(|name| Some((*name, fields.remove(*name)?)));
     let Some((name, value)) = found else { return Ok(None) };
-    let found = serde_json::from_value(json!({ name: value }));
+    let found = serde_json::from_value(Map::from_iter([(name.to_owned(), value)]).into());
     found.map(Some).map_err(|error| D::Error::custom(format_args!("{name}: {error}")))
 }
 
@@ -256,16 +256,17 @@ pub(super) mod number {
 
 /// Bytes: Base64.
 pub(super) mod bytes {
-    use base64::Engine as _;
+    use base64::display::Base64Display;
     use serde::{Deserialize as _, Deserializer, Serializer};
 
     use super::{BASE64, from_base64};
 
+    /// Writes them piece by piece, so that a large value is not copied for each reader.
     pub(in super::super) fn serialize<S: Serializer>(
         value: &[u8],
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&BASE64.encode(value))
+        serializer.collect_str(&Base64Display::new(value, &BASE64))
     }
 
     pub(in super::super) fn deserialize<'de, T: From<Vec<u8>>, D: Deserializer<'de>>(

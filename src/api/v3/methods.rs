@@ -14,23 +14,30 @@ use crate::metrics::MethodKind::{self, Bidirectional, ServerStream, Unary, Waiti
 use crate::metrics::{CountedCall, MethodMetrics, Metrics};
 
 /// Declares the methods. A row has the path in gRPC, the kind, the paths in the gateway below `/v3`, and
-/// the handler. That of a stream may take one of the stream's settings as a further argument.
+/// the handler. That of a stream may take one of the stream's settings as a further argument. A `limited`
+/// one takes the limits of requests.
 macro_rules! methods {
     (
         frequent { $($frequent:literal $f_kind:ident $f_gateway:tt => $f_handler:expr;)* }
+        limited { $($limited:literal $l_kind:ident $l_gateway:tt => $l_handler:path;)* }
         unary { $($unary:literal $u_kind:ident $u_gateway:tt => $u_handler:expr;)* }
         streams { $($stream:literal $s_kind:ident $s_gateway:tt => $s_handler:path $(, $setting:ident)?;)* }
     ) => {
         pub(in crate::api) const METHODS: &[(&str, MethodKind, &[&str])] = &[
             $(($frequent, $f_kind, &$f_gateway),)*
+            $(($limited, $l_kind, &$l_gateway),)*
             $(($unary, $u_kind, &$u_gateway),)*
             $(($stream, $s_kind, &$s_gateway),)*
         ];
 
         /// Responds to a call of a method without streams.
         pub(in crate::api) async fn route<F: Encoding>(method: &str, call: Call<'_, F>) -> F::Response {
+            let limits = call.limits;
             match method {
                 $($frequent => call.respond($f_handler).await,)*
+                $($limited => boxed(|| call.respond(move |client, request, timeout| {
+                    $l_handler(client, request, timeout, limits)
+                })).await,)*
                 $($unary => boxed(|| call.respond($u_handler)).await,)*
                 _ => boxed(|| call.form.respond::<Empty>(Err(error::unknown_method(method)))).await,
             }
@@ -57,6 +64,9 @@ macro_rules! methods {
             use super::descriptors::Codecs;
             vec![
                 $(Codecs::of_unary($f_handler),)*
+                $(Codecs::of_unary(|client, request, timeout| {
+                    $l_handler(client, request, timeout, super::RequestLimits::DEFAULT)
+                }),)*
                 $(Codecs::of_unary($u_handler),)*
                 $(Codecs::of_stream(|client, requests, responses| {
                     $s_handler(client, requests, responses $(, settings.$setting)?)
@@ -71,9 +81,11 @@ methods! {
         "/etcdserverpb.KV/Range" Unary ["/kv/range"] => kv::range;
         "/etcdserverpb.KV/Put" Unary ["/kv/put"] => kv::put;
     }
+    limited {
+        "/etcdserverpb.KV/Txn" Unary ["/kv/txn"] => kv::txn;
+    }
     unary {
         "/etcdserverpb.KV/DeleteRange" Unary ["/kv/deleterange"] => kv::delete_range;
-        "/etcdserverpb.KV/Txn" Unary ["/kv/txn"] => kv::txn;
         "/etcdserverpb.KV/Compact" Unary ["/kv/compaction"] => kv::compact;
         "/etcdserverpb.Lease/LeaseGrant" Unary ["/lease/grant"] => lease::grant;
         "/etcdserverpb.Lease/LeaseRevoke" Unary ["/lease/revoke", "/kv/lease/revoke"] => lease::revoke;

@@ -21,6 +21,7 @@ mod fuzz;
 mod gateway;
 mod kv;
 mod lease;
+mod limits;
 mod lock;
 mod maintenance;
 mod message;
@@ -34,8 +35,10 @@ mod roles;
 mod snapshot;
 mod streams;
 mod txn;
+mod txn_duplicates;
 mod txn_past;
 mod txn_response;
+mod txn_size;
 mod users;
 mod watch;
 mod watch_responses;
@@ -53,17 +56,15 @@ use self::form::Encoding;
 use super::transport::grpc::{Failure, Parts};
 use crate::metrics::CountedCall;
 use crate::node::{Client, ReadPermit};
+use crate::util::blocking::{LARGE_BYTES, busy};
 
 pub(super) use error::{TOO_MANY_REQUESTS, resumable};
 pub(super) use form::{GatewayError, Protobuf, describe_problem};
 pub(super) use gateway::{gateway, gateway_method, is_gateway, version};
+pub use limits::RequestLimits;
 pub(super) use metadata::Metadata;
 pub(super) use methods::{CallCounters, METHODS, may_wait, route, route_stream};
 pub(super) use streams::{Stream, StreamSettings};
-pub(crate) use txn::MAX_STEPS;
-
-/// The maximum size of a request, as in etcd.
-pub(crate) const REQUEST_BYTES: usize = 3 << 19;
 
 /// The timeout of a call that names none, as in etcd.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(7);
@@ -84,6 +85,7 @@ pub(super) struct Reply<M> {
 pub(super) struct Call<'c, F> {
     pub(super) client: &'c Client,
     pub(super) body: Vec<u8>,
+    pub(super) limits: RequestLimits,
     /// The timeout that the client has set.
     pub(super) timeout: Option<Duration>,
     pub(super) form: F,
@@ -101,17 +103,25 @@ impl<'c, F: Encoding> Call<'c, F> {
         A: Message + Serialize + 'static,
         R: Future<Output = Result<Reply<A>, Failure>>,
     {
-        let Self { client, body, timeout, form, counted } = self;
-        let request: Q = match form.decode(body) {
-            Ok(request) => request,
+        let Self { client, body, limits, timeout, form, counted } = self;
+        let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
+        let admitted = match txn_size::admit::<F>(&body, limits, timeout).await {
+            Ok(admitted) => admitted,
+            Err(failure) => return form.respond::<A>(Err(failure)).await,
+        };
+        let decoded = busy(body.len() > LARGE_BYTES || admitted.is_many(), || {
+            form.decode(body, admitted.operations)
+                .map(|request: Q| (request.encoded_len(), request))
+        });
+        let (bytes, request) = match decoded {
+            Ok(decoded) => decoded,
             Err(response) => return response,
         };
-        let bytes = request.encoded_len();
         counted.received(bytes);
-        let response = if bytes > REQUEST_BYTES {
+        let response = if bytes > limits.bytes {
             Err(REQUEST_TOO_LARGE)
         } else {
-            method(client, request, timeout.unwrap_or(DEFAULT_TIMEOUT)).await
+            method(client, request, timeout).await
         };
         if let Ok(reply) = &response {
             counted.responded(reply.message.encoded_len());

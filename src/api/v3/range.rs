@@ -9,14 +9,23 @@ use bytes::Bytes;
 use etcd_log::{KeyPath, KeyRange, Revision};
 use etcd_projections::{KeyState, KeyTree};
 
-use super::error;
 use super::wire::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
+use super::{RequestLimits, error};
 use crate::api::transport::grpc::Failure;
 use crate::memory::Hold;
 use crate::node::{PastError, RangeView, ReadPermit};
 
 /// The memory for a key of a response, besides its bytes and its value.
 pub(super) const KEY_BYTES: usize = 224;
+
+/// Refuses a missing key, and bounds that are too long.
+pub(super) fn check_range(key: &[u8], range_end: &[u8]) -> Result<(), Failure> {
+    if key.is_empty() {
+        return Err(error::EMPTY_KEY);
+    }
+    let fits = key.len().max(range_end.len()) <= RequestLimits::MAX_KEY_BYTES;
+    if fits { Ok(()) } else { Err(error::REQUEST_TOO_LARGE) }
+}
 
 /// The keys from `key` up to `range_end`, as requests give them: without an end, only the key; with a
 /// zero byte as the end, all from the key on. Returns `None` if the range is empty.

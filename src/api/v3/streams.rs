@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::error;
-use super::form::{GatewayError, in_snake_case, last_line, line};
+use super::form::{GatewayError, in_snake_case, last_line};
 use crate::api::transport::connection_state::ConnectionState;
 use crate::api::transport::grpc::{self, Failure, GrpcBody};
 use crate::api::transport::grpc_request::{GrpcRequest, Requests};
@@ -28,6 +28,7 @@ use crate::api::transport::message_stream::{MessageStream, Part, ResponseSender}
 use crate::api::transport::response::Response;
 use crate::metrics::CountedCall;
 use crate::node::Client;
+use crate::util::blocking::{LARGE_BYTES, busy};
 
 /// The interval at which a stream that requires a leader looks for one. It ends if there is none twice.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
@@ -164,7 +165,10 @@ impl StreamBody for Vec<u8> {
         if !further.is_empty() {
             response.to_mut().merge(further).expect("this machine has encoded them");
         }
-        out.extend_from_slice(&with_newline(line(&json!({"result": response}))));
+        let is_long = response.encoded_len() > LARGE_BYTES;
+        let write = || serde_json::to_writer(&mut *out, &json!({"result": response}));
+        busy(is_long, write).expect("a message is plain data");
+        out.push(b'\n');
     }
 
     fn respond(responses: MessageStream) -> Self::Response {

@@ -2,32 +2,28 @@
 //!
 //! The log does not contain the reads, but for a mark.
 
-use std::collections::HashSet;
-
 use etcd_log::{Comparison, Condition, KeyRange, Revision, Target, Txn, TxnStep, Value};
 use etcd_projections::Permission;
+use prost::Message as _;
 
-use super::error;
 use super::kv::put_step;
-use super::range::{Query, guarded_range, range_of};
+use super::range::{Query, check_range, guarded_range, range_of};
 use super::wire::{
     Compare, CompareResult, CompareTarget, RangeRequest, Request, RequestOp, TargetUnion,
     TxnRequest,
 };
+use super::{RequestLimits, error, txn_duplicates};
 use crate::api::transport::grpc::Failure;
-
-/// The maximum number of conditions, and of steps in each branch. A nested transaction has what the
-/// one around it leaves.
-pub(crate) const MAX_STEPS: usize = 128;
+use crate::util::blocking::{LARGE_BYTES, busy};
 
 /// How many transactions may contain each other. The log's JSON reads no more than 40 levels.
-const MAX_LEVELS: usize = 16;
+pub(super) const MAX_LEVELS: usize = 16;
 
-/// The maximum number of operations and conditions, with those of nested transactions.
-const MAX_OPERATIONS: usize = 10_000;
+/// More operations take long to convert.
+const MANY_OPERATIONS: usize = 1000;
 
 /// Returns the number of operations and conditions, with those of nested transactions.
-fn operations(request: &TxnRequest) -> usize {
+pub(super) fn operations(request: &TxnRequest) -> usize {
     let of = |operation: &RequestOp| match &operation.request {
         Some(Request::Txn(request)) => 1 + operations(request),
         _ => 1,
@@ -37,15 +33,16 @@ fn operations(request: &TxnRequest) -> usize {
 }
 
 /// Checks a transaction, and converts it to a command.
-pub(super) fn convert(request: &TxnRequest) -> Result<Txn, Failure> {
-    if operations(request) > MAX_OPERATIONS {
+pub(super) fn convert(request: &TxnRequest, limits: RequestLimits) -> Result<Txn, Failure> {
+    let operations = operations(request);
+    if operations > limits.all_operations() {
         return Err(error::TOO_MANY_OPERATIONS);
     }
-    let txn = convert_nested(request, MAX_STEPS, MAX_LEVELS)?;
-    for branch in [&request.success, &request.failure] {
-        Writes::of(branch)?;
-    }
-    Ok(txn)
+    busy(operations > MANY_OPERATIONS || request.encoded_len() > LARGE_BYTES, || {
+        let txn = convert_nested(request, limits.operations, MAX_LEVELS)?;
+        txn_duplicates::check(request)?;
+        Ok(txn)
+    })
 }
 
 fn convert_nested(request: &TxnRequest, max: usize, levels: usize) -> Result<Txn, Failure> {
@@ -55,7 +52,10 @@ fn convert_nested(request: &TxnRequest, max: usize, levels: usize) -> Result<Txn
     let left = max.checked_sub(count).ok_or(error::TOO_MANY_OPERATIONS)?;
     let steps = |operations: &[RequestOp]| -> Result<Vec<TxnStep>, Failure> {
         let mut steps = Vec::with_capacity(operations.len() + 1);
-        for operation in operations {
+        let first_read =
+            operations.iter().position(|it| matches!(it.request, Some(Request::Range(_))));
+        for (at, operation) in operations.iter().enumerate() {
+            steps.extend((Some(at) == first_read).then_some(TxnStep::Read));
             add_step(&mut steps, operation, (left, levels))?;
         }
         Ok(steps)
@@ -65,9 +65,7 @@ fn convert_nested(request: &TxnRequest, max: usize, levels: usize) -> Result<Txn
 }
 
 fn condition(compare: &Compare) -> Result<Condition, Failure> {
-    if compare.key.is_empty() {
-        return Err(error::EMPTY_KEY);
-    }
+    check_range(&compare.key, &compare.range_end)?;
     // An empty range has no keys, like that of a key that cannot exist.
     let range = range_of(&compare.key, &compare.range_end);
     let range = range.or_else(|| KeyRange::new(b"", Some(b"\0")).ok()).ok_or(error::INVALID_KEY)?;
@@ -78,7 +76,7 @@ fn condition(compare: &Compare) -> Result<Condition, Failure> {
         (CompareTarget::Mod, Some(TargetUnion::ModRevision(it))) => Target::Modified(*it),
         (CompareTarget::Lease, Some(TargetUnion::Lease(it))) => Target::Lease(*it),
         (CompareTarget::Value, Some(TargetUnion::Value(it))) => {
-            Target::value(Value::from_bytes(it))
+            Target::value(Value::compact_from_bytes(it))
         }
         // As in etcd, the field of another target is ignored.
         (CompareTarget::Version, _) => Target::Version(0),
@@ -97,7 +95,7 @@ fn condition(compare: &Compare) -> Result<Condition, Failure> {
     Ok(Condition { range, target, result })
 }
 
-/// Adds an operation to the steps of the log, with a mark if it reads a range.
+/// Adds an operation to the steps of the log, with a mark if it reads the past.
 fn add_step(
     steps: &mut Vec<TxnStep>,
     operation: &RequestOp,
@@ -105,20 +103,13 @@ fn add_step(
 ) -> Result<(), Failure> {
     match operation.request.as_ref() {
         Some(Request::Range(request)) => {
-            if request.key.is_empty() {
-                return Err(error::EMPTY_KEY);
-            }
+            check_range(&request.key, &request.range_end)?;
             Query::of(request)?;
-            if !steps.contains(&TxnStep::Read) {
-                steps.push(TxnStep::Read);
-            }
             steps.extend(past_revision(request).map(TxnStep::ReadAt));
         }
         Some(Request::Put(request)) => steps.push(put_step(request)?.0),
         Some(Request::DeleteRange(request)) => {
-            if request.key.is_empty() {
-                return Err(error::EMPTY_KEY);
-            }
+            check_range(&request.key, &request.range_end)?;
             let range = range_of(&request.key, &request.range_end);
             steps.extend(range.map(TxnStep::Delete));
         }
@@ -158,56 +149,6 @@ pub(super) fn empty_deletions(request: &TxnRequest) -> Vec<Permission> {
         _ => Vec::new(),
     };
     request.success.iter().chain(&request.failure).flat_map(of).collect()
-}
-
-/// The keys that a branch writes. None may be written twice, however the conditions of nested
-/// transactions are decided.
-#[derive(Default)]
-struct Writes<'r> {
-    puts: HashSet<&'r [u8]>,
-    deletes: Vec<KeyRange>,
-}
-
-impl<'r> Writes<'r> {
-    fn of(branch: &'r [RequestOp]) -> Result<Self, Failure> {
-        let mut writes = Self::default();
-        for operation in branch {
-            if let Some(Request::DeleteRange(request)) = &operation.request {
-                writes.deletes.extend(range_of(&request.key, &request.range_end));
-            }
-        }
-        for operation in branch {
-            if let Some(Request::Txn(request)) = &operation.request {
-                let then = Self::of(&request.success)?;
-                let otherwise = Self::of(&request.failure)?;
-                // Only one of the branches is executed.
-                let keys: HashSet<_> = then.puts.union(&otherwise.puts).copied().collect();
-                let deletes = then.deletes.into_iter().chain(otherwise.deletes);
-                let deletes: Vec<_> = deletes.collect();
-                if writes.puts.iter().any(|key| deletes.iter().any(|range| range.holds_bytes(key)))
-                {
-                    return Err(error::DUPLICATE_KEY);
-                }
-                for key in keys {
-                    writes.put(key)?;
-                }
-                writes.deletes.extend(deletes);
-            }
-        }
-        for operation in branch {
-            if let Some(Request::Put(request)) = &operation.request {
-                writes.put(&request.key)?;
-            }
-        }
-        Ok(writes)
-    }
-
-    fn put(&mut self, key: &'r [u8]) -> Result<(), Failure> {
-        if !self.puts.insert(key) || self.deletes.iter().any(|range| range.holds_bytes(key)) {
-            return Err(error::DUPLICATE_KEY);
-        }
-        Ok(())
-    }
 }
 
 /// Returns whether a transaction consists of serializable ranges. One without any operation has not asked

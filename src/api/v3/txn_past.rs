@@ -13,8 +13,8 @@ use etcd_projections::Refusal;
 use tokio::time::Instant;
 
 use super::range::{Query, ResponseLimits, range_of};
-use super::txn;
 use super::wire::{RangeRequest, Request, TxnRequest};
+use super::{RequestLimits, txn};
 use crate::api::transport::grpc::Failure;
 use crate::node::{Client, Freshness, TxnError, TxnReceipt};
 
@@ -37,6 +37,7 @@ pub(super) async fn execute(
     request: &mut TxnRequest,
     reads: &[KeyRange],
     timeout: Duration,
+    limits: RequestLimits,
 ) -> Result<TxnReceipt, Failure> {
     let begun = Instant::now();
     let left = || timeout.saturating_sub(begun.elapsed());
@@ -55,7 +56,7 @@ pub(super) async fn execute(
             failure.get_or_insert(error);
         }
     }
-    match (client.execute(txn::convert(request)?, reads, left()).await, failure) {
+    match (client.execute(txn::convert(request, limits)?, reads, left()).await, failure) {
         (Err(TxnError::Refused(Refusal::FutureRevision(revision))), Some(failure))
             if revision.0 == NEVER.unsigned_abs() =>
         {

@@ -81,6 +81,8 @@ impl<'r> Responder<'r> {
         let (succeeded, mut steps) = (result.succeeded, result.steps.iter());
         let mut responses = Vec::new();
         for operation in if succeeded { &request.success } else { &request.failure } {
+            // Other tasks get their turn within a long transaction.
+            tokio::task::coop::consume_budget().await;
             // Reads and deletions of empty ranges are no steps.
             let is_step = match &operation.request {
                 Some(Request::Put(_) | Request::Txn(_)) => true,
@@ -161,7 +163,10 @@ impl<'r> Responder<'r> {
         let small =
             past.is_none().then(|| query.respond(&tree, range.as_ref(), ResponseLimits::SMALL));
         let response = match (small.flatten(), range) {
-            (Some(response), _) => response,
+            (Some(response), _) => {
+                self.hold_keys(&response.kvs)?;
+                response
+            }
             (None, None) => RangeResponse::default(),
             (None, Some(range)) => {
                 // Calls that each hold a permit and wait for another would block each other.
@@ -194,6 +199,13 @@ impl<'r> Responder<'r> {
         };
         self.count(response.encoded_len()).await?;
         Ok(RangeResponse { header: Some(self.header()), ..response })
+    }
+
+    /// Counts the memory for the keys of a small range in a large response, which may have many of these.
+    fn hold_keys(&self, keys: &[KeyValue]) -> Result<(), Failure> {
+        let Some(permit) = &self.permit else { return Ok(()) };
+        let added = permit.hold.add(keys.iter().map(|it| KEY_BYTES + it.key.len()).sum());
+        added.map_err(|it| if it.needed > it.max { error::TOO_MUCH } else { NO_MEMORY })
     }
 
     /// Returns the keys after the operations so far.

@@ -83,10 +83,6 @@ messages! {
         "3" prev_kvs: repeated KeyValue,
     }
 
-    RequestOp {
-        "1, 2, 3, 4" request: oneof "Request" Request,
-    }
-
     ResponseOp {
         "1, 2, 3, 4" response: oneof "Response" Response,
     }
@@ -223,6 +219,20 @@ enumerations! {
     }
     FilterType { NoPut = 0 "NOPUT", NoDelete = 1 "NODELETE", }
     EventType { Put = 0 "PUT", Delete = 1 "DELETE", }
+}
+
+#[derive(Clone, PartialEq, prost::Message, Serialize)]
+pub(super) struct RequestOp {
+    #[prost(oneof = "Request", tags = "1, 2, 3, 4")]
+    #[serde(flatten)]
+    pub(super) request: Option<Request>,
+}
+
+/// With `flatten`, serde would keep a copy of a nested transaction for each level.
+impl<'de> Deserialize<'de> for RequestOp {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        message::oneof(deserializer).map(|request| Self { request })
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Oneof, Serialize, Deserialize)]

@@ -6,7 +6,6 @@ use clap::{Args, ValueEnum};
 use tracing::level_filters::LevelFilter;
 
 use super::Contradiction;
-use crate::api::{MAX_TXN_STEPS, V3_REQUEST_BYTES};
 use crate::cli::values::parse_wait;
 use crate::consensus::Timing;
 use crate::node::AutoCompaction;
@@ -40,11 +39,11 @@ pub(in crate::cli) struct TuningArgs {
     #[arg(long, value_name = "periodic|revision", hide_possible_values = true, ignore_case = true)]
     auto_compaction_mode: Option<CompactionMode>,
 
-    /// Only checked: the limit is always 1.5 MiB
+    /// Raise the size of requests from 1.5 up to 50 MiB
     #[arg(long, value_name = "BYTES")]
     max_request_bytes: Option<usize>,
 
-    /// Only checked: the limit is always 128
+    /// Raise the operations of a txn from 128 up to 100000
     #[arg(long, value_name = "N")]
     max_txn_ops: Option<usize>,
 
@@ -93,14 +92,9 @@ impl TuningArgs {
         let quota = self.quota_backend_bytes.and_then(|bytes| u64::try_from(bytes).ok());
         options.quota = quota.filter(|bytes| *bytes > 0 && options.data_limit.is_none());
         options.of_etcd.auto_compaction = self.auto_compaction()?;
-        for (flag, set, limit) in [
-            ("--max-request-bytes", self.max_request_bytes, V3_REQUEST_BYTES),
-            ("--max-txn-ops", self.max_txn_ops, MAX_TXN_STEPS),
-        ] {
-            if set.is_some_and(|set| set != limit) {
-                tracing::warn!("ignoring {flag}: the limit here is always {limit}");
-            }
-        }
+        let limits = &mut options.of_etcd.request_limits;
+        limits.bytes = self.max_request_bytes.unwrap_or(limits.bytes);
+        limits.operations = self.max_txn_ops.unwrap_or(limits.operations);
         Ok(())
     }
 

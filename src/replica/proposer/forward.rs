@@ -9,12 +9,12 @@
 
 use std::time::Duration;
 
-use etcd_log::{Command, NodeId};
+use etcd_log::NodeId;
 use tokio::time::Instant;
 
 use super::{
     BATCH_TIMEOUT, LEADERSHIP_LOST_TIMEOUT, Packed, ProposerContext, Queued, RETRY, Recipient,
-    Task, refuse_all, respond_to_all,
+    Task, refuse_all, respond_to_all, written_size,
 };
 use crate::consensus::{Applied, Consensus};
 use crate::peers::{
@@ -49,8 +49,7 @@ impl Task {
             return;
         }
         let ticket = self.context.published.take_ticket();
-        let timeout =
-            RESPONSE_TIMEOUT + transfer_time(commands.iter().map(Command::written_size).sum());
+        let timeout = RESPONSE_TIMEOUT + transfer_time(written_size(&commands));
         let request = Request::Propose { commands };
         let asked = ask_leader(&self.context, leader, &request, timeout).await;
         let published = self.context.published.clone();

@@ -14,7 +14,7 @@
 //! All commands of a batch are compared with the state before it, and the larger branch of a
 //! transaction counts. What a command frees makes room only for its own writes.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use etcd_log::{
     Command, KeyPath, KeyRange, LeaseChange, PutLease, RestoreChange, SetBytes, Stage, TestAndSet,
@@ -22,7 +22,7 @@ use etcd_log::{
 };
 use etcd_projections::{KeyTree, State};
 
-use crate::util::blocking::busy;
+use crate::util::blocking::{LARGE_BYTES, busy};
 
 const ENTRY: u64 = State::ENTRY_FOOTPRINT;
 
@@ -58,7 +58,9 @@ impl Growth {
             Command::SetBytes(SetBytes { key, value, ttl, .. }) => {
                 writes.set(key, Some(value), ttl.is_some(), PutLease::None);
             }
-            Command::Txn(txn) => return Self::of_txn(state.tree(), txn),
+            Command::Txn(txn) => {
+                return busy(command.size() > LARGE_BYTES, || Self::of_txn(state.tree(), txn));
+            }
             Command::Restore(revert) => revert.changes.iter().for_each(|it| writes.revert(it)),
             Command::Revert(revert) => revert.changes.iter().for_each(|it| writes.revert(it)),
             Command::RestoreStaged(revert) => {
@@ -169,15 +171,13 @@ impl<'t> Writes<'t> {
     /// Returns the sum. Reads only as many deleted keys as outweigh what is added.
     fn growth(self) -> Growth {
         let mut bytes = self.added.bytes.saturating_sub(self.freed);
-        let (mut seen, mut deleted) =
-            (BTreeSet::new(), self.deleted.iter().flat_map(|range| self.tree.keys_in(range)));
+        let ranges = KeyRange::union(self.deleted);
+        let mut deleted = ranges.iter().flat_map(|range| self.tree.keys_in(range));
         while bytes > 0
             && let Some(found) = deleted.next()
         {
-            if seen.insert(found.key) {
-                let size = found.key.as_bytes().len() + found.value.len();
-                bytes = bytes.saturating_sub(ENTRY + size as u64);
-            }
+            let size = found.key.as_bytes().len() + found.value.len();
+            bytes = bytes.saturating_sub(ENTRY + size as u64);
         }
         Growth { bytes, creates: self.added.creates && bytes > 0 }
     }

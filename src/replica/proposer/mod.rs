@@ -39,7 +39,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use etcd_log::{Batch, Command, Term};
+use etcd_log::{Batch, Command, LogFormat, Term};
 use etcd_projections::Refusal;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -53,6 +53,7 @@ use crate::state::log_clock::LogClock;
 use crate::state::published::StateReader;
 use crate::state::recent_commits::Receipt;
 use crate::storage::disk_space::DiskSpace;
+use crate::util::blocking::{LARGE_BYTES, busy};
 use crate::util::task;
 use check::Checks;
 use clock_reading::Reading;
@@ -79,10 +80,6 @@ const BATCH_COMMANDS: usize = 2048;
 /// on a slow link.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The maximum encoded size of one command: more than any client can send. The largest is a
-/// request of etcd v3 of 1.5 MiB of control characters, each of which takes six bytes in JSON.
-const COMMAND_BYTES: usize = 12 << 20;
-
 /// The delay between attempts while there is no leader.
 pub(crate) const RETRY: Duration = Duration::from_millis(20);
 
@@ -107,9 +104,17 @@ fn is_forgotten(receipt: &Receipt) -> bool {
 
 /// Returns whether a group of another machine exceeds the limits that every machine keeps to.
 pub(crate) fn is_too_large(commands: &[Command]) -> bool {
-    let bytes = commands.iter().map(Command::written_size).sum::<usize>();
-    let max = if commands.len() > 1 { BATCH_BYTES } else { COMMAND_BYTES };
-    commands.len() > BATCH_COMMANDS || bytes > max
+    match commands {
+        [command] if command.format() >= LogFormat::BYTES => command.size() > Command::MAX_BYTES,
+        [_] => written_size(commands) > Command::MAX_JSON_BYTES,
+        _ => commands.len() > BATCH_COMMANDS || written_size(commands) > BATCH_BYTES,
+    }
+}
+
+/// Returns the encoded size of commands. That reads all their texts.
+fn written_size(commands: &[Command]) -> usize {
+    let is_long = commands.iter().any(|command| command.size() > LARGE_BYTES);
+    busy(is_long, || commands.iter().map(Command::written_size).sum())
 }
 
 /// The dependencies of the proposer.

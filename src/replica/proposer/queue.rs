@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::recipient::{Claim, GroupSender};
 use super::ticket::{QueueTicket, QueuedCommand, share};
+use super::written_size;
 use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
 use crate::replica::deletions::{BATCH_DELETIONS, deletes_many, deletions};
@@ -28,7 +29,7 @@ use crate::util::blocking::{LONG_BYTES, busy_limited};
 const MAX_QUEUED: usize = 16 << 10;
 
 /// The maximum number of queued bytes, encoded. Further requests wait, each holding its own body.
-/// This is a few times the largest request, so that one of them does not block all others.
+/// This is a few times the largest request by default, so that one of them does not block all others.
 const MAX_QUEUED_BYTES: usize = MemoryPlan::WRITE_BYTES - MAX_SMALL_QUEUED_BYTES;
 
 /// The largest encoded size of a small request.
@@ -188,7 +189,8 @@ impl Queue {
         knows_data_limit: bool,
         claim: Claim,
     ) -> Result<oneshot::Receiver<Result<Response, ProposalError>>, ProposalError> {
-        let (arrived, sizes) = (Instant::now(), commands.iter().map(Command::written_size));
+        let arrived = Instant::now();
+        let sizes = commands.chunks(1).map(written_size);
         let (bytes, are_small) = sizes.fold((0, true), |(sum, are_small), bytes| {
             (sum + bytes, are_small && bytes <= SMALL_BYTES)
         });
@@ -337,7 +339,7 @@ mod tests {
         assert!(!large.is_small() && small.is_small() && small.size().1 > SMALL_BYTES);
     }
 
-    /// No client can send more, but a request that cannot fit would wait for ever.
+    /// Otherwise a request that cannot fit would wait for ever.
     #[tokio::test]
     async fn command_larger_than_the_queue_gets_all_of_it() {
         timeout::begin();

@@ -52,8 +52,11 @@ pub(super) const POSITION: usize = 24;
 const LEVEL: i32 = 1;
 
 /// The maximum size of a decompressed body: an almost full block, and one more record with two
-/// values of the maximum batch size.
+/// values of the size of the largest command.
 const MAX_RAW_BYTES: u32 = 256 << 20;
+
+/// The capacity that a buffer keeps after a block with large values.
+const KEPT_BYTES: usize = 4 << 20;
 
 /// The location of a block in its file, and the positions that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +115,8 @@ impl BlockPlace {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlockHeader {
     pub(super) place: BlockPlace,
-    raw: u32,
+    /// The length of the decompressed body.
+    pub(super) raw: u32,
     count: u32,
     body_sum: u64,
 }
@@ -210,7 +214,10 @@ impl BlockBuilder {
     /// Starts a new block after a position, and discards the previous one.
     pub(super) fn begin(&mut self, before: Position) {
         self.keys.clear();
-        self.raw.clear();
+        for buffer in [&mut self.raw, &mut self.bytes] {
+            buffer.clear();
+            buffer.shrink_to(KEPT_BYTES);
+        }
         let after = if before == self.after { self.revisions.after } else { Revision(0) };
         self.revisions = BlockRevisions { after, ..BlockRevisions::default() };
         (self.before, self.after) = (before, before);

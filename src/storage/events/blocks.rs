@@ -2,7 +2,7 @@
 //! blocks hold. A block that cannot be read is logged and becomes a gap.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use etcd_log::{KeyPath, Value};
 use etcd_projections::Position;
@@ -11,10 +11,12 @@ use super::block::BlockPlace;
 use super::block_cache::Caching;
 use super::decoded::DecodedBlock;
 use super::file::{EventFile, FileFault};
+use super::large_events::MIN_LARGE_BYTES;
 use super::record::{Interest, Record};
 use super::store::{EventStore, repair};
 use super::value_ref::ValueRef;
 use crate::util::error_chain::ErrorChain;
+use crate::util::lock::lock;
 
 /// A decoded block, and where it is from.
 pub(super) struct OpenBlock {
@@ -44,6 +46,21 @@ impl EventStore {
         Some(OpenBlock { file: file.clone(), place: *place, decoded: decoded? })
     }
 
+    /// Decodes a block through the cache. If it is large, its reader first waits for a turn.
+    fn open_in_turn<'t>(
+        &self,
+        file: &EventFile,
+        place: &BlockPlace,
+        turn: &'t Mutex<()>,
+    ) -> Option<(Option<MutexGuard<'t, ()>>, OpenBlock)> {
+        let is_large = !self.cache.contains((file.id(), place.offset))
+            && file.raw_length(place).is_ok_and(|length| length >= MIN_LARGE_BYTES);
+        let early = is_large.then(|| lock(turn));
+        let block = self.open_block(file, place, Caching::Use)?;
+        let late = || (block.decoded.size() >= MIN_LARGE_BYTES).then(|| lock(turn));
+        Some((early.or_else(late), block))
+    }
+
     /// Reads the records of interest between two positions from a block, each with the position before
     /// it; `None` if the block is damaged. The body is not read if the filter excludes their keys.
     pub(super) fn read(
@@ -58,14 +75,14 @@ impl EventStore {
         {
             return Some(Vec::new());
         }
-        let block = self.open_block(file, place, Caching::Use)?;
+        let (_turn, block) = self.open_in_turn(file, place, &self.large.reading)?;
         let is_between = |at: &usize| {
             let position = block.decoded.heads()[*at].position;
             between.start < position && position <= between.end
         };
         let selected = block.decoded.select(interest).into_iter().filter(is_between);
         let needs_previous = !matches!(interest, Interest::Range { needs_previous: false, .. });
-        let record = |at| self.record(&block, at, needs_previous);
+        let record = |at| self.record(&block, at, needs_previous).map(|it| self.large.share(it));
         selected.map(|at| Some((block.decoded.before(at), record(at)?))).collect()
     }
 
@@ -100,7 +117,8 @@ impl EventStore {
         let blocks = self.files().with_revision(reference.revision);
         blocks.iter().find_map(|(file, place)| {
             self.may_hold(file, place, &reference.key).filter(|may_hold| *may_hold)?;
-            let decoded = self.open_block(file, place, Caching::Use)?.decoded;
+            let (_turn, OpenBlock { decoded, .. }) =
+                self.open_in_turn(file, place, &self.large.referring)?;
             let heads = decoded.heads().iter().enumerate();
             let mut changes = heads.filter(|(_, head)| {
                 head.revision == reference.revision && head.key.as_ref() == Some(&reference.key)

@@ -180,6 +180,12 @@ impl EventFile {
         Ok(may_hold(&bytes[place.layout.head()..], key))
     }
 
+    /// Returns the length of a block once it is decompressed.
+    pub(super) fn raw_length(&self, place: &BlockPlace) -> Result<usize, FileFault> {
+        let bytes = self.read(place.offset, place.header_length())?;
+        Ok(self.header_of(place, &bytes)?.raw as usize)
+    }
+
     /// Reads and decodes a block.
     pub(super) fn decode(&self, place: &BlockPlace) -> Result<DecodedBlock, FileFault> {
         let bytes = self.read(place.offset, place.length as usize)?;

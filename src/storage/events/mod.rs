@@ -62,6 +62,7 @@ mod files;
 mod filler;
 mod filter;
 mod index;
+mod large_events;
 mod mask;
 mod open_files;
 mod origin;

@@ -22,6 +22,7 @@ use super::expired::Expired;
 use super::file::{EventFile, FileFault};
 use super::files::{Files, Repair, Run};
 use super::index::Runs;
+use super::large_events::LargeEvents;
 use super::mask::Masks;
 use super::open_files::OpenFiles;
 use super::pending::{Batch, NextBlock, Pending};
@@ -40,6 +41,7 @@ pub struct EventStore {
     pub(super) cluster: ClusterId,
     pub(super) open_files: OpenFiles,
     pub(super) cache: Arc<BlockCache>,
+    pub(super) large: Arc<LargeEvents>,
     /// Wakes the background work.
     pub(super) upkeep: Arc<Notify>,
     pub(super) masks: Arc<Mutex<Masks>>,
@@ -115,12 +117,13 @@ impl EventStore {
         files.expired = Expired::open(&paths, &open_files, cluster);
         let (files, pending) = (Arc::new(Mutex::new(files)), Pending::new(newest));
         let (dir, pending) = (Arc::from(dir), Arc::new(Mutex::new(pending)));
-        let (cache, upkeep, masks, compacting, is_failing) = Default::default();
+        let (cache, large, upkeep, masks, compacting, is_failing) = Default::default();
         Ok(Self {
             dir,
             cluster,
             open_files,
             cache,
+            large,
             upkeep,
             masks,
             compacting,

@@ -16,12 +16,14 @@ use std::io::{self, Read, Seek};
 use std::mem::take;
 use std::sync::Arc;
 
+use bytesize::ByteSize;
 use etcd_log::{
     Batch, ClusterId, Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogFormat, LogTime,
-    Restore, Revision, TakeOver, TakenChange, Ttl, Value,
+    Revision, TakeOver, TakenChange, Ttl, Value,
 };
 use etcd_projections::{Commit, KeyRevisions, State, compacted};
 
+use crate::api::RequestLimits;
 use crate::storage::etcd_snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
 use crate::util::clock::Clock;
 
@@ -63,12 +65,13 @@ impl Survey {
         let (mut last, mut deleted) = (compaction.max(1), Vec::new());
         snapshot.versions(&mut |revision, record, is_deletion| {
             last = last.max(revision);
+            if record.key.len() > RequestLimits::MAX_KEY_BYTES {
+                let max = ByteSize(RequestLimits::MAX_KEY_BYTES as u64);
+                return Err(io::Error::other(format!(
+                    "a key of revision {revision} exceeds {max}"
+                )));
+            }
             match KeyPath::from_bytes(&record.key) {
-                None if !record.key.is_empty() => {
-                    return Err(io::Error::other(format!(
-                        "a key of revision {revision} exceeds 4 MiB"
-                    )));
-                }
                 // It only raises the revision (`etcdutl snapshot restore --bump-revision`).
                 None if revision > compaction => (compaction, deleted) = (revision, Vec::new()),
                 Some(key) if is_deletion && revision == compaction => deleted.push(key),
@@ -237,14 +240,15 @@ impl<'s> Revisions<'s> {
     }
 
     fn put(&mut self, key: KeyPath, record: &KeyRecord) -> io::Result<TakenChange> {
-        if record.key.len() + record.value.len() > Restore::MAX_BYTES / 2 {
-            return Err(io::Error::other(format!("{key} and its value exceed 4 MiB")));
+        if record.key.len() + record.value.len() > RequestLimits::MAX.bytes {
+            let max = ByteSize(RequestLimits::MAX.bytes as u64);
+            return Err(io::Error::other(format!("{key} and its value exceed {max}")));
         }
         let lease = Some(LeaseId(record.lease)).filter(|id| *id != LeaseId::NONE);
         if let Some(id) = lease.filter(|id| self.log.state.tree().leases().get(*id).is_none()) {
             self.log.grant(id, UNENDING)?;
         }
-        let (value, created) = (Value::from_bytes(&record.value), Revision(record.created));
+        let (value, created) = (Value::compact_from_bytes(&record.value), Revision(record.created));
         Ok(TakenChange::Put { key, value, lease, created, version: record.version })
     }
 

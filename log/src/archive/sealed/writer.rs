@@ -152,6 +152,14 @@ impl<'d> SealedWriter<'d> {
             Damage::at(&self.draft, self.offset, next, what)
         };
         let header = EntryHeader::read(payload).map_err(wrong)?;
+        // Placeholders may have made it so. The file could not be read.
+        if payload.len() > frame::MAX_PAYLOAD {
+            return Err(wrong(format!(
+                "entry {} has {} bytes, too many",
+                header.id,
+                payload.len()
+            )));
+        }
         let summary = frame::decode_body(header.id, payload);
         summary.map(|summary| (header, summary)).map_err(|error| wrong(error.to_string()))
     }

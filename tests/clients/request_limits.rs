@@ -1,0 +1,293 @@
+//! `--max-request-bytes` and `--max-txn-ops`: what one member accepts, all others and all tools can handle.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::Path;
+use std::thread;
+
+use etcd_follow::Follower;
+use etcd_projections::{Bookmark, Commit, ModelError, ReadModel};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::clients::caller::{Caller, bytes, list, number, text};
+use crate::clients::grpc::{Grpc, TXN, field, number_field};
+use crate::clients::take_over::restore;
+use crate::support::cluster::Cluster;
+use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_memory, eventually};
+
+const PUT: &str = "/etcdserverpb.KV/Put";
+const TOO_LARGE: &str = "3 etcdserver: request is too large";
+const TOO_MANY: &str = "3 etcdserver: too many operations in txn request";
+
+/// Sizes over this need log format 10.
+const FORMAT_9_BYTES: usize = 12 << 20;
+
+/// Higher than what is followed.
+const FLAGS: [&str; 4] = ["--max-request-bytes", "104857600", "--max-txn-ops", "200000"];
+
+fn put(key: &str, value: &str) -> Vec<u8> {
+    [field(1, key), field(2, value)].concat()
+}
+
+/// Encodes a transaction that creates keys, unless one of them exists.
+fn create(keys: usize, value: &str) -> Vec<u8> {
+    let of = |at| {
+        let key = format!("/many/{at}");
+        [field(1, field(3, &key)), field(2, field(2, put(&key, value)))].concat()
+    };
+    (0..keys).flat_map(of).collect()
+}
+
+fn status(server: &Server, method: &str, message: &[u8]) -> String {
+    Grpc::of(server).call(method, message).0.unwrap()
+}
+
+/// Repeats a write while the computer is too busy for it.
+fn write(server: &Server, method: &str, message: &[u8]) {
+    eventually("a write", || {
+        let status = status(server, method, message);
+        assert!(
+            status == "0" || status.starts_with("14 ") || status.ends_with("requests"),
+            "{status}"
+        );
+        status == "0"
+    });
+}
+
+fn read(server: &Server, request: &Value) -> Value {
+    let mut response = (0, Value::Null);
+    eventually("a read", || {
+        response = Caller::of(&server.url).call("kv/range", request);
+        response.0 == 200
+    });
+    response.1
+}
+
+fn run(args: &[&str], paths: &[&Path]) -> Vec<u8> {
+    let output = etcd(args).args(paths).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+/// A large value, and the keys of a large transaction. JSON needs six bytes for each byte of their values.
+struct Data {
+    value: String,
+    keys: usize,
+}
+
+impl Data {
+    fn of(bytes: usize, keys: usize) -> Self {
+        Self { value: "\0".repeat(bytes), keys }
+    }
+
+    fn write(&self, server: &Server) {
+        write(server, PUT, &put("/large", &self.value));
+        let value = "\0".repeat(self.value.len() / 2 / self.keys);
+        write(server, TXN, &create(self.keys, &value));
+    }
+
+    fn assert_is_in(&self, server: &Server) {
+        let many =
+            json!({"key": bytes("/many/"), "range_end": bytes("/many0"), "count_only": true});
+        assert_eq!(number(&read(server, &many)["count"]), self.keys as u64);
+        assert!(
+            text(&read(server, &json!({"key": bytes("/large")}))["kvs"][0]["value"]) == self.value
+        );
+    }
+
+    fn assert_is_watched_in(&self, server: &Server) {
+        let all = json!({"key": bytes("/"), "range_end": bytes("0"), "start_revision": 1});
+        let responses = Caller::of(&server.url).stream("watch", &json!({"create_request": all}));
+        let mut events = responses.flat_map(|response| list(&response["events"]).to_vec());
+        assert!(text(&events.next().unwrap()["kv"]["value"]) == self.value);
+        let many = events.filter(|event| text(&event["kv"]["key"]).starts_with("/many/"));
+        assert_eq!(many.take(self.keys).count(), self.keys);
+    }
+}
+
+#[test]
+fn members_with_other_flags_take_large_requests() {
+    replicate(&Data::of(FORMAT_9_BYTES + 1, 6000));
+}
+
+#[test]
+fn tools_take_large_requests() {
+    copy(&Data::of(FORMAT_9_BYTES + 1, 200));
+}
+
+#[test]
+#[ignore = "takes minutes without optimisation"]
+fn largest_requests_are_replicated_and_copied() {
+    let data = Data::of((50 << 20) - 100, 100_000);
+    replicate(&data);
+    copy(&data);
+}
+
+/// Only a follower has the flags. Each write is followed by a checkpoint, and is sealed.
+fn replicate(data: &Data) {
+    let flags = |at| {
+        let own = FLAGS.iter().filter(|_| at == 1);
+        ["--checkpoint-bytes", "1MiB"].iter().chain(own).map(ToString::to_string).collect()
+    };
+    let mut cluster = Cluster::start_each(3, flags, None);
+    cluster
+        .wait_for_log(1, "--max-request-bytes from 104857600 to 52428800, the highest supported");
+    cluster.wait_for_log(1, "--max-txn-ops from 200000 to 100000, the highest supported");
+    assert_eq!(status(cluster.server(0), PUT, &put("/a", &"v".repeat(3 << 19))), TOO_LARGE);
+    assert_eq!(status(cluster.server(0), TXN, &create(129, "")), TOO_MANY);
+    data.write(cluster.server(1));
+    data.assert_is_watched_in(cluster.server(0));
+    cluster.restart(2);
+    cluster.add();
+    for at in [2, 3] {
+        data.assert_is_in(cluster.server(at));
+    }
+    data.assert_is_watched_in(cluster.server(3));
+}
+
+/// Fails with the size of the first large value.
+struct FirstLarge;
+
+impl ReadModel for FirstLarge {
+    fn bookmark(&self) -> Bookmark {
+        Bookmark::default()
+    }
+
+    fn apply(&mut self, commit: &Commit) -> Result<(), ModelError> {
+        let value = commit.client_changes().find_map(|change| change.event().change.value());
+        value.map_or(Ok(()), |value| Err(format!("{} bytes", value.len()).into()))
+    }
+
+    fn flush(&mut self, _: Bookmark) -> Result<(), ModelError> {
+        Ok(())
+    }
+}
+
+/// No copy is made or started with the flags.
+fn copy(data: &Data) {
+    let dir = TempDir::new().unwrap();
+    let [first, snapshot, export, backups] =
+        ["first", "keys.db", "log.jsonl", "backups"].map(|name| dir.path().join(name));
+    let copies = ["of-snapshot", "of-export", "of-backup"].map(|name| dir.path().join(name));
+    let server = Server::start_with(&first, &[&["-c", "0", "-s", "0"], &FLAGS[..]].concat());
+    data.write(&server);
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let ended = runtime.block_on(Follower::new([server.url.clone()]).feed(&mut FirstLarge));
+    assert!(format!("{ended:?}").contains(&format!("{} bytes", data.value.len())), "{ended:?}");
+
+    Caller::of(&server.url).save_snapshot(&snapshot);
+    restore(&snapshot, &copies[0], "").unwrap();
+    std::fs::write(&export, run(&["log", "export", "-d"], &[&first])).unwrap();
+    run(&["log", "import", "-d"], &[&copies[1], &export]);
+    run(&["backup", "make", "-d"], &[&first, &backups]);
+    run(&["restore", "-d"], &[&copies[2], &backups]);
+    for copy in copies {
+        data.assert_is_in(&Server::start(&copy));
+    }
+}
+
+#[test]
+fn what_needs_format_10_waits_for_it() {
+    let dir = TempDir::new().unwrap();
+    let args = [&["-c", "0", "-s", "0", "--plays-format", "9"], &FLAGS[..]].concat();
+    let server = Server::start_with(dir.path(), &args);
+    let refused = "9 etcdserver: not capable";
+    assert_eq!(status(&server, PUT, &put("/a", &"v".repeat(FORMAT_9_BYTES))), refused);
+    assert_eq!(status(&server, TXN, &create(3, &"\0".repeat(1 << 20))), refused);
+    write(&server, PUT, &put("/a", &"v".repeat(3 << 20)));
+    write(&server, TXN, &create(200, ""));
+}
+
+#[test]
+fn what_exceeds_raised_limits_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let args = ["-c", "0", "-s", "0", "--max-request-bytes", "20000000", "--max-txn-ops", "5000"];
+    let server = Server::start_with(dir.path(), &args);
+    assert!(!server.startup_log.iter().any(|line| line.contains("--max-")));
+    assert_eq!(status(&server, PUT, &put("/a", &"v".repeat(20_000_000))), TOO_LARGE);
+    assert_eq!(status(&server, TXN, &create(5001, "")), TOO_MANY);
+    assert_eq!(status(&server, TXN, &field(2, "").repeat(1 << 20)), TOO_MANY);
+    // A longer bound must not pass for an empty range.
+    let long = [field(1, "a"), field(2, "z".repeat(9 << 20))].concat();
+    assert_eq!(status(&server, "/etcdserverpb.KV/Range", &long), TOO_LARGE);
+    // Each of these keys takes six times its size in the log.
+    let delete = |byte| field(2, field(3, field(1, vec![byte; 3_500_000])));
+    assert_eq!(status(&server, TXN, &(0..5).flat_map(delete).collect::<Vec<_>>()), TOO_LARGE);
+
+    let caller = Caller::of(&server.url);
+    let name = json!({"name": "n".repeat(3 << 20)});
+    assert_eq!(caller.fail("auth/role/add", &name), "etcdserver: request is too large");
+    let put = |at| json!({"request_put": {"key": bytes(&format!("/{at}")), "value": bytes(&"v".repeat(500))}});
+    let mut puts: Vec<_> = (0..4999).map(put).collect();
+    assert_eq!(list(&caller.succeed("kv/txn", &json!({"success": puts}))["responses"]).len(), 4999);
+    puts.push(json!({"request_delete_range": {"key": bytes("/4998"), "range_end": bytes("/5")}}));
+    assert!(caller.fail("kv/txn", &json!({"success": puts})).contains("duplicate key"));
+}
+
+#[test]
+fn large_body_needs_no_announced_length() {
+    let dir = TempDir::new().unwrap();
+    let server = Server::start_with(dir.path(), &[&["-c", "0", "-s", "0"], &FLAGS[..]].concat());
+    let body = json!({"key": bytes("/a"), "value": bytes(&"v".repeat(4 << 20))}).to_string();
+    let mut body = body.as_bytes();
+    let request = server.agent(WAIT_TIMEOUT).post(format!("{}/v3/kv/put", server.url));
+    let response =
+        request.header("Grpc-Timeout", "60S").send(ureq::SendBody::from_reader(&mut body));
+    assert_eq!(response.unwrap().status(), 200);
+}
+
+#[test]
+fn lower_limits_only_warn() {
+    let dir = TempDir::new().unwrap();
+    let args = ["-c", "0", "-s", "0", "--max-request-bytes", "10", "--max-txn-ops", "0"];
+    let server = Server::start_with(dir.path(), &args);
+    let warnings = server.startup_log.iter().filter(|line| line.contains("ignoring --max-"));
+    assert_eq!(warnings.count(), 2);
+    write(&server, TXN, &create(128, "value"));
+}
+
+#[test]
+fn small_member_lowers_its_limits_and_those_of_the_others() {
+    let mut cluster = Cluster::start(1, &FLAGS);
+    cluster.memory.insert(1, 320);
+    cluster.add();
+    cluster
+        .wait_for_log(1, "--max-request-bytes from 104857600 to 10485760, the highest value for");
+    eventually("the other member knows its memory", || {
+        // Unless it is refused, this changes nothing.
+        let compare =
+            field(1, [field(3, "/a"), vec![2 << 3, 3], field(7, vec![0xff; 13 << 20])].concat());
+        let txn = [compare, field(2, field(2, put("/a", "")))].concat();
+        status(cluster.server(0), TXN, &txn) == TOO_LARGE
+    });
+    cluster.wait_for_log(0, "the smallest voter has 128.0 MiB for one write");
+    let value = "v".repeat((10 << 20) - 100);
+    write(cluster.server(1), PUT, &put("/a", &value));
+    assert!(
+        text(&read(cluster.server(1), &json!({"key": bytes("/a")}))["kvs"][0]["value"]) == value
+    );
+}
+
+/// Together, their copies of the value would exceed the memory.
+#[test]
+fn many_watches_share_an_old_large_value() {
+    let dir = TempDir::new().unwrap();
+    let mut command = etcd_with_memory(384, &["-c", "0", "-s", "0", "-m", "1"]);
+    let server = Server::start_command(command.args(FLAGS).arg("-d").arg(dir.path()));
+    let value = "v".repeat(9 << 20);
+    write(&server, PUT, &put("/a", &value));
+    write(&server, PUT, &put("/a", &"w".repeat(9 << 20)));
+    write(&server, PUT, &put("/b", ""));
+    let watch = field(1, [field(1, "/a"), number_field(3, 2)].concat());
+    thread::scope(|scope| {
+        for _ in 0..24 {
+            scope.spawn(|| {
+                let mut grpc = Grpc::of(&server);
+                let mut call = grpc.begin("/etcdserverpb.Watch/Watch", &watch);
+                assert_eq!(grpc.read(&mut call, 2 * value.len()), None);
+                assert!(call.bytes >= 2 * value.len());
+            });
+        }
+    });
+}
