@@ -82,12 +82,14 @@ impl Client {
         Self { authorization: Some(value), ..self }
     }
 
-    /// Authenticates with a user's password (RFC 7617).
+    /// Authenticates with a user's password (RFC 7617). A colon would end the name there, so the name is
+    /// sent with `%3A` for it, and with `%25` for a percent sign.
     ///
     /// # Panics
     ///
     /// Never: Base64 is valid in a header.
     pub fn password(self, user: &str, password: &str) -> Self {
+        let user = user.replace('%', "%25").replace(':', "%3A");
         let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
         self.authorization(value.try_into().expect("Base64 is valid in a header"))
     }

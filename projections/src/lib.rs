@@ -72,7 +72,7 @@ pub use accounts::values::{NoAccount, RoleValue, TokenValue, UserValue};
 pub use cluster::alarms::alarms;
 pub use cluster::erasures::Retention;
 pub use cluster::machines::Machines;
-pub use cluster::members::MemberSettings;
+pub use cluster::members::{AdvertisedUrls, MemberSettings};
 pub use cluster::skipped::Skipped;
 pub use decide::txn::{compacted, holds};
 pub use etcd_log::Value;
@@ -95,7 +95,8 @@ pub use model::refusal::Refusal;
 pub use model::request::{RecordedResult, RequestRecord, Requested};
 pub use model::revisions::{EventRevisions, KeyRevisions};
 pub use model::system_keys::{
-    Account, CLUSTER_KEY, is_reserved, lease_key, lease_of_key, machine_key, member_key, quota_key,
+    Account, CLUSTER_KEY, account_of, is_reserved, lease_key, lease_of_key, machine_key,
+    member_key, quota_key,
 };
 pub use model::text_event::{Change, Event};
 pub use model::unknown::unknown_variant;

@@ -396,7 +396,7 @@ impl Clients {
         let is_counted = is_counted && principal != Principal::Owner;
         if let Some(rates) = rates.as_ref().filter(|_| is_counted) {
             let key = principal
-                .claimed_user()
+                .claimed_user(node.current().state.access())
                 .map_or(RateKey::Address(network(visitor.address)), RateKey::User);
             if let Err(wait) = rates.count(&key) {
                 node.metrics().shed(ShedReason::Rate);

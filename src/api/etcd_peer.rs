@@ -1,12 +1,18 @@
-//! Recognizes and logs members of etcd that call the peer port. Their peer protocol is HTTP.
+//! etcd's peer protocol, which is HTTP. Only its list of the members is served; members of etcd that call
+//! the peer port are logged.
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
+use serde::Serialize;
 use tokio::net::TcpStream;
 
+use super::transport::response::Response;
+use super::v1::problem::Problem;
+use crate::node::{Member, Node};
 use crate::peers::FrameError;
+use crate::security::Principal;
 use crate::util::rate_limit::RateLimit;
 
 /// The rate limit of the warning. etcd retries ten times a second.
@@ -42,8 +48,39 @@ impl PeerCaller {
     fn warn(self) {
         if let Some(address) = self.0.filter(|_| LIMIT.is_due()) {
             tracing::warn!(
-                "refused HTTP from {address} on the peer port, probably a member of etcd: etcd and this program cannot be one cluster, since their peer protocols differ; replace all members at once, with etcd restore"
+                "received HTTP from {address} on the peer port, probably a member of etcd: etcd and this program cannot be one cluster, since their peer protocols differ; replace all members at once, with etcd restore"
             );
         }
     }
+}
+
+/// A member in the response to `/members`.
+#[derive(Serialize)]
+struct MemberLine<'m> {
+    id: u64,
+    #[serde(rename = "peerURLs")]
+    peer_urls: &'m [Arc<str>],
+    #[serde(rename = "isLearner", skip_serializing_if = "std::ops::Not::not")]
+    is_learner: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'m str>,
+    #[serde(rename = "clientURLs", skip_serializing_if = "<[_]>::is_empty")]
+    client_urls: &'m [Arc<str>],
+}
+
+/// Responds to `/members`, unless that needs a user. The response lacks etcd's header with the id of the
+/// cluster, so a member of etcd gives up instead of joining.
+pub(super) fn list_members(node: &Node) -> Response {
+    let client = node.client(Principal::Anonymous);
+    if let Err(denied) = client.require_user() {
+        return Problem::from(denied).into_response();
+    }
+    let mut members = client.known_members();
+    members.sort_by_key(|member| member.node);
+    let lines = members.iter().map(|member| {
+        let Member { node, name, peer_urls, client_urls, is_learner } = member;
+        let (id, name, is_learner) = (node.0, name.as_deref(), *is_learner);
+        MemberLine { id, peer_urls, is_learner, name, client_urls }
+    });
+    Response::json(serde_json::to_vec(&lines.collect::<Vec<_>>()).expect("any text can be written"))
 }

@@ -1,10 +1,10 @@
-//! The peer port, which serves the other machines of the cluster, and the version over HTTP.
+//! The peer port, which serves the other machines of the cluster, and the version and the members over HTTP.
 //!
 //! | client | plain port | port with TLS | port with both |
 //! |---|---|---|---|
 //! | machine without TLS | served | refused, with a hint to use TLS | served |
 //! | machine with TLS | TLS alert | served as the machine that its certificate names | same |
-//! | HTTP client | gets the version | refused, with an explanation | gets the version |
+//! | HTTP client | served | refused, with an explanation | served |
 
 use std::future::{pending, ready};
 use std::io;
@@ -14,7 +14,7 @@ use etcd_log::{ClusterId, Machine, NodeId};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::etcd_peer::PeerCaller;
+use super::etcd_peer::{PeerCaller, list_members};
 use super::transport::connection_budget::ConnectionBudget;
 use super::transport::connection_state::ConnectionState;
 use super::transport::error_code::ErrorCode;
@@ -151,7 +151,7 @@ async fn serve_connection(
             let http1 = Http1 { socket, state, full_flags: vec![], accepts_http2: false };
             http1
                 .serve(
-                    |request| ready(serve_version(&request, caller)),
+                    |request| ready(serve_http(&request, caller, &node)),
                     shutdown,
                     slot.evicted(),
                     pending(),
@@ -168,11 +168,12 @@ async fn serve_connection(
     }
 }
 
-/// Responds to HTTP requests with the version.
-fn serve_version<B>(request: &hyper::Request<B>, caller: PeerCaller) -> HandlerResult {
+/// Responds to HTTP requests with the version or the members.
+fn serve_http<B>(request: &hyper::Request<B>, caller: PeerCaller, node: &Node) -> HandlerResult {
     caller.check_path(request.uri().path());
     let response = match request.uri().path() {
         "/version" => response::Response::text(concat!("etcd ", env!("CARGO_PKG_VERSION"))),
+        "/members" => list_members(node),
         _ => Problem::unknown_path().into_response(),
     };
     HandlerResult::Ready(response.into_http_of(None))

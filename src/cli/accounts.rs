@@ -12,7 +12,7 @@ use super::key_arg::ExactArg;
 use super::output::wait;
 use super::trust_args::{ask, first_line};
 use super::values::parse_life;
-use crate::tools::accounts::{self, Change};
+use crate::tools::accounts::{self, Change, role_path, user_path};
 use crate::tools::{KeyName, TrustError};
 use crate::util::printable::Printable;
 
@@ -249,7 +249,7 @@ enum AccountAction {
 }
 
 fn change(method: Method, path: String, done: String) -> AccountAction {
-    AccountAction::Change(Change { method, path, fields: Vec::new(), done })
+    AccountAction::Change(Change::new(method, path, done))
 }
 
 impl PasswordArgs {
@@ -280,35 +280,27 @@ impl UserCommand {
         let (action, cluster) = match self {
             Self::List { cluster } => (AccountAction::ListUsers, cluster),
             Self::Add { name, password, no_password, cluster } => {
-                let fields = if no_password {
-                    Vec::new()
-                } else {
-                    vec![("password", password.read(&name)?)]
-                };
-                let (path, done) = (format!("/users/{name}"), format!("added user {name}"));
-                (
-                    AccountAction::Change(Change { method: Method::POST, path, fields, done }),
-                    cluster,
-                )
+                let password = (!no_password).then(|| password.read(&name)).transpose()?;
+                let add = Change::new(Method::POST, user_path(&name), format!("added user {name}"));
+                (AccountAction::Change(add.with(password.map(|it| ("password", it)))), cluster)
             }
             Self::Password { name, password, cluster } => {
-                let fields = vec![("password", password.read(&name)?)];
-                let path = format!("/users/{name}");
                 let done = format!("changed the password of user {name}");
-                (AccountAction::Change(Change { method: Method::PUT, path, fields, done }), cluster)
+                let set = Change::new(Method::PUT, user_path(&name), done);
+                (AccountAction::Change(set.with([("password", password.read(&name)?)])), cluster)
             }
             Self::Grant { name, role, cluster } => {
-                let path = format!("/users/{name}/roles/{role}");
+                let path = user_path(&name) + &role_path(&role);
                 (change(Method::PUT, path, format!("granted role {role} to user {name}")), cluster)
             }
             Self::Revoke { name, role, cluster } => {
-                let path = format!("/users/{name}/roles/{role}");
+                let path = user_path(&name) + &role_path(&role);
                 let done = format!("revoked role {role} from user {name}");
                 (change(Method::DELETE, path, done), cluster)
             }
             Self::Remove { name, cluster } => {
                 let done = format!("removed user {name}");
-                (change(Method::DELETE, format!("/users/{name}"), done), cluster)
+                (change(Method::DELETE, user_path(&name), done), cluster)
             }
         };
         action.run(cluster)
@@ -321,7 +313,7 @@ impl RoleCommand {
             Self::List { cluster } => (AccountAction::ListRoles, cluster),
             Self::Add { name, cluster } => {
                 let done = format!("added role {name}");
-                (change(Method::POST, format!("/roles/{name}"), done), cluster)
+                (change(Method::POST, role_path(&name), done), cluster)
             }
             Self::Grant { name, right, keys, cluster } => {
                 let what = match right {
@@ -334,7 +326,7 @@ impl RoleCommand {
                 let keys = if keys.all { "all keys" } else { &subtree };
                 let done = format!("allowed role {name} to {what} {keys}");
                 let fields = vec![("right", right.to_string()), field];
-                let path = format!("/roles/{name}/grants");
+                let path = role_path(&name) + "/grants";
                 let change = Change { method: Method::PUT, path, fields, done };
                 (AccountAction::Grant(change, key), cluster)
             }
@@ -342,13 +334,13 @@ impl RoleCommand {
                 let (key, field) = keys.name()?;
                 let what = Printable(if keys.all { "all keys" } else { key.key().as_str() });
                 let done = format!("revoked access to {what} from role {name}");
-                let path = format!("/roles/{name}/grants");
+                let path = role_path(&name) + "/grants";
                 let change = Change { method: Method::DELETE, path, fields: vec![field], done };
                 (AccountAction::Grant(change, key), cluster)
             }
             Self::Remove { name, cluster } => {
                 let done = format!("removed role {name}");
-                (change(Method::DELETE, format!("/roles/{name}"), done), cluster)
+                (change(Method::DELETE, role_path(&name), done), cluster)
             }
         };
         action.run(cluster)
@@ -361,12 +353,8 @@ impl TokenCommand {
             Self::List { cluster } => (AccountAction::ListTokens, cluster),
             Self::Add { name, ttl, cluster } => {
                 let ttl = ttl.map(|ttl| ("ttl", ttl.to_string()));
-                let fields = [("user", name.to_string())].into_iter().chain(ttl).collect();
-                let (path, done) = ("/tokens".to_owned(), String::new());
-                (
-                    AccountAction::AddToken(Change { method: Method::POST, path, fields, done }),
-                    cluster,
-                )
+                let add = Change::new(Method::POST, "/tokens".to_owned(), String::new());
+                (AccountAction::AddToken(add.with([("user", name.to_string())]).with(ttl)), cluster)
             }
             Self::Remove { id, cluster } => {
                 let done = format!("removed token {id}");

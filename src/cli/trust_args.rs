@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use etcd_follow::Client;
+use percent_encoding::percent_decode_str;
 
 use crate::tls::ClientTls;
 use crate::tools::{TrustError, client_of};
@@ -66,7 +67,7 @@ impl TrustArgs {
             client = client.tls(ClientTls::open(&authority, own)?.config());
         }
         if let Some(login) = &self.login {
-            // As in curl, the name ends at the first colon.
+            // As in curl, the name ends at the first colon, and has `%3A` for one of its own.
             let (user, given) = login
                 .split_once(':')
                 .map_or((&**login, None), |(user, password)| (user, Some(password)));
@@ -77,7 +78,7 @@ impl TrustArgs {
                     ask(&format!("Password for {user}: ")).map_err(TrustError::Password)?
                 }
             };
-            return Ok(client.password(user, &password));
+            return Ok(client.password(&percent_decode_str(user).decode_utf8_lossy(), &password));
         }
         let Some(path) = self.token_file else { return Ok(client) };
         client.token(&first_line("token", &path)?).map_err(|_| {

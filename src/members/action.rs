@@ -187,6 +187,11 @@ impl Members {
             }
             _ if !is_member => Err(MemberRefusal::NotFound),
             MemberChange::Update { .. } => check_urls(machines, node, wanted),
+            MemberChange::Advertise { peer_urls, client_urls } => {
+                let fit =
+                    peer_urls::can_be_listed(peer_urls) && peer_urls::can_be_listed(client_urls);
+                if fit { Ok(()) } else { Err(MemberRefusal::InvalidUrls) }
+            }
             MemberChange::Promote => {
                 let gets_vote = !has_started && machines.role(node) == MemberRole::Voter;
                 if gets_vote || self.consensus.is_voter(node) {

@@ -20,6 +20,7 @@
 //! | the machines of a new cluster are started together | `founding` |
 //! | a cluster is created with etcd's flags, whose metrics need no user | `open_metrics` |
 //! | this machine starts: it registers its address, and waits for its vote | `register` |
+//! | this machine has several URLs for a port | `advertise` |
 //! | two processes run on copies of one directory | `duplicates` |
 //! | a machine that may be no member sends a message | `admission` |
 //! | the Raft group differs from the log | `reconcile` |
@@ -29,6 +30,7 @@
 
 mod action;
 mod admission;
+mod advertise;
 mod change;
 mod duplicates;
 mod founding;
@@ -49,6 +51,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use etcd_log::{Machine, MemberRole, NodeId};
+use etcd_projections::AdvertisedUrls;
 use futures_util::future::join_all;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
@@ -111,6 +114,7 @@ struct Inner {
     context: MembersContext,
     join_policy: OnceLock<JoinPolicy>,
     metrics_policy: OnceLock<MetricsPolicy>,
+    advertised: OnceLock<AdvertisedUrls>,
     known_peers: Mutex<KnownPeers>,
     address_checks: Mutex<AddressChecks>,
     registration: Mutex<Registration>,
@@ -152,6 +156,7 @@ impl Members {
             context,
             join_policy: OnceLock::new(),
             metrics_policy: OnceLock::new(),
+            advertised: OnceLock::new(),
             known_peers: Mutex::default(),
             address_checks: Mutex::default(),
             registration: Mutex::default(),

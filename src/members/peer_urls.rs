@@ -11,10 +11,10 @@ use tokio::net::lookup_host;
 use super::RESPONSE_TIMEOUT;
 
 /// The maximum number of URLs of a member.
-const MAX_URLS: usize = 16;
+pub(super) const MAX_URLS: usize = 16;
 
 /// The maximum length of a URL: a host name has at most 253 characters.
-const MAX_URL_BYTES: usize = 270;
+pub(super) const MAX_URL_BYTES: usize = 270;
 
 /// Returns whether there are one or more URLs, each with a scheme, a host and a port, and nothing else.
 pub(super) fn are_valid(urls: &[Arc<str>]) -> bool {
@@ -29,6 +29,12 @@ pub(super) fn are_valid(urls: &[Arc<str>]) -> bool {
         is_host && port.parse::<u16>().is_ok() && url.len() <= MAX_URL_BYTES
     };
     (1..=MAX_URLS).contains(&urls.len()) && urls.iter().all(|url| is_valid(url))
+}
+
+/// Returns whether the URLs that a machine advertises fit into the log. No machine connects to them.
+pub(super) fn can_be_listed(urls: &[Arc<str>]) -> bool {
+    let fits = |url: &Arc<str>| url.len() <= MAX_URL_BYTES && !url.contains('&');
+    urls.len() <= MAX_URLS && urls.iter().all(fits)
 }
 
 /// Returns whether two URLs name the same host and port. Names are not resolved.
@@ -62,12 +68,16 @@ async fn resolve(url: &str) -> Vec<SocketAddr> {
     found.into_iter().flatten().flatten().collect()
 }
 
-/// Returns the URLs of a member: those that were set for it, or else the one that it has registered.
+/// Returns the sorted URLs of a member: those that were set for it, or else those that it advertises, or
+/// else the one that it has registered.
 pub(crate) fn of_member(machines: &Machines, node: NodeId) -> Vec<Arc<str>> {
-    match machines.settings(node).filter(|settings| !settings.peer_urls.is_empty()) {
-        Some(settings) => settings.peer_urls.clone(),
+    let lists = machines.settings(node).map(|it| [&it.peer_urls, &it.advertised.peers]);
+    let mut urls = match lists.into_iter().flatten().find(|urls| !urls.is_empty()) {
+        Some(urls) => urls.clone(),
         None => machines.by_node(node).map(|it| Arc::clone(&it.peer_url)).into_iter().collect(),
-    }
+    };
+    urls.sort_unstable();
+    urls
 }
 
 /// Returns whether a member other than `node` has one of these URLs.

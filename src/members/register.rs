@@ -66,6 +66,7 @@ impl Members {
         // One of the two has no effect: an unchanged address is not written.
         self.advance_registration(Registration::Pending, Registration::Done);
         self.advance_registration(Registration::InProgress, Registration::Done);
+        self.advertise().await;
     }
 
     async fn try_to_register(&self) -> Result<(), JoinError> {

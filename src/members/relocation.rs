@@ -161,7 +161,8 @@ impl Members {
                 if before.as_ref() != Some(&machine.peer_url) {
                     self.peers.learn(machine.node, machine.peer_address());
                 }
-                let url = machines.settings(machine.node).and_then(|set| set.peer_urls.first());
+                let set = machines.settings(machine.node).map_or(&[][..], |it| &it.peer_urls);
+                let url = set.iter().find(|url| **url == machine.peer_url).or(set.first());
                 if updated.insert(machine.node, url.cloned()).flatten().as_ref() != url
                     && let Some(url) = url
                 {

@@ -110,7 +110,7 @@ impl Client {
         password: &str,
     ) -> Result<Option<String>, LoginError> {
         // As a header, the password has the same cache and the same limits as in other requests.
-        let header = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+        let header = format!("Basic {}", STANDARD.encode(format!("{}:{password}", user.escaped())));
         let address = self.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let visitor = Visitor::new(address, Principal::Anonymous);
         let principal = match self.node.recall(&visitor, Some(header.as_bytes())) {

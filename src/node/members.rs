@@ -21,8 +21,8 @@ pub struct Member {
     pub name: Option<Arc<str>>,
     /// Its URLs for other machines.
     pub peer_urls: Vec<Arc<str>>,
-    /// Its URL for clients; `None` until it has started.
-    pub client_url: Option<Arc<str>>,
+    /// Its URLs for clients; none until it has started.
+    pub client_urls: Vec<Arc<str>>,
     /// Whether it has no vote. Before its start: whether it needs a promotion to get one.
     pub is_learner: bool,
 }
@@ -35,6 +35,11 @@ impl Member {
 }
 
 impl Node {
+    /// Sets all URLs of this machine, for the list of the members. Call this before it registers.
+    pub(crate) fn set_advertised_urls(&self, peers: &[String], clients: &[String]) {
+        self.inner.members.set_advertised_urls(peers, clients);
+    }
+
     /// Enables the check of [`Client::is_stable_for`]. Call this before the machine serves clients.
     pub(crate) fn require_stable_members(&self) {
         self.inner.members.require_stability();
@@ -70,14 +75,17 @@ impl Client {
             node: machine.node,
             name: Some(Arc::clone(&machine.name)),
             peer_urls: peer_urls::of_member(&machines, machine.node),
-            client_url: Some(Arc::clone(&machine.client_url)),
+            client_urls: match machines.settings(machine.node).map(|it| &it.advertised.clients) {
+                Some(urls) if !urls.is_empty() => urls.clone(),
+                _ => vec![Arc::clone(&machine.client_url)],
+            },
             is_learner: !consensus.is_voter(machine.node),
         });
         let unstarted = machines.unstarted().map(|(node, settings)| Member {
             node,
             name: None,
-            peer_urls: settings.peer_urls.clone(),
-            client_url: None,
+            peer_urls: peer_urls::of_member(&machines, node),
+            client_urls: Vec::new(),
             is_learner: settings.role != MemberRole::Voter,
         });
         started.chain(unstarted).collect()

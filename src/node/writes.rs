@@ -154,7 +154,7 @@ impl Client {
         if state.access().is_enabled() {
             self.principal.name(state.access())
         } else {
-            self.principal.claimed_user().filter(|_| state.format() >= LogFormat(4))
+            self.principal.claimed_user(state.access()).filter(|_| state.format() >= LogFormat(4))
         }
     }
 
@@ -170,7 +170,7 @@ impl Client {
         let is_bearer = is_of_accounts
             && !is_logout
             && access.is_enabled()
-            && !self.principal.is_authenticated_without_token();
+            && !self.principal.is_authenticated_without_token(access);
         match by.as_ref().filter(|by| is_bearer && !access.is_root(by)) {
             Some(user) => Err(Denied { by: Some(user.clone()), wanted: Permission::InPerson }),
             None => Ok(by),

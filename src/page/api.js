@@ -133,7 +133,8 @@ async function askForPassword(name = "", problem = null) {
   const isSent = await dialog("Log in", (form) => form.append(el("label", {}, "User", user), el("label", {}, "Password", password),
     problem === null ? "" : el("p", { className: "bad", role: "alert" }, problem)));
   if (!isSent) return false;
-  const bytes = new TextEncoder().encode(`${user.value}:${password.value}`);
+  // A colon would end the name.
+  const bytes = new TextEncoder().encode(`${user.value.replace(/[%:]/g, encodeURIComponent)}:${password.value}`);
   const basic = `Basic ${btoa(String.fromCharCode(...bytes))}`;
   // The password is exchanged for a token that is valid for eight hours, and not stored.
   const headers = { authorization: basic, "content-type": "application/x-www-form-urlencoded" };

@@ -4,10 +4,13 @@
 //! Authorization: Basic YWxpY2U6c2VjcmV0               curl -u alice:secret
 //! Authorization: Bearer 00000000000000f1.4b8f…        a token
 //! ```
+//!
+//! The first colon ends the name, so the name is percent-encoded: `curl -u system%3Amaster:secret`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use etcd_log::TokenId;
+use percent_encoding::percent_decode_str;
 
 /// The credentials of a request. Their [`std::fmt::Debug`] output contains the name of the user but
 /// no secret.
@@ -37,7 +40,8 @@ impl Credentials {
         if scheme.eq_ignore_ascii_case("basic") {
             let decoded = String::from_utf8(STANDARD.decode(shown).ok()?).ok()?;
             let (user, password) = decoded.split_once(':')?;
-            return Some(Self::Password { user: user.to_owned(), password: password.to_owned() });
+            let user = percent_decode_str(user).decode_utf8().ok()?.into_owned();
+            return Some(Self::Password { user, password: password.to_owned() });
         }
         if !scheme.eq_ignore_ascii_case("bearer") {
             return None;

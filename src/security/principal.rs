@@ -41,7 +41,7 @@ impl Principal {
     /// Returns the user whose permissions apply; `None` if there is none or the credentials are no
     /// longer valid.
     pub fn name(&self, access: &Access) -> Option<UserName> {
-        match self {
+        match self.effective(access) {
             Self::Anonymous => {
                 let guest = UserName::GUEST;
                 access.user(guest).and_then(|_| guest.parse().ok())
@@ -55,8 +55,8 @@ impl Principal {
     }
 
     /// Returns the claimed user, whether or not it exists; `None` without credentials.
-    pub fn claimed_user(&self) -> Option<UserName> {
-        match self {
+    pub fn claimed_user(&self, access: &Access) -> Option<UserName> {
+        match self.effective(access) {
             Self::Anonymous => None,
             Self::Owner => Some(UserName::root()),
             Self::User(shown) => Some(shown.0.clone()),
@@ -65,8 +65,8 @@ impl Principal {
 
     /// Returns whether the user was authenticated by other means than a token. A stolen token must
     /// not give access to more.
-    pub fn is_authenticated_without_token(&self) -> bool {
-        match self {
+    pub fn is_authenticated_without_token(&self, access: &Access) -> bool {
+        match self.effective(access) {
             Self::Anonymous => false,
             Self::Owner => true,
             Self::User(shown) => {
@@ -96,6 +96,20 @@ impl Principal {
             return Ok(());
         }
         access.permit(self.name(access).as_ref(), required)
+    }
+
+    /// Returns this principal, or no user for a certificate whose name is neither simple nor that of a user.
+    ///
+    /// Release 0.6.0 takes such a certificate for no credentials, and its programs cannot read the name in
+    /// an event. So nothing changes until the user is added, which needs log format 10.
+    fn effective(&self, access: &Access) -> &Self {
+        let Self::User(shown) = self else { return self };
+        let (name, Proof::Certificate) = &**shown else { return self };
+        if name.is_simple() || access.user(name.as_str()).is_some() {
+            self
+        } else {
+            &Self::Anonymous
+        }
     }
 }
 
@@ -147,9 +161,8 @@ mod tests {
         assert_eq!(is_valid(&apply(user(UserChange::Password(hash("b"))))), [false, true, true]);
         assert_eq!(is_valid(&apply(token(TokenChange::Remove))), [false, false, true]);
         assert_eq!(is_valid(&apply(user(UserChange::Remove))), [false; 3]);
-        assert!(
-            !by_token.is_authenticated_without_token() && password.is_authenticated_without_token()
-        );
+        assert!(!by_token.is_authenticated_without_token(&access));
+        assert!(password.is_authenticated_without_token(&access));
     }
 
     #[test]

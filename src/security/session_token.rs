@@ -28,7 +28,7 @@ const MAX_LIFE: Duration = Duration::from_hours(10 * 365 * 24);
 /// has few different tokens for a machine to remember, however often it authenticates.
 const ROUNDING: u64 = 200_000_000;
 
-/// Separates the parts. No name and no other token contains it.
+/// Separates the parts. No escaped name and no other token contains it.
 const SEPARATOR: char = '~';
 
 /// Returns the lifetime for a setting in seconds, in which 0 stands for the default.
@@ -62,7 +62,7 @@ pub(super) fn verify(
     life: Duration,
 ) -> Option<Principal> {
     let mut parts = token.split(SEPARATOR);
-    let name: UserName = parts.next()?.parse().ok()?;
+    let name = UserName::from_escaped(parts.next()?).ok()?;
     let end = LogTime(parts.next()?.parse().ok()?);
     // A locked hash is no secret.
     let hash = access.user(name.as_str())?.password.as_ref().filter(|hash| !hash.is_locked())?;
@@ -73,7 +73,7 @@ pub(super) fn verify(
 }
 
 fn signed(name: &UserName, end: LogTime, hash: &SecretHash) -> String {
-    let claim = format!("{name}{SEPARATOR}{}", end.0);
+    let claim = format!("{}{SEPARATOR}{}", name.escaped(), end.0);
     let key = hmac::Key::new(hmac::HMAC_SHA256, hash.as_str().as_bytes());
     format!("{claim}{SEPARATOR}{}", hexadecimal(hmac::sign(&key, claim.as_bytes()).as_ref()))
 }

@@ -120,11 +120,16 @@ pub struct EtcdFeatures {
     pub disables_gateway: bool,
     /// The limits of requests that the flags ask for.
     pub request_limits: RequestLimits,
+    /// All URLs for other machines, which the list of the members shows if there are several.
+    pub peer_urls: Vec<String>,
+    /// The same for clients.
+    pub client_urls: Vec<String>,
 }
 
 impl EtcdFeatures {
     /// Enables them on a machine that does not serve clients yet.
     pub(super) fn enable(self, node: &Node) {
+        node.set_advertised_urls(&self.peer_urls, &self.client_urls);
         for warning in self.request_limits.warnings(node.memory().plan()) {
             tracing::warn!("{warning}");
         }

@@ -8,6 +8,7 @@ pub mod data_dir;
 pub mod disk_space;
 pub(crate) mod etcd_guard;
 pub mod etcd_member;
+pub mod etcd_names;
 pub(crate) mod etcd_snapshot;
 pub mod events;
 pub(crate) mod forced;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use etcd_follow::{Client, Method, Request, StatusCode};
 use etcd_log::{KeyPath, KeyRange, Right, RoleName, UserName};
-use etcd_projections::{RoleValue, TokenValue, UserValue};
+use etcd_projections::{Account, RoleValue, TokenValue, UserValue, account_of};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -46,6 +46,30 @@ pub struct Change {
     pub done: String,
 }
 
+impl Change {
+    /// Creates a change without fields.
+    pub fn new(method: Method, path: String, done: String) -> Self {
+        Self { method, path, fields: Vec::new(), done }
+    }
+
+    /// Adds fields.
+    #[must_use]
+    pub fn with(mut self, fields: impl IntoIterator<Item = (&'static str, String)>) -> Self {
+        self.fields.extend(fields);
+        self
+    }
+}
+
+/// Returns the path of a user, for a [`Change`].
+pub fn user_path(name: &UserName) -> String {
+    format!("/users/{}", name.escaped())
+}
+
+/// Returns the path of a role, for a [`Change`].
+pub fn role_path(name: &RoleName) -> String {
+    format!("/roles/{}", name.escaped())
+}
+
 /// A key in a listing of the API.
 #[derive(Debug, Deserialize)]
 struct AccountLine {
@@ -53,6 +77,17 @@ struct AccountLine {
     value: String,
     #[serde(default)]
     expiration: Option<String>,
+}
+
+impl AccountLine {
+    /// Returns the name of the user or role, or the id of the token.
+    fn name(&self) -> String {
+        match account_of(&self.key) {
+            Some(Account::User(name)) => name.to_string(),
+            Some(Account::Role(name)) => name.to_string(),
+            _ => self.key.name().to_owned(),
+        }
+    }
 }
 
 /// The response to the creation of a token.
@@ -143,7 +178,7 @@ pub async fn list_users(client: &mut Client, out: &mut impl Write) -> Result<(),
         let UserValue { has_password, roles } = line.value.parse().unwrap_or_default();
         let roles: Vec<_> = roles.iter().map(RoleName::as_str).collect();
         let password = if has_password { "yes" } else { "no" };
-        [line.key.name().to_owned(), password.to_owned(), roles.join(", ")]
+        [line.name(), password.to_owned(), roles.join(", ")]
     });
     Ok(table::write(out, ["USER", "PASSWORD", "ROLES"], rows)?)
 }
@@ -157,7 +192,7 @@ pub async fn list_roles(client: &mut Client, out: &mut impl Write) -> Result<(),
     let mut rows = Vec::new();
     for line in lines(client, "roles").await? {
         let RoleValue(grants) = line.value.parse().unwrap_or_default();
-        let name = line.key.name().to_owned();
+        let name = line.name();
         // The built-in role needs no grants.
         if grants.is_empty() && name != UserName::ROOT {
             rows.push([name.clone(), "nothing".to_owned(), String::new()]);
@@ -211,8 +246,7 @@ pub async fn list_tokens(client: &mut Client, out: &mut impl Write) -> Result<()
             Ok(TokenValue(etcd_log::TokenOf::User(user))) => user.to_string(),
             _ => "(join token)".to_owned(),
         };
-        let until = line.expiration.unwrap_or_else(|| "never".to_owned());
-        [line.key.name().to_owned(), of, until]
+        [line.name(), of, line.expiration.unwrap_or_else(|| "never".to_owned())]
     });
     Ok(table::write(out, ["TOKEN", "USER", "EXPIRES"], rows)?)
 }

@@ -134,12 +134,21 @@ fn print_issued(
             writeln!(out, "{certificate}  certificate of user {user}, valid until {until}")?;
             writeln!(out, "{key}  private key")?;
             writeln!(out, "send a request:")?;
+            // For curl, a colon in the name of a certificate begins its password.
+            let certificate = shell_word(&certificate.to_string().replace(':', "\\:"));
+            let [ca, key] = [ca, key].map(|path| shell_word(&path.to_string()));
             writeln!(
                 out,
                 "  curl --cacert {ca} --cert {certificate} --key {key} https://…/v1/keys/"
             )
         }
     }
+}
+
+/// Quotes a text if a shell would not take it as one word.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|it| it.is_alphanumeric() || "-_.@+/:".contains(it));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 impl Holder {

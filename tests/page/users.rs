@@ -154,3 +154,20 @@ fn page_follows_the_permissions_of_a_user_and_of_guests() {
     assert_eq!(root.ask("PUT", "/v1/auth/users/eve/roles/dev", &[]).status, 200);
     window.until("document.querySelector('#detail h1').innerText === '/app'");
 }
+
+#[test]
+fn name_with_a_colon_and_markup_logs_in_and_is_shown_as_text() {
+    let Some(browser) = Browser::take() else { return };
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    let (name, escaped) = ("a:<img src=x>%41", "a%3A%3Cimg%20src=x%3E%2541");
+    change(&server, "POST", &format!("/v1/auth/users/{escaped}"), &[("password", "secret")]);
+    change(&server, "PUT", &format!("/v1/auth/users/{escaped}/roles/root"), &[]);
+    enable_auth(&server);
+    assert_eq!(server.client_as(escaped, "secret").set("/a", "1").status, 200);
+    let window = browser.open(&server.url, WIDE);
+    log_in(&window, name, "secret");
+    window.until(&format!("{EVENTS}.includes('by {name}')"));
+    assert_eq!(window.run("return document.images.length"), json!(1), "only the icon is an image");
+    assert_eq!(errors(&window), Vec::<String>::new());
+}

@@ -13,7 +13,6 @@
 //!
 //! Not here: permission checks (`etcd-projections`) and the verification of passwords.
 
-use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -23,93 +22,8 @@ use serde::{Deserialize, Serialize};
 use super::command::{Command, Ttl};
 use super::format::LogFormat;
 use super::key_range::KeyRange;
+use super::name::{self, RoleName, UserName};
 use super::numbers::TokenId;
-
-/// The error of a text that is not a valid name of a user or role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "expected 1 to {} letters, digits or -_.@+, starting with a letter or digit",
-    UserName::MAX_CHARS
-)]
-pub struct InvalidName;
-
-macro_rules! name {
-    ($(#[$doc:meta])* $name:ident) => {
-        $(#[$doc])*
-        ///
-        /// Consists of 1 to 64 ASCII letters, digits and `-_.@+`, and starts with a letter or digit.
-        /// So it is a single part of a key and needs no quotes in JSON, URLs or shells.
-        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "Arc<str>")]
-        pub struct $name(Arc<str>);
-
-        impl $name {
-            /// The maximum length, in characters.
-            pub const MAX_CHARS: usize = 64;
-
-            /// Returns the name as text.
-            pub fn as_str(&self) -> &str {
-                &self.0
-            }
-        }
-
-        impl TryFrom<Arc<str>> for $name {
-            type Error = InvalidName;
-
-            fn try_from(text: Arc<str>) -> Result<Self, InvalidName> {
-                let fits = |(at, byte): (usize, u8)| {
-                    byte.is_ascii_alphanumeric() || (at > 0 && b"-_.@+".contains(&byte))
-                };
-                let is_name = (1..=Self::MAX_CHARS).contains(&text.len())
-                    && text.bytes().enumerate().all(fits);
-                if is_name { Ok(Self(text)) } else { Err(InvalidName) }
-            }
-        }
-
-        impl FromStr for $name {
-            type Err = InvalidName;
-
-            fn from_str(text: &str) -> Result<Self, InvalidName> {
-                Self::try_from(Arc::from(text))
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&self.0)
-            }
-        }
-
-        impl Borrow<str> for $name {
-            fn borrow(&self) -> &str {
-                &self.0
-            }
-        }
-    };
-}
-
-name! {
-    /// The name of a user.
-    UserName
-}
-
-name! {
-    /// The name of a role: a set of grants that several users share.
-    RoleName
-}
-
-impl UserName {
-    /// The superuser, who may do everything.
-    pub const ROOT: &str = "root";
-
-    /// The user whose permissions apply to requests without credentials.
-    pub const GUEST: &str = "guest";
-
-    /// Returns the superuser, [`Self::ROOT`].
-    pub fn root() -> Self {
-        Self(Arc::from(Self::ROOT))
-    }
-}
 
 /// The hash of a password or of a token's secret.
 ///
@@ -357,6 +271,29 @@ impl TryFrom<Read> for AuthenticatedCommand {
     }
 }
 
+impl Command {
+    /// Returns the names of users and roles in the command, without those in a command that it wraps.
+    pub(super) fn names(&self) -> [Option<&str>; 2] {
+        match self {
+            Self::User { name, change: UserChange::Grant(role) | UserChange::Revoke(role) } => {
+                [Some(name.as_str()), Some(role.as_str())]
+            }
+            Self::User { name, .. }
+            | Self::By(AuthenticatedCommand { user: name, .. })
+            | Self::Token { change: TokenChange::Add { of: TokenOf::User(name), .. }, .. } => {
+                [Some(name.as_str()), None]
+            }
+            Self::Role { name, .. } => [Some(name.as_str()), None],
+            _ => [None, None],
+        }
+    }
+
+    /// Returns the oldest log format that has these names.
+    pub(super) fn format_of_names(&self) -> LogFormat {
+        self.names().into_iter().flatten().map(name::format_of).max().unwrap_or_default()
+    }
+}
+
 impl TokenId {
     /// Returns the full text of a token, `ID.SECRET`, as clients send it.
     pub fn token(self, secret: &str) -> String {
@@ -374,17 +311,6 @@ impl TokenId {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_have_safe_characters_only() {
-        for good in ["a", "alice", "svc-1@host.example+x", &"x".repeat(64)] {
-            assert_eq!(good.parse::<UserName>().map(|name| name.to_string()), Ok(good.to_owned()));
-        }
-        for bad in ["", ".", "..", "-a", "a b", "a/b", "a:b", "a,b", "é", &"x".repeat(65)] {
-            assert_eq!(bad.parse::<UserName>(), Err(InvalidName), "{bad:?}");
-            assert_eq!(bad.parse::<RoleName>(), Err(InvalidName), "{bad:?}");
-        }
-    }
 
     #[test]
     fn token_is_an_id_and_a_secret() {

@@ -20,9 +20,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::access::{
-    AuthenticatedCommand, RoleChange, RoleName, SecretHash, TokenChange, UserChange, UserName,
-};
+use super::access::{AuthenticatedCommand, RoleChange, SecretHash, TokenChange, UserChange};
 use super::addressed::AddressedCommand;
 use super::alarm::Alarm;
 use super::binary::SetBytes;
@@ -32,6 +30,7 @@ use super::key_path::KeyPath;
 use super::key_range::KeyRange;
 use super::lease::{LeaseChange, LeaseShift};
 use super::member::MemberChange;
+use super::name::{RoleName, UserName};
 use super::numbers::{ClusterId, Index, LeaseId, LogTime, NodeId, Revision, TokenId};
 use super::redacted::Tested;
 use super::request::IdempotentCommand;
@@ -299,7 +298,7 @@ impl Command {
     /// Returns the oldest log format that supports the command.
     pub fn format(&self) -> LogFormat {
         let of_values = if self.has_empty_value() { LogFormat(6) } else { LogFormat::FIRST };
-        self.format_of_kind().max(self.format_of_keys()).max(of_values)
+        self.format_of_kind().max(self.format_of_keys()).max(self.format_of_names()).max(of_values)
     }
 
     /// Returns the oldest log format that has this kind of command, and all its parts.
@@ -343,8 +342,8 @@ impl Command {
             | Self::Lease { .. }
             | Self::ExtendLeases { .. } => LogFormat(7),
             Self::Skip {} | Self::Alarm { .. } => LogFormat(8),
+            Self::Member { change, .. } => change.format(),
             Self::ShiftLeases(_)
-            | Self::Member { .. }
             | Self::TakeOver(_)
             | Self::Erase(_)
             | Self::Retain { .. }

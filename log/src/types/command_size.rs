@@ -87,6 +87,7 @@ impl Command {
 
     /// Sums up the sizes of all parts whose length is not bounded by a small constant.
     fn sum(&self, size: Measure) -> usize {
+        let names = || self.names().into_iter().flatten().map(|it| size.text(it)).sum::<usize>();
         match self {
             Self::Set { key, value, .. }
             | Self::Create { key, value, .. }
@@ -140,15 +141,16 @@ impl Command {
             }
             // As text, an address has at most 45 characters.
             Self::From(addressed) => 80 + addressed.command.sum(size),
-            Self::User { .. } | Self::Token { .. } | Self::Auth { .. } => 512,
-            Self::Role { change, .. } => 128 + change.size(),
+            Self::User { .. } | Self::Token { .. } | Self::Auth { .. } => 512 + names(),
+            Self::Role { change, .. } => 128 + names() + change.size(),
             Self::Join(machine) => {
                 let texts = [&machine.name, &machine.peer_url, &machine.client_url];
                 texts.into_iter().map(|text| size.text(text)).sum()
             }
             Self::Leave { name } => size.text(name),
             Self::Member { change, .. } => {
-                64 + change.peer_urls().iter().map(|url| 3 + size.text(url)).sum::<usize>()
+                let urls = change.peer_urls().iter().chain(change.client_urls());
+                64 + urls.map(|url| 3 + size.text(url)).sum::<usize>()
             }
         }
     }

@@ -12,7 +12,7 @@
 //! format 9   setBytes, putBytes: binary values; keys of any bytes; stage, restoreStaged; shiftLeases; member
 //!            erase, retain; tested, refused and placeholders, which erasures leave in earlier commands
 //! format 10  restrictJoins, openMetrics; a second hash of a password; more than 100,000 leases
-//!            a txn over 12 MiB
+//!            a txn over 12 MiB; names of users and roles with any characters; advertise, a change of a member
 //! ```
 //!
 //! A machine stops at a command that it cannot read. So a machine proposes commands of a format

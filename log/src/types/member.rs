@@ -1,4 +1,4 @@
-//! Changes of a member that an operator makes (format 9). A machine registers itself with `join`.
+//! Changes of a member (format 9). A machine registers itself with `join`.
 //!
 //! ```text
 //! {"member":{"node":"00000000000000a4","change":{"add":{"peerUrls":["http://10.0.0.4:7001"],"role":"learner"}}}}
@@ -9,6 +9,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+use super::format::LogFormat;
 
 /// Whether a member is meant to have a vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +59,8 @@ pub enum MemberChange {
         /// Its role.
         role: MemberRole,
     },
-    /// Sets the peer URLs of a member, until it registers again.
+    /// Sets the peer URLs of a member, until it registers again. From format 10 on, several URLs stay
+    /// while it registers one of them.
     Update {
         /// The URLs.
         peer_urls: Vec<Arc<str>>,
@@ -66,14 +69,37 @@ pub enum MemberChange {
     Promote,
     /// Removes a member that has not started. One that has started leaves by its name.
     Cancel,
+    /// Sets all URLs that a machine advertises (format 10). A list is empty if the machine has only the URL
+    /// that it has registered. Changed peer URLs replace those of [`Self::Add`] and [`Self::Update`].
+    Advertise {
+        /// The URLs for other machines.
+        peer_urls: Vec<Arc<str>>,
+        /// The URLs for clients.
+        client_urls: Vec<Arc<str>>,
+    },
 }
 
 impl MemberChange {
+    /// The first log format with [`Self::Advertise`].
+    pub const ADVERTISE_FORMAT: LogFormat = LogFormat(10);
+
     /// Returns the peer URLs that it sets.
     pub fn peer_urls(&self) -> &[Arc<str>] {
         match self {
-            Self::Add { peer_urls, .. } | Self::Update { peer_urls } => peer_urls,
+            Self::Add { peer_urls, .. }
+            | Self::Update { peer_urls }
+            | Self::Advertise { peer_urls, .. } => peer_urls,
             Self::Promote | Self::Cancel => &[],
         }
+    }
+
+    /// Returns the client URLs that it sets.
+    pub fn client_urls(&self) -> &[Arc<str>] {
+        if let Self::Advertise { client_urls, .. } = self { client_urls } else { &[] }
+    }
+
+    /// Returns the oldest log format that has the change.
+    pub(super) fn format(&self) -> LogFormat {
+        if matches!(self, Self::Advertise { .. }) { Self::ADVERTISE_FORMAT } else { LogFormat(9) }
     }
 }

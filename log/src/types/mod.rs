@@ -17,6 +17,7 @@ mod key_range;
 mod later_word;
 mod lease;
 mod member;
+mod name;
 mod numbers;
 mod packed;
 mod redacted;
@@ -29,8 +30,8 @@ mod txn;
 mod value;
 
 pub use access::{
-    AuthenticatedCommand, Grant, InvalidName, InvalidRight, Right, RoleChange, RoleName,
-    SecretHash, TokenChange, TokenOf, UserChange, UserName,
+    AuthenticatedCommand, Grant, InvalidRight, Right, RoleChange, SecretHash, TokenChange, TokenOf,
+    UserChange,
 };
 pub use addressed::AddressedCommand;
 pub use alarm::{Alarm, AlarmKind};
@@ -45,6 +46,7 @@ pub use key_range::{InvalidRange, KeyRange};
 pub use later_word::{LaterWord, WRITTEN_LATER};
 pub use lease::{LeaseChange, LeaseShift, PutLease};
 pub use member::{MemberChange, MemberRole};
+pub use name::{InvalidName, RoleName, UserName};
 pub use numbers::{
     ClusterId, Digest, EventNumber, Index, LeaseId, LogTime, NodeId, RaftIndex, RequestHash,
     Revision, Term, TokenId,

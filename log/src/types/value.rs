@@ -22,8 +22,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::access::UserName;
 use super::json_text::written_for_html;
+use super::name::UserName;
 use super::numbers::Index;
 
 /// The beginning of an encoded value.
@@ -59,6 +59,10 @@ struct Placeholder {
 }
 
 impl Placeholder {
+    /// A longer name of a user is left out. Each value of an entry may become a placeholder, and the entry
+    /// must still fit the log.
+    const MAX_NAME_BYTES: usize = 64;
+
     fn into_value(self) -> Value {
         Value(Content::Other(Arc::new(Other::Erased(Box::new(self)))))
     }
@@ -69,7 +73,7 @@ impl Placeholder {
 pub struct Erased {
     /// Its index.
     pub index: Index,
-    /// Its user; absent if it has none, or enforces retention.
+    /// Its user; absent if it has none, or enforces retention. A placeholder omits a name over 64 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<UserName>,
     /// Whether it enforces retention.
@@ -117,7 +121,9 @@ impl Value {
             return self.clone();
         }
         let bytes = u32::try_from(self.len()).unwrap_or(u32::MAX);
-        Placeholder { erased: erased.clone(), bytes, binary: !self.is_text() }.into_value()
+        let by = erased.by.clone().filter(|by| by.as_str().len() <= Placeholder::MAX_NAME_BYTES);
+        Placeholder { erased: Erased { by, ..*erased }, bytes, binary: !self.is_text() }
+            .into_value()
     }
 
     /// Returns which command has erased the value, if it is a placeholder.

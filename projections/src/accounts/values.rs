@@ -7,6 +7,8 @@
 //! /_etcd/auth/tokens/00000000000000f1   user=alice
 //! ```
 //!
+//! Names are escaped, so they contain no separator.
+//!
 //! Users who may read these keys see no hashes of passwords or tokens: those are kept separately
 //! (`access`).
 
@@ -42,7 +44,7 @@ pub struct TokenValue(pub TokenOf);
 
 impl fmt::Display for UserValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let roles = self.roles.iter().map(RoleName::as_str).collect::<Vec<_>>().join(",");
+        let roles = self.roles.iter().map(RoleName::escaped).collect::<Vec<_>>().join(",");
         write!(f, "password={} roles={roles}", if self.has_password { "yes" } else { "no" })
     }
 }
@@ -58,7 +60,7 @@ impl FromStr for UserValue {
             "no" => false,
             _ => return Err(NoAccount),
         };
-        let roles = roles.split(',').filter(|role| !role.is_empty()).map(str::parse);
+        let roles = roles.split(',').filter(|role| !role.is_empty()).map(RoleName::from_escaped);
         let roles = roles.collect::<Result<_, _>>().map_err(|_| NoAccount)?;
         Ok(Self { has_password, roles })
     }
@@ -97,7 +99,7 @@ impl FromStr for RoleValue {
 impl fmt::Display for TokenValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            TokenOf::User(user) => write!(f, "user={user}"),
+            TokenOf::User(user) => write!(f, "user={}", user.escaped()),
             TokenOf::Newcomer => f.write_str("newcomer"),
             of => unknown_variant(of),
         }
@@ -111,9 +113,8 @@ impl FromStr for TokenValue {
         if text == "newcomer" {
             return Ok(Self(TokenOf::Newcomer));
         }
-        let user: UserName =
-            text.strip_prefix("user=").ok_or(NoAccount)?.parse().map_err(|_| NoAccount)?;
-        Ok(Self(TokenOf::User(user)))
+        let user = UserName::from_escaped(text.strip_prefix("user=").ok_or(NoAccount)?);
+        Ok(Self(TokenOf::User(user.map_err(|_| NoAccount)?)))
     }
 }
 
@@ -128,7 +129,10 @@ mod tests {
         let role = |name: &str| name.parse().expect("a name");
         for user in [
             UserValue::default(),
-            UserValue { has_password: true, roles: vec![role("dev"), role("ops")] },
+            UserValue {
+                has_password: true,
+                roles: vec![role("a,root"), role("dev"), role("x roles=")],
+            },
         ] {
             assert_eq!(user.to_string().parse(), Ok(user));
         }

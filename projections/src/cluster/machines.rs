@@ -42,7 +42,7 @@ impl Machines {
         self.iter().find(|machine| machine.node == node)
     }
 
-    /// Returns what an operator has set for a member, if anything.
+    /// Returns the settings of a member, if it has any.
     pub fn settings(&self, node: NodeId) -> Option<&MemberSettings> {
         self.settings.get(&node)
     }

@@ -7,7 +7,7 @@
 //! │  ├─ enabled          whether authentication is enabled
 //! │  ├─ roles/dev        the role `dev`
 //! │  ├─ tokens/f1        the token with the id `f1`
-//! │  └─ users/alice      the user `alice`
+//! │  └─ users/alice      the user `alice`; names are escaped: `system%3Amaster`
 //! ├─ cluster             the identity of the cluster and the log format
 //! ├─ compacted           the first revision that clients of etcd v3 can read
 //! ├─ erasures/c0         the last erasure of a range, named after a hash of that
@@ -18,7 +18,7 @@
 //! ├─ machines
 //! │  ├─ node1            the machine `node1`
 //! │  └─ node2
-//! ├─ members/a4          what an operator has set for the member `a4`
+//! ├─ members/a4          the role and the URLs of the member `a4`
 //! ├─ metrics             exists if the cluster was created with metrics that need no user
 //! ├─ quotas/%2Fapp       the quota of the subtree `/app`
 //! ├─ retention/c0        how long the replaced values of a range are kept
@@ -94,12 +94,12 @@ impl Account {
     ///
     /// # Panics
     ///
-    /// Never: names are short and a single part of a key.
+    /// Never: escaped names are short and a single part of a key.
     pub fn key(&self) -> KeyPath {
         let path = match self {
             Self::Enabled => format!("{AUTH_KEY}/enabled"),
-            Self::User(name) => format!("{AUTH_KEY}/users/{name}"),
-            Self::Role(name) => format!("{AUTH_KEY}/roles/{name}"),
+            Self::User(name) => format!("{AUTH_KEY}/users/{}", name.escaped()),
+            Self::Role(name) => format!("{AUTH_KEY}/roles/{}", name.escaped()),
             Self::Token(id) => format!("{AUTH_KEY}/tokens/{id}"),
         };
         KeyPath::clean(&path).expect("names are short, and one part of a key")
@@ -107,12 +107,12 @@ impl Account {
 }
 
 /// Returns the object that a key belongs to; `None` if it is another key.
-pub(crate) fn account_of(key: &KeyPath) -> Option<Account> {
+pub fn account_of(key: &KeyPath) -> Option<Account> {
     let rest = key.as_text()?.strip_prefix(AUTH_KEY)?.strip_prefix('/')?;
     let account = match rest.split_once('/') {
         None => return (rest == "enabled").then_some(Account::Enabled),
-        Some(("users", name)) => Account::User(name.parse().ok()?),
-        Some(("roles", name)) => Account::Role(name.parse().ok()?),
+        Some(("users", name)) => Account::User(UserName::from_escaped(name).ok()?),
+        Some(("roles", name)) => Account::Role(RoleName::from_escaped(name).ok()?),
         Some(("tokens", id)) => Account::Token(id.parse().ok()?),
         Some(_) => return None,
     };
@@ -122,6 +122,9 @@ pub(crate) fn account_of(key: &KeyPath) -> Option<Account> {
 // The directories leave space for names.
 const _: () = assert!(CLUSTER_KEY.len() <= KeyPath::MAX_BYTES);
 const _: () = assert!(MACHINES_KEY.len() < KeyPath::MAX_BYTES);
+// A character has up to four bytes, and the escape of each has three.
+const _: () =
+    assert!(AUTH_KEY.len() + "/users/".len() + 12 * UserName::MAX_CHARS <= KeyPath::MAX_BYTES);
 
 /// Returns whether a key is reserved for the system.
 pub fn is_reserved(key: &KeyPath) -> bool {

@@ -12,8 +12,8 @@
 //! | `POST /v1/auth/tokens` | `user=`, or `newcomer=true`; `ttl=` | adds a token, and returns it once |
 //! | `POST /v1/auth/authority` | | rotates the certificate authority |
 //!
-//! `DELETE` removes users, roles, grants and tokens. Accounts are stored in keys below
-//! `/_etcd/auth`, and a change is answered like any other change of a key.
+//! `DELETE` removes users, roles, grants and tokens. Names in a path are percent-encoded. Accounts are
+//! stored in keys below `/_etcd/auth`, and a change is answered like any other change of a key.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub(super) async fn route(
 fn name<N: FromStr>(text: &str) -> Result<N, Problem> {
     text.parse().map_err(|_| {
         Problem::invalid(format!(
-            "Name Must Have 1 To {} Letters, Digits Or -_.@+ And Start With A Letter Or Digit",
+            "Name Must Have 1 To {} Characters Of UTF-8 And No Control Character",
             UserName::MAX_CHARS
         ))
     })

@@ -20,7 +20,7 @@ pub(super) const ROOT_IS_NEEDED: Failure =
     Failure(InvalidArgument, "etcdserver: invalid auth management");
 pub(super) const INVALID_NAME: Failure = Failure(
     InvalidArgument,
-    "etcdserver: a name must have 1 to 64 letters, digits or -_.@+, and start with a letter or digit",
+    "etcdserver: a name must have 1 to 256 characters, and no control character",
 );
 const NO_ROOT: Failure = Failure(FailedPrecondition, "etcdserver: root user does not exist");
 const NO_ROOT_ROLE: Failure =

@@ -71,7 +71,7 @@ impl From<node::Member> for Member {
             id: member.node.0,
             name: member.name.as_deref().unwrap_or_default().to_owned(),
             peer_urls: member.peer_urls.iter().map(ToString::to_string).collect(),
-            client_urls: member.client_url.iter().map(ToString::to_string).collect(),
+            client_urls: member.client_urls.iter().map(ToString::to_string).collect(),
             is_learner: member.is_learner,
         }
     }
@@ -133,7 +133,7 @@ pub(super) async fn member_add(
     let role = if is_learner { MemberRole::Learner } else { MemberRole::Voter };
     let add = MemberChange::Add { peer_urls: peer_urls.clone(), role };
     let MemberListResponse { header, members } = change(client, node, add, timeout).await?;
-    let added = node::Member { node, name: None, peer_urls, client_url: None, is_learner };
+    let added = node::Member { node, name: None, peer_urls, client_urls: Vec::new(), is_learner };
     Ok(MemberAddResponse { header, member: Some(added.into()), members }.into())
 }
 

@@ -35,12 +35,12 @@ pub(super) struct NetworkArgs {
     #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
     listen_metrics_urls: Option<List<ClientUrl>>,
 
-    /// Announce the first of these URLs to clients
+    /// Announce these URLs to clients
     #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_connect))]
     #[arg(conflicts_with = "advertise_client")]
     advertise_client_urls: Option<List<ClientUrl>>,
 
-    /// Announce the first of these URLs to other machines
+    /// Announce these URLs; other machines use the first
     #[arg(long, value_name = "URL,...", value_parser = list(Url::to_connect))]
     #[arg(conflicts_with = "advertise_peer")]
     initial_advertise_peer_urls: Option<List<Url>>,
@@ -133,11 +133,12 @@ impl NetworkArgs {
             listen.monitoring.push(listener(url, false, has_tls)?);
         }
         listen.check_tls(has_tls).map_err(Contradiction)?;
-        let advertised =
-            items(self.advertise_client_urls.as_ref()).iter().find_map(|it| match it {
-                ClientUrl::Port(url) => Some(url.to_string()),
-                ClientUrl::Socket(..) => None,
-            });
+        let all = items(self.advertise_client_urls.as_ref()).iter().map(|it| match it {
+            ClientUrl::Port(url) => url.to_string(),
+            ClientUrl::Socket(path, has_tls) => ListenAddress::Socket(path.clone()).url(*has_tls),
+        });
+        options.of_etcd.client_urls = all.clone().collect();
+        let advertised = all.clone().find(|url| url.starts_with("http"));
         let first = listen.first_port().map_or(Ipv4Addr::LOCALHOST.into(), |(at, _)| at.ip());
         if self.listen_client_urls.is_some() && advertised.is_none() && first.is_unspecified() {
             let text =
@@ -165,6 +166,10 @@ impl NetworkArgs {
         if !listened.is_empty() {
             options.listen.peers = listened.iter().map(resolve).collect::<Result<_, _>>()?;
         }
+        let named =
+            listed.iter().filter(|(name, _)| advertised.is_empty() && *name == options.name);
+        let all = advertised.iter().chain(named.map(|(_, url)| url));
+        options.of_etcd.peer_urls = all.map(Url::to_string).collect();
         let members = members(listed);
         let own = advertised.first().or_else(|| members.get(&*options.name).copied());
         options.advertise_peer = options.advertise_peer.take().or(own.map(Url::address));

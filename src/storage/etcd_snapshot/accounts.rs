@@ -8,7 +8,6 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::io::{self, Read, Seek};
 use std::str::FromStr;
 
@@ -21,6 +20,7 @@ use prost::Message as _;
 
 use super::page_writer::PageWriter;
 use super::reader::{SnapshotReader, decode};
+use crate::storage::etcd_names::{AccountKind, check_name};
 
 const SETTINGS: &str = "auth";
 const USERS: &str = "authUsers";
@@ -93,7 +93,7 @@ impl SnapshotAccounts {
     pub(super) fn commands(&self) -> io::Result<Vec<Command>> {
         let mut commands = Vec::new();
         for role in &self.roles {
-            let name: RoleName = name_of("role", &role.name)?;
+            let name: RoleName = name_of(AccountKind::Role, &role.name)?;
             if role.name == UserName::ROOT {
                 // It has all permissions, whatever was granted.
                 commands.push(Command::Role { name, change: RoleChange::Declare });
@@ -103,10 +103,7 @@ impl SnapshotAccounts {
             commands.extend(changes.map(|change| Command::Role { name: name.clone(), change }));
         }
         for user in &self.users {
-            if user.name == UserName::GUEST {
-                return Err(impossible("user", &user.name, "it stands for all clients here"));
-            }
-            let name: UserName = name_of("user", &user.name)?;
+            let name: UserName = name_of(AccountKind::User, &user.name)?;
             let password = match &*user.password {
                 // Authentication needs a hash of `root`, if only one that no password matches.
                 "" if user.name == UserName::ROOT => Some(SecretHash::locked()),
@@ -115,7 +112,7 @@ impl SnapshotAccounts {
             };
             let mut changes = vec![UserChange::Add { password }];
             for role in &user.roles {
-                changes.push(UserChange::Grant(name_of("role", role)?));
+                changes.push(UserChange::Grant(name_of(AccountKind::Role, role)?));
             }
             commands.extend(
                 changes.into_iter().map(|change| Command::User { name: name.clone(), change }),
@@ -236,12 +233,7 @@ impl PermissionRecord {
     }
 }
 
-fn name_of<N: FromStr<Err = InvalidName>>(kind: &str, name: &str) -> io::Result<N> {
-    name.parse().map_err(|why| impossible(kind, name, why))
-}
-
-fn impossible(kind: &str, name: &str, why: impl Display) -> io::Error {
-    io::Error::other(format!(
-        "{kind} {name:?} needs another name before the snapshot is taken: {why}"
-    ))
+fn name_of<N: FromStr<Err = InvalidName>>(kind: AccountKind, name: &str) -> io::Result<N> {
+    check_name(kind, name).map_err(io::Error::other)?;
+    name.parse().map_err(io::Error::other)
 }

@@ -208,6 +208,10 @@ impl fmt::Display for MemberText<'_> {
             MemberChange::Update { .. } => write!(f, "update member {node} to {urls}"),
             MemberChange::Promote => write!(f, "promote member {node}"),
             MemberChange::Cancel => write!(f, "remove member {node} before its start"),
+            MemberChange::Advertise { client_urls, .. } => {
+                let clients = Printable(client_urls.join(", "));
+                write!(f, "advertise member {node} to peers at [{urls}], to clients at [{clients}]")
+            }
             change => unknown_variant(change),
         }
     }
