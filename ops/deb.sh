@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-cargo build --release --locked --features s3
+cargo build --release --locked --features s3,aws-lc-rs
 release="${CARGO_TARGET_DIR:-target}/release"
 rm -rf "$release/pages"
 "$release/etcd" pages man "$release/pages/man"

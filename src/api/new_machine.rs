@@ -20,16 +20,13 @@ use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, Handler, Incoming, PeerRefusal, Request, Response,
     Stream,
 };
-use crate::tls::RefusalCause;
+use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, peer_tls_flags};
 use crate::util::accept::accept_any;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
 
 /// The maximum number of connections. Each carries one short request.
 const SLOTS: usize = 128;
-
-/// The refusal of a machine that requires TLS.
-const NEEDS_TLS: &str = "it requires TLS: set --server-cert, --server-key and --server-ca-file";
 
 /// A new machine, as others see it. Clones share the state.
 #[derive(Clone, Debug)]
@@ -85,7 +82,7 @@ impl NewMachine {
         prepare(&stream)?;
         let first = first_byte(&stream).await;
         let lacks_tls = !port.accepts_plain() && first != Some(HANDSHAKE);
-        let endpoints = port.addresses_of(&stream);
+        let endpoints = HandshakeAddresses::of(&stream, PortKind::Peers);
         if lacks_tls && first.is_some() {
             endpoints.log_refusal(RefusalCause::PlainOnTlsPort);
         }
@@ -116,7 +113,7 @@ impl Handler for NewMachine {
     async fn respond(&self, request: Request, _: Incoming<'_>) -> Result<Response, PeerRefusal> {
         match request {
             Request::Founding if self.lacks_tls => {
-                Err(PeerRefusal::Impossible(NEEDS_TLS.to_owned()))
+                Err(PeerRefusal::Impossible(format!("it requires TLS: set {}", peer_tls_flags())))
             }
             Request::Founding if self.is_waiting.load(Ordering::SeqCst) => {
                 Ok(Response::New { list: self.list.to_vec() })

@@ -31,7 +31,9 @@ use crate::peers::{
     self, ConnectionSlot, ConnectionSlots, FrameError, Handler, Incoming, PeerRefusal, Request,
     Response, SAME_PROTOCOL, Secret, Stream,
 };
-use crate::tls::{HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session};
+use crate::tls::{
+    HandshakeAddresses, PortKind, RefusalCause, ReloadableTls, Session, peer_tls_flags,
+};
 use crate::util::accept::accept_any;
 use crate::util::rate_limit::RateLimit;
 use crate::util::task;
@@ -49,12 +51,6 @@ pub enum PeerPort {
 }
 
 impl PeerPort {
-    /// Returns the ends of a connection to this port, for the log line of a refusal.
-    pub(super) fn addresses_of(&self, stream: &TcpStream) -> HandshakeAddresses {
-        let is_of_etcd = self.tls().is_some_and(ReloadableTls::is_of_etcd);
-        HandshakeAddresses::of(stream, PortKind::Peers).of_etcd(is_of_etcd)
-    }
-
     /// Returns the TLS configuration.
     pub(super) fn tls(&self) -> Option<&ReloadableTls> {
         match self {
@@ -127,7 +123,7 @@ async fn serve_connection(
         () = shutdown.begun() => return Ok(()),
         () = slot.evicted() => return Ok(()),
     };
-    let endpoints = port.addresses_of(&stream);
+    let endpoints = HandshakeAddresses::of(&stream, PortKind::Peers);
     match (first, port.tls()) {
         (None, _) => Ok(()),
         (Some(HANDSHAKE), Some(tls)) => serve_with_tls(tls, &slot, stream, node, shutdown).await,
@@ -323,7 +319,7 @@ impl Handler for UncertifiedMachine {
                 "it requires TLS: join with --join-token; etcd join-token creates one there"
             }
             (false, _) => {
-                "it requires TLS: set --server-cert, --server-key and --server-ca-file, without --peer-plain-too"
+                &format!("it requires TLS: set {}, without --peer-plain-too", peer_tls_flags())
             }
         };
         if let Some(endpoints) = self.plain {

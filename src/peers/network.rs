@@ -10,7 +10,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 
-use crate::tls::{ClientTls, ReloadableTls};
+use crate::tls::{ClientTls, ReloadableTls, peer_tls_flags};
 
 /// A byte stream between two machines.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -70,13 +70,13 @@ const TLS_SCHEME: &str = "https://";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum WrongProtocol {
     /// Only the other machine uses TLS.
-    #[error("it requires TLS: set --server-cert, --server-key and --server-ca-file here, too")]
+    #[error("it requires TLS: set {} here, too", peer_tls_flags())]
     SpeaksTls,
     /// The address is that of a client port.
     #[error("it is a client port, not the peer port of a machine")]
     ClientPort,
     /// Only this machine uses TLS.
-    #[error("it does not use TLS: set --server-cert, --server-key and --server-ca-file there, too")]
+    #[error("it does not use TLS: set {} there, too", peer_tls_flags())]
     SpeaksPlainly,
 }
 

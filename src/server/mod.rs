@@ -233,6 +233,7 @@ impl LocalParts {
             ports.announce()?;
             startup.reach(Stage::Joining);
         }
+        security::choose_flag_names(options);
         let given = client_tls(options)?;
         let early = EarlyPorts::open(&ports, options, startup, &metrics)?;
         if !options.tls.auto {

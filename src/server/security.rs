@@ -11,7 +11,7 @@ use crate::metrics::Metrics;
 use crate::node::{Node, PeerAutoTls};
 use crate::peers::Sockets;
 use crate::storage::data_dir::DataDir;
-use crate::tls::{PeerCheck, Purpose, ReloadableTls};
+use crate::tls::{FlagNames, PeerCheck, PortKind, Purpose, ReloadableTls, TlsFiles};
 use crate::util::blocking::blocking;
 use crate::util::task;
 
@@ -135,6 +135,17 @@ pub(super) fn client_tls(options: &Options) -> Result<Option<ReloadableTls>, Ser
     let files = options.tls.clients.clone();
     let purpose = Purpose::Clients(options.tls.protocols.clone());
     Ok(files.map(|files| ReloadableTls::open(files, purpose)).transpose()?)
+}
+
+/// Lets advice about a port name the flags with which its TLS is set up, or else those of the addresses.
+pub(super) fn choose_flag_names(options: &Options) {
+    let (tls, has_urls_of_etcd) = (&options.tls, options.logs_ready_line);
+    let choose = |files: Option<&TlsFiles>, is_automatic: bool| {
+        let is_of_etcd = files.map_or(has_urls_of_etcd && !is_automatic, |it| it.are_of_etcd);
+        if is_of_etcd { FlagNames::Etcd } else { FlagNames::Own }
+    };
+    PortKind::Clients.set_flag_names(choose(tls.clients.as_ref(), tls.auto));
+    PortKind::Peers.set_flag_names(choose(tls.peers.as_ref(), tls.has_own_authority()));
 }
 
 /// Logs a check of other machines that is less strict than with this program's own flags.

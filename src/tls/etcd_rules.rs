@@ -3,35 +3,35 @@
 //! | certificate | is accepted |
 //! |---|---|
 //! | one that is itself in the file of CAs | within its dates, usages and hosts |
-//! | a client's of X.509 v1, which has no extensions | within its dates, if a CA in that file has signed it |
+//! | a client's of X.509 v1, which has no extensions | within its dates, if a CA in that file has signed it, or its intermediates |
 //!
 //! A revocation list in DER counts as in etcd: by serial numbers alone, with any signature. For the certificates
-//! above, so does one in PEM. webpki verifies all signatures, with the algorithms of rustls.
+//! above, so does one in PEM.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
-use rustls::pki_types::{
-    CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
-};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use webpki::RawPublicKeyEntity;
-use x509_parser::prelude::{ExtendedKeyUsage, FromDer as _, X509Certificate, X509Version};
+use x509_parser::prelude::{ExtendedKeyUsage, ParsedExtension, X509Certificate, X509Version};
 
 use super::provider;
 use super::revocation::{is_revoked, signature_methods};
+use super::signature::{check_issued_by, check_signature, is_issued_by, parse};
+use super::trusted::TrustedCertificates;
+
+/// The maximum number of intermediates of X.509 v1, as in webpki. It bounds the signatures that a handshake verifies.
+const MAX_INTERMEDIATES: usize = 6;
 
 /// What these rules need of the files of a port.
 #[derive(Debug, Default)]
 pub(super) struct EtcdRules {
     /// The file of CAs.
-    trusted: Vec<CertificateDer<'static>>,
-    /// The certificates in it that are no CAs.
-    leaves: Vec<CertificateDer<'static>>,
+    pub(super) trusted: Arc<TrustedCertificates>,
     /// The serial numbers in a revocation list in DER.
     pub(super) revoked: Vec<Vec<u8>>,
     /// Those in lists in PEM.
@@ -49,32 +49,19 @@ pub(super) struct WithEtcdRules<V> {
 type Usage = fn(&ExtendedKeyUsage<'_>) -> bool;
 
 impl EtcdRules {
-    pub(super) fn new(trusted: Vec<CertificateDer<'static>>) -> Self {
-        let leaves = trusted.iter().filter(|it| parse(it).is_ok_and(|it| !is_authority(&it)));
-        Self { leaves: leaves.cloned().collect(), trusted, ..Self::default() }
-    }
-
-    fn is_trusted(&self, certificate: &CertificateDer<'_>) -> bool {
-        self.trusted.iter().any(|trusted| trusted == certificate)
-    }
-
-    /// Refuses what etcd refuses, and webpki may accept: that takes each certificate in the file for a CA.
+    /// Refuses a chain with a certificate that the list in DER has.
     fn check_chain(
         &self,
         own: &CertificateDer<'_>,
         between: &[CertificateDer<'_>],
     ) -> Result<(), Error> {
-        if self.revoked.is_empty() && self.leaves.is_empty() {
+        if self.revoked.is_empty() {
             return Ok(());
         }
-        for shown in [own].into_iter().chain(between) {
-            let shown = parse(shown)?;
-            check_unlisted(&shown, &self.revoked)?;
-            if !self.is_trusted(own) && issuers(&shown, &self.leaves).next().is_some() {
-                return Err(CertificateError::UnknownIssuer.into());
-            }
-        }
-        Ok(())
+        [own]
+            .into_iter()
+            .chain(between)
+            .try_for_each(|it| check_unlisted(&parse(it)?, &self.revoked))
     }
 
     /// Checks all of a certificate but its issuer and its hosts.
@@ -98,20 +85,34 @@ impl EtcdRules {
         Err(fault.into())
     }
 
-    /// Checks that a valid CA in the file has signed the certificate of a client.
-    fn check_issuer(&self, own: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
-        let is_valid = |issuer| {
-            may_issue_any(&issuer) && self.check(&issuer, |it| it.client_auth, now).is_ok()
-        };
-        let is_issued = issuers(own, &self.trusted).any(is_valid);
-        if is_issued { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
-    }
-}
-
-fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, Error> {
-    match X509Certificate::from_der(certificate) {
-        Ok(([], parsed)) => Ok(parsed),
-        _ => Err(CertificateError::BadEncoding.into()),
+    /// Checks that valid CAs lead from the certificate of a client to one in the file. The intermediates may be in
+    /// any order; of several that fit, the first counts.
+    fn check_path<'c>(
+        &self,
+        mut signed: X509Certificate<'c>,
+        between: &'c [CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let between = between.iter().take(MAX_INTERMEDIATES).flat_map(|it| parse(it));
+        let mut unused: Vec<_> = between.filter(is_intermediate).collect();
+        let (mut below, mut fault) = (0, CertificateError::UnknownIssuer);
+        loop {
+            let is_valid = |issuer: &X509Certificate<'_>| {
+                may_issue(issuer, below) && self.check(issuer, |it| it.client_auth, now).is_ok()
+            };
+            for authority in self.trusted.authorities().filter(is_valid) {
+                match check_issued_by(&signed, &authority) {
+                    Ok(()) => return Ok(()),
+                    Err(CertificateError::UnknownIssuer) => {}
+                    Err(other) => fault = other,
+                }
+            }
+            let Some(next) = unused.iter().position(|it| is_valid(it) && is_issued_by(&signed, it))
+            else {
+                return Err(fault.into());
+            };
+            (signed, below) = (unused.remove(next), below + 1);
+        }
     }
 }
 
@@ -126,40 +127,22 @@ fn check_unlisted(certificate: &X509Certificate<'_>, revoked: &[Vec<u8>]) -> Res
     if is_listed { Err(CertificateError::Revoked.into()) } else { Ok(()) }
 }
 
-/// Returns those of some certificates that have signed another one.
-fn issuers<'c>(
-    own: &X509Certificate<'_>,
-    candidates: &'c [CertificateDer<'_>],
-) -> impl Iterator<Item = X509Certificate<'c>> {
-    let (signed, signature) = (own.tbs_certificate.as_ref(), &own.signature_value.data);
-    let algorithms = provider().signature_verification_algorithms.all;
-    candidates.iter().filter_map(|it| parse(it).ok()).filter(move |issuer| {
-        issuer.subject().as_raw() == own.issuer().as_raw()
-            && has_signed(issuer, algorithms, signed, signature)
-    })
+/// Returns whether a certificate says that it is a CA, and has no critical extension that these rules would overlook.
+fn is_intermediate(shown: &X509Certificate<'_>) -> bool {
+    use ParsedExtension::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
+    let mut critical = shown.extensions().iter().filter(|it| it.critical);
+    shown.is_ca()
+        && critical.all(|it| {
+            matches!(it.parsed_extension(), BasicConstraints(_) | KeyUsage(_) | ExtendedKeyUsage(_))
+        })
 }
 
-/// Version 1 cannot say so, and counts as one.
-fn is_authority(trusted: &X509Certificate<'_>) -> bool {
-    trusted.is_ca() || trusted.version() == X509Version::V1
-}
-
-/// Returns whether a trusted certificate is a CA, and not restricted to some names.
-fn may_issue_any(issuer: &X509Certificate<'_>) -> bool {
-    is_authority(issuer)
+/// Returns whether a CA may have so many intermediates below it, and is not restricted to some names.
+fn may_issue(issuer: &X509Certificate<'_>, below: u32) -> bool {
+    let max_below = issuer.basic_constraints().map(|it| it?.value.path_len_constraint);
+    max_below.is_ok_and(|max| max.is_none_or(|max| below <= max))
         && issuer.key_usage().is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign()))
         && matches!(issuer.name_constraints(), Ok(None))
-}
-
-fn has_signed(
-    signer: &X509Certificate<'_>,
-    algorithms: &[&dyn SignatureVerificationAlgorithm],
-    message: &[u8],
-    signature: &[u8],
-) -> bool {
-    let key = SubjectPublicKeyInfoDer::from(signer.public_key().raw);
-    let Ok(key) = RawPublicKeyEntity::try_from(&key) else { return false };
-    algorithms.iter().any(|it| key.verify_signature(*it, message, signature).is_ok())
 }
 
 impl<V: ClientCertVerifier> ClientCertVerifier for WithEtcdRules<V> {
@@ -178,8 +161,8 @@ impl<V: ClientCertVerifier> ClientCertVerifier for WithEtcdRules<V> {
             if is_revoked(&refusal) {
                 return Err(refusal);
             }
-            if !self.rules.is_trusted(own) {
-                self.rules.check_issuer(&parse_v1(own).ok_or(refusal)?, now)?;
+            if !self.rules.trusted.contains(own) {
+                self.rules.check_path(parse_v1(own).ok_or(refusal)?, between, now)?;
             }
             self.rules.check(&parse(own)?, |it| it.client_auth, now)?;
             Ok(ClientCertVerified::assertion())
@@ -197,10 +180,8 @@ impl<V: ClientCertVerifier> ClientCertVerifier for WithEtcdRules<V> {
         };
         let mut schemes = provider().signature_verification_algorithms.mapping.iter();
         let algorithms = schemes.find(|(scheme, _)| *scheme == signed.scheme);
-        if algorithms.is_some_and(|(_, it)| has_signed(&own, it, message, signed.signature())) {
-            return Ok(HandshakeSignatureValid::assertion());
-        }
-        Err(CertificateError::BadSignature.into())
+        check_signature(&own, algorithms.map_or(&[], |it| it.1), message, signed.signature())?;
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
@@ -237,7 +218,7 @@ impl<V: ServerCertVerifier> ServerCertVerifier for WithEtcdRules<V> {
     ) -> Result<ServerCertVerified, Error> {
         self.rules.check_chain(own, between)?;
         let verified = self.strict.verify_server_cert(own, between, host, ocsp, now);
-        if verified.as_ref().err().is_none_or(is_revoked) || !self.rules.is_trusted(own) {
+        if verified.as_ref().err().is_none_or(is_revoked) || !self.rules.trusted.contains(own) {
             return verified;
         }
         self.rules.check(&parse(own)?, |it| it.server_auth, now)?;

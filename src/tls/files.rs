@@ -13,6 +13,7 @@ use rustls::sign::CertifiedKey;
 
 use super::etcd_rules::EtcdRules;
 use super::identity::{self, CertificateIdentity, Issuer, written};
+use super::trusted::TrustedCertificates;
 use super::{ALGORITHMS, provider};
 use crate::util::text_file::without_mark;
 
@@ -109,6 +110,7 @@ pub(super) struct Material {
 #[derive(Debug)]
 pub(super) struct TrustedAuthorities {
     pub(super) roots: Arc<RootCertStore>,
+    pub(super) certificates: Arc<TrustedCertificates>,
     pub(super) revoked: Vec<CertificateRevocationListDer<'static>>,
     pub(super) of_etcd: Option<Arc<EtcdRules>>,
 }
@@ -145,7 +147,9 @@ impl TlsFiles {
         let identity = at(&self.cert, identity.ok_or(TlsFault::Certificate))?;
         let own = at(&self.key, self.own(chain, contents))?;
         let authorities = match (&self.ca, &contents.ca) {
-            (Some(path), Some(ca)) => Some(self.authorities(path, ca, contents.crl.as_deref())?),
+            (Some(path), Some(ca)) => {
+                Some(self.authorities(path, ca, contents.crl.as_deref(), &own.cert)?)
+            }
             _ => None,
         };
         let is_shared = match (&self.ca_of_others, &contents.ca, &contents.ca_of_others) {
@@ -163,9 +167,12 @@ impl TlsFiles {
         path: &Path,
         ca: &[u8],
         lists: Option<&[u8]>,
+        own: &[CertificateDer<'_>],
     ) -> Result<TrustedAuthorities, TlsFileError> {
         let (roots, mut in_pem) = (at(path, roots(ca))?, Vec::new());
-        let mut rules = EtcdRules::new(at(path, certificates(ca))?);
+        let certificates =
+            Arc::new(TrustedCertificates::new(at(path, certificates(ca))?, own, path));
+        let mut rules = EtcdRules { trusted: Arc::clone(&certificates), ..EtcdRules::default() };
         let lists = self.crl.as_ref().zip(lists);
         if let Some((crl, der)) =
             lists.filter(|it| self.are_of_etcd && Issuer::of_list(it.1).is_some())
@@ -180,6 +187,7 @@ impl TlsFiles {
         }
         Ok(TrustedAuthorities {
             roots,
+            certificates,
             revoked: in_pem,
             of_etcd: self.are_of_etcd.then(|| Arc::new(rules)),
         })

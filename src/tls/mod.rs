@@ -18,7 +18,9 @@
 mod client;
 mod cluster_secret;
 mod etcd_rules;
+mod expiry;
 mod files;
+mod flag_names;
 mod folder;
 mod identity;
 pub mod issuing;
@@ -29,17 +31,20 @@ mod reloading;
 mod revocation;
 mod self_issued;
 mod session;
+mod signature;
 #[cfg(test)]
 pub(crate) mod testing;
+mod trusted;
 
 pub use client::ClientTls;
 pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
 pub use files::{TlsFault, TlsFileError, TlsFiles};
+pub(crate) use flag_names::{FlagNames, PortKind, peer_tls_flags};
 pub use folder::{CertError, CertFolder};
 pub use identity::{CommonName, written};
 pub use peer_check::{AllowedNames, PeerCheck};
 pub use protocols::{CipherSuites, ClientProtocols, NoCipherSuite, TlsVersion};
-pub(crate) use refusal::{HandshakeAddresses, PortKind, RefusalCause};
+pub(crate) use refusal::{HandshakeAddresses, RefusalCause};
 pub use reloading::{Purpose, ReloadableTls};
 pub use self_issued::{
     Authorities, Fingerprint, SelfIssuedCertificates, authorities_of, client_folder, fingerprint,

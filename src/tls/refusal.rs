@@ -17,6 +17,7 @@ use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use tokio::net::TcpStream;
 
 use super::ALGORITHMS;
+use super::flag_names::{FlagNames, PortKind};
 use crate::util::lock::lock;
 use crate::util::network::network;
 
@@ -29,14 +30,12 @@ const MAX_LINES: usize = 30;
 /// The rate limit of the process, since all ports write to one log.
 static LIMIT: Mutex<LineLimit> = Mutex::new(LineLimit::new());
 
-/// The kind of a port, which decides the flags in a remedy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PortKind {
-    /// A port for clients, the web page or monitoring.
-    Clients,
-    /// The port for other machines.
-    Peers,
-}
+/// The remedy for a client that sends no certificate because the algorithm of its key is not offered.
+const UNOFFERED_KEY: &str = if cfg!(feature = "aws-lc-rs") {
+    ""
+} else {
+    "; a key of P-521 needs a build with --features aws-lc-rs"
+};
 
 /// Why a handshake is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,20 +67,13 @@ pub(crate) struct HandshakeAddresses {
     /// The client's address and the local port; `None` if the client had already disconnected.
     ends: Option<(SocketAddr, u16)>,
     kind: PortKind,
-    /// Whether the port is set up with the flags of etcd.
-    is_of_etcd: bool,
 }
 
 impl HandshakeAddresses {
     /// Returns the ends of a connection to a port of this kind.
     pub(crate) fn of(stream: &TcpStream, kind: PortKind) -> Self {
         let port = stream.local_addr().ok().map(|local| local.port());
-        Self { ends: stream.peer_addr().ok().zip(port), kind, is_of_etcd: false }
-    }
-
-    /// Lets remedies name the flags of etcd.
-    pub(crate) fn of_etcd(self, is_of_etcd: bool) -> Self {
-        Self { is_of_etcd, ..self }
+        Self { ends: stream.peer_addr().ok().zip(port), kind }
     }
 
     /// Logs a refusal.
@@ -107,10 +99,13 @@ impl HandshakeAddresses {
             Some(0) => String::new(),
             Some(count) => format!(" (and {count} more since the last such line)"),
         };
-        let remedy = cause.remedy_of_etcd(self.kind).filter(|_| self.is_of_etcd);
-        let (cause, remedy) = (cause.description(), remedy.unwrap_or(cause.remedy(self.kind)));
+        let of_etcd = cause.remedy_of_etcd(self.kind);
+        let remedy = of_etcd.filter(|_| self.kind.flag_names() == FlagNames::Etcd);
+        let remedy = remedy.unwrap_or(cause.remedy(self.kind));
+        let may_have_key = (cause, self.kind) == (RefusalCause::NoCertificate, PortKind::Clients);
+        let (cause, more) = (cause.description(), if may_have_key { UNOFFERED_KEY } else { "" });
         tracing::warn!(
-            "refused TLS handshake from {client} on port {port}{omitted}: {cause}{detail}; {remedy}"
+            "refused TLS handshake from {client} on port {port}{omitted}: {cause}{detail}; {remedy}{more}"
         );
     }
 }
@@ -195,10 +190,6 @@ impl RefusalCause {
             Self::Expired | Self::Revoked | Self::WrongUsage | Self::InvalidCertificate
         );
         Some(match (self, kind) {
-            // A client sends none if its key has an algorithm that is not offered.
-            (Self::NoCertificate, Clients) if !cfg!(feature = "aws-lc-rs") => {
-                "give it a client certificate of a CA in --trusted-ca-file; a key of P-521 needs a build with --features aws-lc-rs"
-            }
             (_, Clients) if is_invalid || self == Self::NoCertificate => {
                 "give it a valid client certificate of a CA in --trusted-ca-file"
             }
@@ -215,7 +206,13 @@ impl RefusalCause {
             (Self::OwnInvalid, Clients) => "check the client's clock, or replace --cert-file",
             (Self::OwnInvalid, Peers) => "check the clocks, or replace --peer-cert-file",
             (Self::PlainOnTlsPort, Peers) => {
-                "start the other machine with --peer-cert-file and https://"
+                "start the other machine with https://, and --peer-cert-file or --peer-auto-tls as here"
+            }
+            (Self::TlsOnPlainPort, Clients) => {
+                "use http://; https:// in --listen-client-urls, with --cert-file and --key-file, enables TLS for clients"
+            }
+            (Self::TlsOnPlainPort, Peers) => {
+                "start all machines with https:// in --listen-peer-urls and with --peer-cert-file, or none"
             }
             (Self::NoCommonVersion, Clients) => {
                 "the client must support TLS 1.2, or the version in --tls-min-version"

@@ -19,14 +19,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector, server};
 
+use super::expiry::{Expiry, Reminder};
 use super::files::{Contents, Material, TlsFault, TlsFileError, TlsFiles, TrustedAuthorities};
+use super::flag_names::PortKind;
 use super::identity::{CertificateIdentity, written};
 use super::peer_check::{AnyCertificate, PeerCheck};
 use super::protocols::ClientProtocols;
-use super::refusal::{HandshakeAddresses, PortKind, RefusalCause};
+use super::refusal::{HandshakeAddresses, RefusalCause};
 use super::revocation::{client_verifier, server_verifier};
 use super::session::{ServerConnection, Session};
 use super::{ALGORITHMS, host_of, provider};
@@ -42,12 +43,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of sessions that can be resumed, which halves the cost of a handshake.
 const SESSIONS: usize = 4096;
-
-/// The remaining validity from which an expiring certificate is logged.
-const EXPIRY_WARNING: Duration = Duration::from_hours(30 * 24);
-
-/// The interval of these log lines.
-const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// The use of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,6 +136,8 @@ pub(super) struct Current {
     pub(super) servers: Option<Arc<dyn ServerCertVerifier>>,
     /// When the port's certificate expires.
     until: SystemTime,
+    /// When the first of its CAs expires.
+    authority_until: Option<SystemTime>,
     /// Counts the changes of certificate authorities and revocation lists.
     pub(super) authorities_changed: u64,
     /// Whether the certificates of machines must name them.
@@ -158,11 +155,6 @@ impl ReloadableTls {
     pub fn open(files: TlsFiles, purpose: Purpose) -> Result<Self, TlsFileError> {
         let current = Arc::new(Current::make(&files, files.read()?, &purpose, None)?);
         Ok(Self(Arc::new(Inner { files, purpose, current: watch::Sender::new(current) })))
-    }
-
-    /// Returns whether the flags of etcd name the files.
-    pub(crate) fn is_of_etcd(&self) -> bool {
-        self.0.files.are_of_etcd
     }
 
     /// Returns why machines with the same settings would refuse the certificate of this peer port, if they reach
@@ -183,7 +175,7 @@ impl ReloadableTls {
             }
             Ok(_) => current.check.as_ref()?.objection(own, &identity)?.to_owned(),
         };
-        let (flag, ca) = if self.is_of_etcd() {
+        let (flag, ca) = if self.0.files.are_of_etcd {
             ("--peer-cert-file", "--peer-trusted-ca-file")
         } else {
             ("--server-cert", "--server-ca-file")
@@ -217,7 +209,7 @@ impl ReloadableTls {
             Purpose::Clients(_) => PortKind::Clients,
             Purpose::Peers { .. } => PortKind::Peers,
         };
-        let endpoints = HandshakeAddresses::of(&stream, kind).of_etcd(self.is_of_etcd());
+        let endpoints = HandshakeAddresses::of(&stream, kind);
         self.handshake(stream, serves_http2).await.inspect_err(|error| endpoints.log_failure(error))
     }
 
@@ -268,9 +260,11 @@ impl ReloadableTls {
     /// Checks the files periodically and on SIGHUP, and applies changes. Each error is logged once.
     pub async fn watch_files(self, metrics: Metrics) {
         let mut hangup = signal(SignalKind::hangup()).ok();
-        let (mut refused, mut warned) = (None, None);
+        let (mut refused, mut own, mut authority) =
+            (None, Reminder::default(), Reminder::default());
         loop {
-            self.warn_of_expiry(&mut warned);
+            self.warn_of_expiry(&mut own);
+            self.warn_of_authority_expiry(&mut authority);
             metrics.certificate(&self.0.purpose.to_string(), self.0.current.borrow().until);
             let hung_up = async {
                 match &mut hangup {
@@ -329,22 +323,30 @@ impl ReloadableTls {
         Ok(true)
     }
 
-    fn warn_of_expiry(&self, warned: &mut Option<(bool, Instant)>) {
+    fn warn_of_expiry(&self, reminder: &mut Reminder) {
         let until = self.0.current.borrow().until;
-        let left = until.duration_since(SystemTime::now());
-        let is_far = left.as_ref().is_ok_and(|left| *left > EXPIRY_WARNING);
-        let has_expired = left.is_err();
-        let was_warned = warned
-            .is_some_and(|(what, when)| what == has_expired && when.elapsed() <= WARNING_INTERVAL);
-        if is_far || was_warned {
-            return;
-        }
-        *warned = Some((has_expired, Instant::now()));
+        let Some(expiry) = reminder.due(until) else { return };
         let (purpose, path, until) = (&self.0.purpose, self.0.files.cert.display(), written(until));
-        if has_expired {
-            tracing::error!("TLS for {purpose}: certificate {path} expired at {until}");
-        } else {
-            tracing::warn!("TLS for {purpose}: certificate {path} expires at {until}");
+        match expiry {
+            Expiry::Soon => {
+                tracing::warn!("TLS for {purpose}: certificate {path} expires at {until}");
+            }
+            Expiry::Past => {
+                tracing::error!("TLS for {purpose}: certificate {path} expired at {until}");
+            }
+        }
+    }
+
+    fn warn_of_authority_expiry(&self, reminder: &mut Reminder) {
+        let until = self.0.current.borrow().authority_until;
+        let (Some(until), Some(path)) = (until, &self.0.files.ca) else { return };
+        let Some(expiry) = reminder.due(until) else { return };
+        let (purpose, path, until) = (&self.0.purpose, path.display(), written(until));
+        match expiry {
+            Expiry::Soon => tracing::warn!("TLS for {purpose}: a CA in {path} expires at {until}"),
+            Expiry::Past => tracing::warn!(
+                "TLS for {purpose}: a CA in {path} expired at {until}, and is still trusted; replace or remove it"
+            ),
         }
     }
 }
@@ -377,6 +379,7 @@ impl Current {
     fn of(material: Material, contents: Contents, purpose: &Purpose) -> Result<Self, TlsFault> {
         let Material { own, identity, authorities, is_shared } = material;
         let (until, chain) = (identity.until, own.cert.clone());
+        let authority_until = authorities.as_ref().and_then(|it| it.certificates.first_expiry());
         let own = Arc::new(SingleCertAndKey::from(own));
         let clients = purpose.client_verifier(authorities.as_ref())?;
         let (versions, provider) = purpose.versions_and_provider();
@@ -421,6 +424,7 @@ impl Current {
             clients,
             servers,
             until,
+            authority_until,
             authorities_changed,
             is_strict,
             check,

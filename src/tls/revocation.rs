@@ -26,10 +26,12 @@ use super::etcd_rules::WithEtcdRules;
 use super::files::{TlsFault, TrustedAuthorities};
 use super::identity::Issuer;
 use super::provider;
+use super::trusted::TrustedCertificates;
 
 /// Verifies certificates with revocation lists.
 #[derive(Debug)]
 struct Verifier<V: ?Sized> {
+    trusted: Arc<TrustedCertificates>,
     /// Verifies the chain without revocation lists.
     plain: Arc<V>,
     /// A verifier for each revocation list, with the issuer of the list.
@@ -43,7 +45,7 @@ pub(super) fn client_verifier(
     allow_joining: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsFault> {
     let roots = &authorities.roots;
-    let strict = Verifier::new(&authorities.revoked, |list| {
+    let strict = Verifier::new(authorities, |list| {
         let built = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
             .with_crls(list)
             .allow_unknown_revocation_status();
@@ -61,7 +63,7 @@ pub(super) fn server_verifier(
     authorities: &TrustedAuthorities,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsFault> {
     let roots = &authorities.roots;
-    let strict = Verifier::<WebPkiServerVerifier>::new(&authorities.revoked, |list| {
+    let strict = Verifier::<WebPkiServerVerifier>::new(authorities, |list| {
         let built = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
             .with_crls(list)
             .allow_unknown_revocation_status();
@@ -75,7 +77,7 @@ pub(super) fn server_verifier(
 
 impl<V: ?Sized> Verifier<V> {
     fn new(
-        lists: &[CertificateRevocationListDer<'static>],
+        authorities: &TrustedAuthorities,
         build: impl Fn(Option<CertificateRevocationListDer<'static>>) -> Result<Arc<V>, TlsFault>,
     ) -> Result<Self, TlsFault> {
         let with_list = |list: &CertificateRevocationListDer<'static>| {
@@ -83,8 +85,8 @@ impl<V: ?Sized> Verifier<V> {
             let issuer = Issuer::of_list(list).ok_or(TlsFault::RevocationList)?;
             Ok((issuer, verifier))
         };
-        let lists = lists.iter().map(with_list).collect::<Result<_, TlsFault>>()?;
-        Ok(Self { plain: build(None)?, lists })
+        let lists = authorities.revoked.iter().map(with_list).collect::<Result<_, TlsFault>>()?;
+        Ok(Self { trusted: Arc::clone(&authorities.certificates), plain: build(None)?, lists })
     }
 
     /// Verifies a certificate with its intermediates.
@@ -95,6 +97,7 @@ impl<V: ?Sized> Verifier<V> {
         verify: impl Fn(&V) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let verified = verify(&self.plain)?;
+        self.trusted.check_issuers(own, between)?;
         if self.lists.is_empty() {
             return Ok(verified);
         }
@@ -227,8 +230,12 @@ mod tests {
         let pem: String = all.iter().map(|one| &*one.authority.certificate).collect();
         let list = |pem: &&str| CertificateRevocationListDer::from_pem_slice(pem.as_bytes());
         let revoked = lists.iter().map(|pem| list(pem).unwrap()).collect();
-        let authorities =
-            TrustedAuthorities { roots: roots(pem.as_bytes()).unwrap(), revoked, of_etcd: None };
+        let authorities = TrustedAuthorities {
+            roots: roots(pem.as_bytes()).unwrap(),
+            certificates: Arc::default(),
+            revoked,
+            of_etcd: None,
+        };
         client_verifier(&authorities, false).unwrap()
     }
 
@@ -264,7 +271,12 @@ mod tests {
         let mut bytes = list.to_vec();
         *bytes.last_mut().unwrap() ^= 1;
         let roots = roots(signed.authority.certificate.as_bytes()).unwrap();
-        let authorities = TrustedAuthorities { roots, revoked: vec![bytes.into()], of_etcd: None };
+        let authorities = TrustedAuthorities {
+            roots,
+            certificates: Arc::default(),
+            revoked: vec![bytes.into()],
+            of_etcd: None,
+        };
         let verifier = client_verifier(&authorities, false).unwrap();
         assert!(verified(&*verifier, &signed.good).is_err());
     }

@@ -26,6 +26,7 @@ mod log_scripts;
 mod log_tool;
 mod log_trimmed;
 mod output;
+mod p521_certificates;
 mod points_in_time;
 mod process;
 mod refused_tls;

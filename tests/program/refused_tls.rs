@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rcgen::ExtendedKeyUsagePurpose;
 use tempfile::TempDir;
 
+use crate::program::etcd_settings::command;
 use crate::support::certs::{Ca, CertSpec, Signed};
 use crate::support::{Server, etcd};
 
@@ -136,6 +137,30 @@ fn ports_without_tls_log_handshakes() {
         expect(server, &url, "this port does not use TLS", remedy);
         assert!(curl(&url, &[]));
     }
+}
+
+#[test]
+fn advice_without_tls_names_the_flags_of_etcd_beside_its_urls() {
+    let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
+    let member = |name: &str, peers: &str, more: &str| {
+        let urls = format!("--listen-client-urls http://127.0.0.1:0 --listen-peer-urls {peers}");
+        command(&dir, &format!("--name {name} {urls} {more}"))
+    };
+    let server = &mut Server::start_command(&mut member("plain", "http://127.0.0.1:0", ""));
+    for (url, remedy) in
+        [(server.url.clone(), "--cert-file"), (server.peer_url.clone(), "--peer-cert-file")]
+    {
+        assert!(!curl(&url.replace("http:", "https:"), &[]));
+        expect(server, &url, "this port does not use TLS", remedy);
+    }
+
+    let (Signed { cert, key }, ca) = (ca.sign("member", &CertSpec::default()), ca.file());
+    let (cert, key, ca, first) = (text(&cert), text(&key), text(&ca), server.ports().1);
+    let more = format!(
+        "--peer-cert-file {cert} --peer-key-file {key} --peer-trusted-ca-file {ca} -C 127.0.0.1:{first}"
+    );
+    let mut with_tls = Server::launch(&mut member("tls", "https://127.0.0.1:0", &more));
+    with_tls.wait_for_log("it does not use TLS: set https://, --peer-cert-file");
 }
 
 #[test]

@@ -6,41 +6,56 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use etcd::peers::{CallError, Connect, Connecting, PeerRefusal, Peers, Request};
+use etcd_log::{ClusterId, NodeId};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
-    CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod,
-    KeyPair, RevokedCertParams, SigningKey as _, date_time_ymd,
+    CertificateRevocationListParams, CustomExtension, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints,
+    RevokedCertParams, SigningKey as _, date_time_ymd,
 };
+#[cfg(feature = "aws-lc-rs")]
+use rustls::crypto::aws_lc_rs::{default_provider, sign::any_supported_type};
+#[cfg(not(feature = "aws-lc-rs"))]
 use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
+};
 use tempfile::TempDir;
+use tokio_rustls::TlsConnector;
 use x509_parser::asn1_rs::{Any, BitString, FromDer as _, Sequence, ToDer as _};
 
 use crate::program::etcd_settings::{command, start_all};
 use crate::support::port::kept_port;
-use crate::support::{Server, WAIT_TIMEOUT};
+use crate::support::{Server, WAIT_TIMEOUT, eventually};
 
-const OF_ETCD: &str = "--cert-file port.crt --key-file port.key --trusted-ca-file trusted";
-const OWN: &str = "--client-cert port.crt --client-key port.key --client-ca-file trusted";
-const FOR_PEERS: &str =
+pub(super) const OF_ETCD: &str =
+    "--cert-file port.crt --key-file port.key --trusted-ca-file trusted";
+pub(super) const OWN: &str =
+    "--client-cert port.crt --client-key port.key --client-ca-file trusted";
+pub(super) const FOR_PEERS: &str =
     "--peer-cert-file port.crt --peer-key-file port.key --peer-trusted-ca-file trusted";
 
 /// The serial number in revocation lists.
 const REVOKED: u64 = 0x80;
 
 /// How a certificate differs from a valid one.
-type Change = fn(&mut CertificateParams);
+pub(super) type Change = fn(&mut CertificateParams);
 
-const VALID: Change = |_| {};
+pub(super) const VALID: Change = |_| {};
 const EXPIRED: Change = |it| it.not_after = date_time_ymd(2001, 1, 1);
 const EARLY: Change = |it| it.not_before = date_time_ymd(3001, 1, 1);
 const LISTED: Change = |it| it.serial_number = Some(REVOKED.into());
 const FOR_SERVERS: Change = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
 
+const NO_CA: Change = |it| it.is_ca = IsCa::ExplicitNoCa;
+const LAST_CA: Change = |it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+
 /// A certificate for 127.0.0.1, and its key.
-struct Party {
+pub(super) struct Party {
     params: CertificateParams,
     certificate: Certificate,
     key: KeyPair,
@@ -48,7 +63,7 @@ struct Party {
 
 impl Party {
     /// Returns a self-signed CA. All have the same name.
-    fn authority(change: Change) -> Self {
+    pub(super) fn authority(change: Change) -> Self {
         let (mut params, key) = (params("authority"), KeyPair::generate().unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
@@ -59,19 +74,29 @@ impl Party {
         Issuer::from_params(&self.params, &self.key)
     }
 
-    fn issue(&self, change: Change) -> Self {
+    pub(super) fn issue(&self, change: Change) -> Self {
         let (mut params, key) = (params("alice"), KeyPair::generate().unwrap());
         change(&mut params);
         Self { certificate: params.signed_by(&key, &self.issuer()).unwrap(), params, key }
     }
 
-    /// Issues a certificate of X.509 v1. It lacks the first field, the version, and the last one, the extensions.
+    fn intermediate(&self, change: Change) -> Self {
+        let (mut params, key) = (params("intermediate"), KeyPair::generate().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        change(&mut params);
+        Self { certificate: params.signed_by(&key, &self.issuer()).unwrap(), params, key }
+    }
+
     fn issue_v1(&self, change: Change) -> Shown {
-        let Shown { certificate, key } = self.issue(change).shown();
-        let outer = fields(&certificate);
+        self.sign_as_v1(&self.issue(change))
+    }
+
+    /// Signs a certificate again as X.509 v1. It lacks the first field, the version, and the last one, the extensions.
+    fn sign_as_v1(&self, issued: &Self) -> Shown {
+        let outer = fields(issued.certificate.der());
         let signed = sequence(&fields(outer[0])[1..7]);
         let signature = BitString::new(0, &self.key.sign(&signed).unwrap()).to_der_vec().unwrap();
-        Shown { certificate: sequence(&[&signed, outer[1], &signature]), key }
+        Shown { chain: vec![sequence(&[&signed, outer[1], &signature]).into()], ..issued.shown() }
     }
 
     fn revocation_list(&self) -> CertificateRevocationList {
@@ -94,11 +119,11 @@ impl Party {
     }
 
     fn shown(&self) -> Shown {
-        Shown { certificate: self.certificate.der().to_vec(), key: self.key.serialize_der() }
+        Shown { chain: vec![self.certificate.der().clone()], key: self.key.serialize_der() }
     }
 
     /// Returns a directory in which this is the certificate of a port.
-    fn files(&self, trusted: &[&Self]) -> TempDir {
+    pub(super) fn files(&self, trusted: &[&Self]) -> TempDir {
         let dir = TempDir::new().unwrap();
         let trusted = trusted.iter().map(|it| it.certificate.pem()).collect();
         for (name, text) in [
@@ -132,10 +157,10 @@ fn sequence(fields: &[&[u8]]) -> Vec<u8> {
     Sequence::new(fields.concat().into()).to_der_vec().unwrap()
 }
 
-/// The certificate of a client, and the key with which it signs, both in DER.
-struct Shown {
-    certificate: Vec<u8>,
-    key: Vec<u8>,
+/// The certificate of a client with its intermediates, and the key with which it signs, in DER.
+pub(super) struct Shown {
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    pub(super) key: Vec<u8>,
 }
 
 impl Shown {
@@ -143,19 +168,29 @@ impl Shown {
         Self { key: KeyPair::generate().unwrap().serialize_der(), ..self }
     }
 
+    fn through(mut self, intermediates: &[&Party]) -> Self {
+        self.chain.extend(intermediates.iter().map(|it| it.certificate.der().clone()));
+        self
+    }
+
+    fn config(&self, version: &'static SupportedProtocolVersion, ca: &Party) -> Arc<ClientConfig> {
+        let key = any_supported_type(&self.key.clone().try_into().unwrap()).unwrap();
+        let own = CertifiedKey::new(self.chain.clone(), key);
+        let mut roots = RootCertStore::empty();
+        roots.add(ca.certificate.der().clone()).unwrap();
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+        config.into()
+    }
+
     /// Returns whether a machine with a certificate of `ca` serves this client. Both versions of TLS must agree.
-    fn is_served(&self, server: &Server, ca: &Party) -> bool {
+    pub(super) fn is_served(&self, server: &Server, ca: &Party) -> bool {
         let [older, newer] = [&TLS12, &TLS13].map(|version| {
-            let key = any_supported_type(&self.key.clone().try_into().unwrap()).unwrap();
-            let own = CertifiedKey::new(vec![self.certificate.clone().into()], key);
-            let mut roots = RootCertStore::empty();
-            roots.add(ca.certificate.der().clone()).unwrap();
-            let config = ClientConfig::builder_with_provider(default_provider().into())
-                .with_protocol_versions(&[version])
-                .unwrap()
-                .with_root_certificates(roots)
-                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-            let tls = ClientConnection::new(config.into(), "127.0.0.1".try_into().unwrap());
+            let tls =
+                ClientConnection::new(self.config(version, ca), "127.0.0.1".try_into().unwrap());
             let socket = TcpStream::connect(server.url.trim_start_matches("https://")).unwrap();
             socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
             let mut stream = StreamOwned::new(tls.unwrap(), socket);
@@ -167,7 +202,21 @@ impl Shown {
     }
 }
 
-fn start(dir: &TempDir, flags: &str) -> Server {
+/// Connects to a peer port with a certificate that no machine would start with.
+#[derive(Debug)]
+struct Dialer(Arc<ClientConfig>);
+
+impl Connect for Dialer {
+    fn connect<'a>(&'a self, address: &'a str, _name: Option<&'a str>) -> Connecting<'a> {
+        Box::pin(async move {
+            let socket = tokio::net::TcpStream::connect(address).await?;
+            let tls = TlsConnector::from(Arc::clone(&self.0));
+            Ok(Box::new(tls.connect("127.0.0.1".try_into().unwrap(), socket).await?) as _)
+        })
+    }
+}
+
+pub(super) fn start(dir: &TempDir, flags: &str) -> Server {
     Server::start_command(&mut command(dir, &format!("-c 0 -s 0 {flags}")))
 }
 
@@ -188,6 +237,78 @@ fn version_1_needs_a_valid_issuer_key_and_date() {
     }
     let advice = server.wait_for_log("has expired");
     assert!(advice.ends_with("of a CA in --trusted-ca-file"), "{advice}");
+}
+
+#[test]
+fn version_1_may_have_intermediates() {
+    let [ca, last, unknown] = [VALID, LAST_CA, VALID].map(Party::authority);
+    let dir = ca.issue(VALID).files(&[&ca, &last]);
+    fs::write(dir.path().join("list"), ca.revocation_list().pem().unwrap()).unwrap();
+    let server = start(&dir, &format!("{OF_ETCD} --client-crl-file list"));
+    let is_served = |issuer: &Party, between: &[&Party]| {
+        issuer.issue_v1(VALID).through(between).is_served(&server, &ca)
+    };
+    let (upper, final_one) = (ca.intermediate(VALID), ca.intermediate(LAST_CA));
+    let (lower, too_low) = (upper.intermediate(VALID), final_one.intermediate(VALID));
+    assert!(is_served(&final_one, &[&final_one]));
+    assert!(is_served(&lower, &[&lower, &upper]) && is_served(&lower, &[&ca, &upper, &lower]));
+    assert!(!is_served(&lower, &[&lower]) && !is_served(&lower, &[&upper]));
+    assert!(!is_served(&too_low, &[&too_low, &final_one]));
+    assert!(!is_served(&unknown, &[&unknown; 9]));
+    assert!(!upper.issue_v1(EXPIRED).through(&[&upper]).is_served(&server, &ca));
+
+    let signs_no_certificates: Change = |it| it.key_usages = vec![KeyUsagePurpose::CrlSign];
+    let for_some_names: Change = |it| {
+        let permitted_subtrees = vec![GeneralSubtree::DnsName("example".to_owned())];
+        it.name_constraints =
+            Some(NameConstraints { permitted_subtrees, excluded_subtrees: vec![] });
+    };
+    let with_unknown_rule: Change = |it| {
+        it.custom_extensions = vec![CustomExtension::from_oid_content(&[2, 999], vec![5, 0])];
+        it.custom_extensions[0].set_criticality(true);
+    };
+    let changes = [
+        EXPIRED,
+        EARLY,
+        LISTED,
+        FOR_SERVERS,
+        NO_CA,
+        signs_no_certificates,
+        for_some_names,
+        with_unknown_rule,
+    ];
+    let unfit = changes.map(|change| ca.intermediate(change));
+    let of_others = [&unknown, &last].map(|issuer| issuer.intermediate(VALID));
+    for (at, issuer) in unfit.iter().chain(&of_others).enumerate() {
+        assert!(!is_served(issuer, &[issuer]), "intermediate {at}");
+    }
+
+    // Only in the file of CAs does version 1 count as a CA.
+    let client = ca.issue(VALID);
+    let mut of_client = client.issue_v1(VALID);
+    of_client.chain.extend(ca.sign_as_v1(&client).chain);
+    assert!(!of_client.is_served(&server, &ca));
+}
+
+#[test]
+fn version_1_is_no_machine() {
+    let ca = Party::authority(VALID);
+    let dir = ca.issue(VALID).files(&[&ca]);
+    let server = start(&dir, FOR_PEERS);
+    let cluster = ClusterId(u64::from_str_radix(server.cluster(), 16).unwrap());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let ask = |own: Shown| {
+        let dialer = Arc::new(Dialer(own.config(&TLS13, &ca)));
+        let peers = Peers::new(NodeId::random(), cluster, dialer);
+        let address = server.peer_url.trim_start_matches("https://");
+        runtime.block_on(peers.ask_at(address, &Request::Process, WAIT_TIMEOUT))
+    };
+    ask(ca.issue(VALID).shown()).unwrap();
+    let refused = ask(ca.issue_v1(VALID));
+    let Err(CallError::Refused { refusal: PeerRefusal::Impossible(why), .. }) = refused else {
+        panic!("{refused:?}");
+    };
+    assert_eq!(why, "its certificate is for clients only");
 }
 
 #[test]
@@ -226,12 +347,57 @@ fn revocation_list_in_der_or_pem_applies_to_both_versions() {
 
 #[test]
 fn trusted_certificate_that_is_no_ca_issues_none() {
-    let ca = Party::authority(VALID);
+    let [ca, self_signed] = [VALID, NO_CA].map(Party::authority);
     let leaf = ca.issue(VALID);
-    let dir = ca.issue(VALID).files(&[&leaf]);
-    let server = start(&dir, OF_ETCD);
-    assert!(!leaf.issue(VALID).shown().is_served(&server, &ca));
-    assert!(leaf.shown().is_served(&server, &ca));
+    let dir = ca.issue(VALID).files(&[&leaf, &self_signed]);
+    for flags in [OWN, OF_ETCD] {
+        let mut server = start(&dir, flags);
+        assert!(self_signed.shown().is_served(&server, &ca));
+        assert_eq!(leaf.shown().is_served(&server, &ca), flags == OF_ETCD);
+        for issuer in [&leaf, &self_signed] {
+            assert!(!issuer.issue(VALID).shown().is_served(&server, &ca));
+            let between = issuer.intermediate(VALID);
+            assert!(!between.issue(VALID).shown().through(&[&between]).is_served(&server, &ca));
+        }
+        assert!(server.startup_log.iter().any(|line| line.contains(r#""CN=alice" is no CA"#)));
+        server.wait_for_log("EndEntityUsedAsCa");
+    }
+}
+
+/// Earlier releases accepted it, so a cluster may depend on it.
+#[test]
+fn ca_without_its_mark_still_issues() {
+    let ca = Party::authority(NO_CA);
+    let dir = ca.issue(VALID).files(&[&ca]);
+    let server = start(&dir, OWN);
+    assert!(ca.issue(VALID).shown().is_served(&server, &ca));
+    assert!(server.startup_log.iter().any(|line| line.contains("is no CA, but counts as one")));
+
+    let root = Party::authority(|it| (it.is_ca, it.subject_alt_names) = (IsCa::NoCa, Vec::new()));
+    let of_client = Party::authority(|it| {
+        (it.is_ca, it.subject_alt_names) = (IsCa::NoCa, Vec::new());
+        it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    });
+    let dir = ca.files(&[&ca, &root, &of_client]);
+    let server = start(&dir, OWN);
+    assert!(root.issue(VALID).shown().is_served(&server, &ca));
+    assert!(!of_client.issue(VALID).shown().is_served(&server, &ca));
+    assert!(ca.shown().is_served(&server, &ca));
+    assert!(!ca.issue(VALID).shown().is_served(&server, &ca));
+}
+
+#[test]
+fn expired_ca_stays_trusted_with_a_warning() {
+    let ca = Party::authority(EXPIRED);
+    let dir = ca.issue(VALID).files(&[&ca]);
+    let server = start(&dir, OWN);
+    assert!(ca.issue(VALID).shown().is_served(&server, &ca));
+    let mut log = server.startup_log.clone();
+    eventually("the machine warns", || {
+        log.extend(server.new_log_lines());
+        log.iter()
+            .any(|it| it.contains("WARN TLS for clients: a CA in trusted expired at 2001-01-01"))
+    });
 }
 
 #[test]

@@ -58,6 +58,7 @@ use super::listen::Listeners;
 use crate::api::NewMachine;
 use crate::peers::{CallError, Connect, PeerRefusal, Peers, Request, Response, SAME_PROTOCOL};
 use crate::storage::restored_file::RestoreOrigin;
+use crate::tls::{FlagNames, PortKind};
 use crate::util::error_chain::ErrorChain;
 use crate::util::printable::Printable;
 use crate::util::rate_limit::RateLimit;
@@ -258,8 +259,14 @@ impl<'a> Search<'a> {
         if failures.iter().any(|(_, error)| error.is_version_mismatch()) {
             tracing::warn!("cannot join the cluster yet, retrying: {errors}; {SAME_PROTOCOL}");
         } else if failures.iter().any(|(_, error)| has_other_authority(error)) {
+            let same = match PortKind::Peers.flag_names() {
+                FlagNames::Own => {
+                    "--server-ca-file, or the same --cluster-secret, which etcd ca export prints on a member"
+                }
+                FlagNames::Etcd => "--peer-trusted-ca-file",
+            };
             tracing::warn!(
-                "cannot join the cluster yet, retrying: {errors}; all machines need the same --server-ca-file, or the same --cluster-secret, which etcd ca export prints on a member"
+                "cannot join the cluster yet, retrying: {errors}; all machines need the same {same}"
             );
         } else if is_first && !failures.is_empty() {
             tracing::info!(
