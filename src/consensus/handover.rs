@@ -138,7 +138,7 @@ impl Consensus {
     }
 
     /// Returns the other machines that have a vote now, and after a change that is in progress.
-    fn other_voters(&self) -> Vec<NodeId> {
+    pub(super) fn other_voters(&self) -> Vec<NodeId> {
         let voters = self.membership().voters;
         let stays = |node: &NodeId| voters.iter().all(|voters| voters.contains(node));
         voters
@@ -246,6 +246,15 @@ impl Consensus {
         if !(has_applied && is_current && self.is_voter(self.me)) {
             return Err(PeerRefusal::NotReady);
         }
+        self.campaign_as_successor(vote, last).await
+    }
+
+    /// Asks for votes that are granted although the voters hear the leader of `vote`, once `last` is on disk here.
+    pub(super) async fn campaign_as_successor(
+        &self,
+        vote: Vote,
+        last: Option<LogId>,
+    ) -> Result<Response, PeerRefusal> {
         let request = TransferLeaderRequest::new(from_vote(vote), self.me.0, last.map(from_log_id));
         match self.raft.handle_transfer_leader(request).boxed().await {
             Ok(Ok(())) => Ok(Response::Done),

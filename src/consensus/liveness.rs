@@ -31,6 +31,10 @@ pub(crate) struct Liveness {
 struct Contacts {
     /// The leader that was heard from last: its vote, and when.
     leader: Option<(Vote, Instant)>,
+    /// Whether a request to the leader has failed or taken long since it was last probed.
+    suspects_leader: bool,
+    /// The last leader that was heard and could not be reached, and when.
+    unreachable_leader: Option<(NodeId, Instant)>,
     /// When this machine last voted for another one.
     voted: Option<Instant>,
     /// The leader that another machine reports.
@@ -72,6 +76,27 @@ impl Liveness {
     pub(crate) fn last_led(&self) -> Option<Instant> {
         let contacts = lock(&self.heard);
         contacts.leader.map(|(_, at)| at).max(contacts.stepped_down.map(|(_, at)| at))
+    }
+
+    /// Notes that a request to the leader has failed or takes long.
+    pub(super) fn suspect_leader(&self) {
+        lock(&self.heard).suspects_leader = true;
+    }
+
+    /// Returns whether that has happened since the last call.
+    pub(super) fn take_suspicion(&self) -> bool {
+        std::mem::take(&mut lock(&self.heard).suspects_leader)
+    }
+
+    /// Notes that a leader is heard, and cannot be reached.
+    pub(super) fn note_unreachable_leader(&self, node: NodeId) {
+        lock(&self.heard).unreachable_leader = Some((node, Instant::now()));
+    }
+
+    /// Returns whether that was noted of a machine within this time.
+    pub(super) fn was_unreachable_leader(&self, node: NodeId, within: Duration) -> bool {
+        let noted = lock(&self.heard).unreachable_leader;
+        noted.is_some_and(|(leader, at)| leader == node && at.elapsed() < within)
     }
 
     /// Notes that this machine has voted for another one.

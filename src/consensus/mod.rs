@@ -43,6 +43,7 @@ pub mod state_machine;
 mod status;
 mod timing;
 pub mod types;
+mod unreachable_leader;
 mod unsynced;
 
 pub use engine::{Applied, Consensus, ConsensusError};

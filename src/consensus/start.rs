@@ -144,6 +144,7 @@ impl Consensus {
         task::spawn(heartbeat::run(self.clone()));
         task::spawn(super::round_trip::run(self.clone()));
         task::spawn(self.clone().hand_over_if_full());
+        task::spawn(self.clone().replace_unreachable_leader());
         task::spawn(self.clone().repair_checkpoints(checkpoints));
     }
 

@@ -48,6 +48,9 @@ impl Handler for Node {
             Request::TakeOver { vote, last } => {
                 consensus.take_over(incoming.from, vote, last).await
             }
+            Request::OnlyHears { leader } => {
+                Ok(Response::OnlyHears(consensus.only_hears(leader).await))
+            }
             Request::PreVote { last, address } => {
                 self.pre_vote(incoming.from, last, &address).await
             }
@@ -124,8 +127,8 @@ impl Node {
     ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, .. } = &*self.inner;
         members.check_candidate(from, address).await?;
-        // A machine with a suspicious entry counts as one with an empty log.
-        let is_suspect = consensus.leader_validation.suspects(from);
+        // A machine with a suspicious entry, or that could not be reached as the leader, counts as one with an empty log.
+        let is_suspect = consensus.leader_validation.suspects(from) || consensus.shuns(from);
         Ok(consensus.pre_vote(last.filter(|_| !is_suspect)))
     }
 

@@ -63,6 +63,11 @@ pub enum Request {
         /// The leader's last entry, which the receiver must have as its last one.
         last: Option<LogId>,
     },
+    /// Ask whether the receiver hears from a leader, but cannot reach it. Earlier versions refuse this request.
+    OnlyHears {
+        /// The leader.
+        leader: NodeId,
+    },
     /// Ask for a pre-vote (Raft dissertation, section 9.6), and for the current leader.
     #[serde(rename = "wouldVote")]
     PreVote {
@@ -261,6 +266,8 @@ pub enum Response {
         /// Whether the candidate gets the vote.
         granted: bool,
     },
+    /// Whether the responder hears from the leader, but cannot reach it.
+    OnlyHears(bool),
     /// Whether the pre-vote was granted.
     #[serde(rename = "wouldVote")]
     PreVote {

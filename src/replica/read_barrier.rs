@@ -150,7 +150,7 @@ async fn round(consensus: Consensus, peers: Peers) -> Passed {
             let confirmed = tokio::time::timeout(timeout, consensus.read_barrier()).await;
             confirmed.ok().and_then(Result::ok).ok_or(Unavailable::NoMajority)
         }
-        Role::Follower(leader) => ask(&peers, leader).await,
+        Role::Follower(leader) => consensus.suspecting_leader(ask(&peers, leader)).await,
         Role::LeaderWithoutQuorum => Err(Unavailable::NoMajority),
         Role::NoLeader => Err(Unavailable::NoLeader),
     };

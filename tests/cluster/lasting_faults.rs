@@ -292,6 +292,31 @@ fn leader_that_receives_nothing_is_replaced() {
     assert_ne!(cluster.leader_without(leader), leader);
 }
 
+/// Its heartbeats get their responses, but no other machine can forward a write to it.
+#[test]
+fn leader_whose_port_is_blocked_is_replaced() {
+    let cluster = Cluster::start_behind_proxies(3, &[]);
+    let leader = cluster.leader();
+    cluster.block_port(leader);
+    let (blocked, stop) = (cluster.server(leader), AtomicBool::new(false));
+    thread::scope(|scope| {
+        let _stop = StopOnDrop(&stop);
+        // Its own clients keep its log ahead of the others.
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                blocked.try_post("/v1/keys/own?timeout=1", &[("value", "own")], TRY);
+            }
+        });
+        write_somewhere(&others(&cluster, leader));
+        assert_ne!(cluster.leader_without(leader), leader);
+    });
+    eventually("it reports that it is cut off", || {
+        cluster.server(leader).get("/health").status == 503
+    });
+    cluster.heal(leader);
+    write_somewhere(&[cluster.server(leader)]);
+}
+
 #[test]
 fn follower_that_receives_nothing_does_not_delay_writes() {
     let cluster = Cluster::start_behind_proxies(3, &LONG_ELECTION);

@@ -254,6 +254,11 @@ impl Cluster {
         self.network.as_ref().unwrap().drop_incoming(at);
     }
 
+    /// Silences the connections to the peer port of a machine. Those that it opens work.
+    pub fn block_port(&self, at: usize) {
+        self.network.as_ref().unwrap().block_port(at);
+    }
+
     /// Limits the bandwidth of all links between machines.
     pub fn slow_down(&self, bytes_per_second: u32) {
         self.network.as_ref().unwrap().slow_down(bytes_per_second);

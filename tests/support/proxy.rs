@@ -68,6 +68,8 @@ struct Machine {
     cut: Option<Cut>,
     /// Whether everything sent to it is dropped. What it sends arrives.
     drops_incoming: bool,
+    /// Whether connections to it are silent. Those that it opens work.
+    is_port_blocked: bool,
 }
 
 /// A direction on a connection.
@@ -126,6 +128,11 @@ impl Network {
         machines[at].drops_incoming = true;
     }
 
+    /// Silences the connections to a machine. Those that it opens work in both directions.
+    pub fn block_port(&self, at: usize) {
+        self.machines.lock()[at].is_port_blocked = true;
+    }
+
     /// Limits the bandwidth of all links, in bytes per second.
     pub fn slow_down(&self, bytes_per_second: u32) {
         *self.machines.rate.lock().unwrap() = Some(bytes_per_second);
@@ -139,7 +146,7 @@ impl Network {
     /// Ends all cuts of a machine.
     pub fn heal(&self, at: usize) {
         let mut machines = self.machines.lock();
-        (machines[at].cut, machines[at].drops_incoming) = (None, false);
+        machines[at] = Machine { id: machines[at].id, ..Machine::default() };
         self.machines.healed.notify_all();
     }
 }
@@ -169,6 +176,7 @@ impl Link {
     fn is_lost(&self, way: Way) -> bool {
         let machines = self.machines.lock();
         match way {
+            _ if machines[self.called].is_port_blocked => true,
             Way::Forth => machines[self.called].drops_incoming,
             Way::Back => machines
                 .iter()

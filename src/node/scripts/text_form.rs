@@ -42,6 +42,7 @@ pub(super) fn request(request: &Request, payload: &[u8]) -> Option<String> {
         | Request::Founding
         | Request::Move { .. }
         | Request::Knows { .. }
+        | Request::OnlyHears { .. }
         | Request::LogFormat
         | Request::LogTime
         | Request::LogClock

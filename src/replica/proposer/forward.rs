@@ -51,7 +51,8 @@ impl Task {
         let ticket = self.context.published.take_ticket();
         let timeout = RESPONSE_TIMEOUT + transfer_time(written_size(&commands));
         let request = Request::Propose { commands };
-        let asked = ask_leader(&self.context, leader, &request, timeout).await;
+        let asking = ask_leader(&self.context, leader, &request, timeout);
+        let asked = self.context.consensus.suspecting_leader(asking).await;
         let published = self.context.published.clone();
         match asked {
             Ok(Response::Applied(placed)) => {
