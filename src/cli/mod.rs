@@ -6,6 +6,7 @@ mod advice;
 mod backup;
 mod bench;
 mod cert;
+mod check;
 mod cluster_arg;
 mod connection;
 mod environment;
@@ -164,6 +165,8 @@ enum Command {
     /// Create, list or check backups
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Check a move from etcd, before and after it
+    Check(check::CheckArgs),
     /// Create a new cluster from a backup, or a snapshot of etcd
     Restore(RestoreArgs),
     /// Create a new cluster from one surviving machine
@@ -242,6 +245,7 @@ impl Cli {
             Some(Command::Bench(command)) => command.run(),
             Some(Command::Ca(command)) => command.run(),
             Some(Command::Cert(command)) => command.run(),
+            Some(Command::Check(args)) => args.run(),
             Some(Command::Erase(args)) => args.run(),
             Some(Command::Import(args)) => args.run(),
             Some(Command::JoinToken(args)) => args.run(),

@@ -20,15 +20,15 @@ pub(super) struct TrustArgs {
     /// Accept a machine's certificate from this CA
     #[arg(long = "ca-file", value_name = "FILE")]
     #[arg(help_heading = CONNECTION)]
-    authority: Option<PathBuf>,
+    pub(super) authority: Option<PathBuf>,
     /// Authenticate with this certificate
     #[arg(long = "cert-file", value_name = "FILE", requires_all = ["authority", "own_key"])]
     #[arg(help_heading = CONNECTION)]
-    certificate: Option<PathBuf>,
+    pub(super) certificate: Option<PathBuf>,
     /// Private key of --cert-file
     #[arg(long = "key-file", value_name = "FILE", requires = "certificate")]
     #[arg(help_heading = CONNECTION)]
-    own_key: Option<PathBuf>,
+    pub(super) own_key: Option<PathBuf>,
     /// Authenticate as this user. Without a
     /// password, ask on the terminal, or read
     /// it from the standard input
@@ -42,7 +42,7 @@ pub(super) struct TrustArgs {
     /// Authenticate with the token in this file
     #[arg(long, value_name = "FILE", conflicts_with = "login")]
     #[arg(help_heading = CONNECTION)]
-    token_file: Option<PathBuf>,
+    pub(super) token_file: Option<PathBuf>,
 }
 
 impl TrustArgs {
@@ -56,29 +56,30 @@ impl TrustArgs {
         self.authority.is_some()
     }
 
+    /// Returns the user and its password. As in curl, the name ends at the first colon, and has `%3A` for one of its own.
+    pub(super) fn password(&self) -> Result<Option<(String, String)>, TrustError> {
+        let Some(login) = &self.login else { return Ok(None) };
+        let (user, given) = login.split_once(':').map_or((&**login, None), |it| (it.0, Some(it.1)));
+        let password = match (&self.password_file, given) {
+            (Some(path), _) => first_line("password", path)?,
+            (None, Some(password)) => password.to_owned(),
+            (None, None) => ask(&format!("Password for {user}: ")).map_err(TrustError::Password)?,
+        };
+        Ok(Some((percent_decode_str(user).decode_utf8_lossy().into_owned(), password)))
+    }
+
     /// Returns a client of these machines. Reads the files, and asks for a password if necessary.
     pub(super) fn client(self, urls: Vec<String>) -> Result<Client, TrustError> {
         if urls.iter().any(|url| may_have_password(url)) {
             return Err(TrustError::Address);
         }
         let mut client = client_of(urls);
-        if let Some(authority) = self.authority {
-            let own = self.certificate.zip(self.own_key);
-            client = client.tls(ClientTls::open(&authority, own)?.config());
+        if let Some(authority) = &self.authority {
+            let own = self.certificate.clone().zip(self.own_key.clone());
+            client = client.tls(ClientTls::open(authority, own)?.config());
         }
-        if let Some(login) = &self.login {
-            // As in curl, the name ends at the first colon, and has `%3A` for one of its own.
-            let (user, given) = login
-                .split_once(':')
-                .map_or((&**login, None), |(user, password)| (user, Some(password)));
-            let password = match (self.password_file, given) {
-                (Some(path), _) => first_line("password", &path)?,
-                (None, Some(password)) => password.to_owned(),
-                (None, None) => {
-                    ask(&format!("Password for {user}: ")).map_err(TrustError::Password)?
-                }
-            };
-            return Ok(client.password(&percent_decode_str(user).decode_utf8_lossy(), &password));
+        if let Some((user, password)) = self.password()? {
+            return Ok(client.password(&user, &password));
         }
         let Some(path) = self.token_file else { return Ok(client) };
         client.token(&first_line("token", &path)?).map_err(|_| {
@@ -91,7 +92,7 @@ impl TrustArgs {
 
 /// Returns whether an address looks like `-u USER:PASSWORD` of curl, or like a URL with a password.
 /// The error of a connection would show it.
-fn may_have_password(url: &str) -> bool {
+pub(super) fn may_have_password(url: &str) -> bool {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let port = address.trim_end_matches('/').rsplit_once(':').map(|(_, port)| port);
     let is_invalid = address.contains('@') || port.is_some_and(|it| it.parse::<u16>().is_err());

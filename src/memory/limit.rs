@@ -26,6 +26,15 @@ pub(super) fn limit() -> u64 {
     [of_data, of_addresses].into_iter().flatten().fold(of_system.unwrap_or(UNKNOWN), u64::min)
 }
 
+/// Returns the lowest of the memory of the computer, and the limits of the control groups of another process.
+pub(crate) fn limit_of_process(id: u32) -> Option<u64> {
+    of_system(|path| {
+        let own = path.strip_prefix("/proc/self");
+        let path = own.map_or(path.into(), |file| Path::new(&format!("/proc/{id}")).join(file));
+        fs::read_to_string(path).unwrap_or_default()
+    })
+}
+
 /// Returns the most arenas that the allocator may use.
 fn arenas() -> u64 {
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);

@@ -16,4 +16,5 @@ mod tests;
 
 pub use hold::{Hold, Shortage};
 pub use ledger::{Memory, Reservation};
+pub(crate) use limit::limit_of_process;
 pub use plan::{CHANGE_BYTES, COMMAND_COPIES, MemoryPlan, Pool, room_for_write};

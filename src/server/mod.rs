@@ -79,7 +79,7 @@ use join::warn_of_other_cluster;
 use listen::{Listeners, Ports, describe};
 use prepare::Preparation;
 use recovery::{Recovery, open_log};
-use security::{Security, client_tls};
+use security::Security;
 use signals::{log_reloads, stop_signal};
 use stop::OpenPorts;
 
@@ -90,6 +90,7 @@ pub(crate) use error::end_process;
 pub use options::{EtcdFeatures, ListenAddresses, Options, TlsOptions};
 pub use plan::{PlanError, StartPlan};
 pub use prepare::{StartTools, ToolResult};
+pub(crate) use security::{client_tls, peer_tls};
 pub use signals::survive_hangup;
 
 /// How long consensus may take to stop.

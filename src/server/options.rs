@@ -234,7 +234,7 @@ impl Options {
     }
 
     /// Returns whether the settings list other members than this machine.
-    pub(super) fn lists_others(&self) -> bool {
+    pub(crate) fn lists_others(&self) -> bool {
         self.join.len() > usize::from(self.may_found)
     }
 

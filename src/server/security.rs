@@ -11,7 +11,7 @@ use crate::metrics::Metrics;
 use crate::node::{Node, PeerAutoTls};
 use crate::peers::Sockets;
 use crate::storage::data_dir::DataDir;
-use crate::tls::{FlagNames, PeerCheck, PortKind, Purpose, ReloadableTls, TlsFiles};
+use crate::tls::{FlagNames, PeerCheck, PortKind, Purpose, ReloadableTls, TlsFileError, TlsFiles};
 use crate::util::blocking::blocking;
 use crate::util::task;
 
@@ -49,12 +49,8 @@ impl Security {
             }
             None => clients,
         };
-        let purpose = Purpose::Peers { check: tls.peer_check.clone(), allow_joining: false };
         let files = tls.peers.clone().or_else(|| auto_files(is_unverified));
-        let peers = files.map(|files| ReloadableTls::open(files, purpose)).transpose()?;
-        if peers.is_some() {
-            log_relaxed_check(&tls.peer_check);
-        }
+        let peers = files.map(|files| peer_tls(options, files)).transpose()?;
         if let Some(objection) =
             peers.as_ref().and_then(|it| it.objection_of_peers(&options.peer_address()))
         {
@@ -131,10 +127,17 @@ impl Security {
 }
 
 /// Reads the TLS files of the client port, if they are given.
-pub(super) fn client_tls(options: &Options) -> Result<Option<ReloadableTls>, ServeError> {
+pub(crate) fn client_tls(options: &Options) -> Result<Option<ReloadableTls>, TlsFileError> {
     let files = options.tls.clients.clone();
     let purpose = Purpose::Clients(options.tls.protocols.clone());
-    Ok(files.map(|files| ReloadableTls::open(files, purpose)).transpose()?)
+    files.map(|files| ReloadableTls::open(files, purpose)).transpose()
+}
+
+/// Reads the TLS files of the peer port.
+pub(crate) fn peer_tls(options: &Options, files: TlsFiles) -> Result<ReloadableTls, TlsFileError> {
+    let check = &options.tls.peer_check;
+    let purpose = Purpose::Peers { check: check.clone(), allow_joining: false };
+    ReloadableTls::open(files, purpose).inspect(|_| log_relaxed_check(check))
 }
 
 /// Lets advice about a port name the flags with which its TLS is set up, or else those of the addresses.

@@ -293,7 +293,7 @@ impl Ballast {
     }
 }
 
-fn measure_file_system(dir: &Path) -> io::Result<(u64, u64)> {
+pub(crate) fn measure_file_system(dir: &Path) -> io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(dir)?;
     // As with `df`, the blocks that only root may use do not count.
     let total = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);

@@ -6,11 +6,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client};
 
-use super::files::{TlsFault, TlsFileError, at, certificates, key, read, roots};
+use super::etcd_rules::EtcdRules;
+use super::files::{
+    TlsFault, TlsFileError, TrustedAuthorities, at, certificates, key, read, roots,
+};
+use super::revocation::server_verifier;
+use super::trusted::TrustedCertificates;
 use super::{host_of, provider};
 
 /// The TLS configuration of a client. Clones share it.
@@ -37,6 +43,45 @@ impl ClientTls {
                 at(&own_key, config.map_err(TlsFault::from))?
             }
         };
+        Ok(Self(Arc::new(config)))
+    }
+
+    /// As [`Self::open`], for gRPC with the rules of etcd: a server's own certificate may be among the `trusted`
+    /// files, and that of the client may be of X.509 v1.
+    pub(crate) fn for_etcd(
+        trusted: &[PathBuf],
+        own: Option<(PathBuf, PathBuf)>,
+    ) -> Result<Self, TlsFileError> {
+        let chain = |path: &Path| at(path, read(path).and_then(|pem| certificates(&pem)));
+        let all = trusted.iter().map(|path| chain(path)).collect::<Result<Vec<_>, _>>()?.concat();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(all.iter().cloned());
+        let certificates = Arc::new(TrustedCertificates::of_client(all));
+        let rules = EtcdRules { trusted: Arc::clone(&certificates), ..EtcdRules::default() };
+        let verifier = server_verifier(&TrustedAuthorities {
+            roots: Arc::new(roots),
+            certificates,
+            revoked: Vec::new(),
+            of_etcd: Some(Arc::new(rules)),
+        });
+        let config = verifier.and_then(|verifier| {
+            let config = ClientConfig::builder_with_provider(provider());
+            let config = config.with_safe_default_protocol_versions()?.dangerous();
+            Ok(config.with_custom_certificate_verifier(verifier))
+        });
+        let config = at(trusted.first().map_or(Path::new(""), PathBuf::as_path), config)?;
+        let mut config = match own {
+            None => config.with_no_client_auth(),
+            Some((cert, own_key)) => {
+                let signer = read(&own_key).and_then(|pem| key(&pem)).and_then(|key| {
+                    let loaded = provider().key_provider.load_private_key(key);
+                    loaded.map_err(|_| TlsFault::UnsupportedKey)
+                });
+                let own = CertifiedKey::new(chain(&cert)?, at(&own_key, signer)?);
+                config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
+            }
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self(Arc::new(config)))
     }
 

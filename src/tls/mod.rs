@@ -16,6 +16,7 @@
 //! URI `etcd:NAME` (see `peer_check`).
 
 mod client;
+mod client_check;
 mod cluster_secret;
 mod etcd_rules;
 mod expiry;
@@ -37,6 +38,7 @@ pub(crate) mod testing;
 mod trusted;
 
 pub use client::ClientTls;
+pub(crate) use client_check::objection_to_client;
 pub use cluster_secret::{ClusterSecret, InvalidClusterSecret};
 pub use files::{TlsFault, TlsFileError, TlsFiles};
 pub(crate) use flag_names::{FlagNames, PortKind, peer_tls_flags};

@@ -160,7 +160,7 @@ impl RefusalCause {
         }
     }
 
-    fn description(self) -> &'static str {
+    pub(super) fn description(self) -> &'static str {
         match self {
             Self::NoCertificate => "the client sent no certificate",
             Self::UnknownAuthority => "the client's certificate is from an unknown CA",
@@ -183,7 +183,7 @@ impl RefusalCause {
     }
 
     /// Returns the remedy with the flags of etcd, if it is another one.
-    fn remedy_of_etcd(self, kind: PortKind) -> Option<&'static str> {
+    pub(super) fn remedy_of_etcd(self, kind: PortKind) -> Option<&'static str> {
         use PortKind::{Clients, Peers};
         let is_invalid = matches!(
             self,
@@ -221,7 +221,7 @@ impl RefusalCause {
         })
     }
 
-    fn remedy(self, kind: PortKind) -> &'static str {
+    pub(super) fn remedy(self, kind: PortKind) -> &'static str {
         use PortKind::{Clients, Peers};
         match (self, kind) {
             (Self::NoCertificate | Self::WrongUsage | Self::InvalidCertificate, Clients) => {

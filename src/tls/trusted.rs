@@ -53,6 +53,15 @@ impl TrustedCertificates {
         Self { issuers, leaves }
     }
 
+    /// Sorts what a client trusts: CAs, and the certificates of servers themselves.
+    pub(super) fn of_client(certificates: Vec<CertificateDer<'static>>) -> Self {
+        let may_issue = |it: &CertificateDer<'_>| {
+            parse(it).is_ok_and(|it| is_authority(&it) || looks_like_root(&it))
+        };
+        let (issuers, leaves) = certificates.into_iter().partition(may_issue);
+        Self { issuers, leaves }
+    }
+
     /// Returns whether the certificate is itself in the file.
     pub(super) fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         self.issuers.iter().chain(&self.leaves).any(|trusted| trusted == certificate)

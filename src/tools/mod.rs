@@ -5,6 +5,7 @@ mod at_start;
 pub mod backup;
 pub mod bench;
 pub mod certificates;
+pub(crate) mod check;
 mod client;
 pub mod erase;
 pub mod force_new_cluster;

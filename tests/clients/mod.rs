@@ -8,6 +8,7 @@ mod any_keys;
 mod bitnami;
 mod caller;
 mod calls;
+mod check;
 mod choices;
 mod connections;
 mod crowds;

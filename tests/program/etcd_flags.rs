@@ -245,8 +245,9 @@ fn manual_lists_the_settings_with_which_only_etcd_starts() {
         listen-peer-urls: http://$PEER\ninitial-advertise-peer-urls: http://$PEER\ninitial-cluster: default=http://$PEER";
     for flags in DIFFERENCES {
         let dirs = [(); 2].map(|()| TempDir::new().unwrap());
-        dirs.iter()
-            .for_each(|dir| fs::write(dir.path().join("etcd.yml"), host.expand(file)).unwrap());
+        for dir in &dirs {
+            fs::write(dir.path().join("etcd.yml"), host.expand(file)).unwrap();
+        }
         if flags.contains("--discovery") {
             // A member with data asks no discovery service.
             host.start(&mut host.plain(&etcd, &dirs[0], "")).unwrap();

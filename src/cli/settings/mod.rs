@@ -126,11 +126,11 @@ pub(super) fn merge(
     };
     let (yaml, toml) =
         (of_file("config-file", files::read_yaml), of_file("config", files::read_toml));
-    let mut merger = Merger { command, merged, applied: Vec::new(), ignored: Vec::new() };
+    let mut all = Merger { command, merged, applied: Vec::new(), ignored: Vec::new() };
     for source in [Some(of_line), yaml, Some(variables), toml].into_iter().flatten() {
-        merger.add_all(&source);
+        all.add_all(&source);
     }
-    let Merger { mut merged, ignored, .. } = merger;
+    let Merger { mut merged, ignored, .. } = all;
     if !ignored.is_empty() {
         let names = ignored.iter().unique().join(", ");
         merged
@@ -184,12 +184,12 @@ impl<'c> Merger<'c> {
             (_, Some(Fate::Refused(_)), _) if is_off => {}
             (_, Some(Fate::Refused(remedy)), _) => return Err(format!("not supported ({remedy})")),
             (_, Some(Fate::Ignored), _) | (_, _, Source::Yaml) => {
-                self.ignored.push(setting.place.clone())
+                self.ignored.push(setting.place.clone());
             }
             (_, _, Source::Toml) => return Err("unknown flag; see etcd --help".to_owned()),
             // clap adds the flags for the help and the version itself.
             (_, _, Source::Line) if !is_off => {
-                self.merged.line.push(format!("--{}", setting.name).into())
+                self.merged.line.push(format!("--{}", setting.name).into());
             }
             _ => {}
         }

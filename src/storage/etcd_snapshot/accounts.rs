@@ -59,7 +59,7 @@ struct RoleRecord {
 }
 
 #[derive(prost::Message)]
-struct PermissionRecord {
+pub(crate) struct PermissionRecord {
     #[prost(uint32, tag = "1")]
     right: u32,
     #[prost(bytes = "vec", tag = "2")]
@@ -223,7 +223,7 @@ impl PermissionRecord {
     }
 
     /// Returns the permission; `None` if it permits nothing.
-    fn parse(&self) -> Option<(KeyRange, Right)> {
+    pub(crate) fn parse(&self) -> Option<(KeyRange, Right)> {
         let range = match &*self.end {
             b"" => KeyRange::new(&self.key, Some(&[&*self.key, b"\0"].concat())),
             b"\0" => KeyRange::new(&self.key, None),

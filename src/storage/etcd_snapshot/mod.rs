@@ -25,7 +25,7 @@ mod settings;
 mod tests;
 mod writer;
 
-pub(crate) use accounts::passwords_without_bcrypt;
+pub(crate) use accounts::{PermissionRecord, passwords_without_bcrypt};
 pub(crate) use page::is_database as is_snapshot;
 pub(crate) use reader::{SnapshotKey, SnapshotReader, read_snapshot};
 pub(crate) use settings::RestoredSettings;

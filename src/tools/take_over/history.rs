@@ -11,6 +11,8 @@
 //! A snapshot has no times, so all batches have that of the restore. It also lacks the leases that have
 //! ended, though earlier versions name them. Each of these is granted for as long as a key has it.
 
+pub(super) mod trial;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek};
 use std::mem::take;
@@ -21,7 +23,7 @@ use etcd_log::{
     Batch, ClusterId, Command, KeyPath, KeyRange, LeaseChange, LeaseId, LogFormat, LogTime,
     Revision, TakeOver, TakenChange, Ttl, Value,
 };
-use etcd_projections::{Commit, KeyRevisions, State, compacted};
+use etcd_projections::{Commit, KeyRevisions, State, compacted, is_reserved};
 
 use crate::api::RequestLimits;
 use crate::storage::etcd_snapshot::{KeyRecord, RestoredSettings, SnapshotReader};
@@ -59,18 +61,21 @@ pub(super) struct Survey {
     deleted: Vec<KeyPath>,
 }
 
+fn check_key_length(revision: u64, record: &KeyRecord) -> io::Result<()> {
+    if record.key.len() > RequestLimits::MAX_KEY_BYTES {
+        let max = ByteSize(RequestLimits::MAX_KEY_BYTES as u64);
+        return Err(io::Error::other(format!("a key of revision {revision} exceeds {max}")));
+    }
+    Ok(())
+}
+
 impl Survey {
     pub(super) fn of(snapshot: &mut SnapshotReader<impl Read + Seek>) -> io::Result<Self> {
         let mut compaction = snapshot.compacted()?;
         let (mut last, mut deleted) = (compaction.max(1), Vec::new());
         snapshot.versions(&mut |revision, record, is_deletion| {
             last = last.max(revision);
-            if record.key.len() > RequestLimits::MAX_KEY_BYTES {
-                let max = ByteSize(RequestLimits::MAX_KEY_BYTES as u64);
-                return Err(io::Error::other(format!(
-                    "a key of revision {revision} exceeds {max}"
-                )));
-            }
+            check_key_length(revision, &record)?;
             match KeyPath::from_bytes(&record.key) {
                 // It only raises the revision (`etcdutl snapshot restore --bump-revision`).
                 None if revision > compaction => (compaction, deleted) = (revision, Vec::new()),
@@ -205,7 +210,7 @@ impl<'s> Revisions<'s> {
             self.compact(compaction)?;
         }
         let (change, after) = if is_deletion {
-            if self.log.state.tree().value(&key).is_none() {
+            if is_reserved(&key) || self.log.state.tree().value(&key).is_none() {
                 // It is left over from a compaction. After that, the snapshot is damaged.
                 return self.compact_at.map(drop).ok_or_else(|| misfit(&key, revision));
             }
@@ -223,6 +228,8 @@ impl<'s> Revisions<'s> {
     /// A watch may begin at the compaction, and must get its deletions. So each of these keys gets an empty
     /// value if its own is gone, at a revision that such clients cannot read.
     fn put_deleted(&mut self, revision: Revision) -> io::Result<()> {
+        // No client can watch those of the system.
+        self.deleted.retain(|key| !is_reserved(key));
         if !self.deleted.is_empty() {
             self.flush()?;
         }

@@ -30,6 +30,8 @@ use history::{Survey, convert};
 
 pub(super) use history::Summary;
 
+pub(super) use history::trial::{accounts_of, lease_footprint, try_keys};
+
 type Snapshot = SnapshotReader<BufReader<File>>;
 
 /// The arguments of a restore from a snapshot of etcd.
@@ -152,7 +154,7 @@ impl SnapshotRestore {
     }
 }
 
-fn open(path: &Path, without_hash: bool) -> io::Result<Snapshot> {
+pub(super) fn open(path: &Path, without_hash: bool) -> io::Result<Snapshot> {
     if path.is_dir() {
         return Err(io::Error::other(
             "it is a directory without member/snap/db; for backups, omit the flags for snapshots",

@@ -1,0 +1,202 @@
+//! The arguments of `etcd check`, and how it reads the settings of another process as those of a machine.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::ffi::OsString;
+use std::path::{PathBuf, absolute};
+
+use clap::error::ErrorKind;
+use clap::{ArgGroup, Args, CommandFactory as _, FromArgMatches as _};
+
+use super::Cli;
+use super::environment;
+use super::home_dir::PathResolver;
+use super::output::wait;
+use super::settings::{MergedSettings, merge};
+use super::tls_args::current_flag;
+use super::trust_args::{CONNECTION, TrustArgs, first_line, may_have_password};
+use crate::server::Options;
+use crate::tools::TrustError;
+use crate::tools::check::{Check, Connection, Invocation, Level, Login, Process, Report, Subject};
+use crate::tools::keys::CommandStatus;
+use crate::util::error_chain::ErrorChain;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("what").required(true).multiple(true))]
+#[command(group = ArgGroup::new("where").args(["line", "pid", "file", "url"]).multiple(true))]
+#[command(after_help = "\
+Find the obstacles, on each member while it still serves:
+  etcd check --pid 1234
+  etcd check --file /etc/default/etcd --user root
+  etcd check -- etcd --name a --data-dir /var/lib/etcd
+
+Compare the data after the move, before clients write:
+  etcd check --snapshot snapshot.db -u 10.0.0.1:2379
+
+It changes nothing. Exit status: 0 if there are at most warnings, 9 for an
+obstacle or a difference, 6 if a part could not be checked.")]
+pub(super) struct CheckArgs {
+    /// Command line of etcd, after --
+    #[arg(last = true, value_name = "LINE", group = "what")]
+    line: Vec<OsString>,
+    /// Take the settings from this running process
+    #[arg(long, value_name = "PID", group = "what", conflicts_with_all = ["line", "file"])]
+    pid: Option<u32>,
+    /// Take them from this file of YAML or variables
+    #[arg(long, value_name = "FILE", group = "what")]
+    file: Vec<PathBuf>,
+    /// Check this certificate of a client, too
+    #[arg(long, value_name = "FILE", conflicts_with = "snapshot")]
+    client: Vec<PathBuf>,
+    /// Only compare the data with this snapshot
+    #[arg(long, value_name = "FILE", group = "what", requires = "where")]
+    snapshot: Option<PathBuf>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    /// Client port of a member [default: that in
+    /// the settings, with their certificates]
+    #[arg(short = 'u', long, value_name = "URL,...", value_delimiter = ',')]
+    #[arg(help_heading = CONNECTION, verbatim_doc_comment)]
+    url: Vec<String>,
+    #[command(flatten)]
+    trust: TrustArgs,
+}
+
+impl CheckArgs {
+    pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
+        // These paths must not depend on the working directory, which becomes that of the process.
+        let connection = connection(self.url, &self.trust)?;
+        let clients = self.client.iter().chain(&self.trust.certificate).map(absolute);
+        let clients = clients.collect::<Result<Vec<_>, _>>()?;
+        let snapshot = self.snapshot.map(absolute).transpose()?;
+        let process = self.pid.map(Process);
+        let invocation = match process {
+            Some(process) => Some(process.enter()),
+            None if self.line.is_empty() && self.file.is_empty() => None,
+            None => Some(Invocation::of(self.line, &self.file)),
+        };
+        let invocation = invocation.transpose().map_err(|error| usage(&error))?;
+        let mut report = Report::default();
+        let (options, has_client_port) =
+            invocation.map_or((None, false), |it| read_settings(it, &mut report));
+        let check = Check { options, has_client_port, process, connection };
+        wait(async |out| {
+            match snapshot {
+                Some(snapshot) => {
+                    // The settings only tell the endpoint.
+                    report = Report::default();
+                    check.compare(&snapshot, &mut report).await.map_err(|error| usage(&error))?;
+                }
+                None => check.find_obstacles(&clients, &mut report).await,
+            }
+            let written = if self.json { report.write_json(out) } else { report.write_text(out) };
+            written.map_err(clap::Error::from)
+        })?;
+        if report.status() == 0 { Ok(()) } else { Err(CommandStatus(report.status()).into()) }
+    }
+}
+
+fn usage(error: &dyn Error) -> clap::Error {
+    clap::Error::raw(ErrorKind::InvalidValue, format!("{}\n", ErrorChain(error)))
+}
+
+fn connection(urls: Vec<String>, trust: &TrustArgs) -> Result<Connection, Box<dyn Error>> {
+    if urls.iter().any(|url| may_have_password(url)) {
+        return Err(TrustError::Address.into());
+    }
+    let path = |path: &Option<PathBuf>| path.as_ref().map(absolute).transpose();
+    let token = trust.token_file.as_ref().map(|path| first_line("token", path)).transpose()?;
+    let password = trust.password()?.map(|(user, it)| Login::Password(user, it));
+    Ok(Connection {
+        urls,
+        authority: path(&trust.authority)?,
+        identity: path(&trust.certificate)?.zip(path(&trust.own_key)?),
+        login: password.or(token.map(Login::Token)),
+    })
+}
+
+/// Flags that can contradict each other. A start stops at the first contradiction, so to find all, each group is
+/// tried by itself.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum FlagGroup {
+    /// Those whose names begin with this word.
+    Other(String),
+    Clients,
+    Peers,
+}
+
+impl FlagGroup {
+    fn of(flag: &str) -> Self {
+        let name = flag.trim_start_matches('-').split('=').next().unwrap_or_default();
+        let words: Vec<_> = name.split('-').collect();
+        let has = |all: &[&str]| words.iter().any(|word| all.contains(word));
+        if has(&["peer", "server", "cluster", "join", "replica"]) {
+            Self::Peers
+        } else if has(&["client", "cert", "key", "ca", "tls", "cipher", "metrics"]) {
+            Self::Clients
+        } else {
+            Self::Other(words[0].to_owned())
+        }
+    }
+}
+
+/// Reads settings as a start does, and reports all that it refuses. Returns the options that the others give, and
+/// whether the flags of the client port are among those.
+fn read_settings(invocation: Invocation, report: &mut Report) -> (Option<Options>, bool) {
+    let command = PathResolver::default().install(Cli::command());
+    let line = invocation.line.into_iter().map(current_flag).collect();
+    let variables = environment::read(invocation.environment.into_iter());
+    let MergedSettings { line, warnings, errors } = merge(&command, line, variables);
+    for warning in warnings {
+        report.add(Level::Warning, Subject::Settings, warning);
+    }
+    for error in &errors {
+        report.add(Level::Obstacle, Subject::Settings, ErrorChain(error));
+    }
+    let options_of = |line: &[OsString], report: &mut Report| {
+        report.with_warnings(Subject::Settings, || options_of(command.clone(), line))
+    };
+    let whole = options_of(&line, report);
+    let is_accepted = errors.is_empty() && whole.is_ok();
+    let options = whole.or_else(|error| {
+        report.add(Level::Obstacle, Subject::Settings, error);
+        let mut accepted = line[..1].to_vec();
+        for flags in groups(&line[1..]).into_values() {
+            let tried = [&accepted[..], &flags].concat();
+            match options_of(&tried, report) {
+                Ok(_) => accepted = tried,
+                Err(error) => report.add(Level::Obstacle, Subject::Settings, error),
+            }
+        }
+        options_of(&accepted, report)
+    });
+    let options = options.ok();
+    // A default port may stand in the place of a refused setting.
+    let names_port = options.as_ref().is_some_and(|it| it.listen.clients_if_free.is_none());
+    (options, is_accepted || names_port)
+}
+
+/// Divides the words of a command line. A value belongs to the flag before it.
+fn groups(words: &[OsString]) -> BTreeMap<FlagGroup, Vec<OsString>> {
+    let (mut groups, mut group) = (BTreeMap::<_, Vec<_>>::new(), FlagGroup::of(""));
+    for word in words {
+        if word.as_encoded_bytes().starts_with(b"-") {
+            group = FlagGroup::of(&word.to_string_lossy());
+        }
+        groups.entry(group.clone()).or_default().push(word.clone());
+    }
+    groups
+}
+
+/// Returns the options of a machine with this command line, or the error with which it would stop.
+fn options_of(command: clap::Command, line: &[OsString]) -> Result<Options, String> {
+    let parsed = command.try_get_matches_from(line).and_then(|it| Cli::from_arg_matches(&it));
+    let cli = parsed.map_err(|error| {
+        // The paragraphs after the first one are about the usage.
+        let text = error.to_string();
+        let first = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+        format!("{}; see etcd --help", first.split_whitespace().collect::<Vec<_>>().join(" "))
+    })?;
+    cli.serve.into_options().map_err(|error| ErrorChain(&*error).to_string())
+}

@@ -1,0 +1,149 @@
+//! A connection for unary gRPC calls.
+//!
+//! The JSON gateway would not do: etcd may have it disabled, and does not take a certificate for a user there.
+
+use std::error::Error;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use percent_encoding::percent_decode;
+use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::timeout;
+
+use crate::tls::ClientTls;
+use crate::util::error_chain::ErrorChain;
+use crate::util::task;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The size of the largest message of gRPC.
+const MAX_RESPONSE_BYTES: usize = 2 << 30;
+
+/// The length of what precedes a message: whether it is compressed, and its length.
+const PREFIX_BYTES: usize = 5;
+
+/// The reason why a call fails.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    /// The server has responded with this code and message.
+    #[error("{1}")]
+    Refused(u8, String),
+    /// There is no valid response.
+    #[error("{0}")]
+    Transport(String),
+}
+
+/// The codes of gRPC that callers tell apart.
+pub(super) mod code {
+    pub(in super::super) const INVALID_ARGUMENT: u8 = 3;
+    pub(in super::super) const PERMISSION_DENIED: u8 = 7;
+    pub(in super::super) const FAILED_PRECONDITION: u8 = 9;
+    pub(in super::super) const OUT_OF_RANGE: u8 = 11;
+    pub(in super::super) const UNIMPLEMENTED: u8 = 12;
+    pub(in super::super) const UNAUTHENTICATED: u8 = 16;
+}
+
+pub(super) fn transport(error: impl Error) -> CallError {
+    CallError::Transport(ErrorChain(&error).to_string())
+}
+
+/// An HTTP/2 connection to a client port.
+pub(super) struct Channel {
+    sender: SendRequest<Full<Bytes>>,
+    /// The scheme and the authority of requests.
+    origin: String,
+    /// What authenticates the calls.
+    pub(super) token: Option<HeaderValue>,
+}
+
+impl Channel {
+    /// Connects to `http://HOST:PORT`, `https://HOST:PORT` or `unix://PATH`.
+    pub(super) async fn open(url: &str, tls: Option<&ClientTls>) -> Result<Self, CallError> {
+        let (scheme, address) = url.split_once("://").unwrap_or_default();
+        let connect = async {
+            if scheme == "unix" {
+                let stream = UnixStream::connect(address).await.map_err(transport)?;
+                return Self::start(stream, "http://localhost").await;
+            }
+            let stream = TcpStream::connect(address).await.map_err(transport)?;
+            stream.set_nodelay(true).map_err(transport)?;
+            match (scheme, tls) {
+                ("http", _) => Self::start(stream, url).await,
+                ("https", Some(tls)) => {
+                    Self::start(tls.connect(address, stream).await.map_err(transport)?, url).await
+                }
+                _ => Err(CallError::Transport("expected http://, or https:// and a CA".to_owned())),
+            }
+        };
+        timeout(CONNECT_TIMEOUT, Box::pin(connect)).await.map_err(transport)?
+    }
+
+    async fn start<S>(stream: S, origin: &str) -> Result<Self, CallError>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let started = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+        let (sender, connection) = started.map_err(transport)?;
+        // It ends with the sender. Calls get its error.
+        task::spawn(connection);
+        Ok(Self { sender, origin: origin.to_owned(), token: None })
+    }
+
+    /// Calls a method of etcd, such as `KV/Range`.
+    pub(super) async fn call<A: Message + Default>(
+        &self,
+        method: &str,
+        message: &impl Message,
+    ) -> Result<A, CallError> {
+        let length = u32::try_from(message.encoded_len()).map_err(transport)?;
+        let body = [&[0][..], &length.to_be_bytes(), &message.encode_to_vec()].concat();
+        let mut request = Request::post(format!("{}/etcdserverpb.{method}", self.origin))
+            .header(CONTENT_TYPE, "application/grpc")
+            .header(TE, "trailers");
+        if let Some(token) = &self.token {
+            request = request.header("token", token);
+        }
+        let response = self.send(request.body(body.into()).map_err(transport)?).await?;
+        check_status(response.headers())?;
+        A::decode(response.body().get(PREFIX_BYTES..).unwrap_or_default()).map_err(transport)
+    }
+
+    /// Returns whether the server is this store. Its responses to HTTP name their cluster.
+    pub(super) async fn is_this_store(&self) -> bool {
+        let request = Request::get(format!("{}/version", self.origin)).body(Full::default());
+        let Ok(request) = request else { return false };
+        self.send(request).await.is_ok_and(|it| it.headers().contains_key("x-etcd-cluster-id"))
+    }
+
+    /// Returns the response to a request, with its trailers among the headers.
+    async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, CallError> {
+        let exchange = async {
+            let response = self.sender.clone().send_request(request).await.map_err(transport)?;
+            let (mut parts, body) = response.into_parts();
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+            let body = body.map_err(|error| transport(&*error))?;
+            parts.headers.extend(body.trailers().cloned().unwrap_or_default());
+            Ok(Response::from_parts(parts, body.to_bytes()))
+        };
+        timeout(CALL_TIMEOUT, exchange).await.map_err(transport)?
+    }
+}
+
+fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
+    match headers.get("grpc-status").and_then(|code| code.to_str().ok()?.parse().ok()) {
+        Some(0) => Ok(()),
+        Some(code) => {
+            let message = headers.get("grpc-message").map_or(&[][..], HeaderValue::as_bytes);
+            Err(CallError::Refused(code, percent_decode(message).decode_utf8_lossy().into_owned()))
+        }
+        None => Err(CallError::Transport("the response is not one of gRPC".to_owned())),
+    }
+}

@@ -1,0 +1,146 @@
+//! Finds the endpoint and its TLS files: those that are given, or else those of etcd's settings.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use super::channel::{CallError, code};
+use super::endpoint::{Endpoint, Login, Member};
+use super::report::{Fact, Level, Report, Subject};
+use crate::api::{ETCD_PORT, ListenAddress};
+use crate::server::Options;
+use crate::tls::{ClientTls, TlsFileError, objection_to_client};
+use crate::util::error_chain::ErrorChain;
+
+/// The certificate that etcd makes for `--auto-tls`, in its data directory.
+const AUTO_CERTIFICATE: &str = "fixtures/client/cert.pem";
+
+/// How to reach the cluster. What is missing is taken from the settings.
+pub(crate) struct Connection {
+    /// The first of these that responds is used.
+    pub(crate) urls: Vec<String>,
+    pub(crate) authority: Option<PathBuf>,
+    /// A certificate and its key.
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+    pub(crate) login: Option<Login>,
+}
+
+impl Connection {
+    /// Returns an endpoint and the members of its cluster, or reports why there is none.
+    pub(super) async fn open(
+        &self,
+        options: Option<&Options>,
+        report: &mut Report,
+    ) -> Option<(Endpoint, Vec<Member>)> {
+        let (tls, mut failures) = (self.tls(options), Vec::new());
+        for url in self.urls(options) {
+            let tls = match &tls {
+                Err(error) if url.starts_with("https://") => {
+                    failures.push(format!("{url}: {}", ErrorChain(error)));
+                    continue;
+                }
+                tls => tls.as_ref().ok().and_then(Option::as_ref),
+            };
+            match Endpoint::open(&url, tls, self.login.as_ref()).await {
+                Ok(opened) => {
+                    report.state("endpoint", Fact::Text(url));
+                    return Some(opened);
+                }
+                Err(CallError::Transport(why)) => failures.push(format!("{url}: {why}")),
+                Err(CallError::Refused(_, why)) if why.contains("learner") => {
+                    failures.push(format!("{url}: {why}"));
+                }
+                Err(refusal) => {
+                    report_failure(&url, &refusal, report);
+                    return None;
+                }
+            }
+        }
+        if failures.is_empty() {
+            failures.push("the settings name no usable endpoint".to_owned());
+        }
+        let remedy = if options.is_some_and(|it| it.tls.auto) && !cfg!(feature = "aws-lc-rs") {
+            "with --auto-tls, the member has a key of P-521, which needs a build with --features aws-lc-rs"
+        } else {
+            "name a running member that has a vote with -u, and for TLS, --ca-file, --cert-file and --key-file"
+        };
+        let why = failures.join("; ");
+        let message = format!("cannot read the members and the data: {why}; {remedy}");
+        report.add(Level::Unchecked, Subject::Endpoint, message);
+        None
+    }
+
+    fn urls(&self, options: Option<&Options>) -> Vec<String> {
+        if self.urls.is_empty() {
+            return options.map(urls_of).unwrap_or_default();
+        }
+        let complete = |url: &String| {
+            let implied = if self.authority.is_some() { "https" } else { "http" };
+            let (scheme, address) = url.split_once("://").unwrap_or((implied, url));
+            let address = address.trim_end_matches('/');
+            let has_port = address.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+            let port =
+                if has_port || scheme == "unix" { String::new() } else { format!(":{ETCD_PORT}") };
+            format!("{scheme}://{address}{port}")
+        };
+        self.urls.iter().map(complete).collect()
+    }
+
+    fn tls(&self, options: Option<&Options>) -> Result<Option<ClientTls>, TlsFileError> {
+        let given = self.authority.clone().map(|path| vec![path]);
+        let trusted = given.or(options.map(trusted_by)).filter(|files| !files.is_empty());
+        let identity = self.identity.clone().or_else(|| identity_in(options?));
+        trusted.map(|trusted| ClientTls::for_etcd(&trusted, identity)).transpose()
+    }
+}
+
+/// Reports a call that has failed, so that the rest is unchecked.
+pub(super) fn report_failure(url: &str, error: &CallError, report: &mut Report) {
+    use code::{FAILED_PRECONDITION, INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED};
+    let remedy = match error {
+        CallError::Refused(
+            FAILED_PRECONDITION | INVALID_ARGUMENT | PERMISSION_DENIED | UNAUTHENTICATED,
+            _,
+        ) => "name a user with the role root in --user, or its certificate in --cert-file",
+        _ => "check the health of the cluster, and try again",
+    };
+    let message = format!("cannot read the data at {url}: {error}; {remedy}");
+    report.add(Level::Unchecked, Subject::Endpoint, message);
+}
+
+/// Returns where a member with these options serves clients. The advertised URL is last, as it may lead to
+/// another member.
+fn urls_of(options: &Options) -> Vec<String> {
+    let (listen, has_tls) = (&options.listen, options.tls.is_for_clients());
+    let given = listen.clients.iter().filter(|(_, role)| role.is_etcd);
+    let given = given.map(|(at, role)| (at.clone(), has_tls && !role.is_plain));
+    let default = listen.clients_if_free.filter(|at| at.port() == ETCD_PORT);
+    let url = |(address, has_tls): (ListenAddress, bool)| match address {
+        ListenAddress::Port(at) if at.port() == 0 => None,
+        ListenAddress::Port(at) if at.ip().is_unspecified() => {
+            Some(ListenAddress::Port((Ipv4Addr::LOCALHOST, at.port()).into()).url(has_tls))
+        }
+        _ => Some(address.url(has_tls)),
+    };
+    let all = given.chain(default.map(|at| (ListenAddress::Port(at), has_tls)));
+    let mut urls: Vec<_> = all.filter_map(url).collect();
+    urls.extend(options.client_url.clone().filter(|url| !urls.contains(url)));
+    urls
+}
+
+/// Returns the files that vouch for the member. Its own certificate is among them, since the settings need not name
+/// that one's CA.
+fn trusted_by(options: &Options) -> Vec<PathBuf> {
+    match &options.tls.clients {
+        Some(files) => files.ca.iter().chain([&files.cert]).cloned().collect(),
+        None if options.tls.auto => vec![options.data_dir.join(AUTO_CERTIFICATE)],
+        None => Vec::new(),
+    }
+}
+
+/// Returns a certificate of the member that its client port accepts, if that requires one, and its key.
+fn identity_in(options: &Options) -> Option<(PathBuf, PathBuf)> {
+    let port = options.tls.clients.as_ref().filter(|files| files.ca.is_some())?;
+    let mut own = [port].into_iter().chain(&options.tls.peers);
+    let accepted = own.find(|own| matches!(objection_to_client(port, &own.cert), Ok(None)))?;
+    Some((accepted.cert.clone(), accepted.key.clone()))
+}
