@@ -9,6 +9,7 @@ mod cert;
 mod check;
 mod cluster_arg;
 mod connection;
+mod default_names;
 mod environment;
 mod erase;
 mod etcd_settings;

@@ -7,9 +7,9 @@ use clap::error::ErrorKind;
 use clap::{Args, value_parser};
 
 use super::backup::IdentityArg;
+use super::default_names::DEFAULT_NAME;
 use super::etcd_settings::{Members, parse_members, parse_switch};
 use super::output::wait;
-use super::serve::DEFAULT_NAME;
 use super::values::parse_name;
 use crate::backup::BackupUrl;
 use crate::tools::restore::{self, Restore};

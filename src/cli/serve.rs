@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::{NonZeroU32, NonZeroUsize};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::ArgPredicate;
@@ -13,6 +13,7 @@ use etcd_projections::{WatchRing, machine_key};
 use tracing::level_filters::LevelFilter;
 
 use super::backup::parse_backup_age;
+use super::default_names::{DEFAULT_NAME, default_dir, default_name};
 use super::etcd_settings::{EtcdArgs, HAS_NETWORK, parse_switch};
 use super::output::LineFormat;
 use super::retain_arg::RetainArg;
@@ -27,7 +28,6 @@ use crate::consensus::Timing;
 use crate::node::{JoinPolicy, MetricsPolicy};
 use crate::server::{EtcdFeatures, ListenAddresses, Options, ServeError};
 use crate::storage::checkpoint::CheckpointDistance;
-use crate::storage::data_dir::Identity;
 use crate::storage::disk_space::Reserve;
 use crate::util::host_name::host_name;
 
@@ -41,9 +41,6 @@ const TIMING: Timing = Timing {
     election: (Duration::from_millis(600), Duration::from_millis(1200)),
     seed: None,
 };
-
-/// The default name, and that of the data directory without its extension.
-pub(super) const DEFAULT_NAME: &str = "default";
 
 /// How to run a machine.
 #[derive(Debug, Args)]
@@ -443,16 +440,6 @@ impl ServeArgs {
     }
 }
 
-/// Returns the default data directory. With the settings of etcd, it has the name of the machine,
-/// unless that already lives in this program's default one.
-fn default_dir(name: Option<&str>) -> PathBuf {
-    let own = PathBuf::from(format!("{DEFAULT_NAME}.etcd"));
-    let identity = std::fs::read(own.join("node.json")).ok();
-    let identity = identity.and_then(|text| serde_json::from_slice::<Identity>(&text).ok());
-    let name = name.filter(|name| identity.is_none_or(|known| *known.name != **name));
-    name.map_or(own, |name| format!("{name}.etcd").into())
-}
-
 /// Checks that no address is announced that stands for all addresses.
 fn check_advertised(options: &Options) -> Result<(), ServeError> {
     let peers = options.advertise_peer.is_none().then(|| options.listen.peers[0].ip());
@@ -460,26 +447,6 @@ fn check_advertised(options: &Options) -> Result<(), ServeError> {
     let unspecified =
         peers.into_iter().chain(clients.map(|it| it.0.ip())).find(IpAddr::is_unspecified);
     unspecified.map_or(Ok(()), |address| Err(ServeError::Unadvertised(address)))
-}
-
-/// The names of directories that are the same on each computer: the default one, and that of the
-/// package.
-const COMMON_NAMES: [&str; 2] = ["default", "etcd"];
-
-/// Returns the default name of a machine. If it is started with the list of its cluster, the name
-/// must be unique there, and `host` is the name of the computer.
-fn default_name(dir: &Path, host: Option<String>) -> String {
-    let name = name_of(dir);
-    let is_usable = |host: &String| COMMON_NAMES.contains(&&*name) && machine_key(host).is_some();
-    host.filter(is_usable).unwrap_or(name)
-}
-
-/// Returns the name of a directory: `node1` for `nodes/node1`, `default` for `default.etcd`.
-fn name_of(dir: &Path) -> String {
-    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-    let name = dir.file_name().map(|name| name.to_string_lossy().into_owned());
-    let name = name.unwrap_or_else(|| "default".to_owned());
-    name.strip_suffix(".etcd").filter(|name| !name.is_empty()).unwrap_or(&name).to_owned()
 }
 
 #[cfg(test)]
@@ -518,26 +485,5 @@ mod tests {
         assert_eq!(millis("etcd --initial-cluster-state new"), [100, 1000, 2000]);
         assert_eq!(millis("etcd --heartbeat-interval 250"), [250, 1000, 2000]);
         assert_eq!(millis("etcd --election-timeout 5000 --election 700-900"), [100, 700, 900]);
-    }
-
-    #[test]
-    fn name_comes_from_the_directory() {
-        for (dir, name) in
-            [("nodes/node1", "node1"), ("default.etcd", "default"), (".etcd", ".etcd")]
-        {
-            assert_eq!(name_of(Path::new(dir)), name);
-        }
-    }
-
-    /// Otherwise machines with the same command line on several computers would have one name.
-    #[test]
-    fn machine_of_a_cluster_is_not_named_after_a_common_directory() {
-        let name =
-            |dir: &str, host: Option<&str>| default_name(Path::new(dir), host.map(str::to_owned));
-        assert_eq!(name("default.etcd", None), "default");
-        assert_eq!(name("default.etcd", Some("db1.example")), "db1.example");
-        assert_eq!(name("/var/lib/etcd", Some("db1")), "db1");
-        assert_eq!(name("nodes/node1", Some("db1")), "node1");
-        assert_eq!(name("default.etcd", Some("")), "default");
     }
 }

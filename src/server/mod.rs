@@ -22,6 +22,7 @@ mod error;
 mod founding;
 pub mod join;
 mod listen;
+mod local_parts;
 mod options;
 mod peer_auto_tls;
 mod plan;
@@ -36,12 +37,11 @@ mod stop;
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_log::{Index, LogError, LogFormat, Machine, Recovered, Wal};
+use etcd_log::{Index, LogError, LogFormat, Wal};
 use etcd_projections::Position;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, block_in_place};
@@ -50,10 +50,9 @@ use crate::api::{self, Stage, Startup};
 use crate::backup::{BackupTask, BackupUrl, Recipient};
 use crate::consensus::{Consensus, Environment, NodeIdentity};
 use crate::memory::Memory;
-use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::node::assemble::{self, NodeParts, StartPoint};
-use crate::peers::{Connect, PROTOCOL_VERSION};
+use crate::peers::Connect;
 use crate::replica::data_limit::Limits;
 use crate::retention::Settings;
 use crate::storage::backfill::BackfillSource;
@@ -66,20 +65,17 @@ use crate::storage::founding_file::FoundingFile;
 use crate::storage::identity::RequiredFormat;
 use crate::storage::machine_storage::MachineStorage;
 use crate::storage::recovery::start_state;
-use crate::storage::{forced, unstarted};
+use crate::storage::unstarted;
 use crate::util::clock::Clock;
 use crate::util::error_chain::ErrorChain;
 use crate::util::task;
 
 use admin_socket::AdminSocket;
-use bootstrap::{bootstrap, follow_restore, name_restored};
-use early::EarlyPorts;
 use error::system;
 use join::warn_of_other_cluster;
 use listen::{Listeners, Ports, describe};
-use prepare::Preparation;
-use recovery::{Recovery, open_log};
-use security::Security;
+use local_parts::LocalParts;
+use recovery::Recovery;
 use signals::{log_reloads, stop_signal};
 use stop::OpenPorts;
 
@@ -180,115 +176,6 @@ struct Server {
     identity: Identity,
     recovery: Recovery,
     logs_ready_line: bool,
-}
-
-/// The local parts of a machine, before it contacts the others.
-struct LocalParts {
-    listeners: Listeners,
-    security: Security,
-    identity: Identity,
-    /// Whether the directory already had an identity.
-    is_known: bool,
-    wal: Wal,
-    recovered: Recovered,
-    metrics: Metrics,
-}
-
-impl LocalParts {
-    /// Binds the ports, determines the identity, and opens the log. If this fails, the directory is
-    /// restored to its previous state.
-    async fn open(
-        data_dir: &DataDir,
-        options: &mut Options,
-        tools: StartTools,
-        startup: &Startup,
-    ) -> Result<Self, ServeError> {
-        let mut aside = None;
-        let opened = Self::try_open(data_dir, options, tools, startup, &mut aside).await;
-        if opened.is_err() {
-            if let Some(aside) = aside {
-                data_dir.undo_move_aside(&aside)?;
-                tracing::info!("moved the previous data back");
-            }
-            data_dir.remove_created();
-        }
-        opened
-    }
-
-    async fn try_open(
-        data_dir: &DataDir,
-        options: &mut Options,
-        tools: StartTools,
-        startup: &Startup,
-        aside: &mut Option<PathBuf>,
-    ) -> Result<Self, ServeError> {
-        let plan = StartPlan::of(options)?;
-        if matches!(plan, StartPlan::New | StartPlan::Resume) {
-            follow_restore(data_dir, options)?;
-        }
-        let (ports, metrics) = (Ports::bind(&options.listen)?, Metrics::default());
-        let is_joining =
-            !options.join.is_empty() && (options.start_empty || data_dir.identity()?.is_none());
-        if is_joining {
-            // Joining may take hours. Otherwise the version is the first line.
-            ports.announce()?;
-            startup.reach(Stage::Joining);
-        }
-        security::choose_flag_names(options);
-        let given = client_tls(options)?;
-        let early = EarlyPorts::open(&ports, options, startup, &metrics)?;
-        if !options.tls.auto {
-            early.serve_clients(given.clone())?;
-        }
-        let security = Security::open(data_dir, options, given).await?;
-        if options.tls.auto {
-            early.serve_clients(security.clients())?;
-        }
-        // Start now, because joining may take long and the TLS files may change meanwhile.
-        security.watch_files(&metrics);
-        let listeners = Listeners::new(ports, options, &security)?;
-        if options.start_empty {
-            *aside = data_dir.move_aside()?;
-            if let Some(aside) = &aside {
-                tracing::info!("moved the previous data to {}", aside.display());
-            }
-        }
-        let network: Arc<dyn Connect> = Arc::new(security.sockets());
-        let preparation = Preparation { data_dir, listeners: &listeners, network: &network, tools };
-        preparation.run(plan, options).await?;
-        let (identity, is_known) = identify(data_dir, options, &listeners, network).await?;
-        *aside = None;
-        forced::record(data_dir.path(), options.force_new_cluster).map_err(DataDirError::from)?;
-        startup.reach(Stage::Recovering);
-        announce(&identity, &describe(&identity, &listeners.addresses), data_dir);
-        if !is_joining {
-            listeners.ports.announce()?;
-        }
-        if let Some(url) = listeners.page_url()? {
-            tracing::info!("page: {url}");
-        }
-        let open = || open_log(data_dir, &identity, options, is_known, &metrics);
-        let (wal, recovered) = block_in_place(open)?;
-        Ok(Self { listeners, security, identity, is_known, wal, recovered, metrics })
-    }
-}
-
-/// Returns the identity in the data directory, or a new one; and whether it existed.
-async fn identify(
-    data_dir: &DataDir,
-    options: &Options,
-    listeners: &Listeners,
-    network: Arc<dyn Connect>,
-) -> Result<(Identity, bool), ServeError> {
-    match data_dir.identity()? {
-        Some(known) if known.removed => Err(ServeError::WasRemoved(data_dir.path().to_owned())),
-        Some(known) => {
-            let known = name_restored(data_dir, options, known)?;
-            options.check_name(&known, data_dir)?;
-            Ok((known, true))
-        }
-        None => Ok((bootstrap(data_dir, options, listeners, network).await?, false)),
-    }
 }
 
 /// Completes a directory whose log is open: a new one gets its identity. For a known one, checks that
@@ -516,16 +403,4 @@ async fn close(wal: Wal) -> Result<(), ServeError> {
         Ok(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
         Err(_) => Err(LogError::Stalled { dir, seconds: STOP_TIMEOUT.as_secs() }.into()),
     }
-}
-
-fn announce(identity: &Identity, machine: &Machine, data_dir: &DataDir) {
-    let Identity { node, name, cluster, .. } = identity;
-    tracing::info!(
-        "etcd {}: machine {name} ({node}) of cluster {cluster}",
-        env!("CARGO_PKG_VERSION")
-    );
-    tracing::info!("clients: {}  peers: {}", machine.client_url, machine.peer_url);
-    let path = data_dir.path().canonicalize().unwrap_or_else(|_| data_dir.path().to_owned());
-    tracing::info!("data: {}", path.display());
-    tracing::info!("using peer protocol {PROTOCOL_VERSION}");
 }
