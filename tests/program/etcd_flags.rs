@@ -14,10 +14,12 @@ use crate::support::require::{ETCD_3_7, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually, program};
 
 /// Settings with which only etcd starts. The manual gives the reason for the first flag of each.
-const DIFFERENCES: [&str; 14] = [
+const DIFFERENCES: [&str; 16] = [
     "--discovery-endpoints=$SPARE --discovery-token=a --initial-cluster=",
     "--discovery-srv=localhost --initial-cluster=",
     "--wal-dir=wal",
+    "--listen-peer-urls=unix://a:1 --initial-advertise-peer-urls=unix://a:1 --initial-cluster=default=unix://a:1",
+    "--advertise-client-urls=http://127.0.0.1:0",
     "--peer-client-cert-file=$CERT --peer-client-key-file=$KEY",
     "--client-cert-allowed-hostname=localhost",
     "--client-cert-auth",
