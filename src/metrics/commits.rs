@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Batch, Command, LeaseChange, LogId, NodeId, RaftIndex};
-use etcd_projections::{Commit, StepResult, Success, TxnResult, lease_of_key};
+use etcd_projections::{Commit, KeyChange, StepResult, Success, TxnResult, lease_of_key};
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge, Registry, exponential_buckets};
 
 use super::{NAMES, counted, gauged, registered};
@@ -131,7 +131,7 @@ impl CommitCounter {
 
     fn add_writes(&self, commit: &Commit, success: &Success, writes: &mut Writes) {
         let (mut puts, mut removed) = (0, 0);
-        for event in commit.client_changes().map(|change| change.event()) {
+        for event in commit.client_changes().map(KeyChange::event) {
             if let Some(value) = event.change.value() {
                 puts += 1;
                 writes.put_bytes += event.key.as_bytes().len() + value.len();

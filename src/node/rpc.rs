@@ -31,34 +31,31 @@ impl Handler for Node {
     ) -> Result<Response, PeerRefusal> {
         let Inner { consensus, members, past, .. } = &*self.inner;
         self.accept(&request, &incoming)?;
+        let sender = incoming.from;
         match request {
             Request::Append { vote, previous, committed, time } => {
                 self.compare_clocks(vote.node, time);
-                let (from, entries) = (incoming.from, incoming.payload.clone());
-                incoming.busy(consensus.append(from, vote, previous, committed, &entries)).await
+                let entries = incoming.payload.clone();
+                incoming.busy(consensus.append(sender, vote, previous, committed, &entries)).await
             }
             Request::Pulse { vote, time } => {
                 self.compare_clocks(vote.node, time);
-                consensus.heartbeat(incoming.from, vote)
+                consensus.heartbeat(sender, vote)
             }
-            Request::Vote { vote, last } => consensus.vote(incoming.from, vote, last, None).await,
+            Request::Vote { vote, last } => consensus.vote(sender, vote, last, None).await,
             Request::SuccessorVote { leader, vote, last } => {
-                consensus.vote(incoming.from, vote, last, Some(leader)).await
+                consensus.vote(sender, vote, last, Some(leader)).await
             }
-            Request::TakeOver { vote, last } => {
-                consensus.take_over(incoming.from, vote, last).await
-            }
+            Request::TakeOver { vote, last } => consensus.take_over(sender, vote, last).await,
             Request::OnlyHears { leader } => {
                 Ok(Response::OnlyHears(consensus.only_hears(leader).await))
             }
-            Request::PreVote { last, address } => {
-                self.pre_vote(incoming.from, last, &address).await
-            }
+            Request::PreVote { last, address } => self.pre_vote(sender, last, &address).await,
             Request::Checkpoint { vote, applied, index, event, bytes } => {
                 let offer = CheckpointHeader { applied, index, event, bytes };
                 consensus.install(&mut incoming, vote, offer).await
             }
-            Request::Propose { commands } => self.propose_for(incoming.from, commands).await,
+            Request::Propose { commands } => self.propose_for(sender, commands).await,
             Request::Barrier => self.pass_barrier().await,
             Request::Join { machine, log_format } => {
                 members.handle_join(machine, log_format, MemberRole::Voter).await
@@ -75,9 +72,9 @@ impl Handler for Node {
             Request::Leave { name, by } => {
                 self.logging_lost_history(&name, Box::pin(members.handle_leave(&name, by))).await
             }
-            Request::Move { machine } => members.handle_move(incoming.from, machine).await,
+            Request::Move { machine } => members.handle_move(sender, machine).await,
             Request::Removed => members.handle_removal_notice().await,
-            Request::Knows { node } => Ok(members.handle_knows(incoming.from, node).await),
+            Request::Knows { node } => Ok(members.handle_knows(sender, node).await),
             Request::Process => Ok(Response::Process { number: self.inner.peers.process() }),
             Request::LogFormat => Ok(Response::LogFormat(members.identity.reads)),
             Request::LogTime => {

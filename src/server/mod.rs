@@ -214,10 +214,9 @@ impl Server {
         let LocalParts { listeners, security, identity, is_known, wal, recovered, metrics } =
             LocalParts::open(data_dir, &mut options, tools, &startup).await?;
         listeners.warn()?;
-        let addresses = &listeners.addresses;
-        security.log_hint(&addresses.clients);
+        security.log_hint(&listeners.addresses.clients);
         let network = Arc::new(security.sockets());
-        let machine = describe(&identity, addresses);
+        let machine = describe(&identity, &listeners.addresses);
         settle(data_dir, (&identity, is_known), &options.join, Arc::clone(&network) as _)?;
         let checkpoints = CheckpointStore::new(data_dir.checkpoints(), options.ring_capacity)
             .with_required_format(RequiredFormat::of(data_dir.path()));

@@ -64,9 +64,9 @@ fn all_urls_are_listed_and_follow_the_flags() {
     wait_for_urls(&server, "a", &[&a1, &a2], &[&a]);
     wait_for_urls(&first, "b", &[&b1, &b2], &[&b, &by_name, &socket]);
     let members: Value = at_peer_port(&a2).1.parse().unwrap();
-    let served = list(&members).iter().find(|member| member["name"] == "b").unwrap();
-    assert_eq!(served["peerURLs"], json!([b1, b2]));
-    assert_eq!(served["clientURLs"], json!([b, by_name, socket]));
+    let listed = list(&members).iter().find(|member| member["name"] == "b").unwrap();
+    assert_eq!(listed["peerURLs"], json!([b1, b2]));
+    assert_eq!(listed["clientURLs"], json!([b, by_name, socket]));
     let caller = Caller::of(&first.url);
     let update = json!({"ID": member(&first, "a")["ID"], "peerURLs": [b1]});
     assert_eq!(

@@ -82,7 +82,7 @@ fn unix_socket_with_tls_takes_the_certificate_as_the_user() {
     assert!(call(&root, put) && !call(&other, put));
 }
 
-/// As in the manifests of OpenShift.
+/// As in the manifests of `OpenShift`.
 #[test]
 fn metrics_with_tls_need_the_certificate_of_a_client_from_the_start_on() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());

@@ -38,7 +38,7 @@ fn start(
     let distance = CheckpointDistance::Fixed(distance);
     let writer =
         CheckpointWriter::start(stored, distance, recording, move |checkpoint, file, _took| {
-            written(checkpoint, file)
+            written(checkpoint, file);
         });
     let checkpoints = Checkpoints::new(store, &start, None);
     (StateMachine::new(start.membership, publisher, checkpoints, writer), events)
