@@ -59,12 +59,16 @@ impl<R: BufRead> RecordingReader<R> {
             self.text.clear();
             self.line += 1;
             // The line break, and one more byte to detect a line that is too long.
-            let max = LINE_BYTES as u64 + 2;
+            let max = UNPACKED_LINE_BYTES as u64 + 2;
             if (&mut self.lines).take(max).read_until(b'\n', &mut self.text)? == 0 {
                 return Ok(None);
             }
             if self.line == 1 {
                 self.check_encoding()?;
+            }
+            if self.text.last() != Some(&b'\n') {
+                let rest = (max_length(&self.text) + 2).saturating_sub(self.text.len());
+                (&mut self.lines).take(rest as u64).read_until(b'\n', &mut self.text)?;
             }
             if let Some(batch) = self.take()? {
                 return Ok(Some(batch));
@@ -97,7 +101,7 @@ impl<R: BufRead> RecordingReader<R> {
         if self.end.is_some() {
             return Err(RecordingError::BehindEnd { line });
         }
-        if text.len() > LINE_BYTES {
+        if text.len() > max_length(text) {
             return Err(RecordingError::TooLong { line, length: text.len() });
         }
         let read = Line::read(text).map_err(|source| match later_word(text, &source) {
@@ -140,6 +144,11 @@ impl<R: BufRead> Iterator for RecordingReader<R> {
         self.is_over = !matches!(read, Some(Ok(_)));
         read
     }
+}
+
+/// Returns how long a line with this beginning may be. A file that is no recording is refused early.
+fn max_length(start: &[u8]) -> usize {
+    if start.starts_with(b"{") { LINE_BYTES } else { UNPACKED_LINE_BYTES }
 }
 
 /// Returns whether a batch is packed in the log, and no larger than one with the largest command.
