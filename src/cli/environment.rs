@@ -173,10 +173,7 @@ pub(super) fn with_data_dir(command: Command, dir: &'static OsStr) -> Command {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
-    use crate::cli::Cli;
 
     fn variable(name: &str, value: &str) -> Variable {
         read([(name.into(), value.into())].into_iter()).remove(0)
@@ -240,42 +237,5 @@ mod tests {
             ]
         );
         assert_eq!(warnings(&[]), Vec::<String>::new());
-    }
-
-    /// Every command with `-d` uses the data directory of the environment, unless its own arguments
-    /// select another machine.
-    #[test]
-    fn data_dir_of_the_environment_is_a_default() {
-        let command = || with_data_dir(Cli::command(), OsStr::new("/data"));
-        command().debug_assert();
-        for (line, id, expected) in [
-            ("user list", "dir", "/data"),
-            ("user list -d other", "dir", "other"),
-            ("user list -u a:1", "dir", "/data"),
-            ("machine list -u a:1 --user alice", "dir", "/data"),
-            ("log show", "path", "/data"),
-            ("log show -u a:1", "path", "/data"),
-            ("log bisect one other", "path", "/data"),
-            ("log import -", "data_dir", "/data"),
-            ("log fork --at 4 -d new", "log", "/data"),
-            ("log fork --at 4 -d new", "into", "new"),
-            ("backup make /mnt", "data_dir", "/data"),
-            ("restore /mnt", "into", "/data"),
-            ("recover --force-new-cluster", "path", "/data"),
-            ("join-token", "path", "/data"),
-            ("ca rotate", "path", "/data"),
-            ("cert init", "dir", "certs"),
-        ] {
-            let words = ["etcd"].into_iter().chain(line.split(' '));
-            let matches = command().try_get_matches_from(words).unwrap();
-            let mut last = &matches;
-            while let Some((_, below)) = last.subcommand() {
-                last = below;
-            }
-            let value = last.get_raw(id).and_then(|mut all| all.next());
-            assert_eq!(value, Some(OsStr::new(expected)), "{line}");
-        }
-        let fork = command().try_get_matches_from(["etcd", "log", "fork", "--at", "4"]);
-        assert!(fork.is_err(), "the new directory is required");
     }
 }

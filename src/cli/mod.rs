@@ -34,6 +34,8 @@ mod revert;
 mod secrets_arg;
 mod serve;
 mod settings;
+#[cfg(test)]
+mod settings_tests;
 mod status;
 mod tls_args;
 mod trust_args;

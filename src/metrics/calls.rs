@@ -91,7 +91,7 @@ impl CallMetrics {
         let timed_method = |(method, name)| {
             (method, timed(all, name, &format!("Duration of successful calls of {method}.")))
         };
-        let version = Opts::new("etcd_cluster_version", "Version of etcd whose API is served.");
+        let version = Opts::new("etcd_cluster_version", "Version of the served API of etcd.");
         Self {
             started: count("grpc_server_started_total", "Calls that have begun."),
             handled: counted_by(

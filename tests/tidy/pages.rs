@@ -12,8 +12,19 @@ use crate::documentation::{PAGES, blocks};
 use crate::files_where;
 
 /// Flags of other programs that the pages name outside of a command.
-const FOREIGN_FLAGS: &[&str] =
-    &["--cacert", "--data-urlencode", "--features", "--release", "--test", "--tests"];
+const FOREIGN_FLAGS: &[&str] = &[
+    "--cacert",
+    "--client-cert-allowed-hostname",
+    "--client-cert-file",
+    "--data-urlencode",
+    "--discovery-endpoints",
+    "--discovery-srv",
+    "--features",
+    "--peer-client-cert-file",
+    "--release",
+    "--test",
+    "--tests",
+];
 
 pub(crate) fn read(page: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap()

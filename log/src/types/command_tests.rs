@@ -218,7 +218,7 @@ fn unknown_field_is_refused() {
         r#"{"as":{"id":"x","hash":"1","do":{"delete":{"key":"/a"}}}}"#,
         r#"{"as":{"id":"x","hash":"1","since":0,"do":{"leave":{"name":"node1"}}}}"#,
         r#"{"as":{"id":"x","hash":"1","since":0,"do":{"as":{"id":"y","hash":"1","since":0,"do":{"delete":{"key":"/a"}}}}}}"#,
-        r#"{"user":{"name":"a b","change":{"add":{}}}}"#,
+        r#"{"user":{"name":"a\nb","change":{"add":{}}}}"#,
         r#"{"user":{"name":"a","change":{"add":{"password":"x","color":"red"}}}}"#,
         r#"{"user":{"name":"a","change":{"paint":"red"}}}"#,
         r#"{"role":{"name":"a","change":{"grant":{"right":"own","ranges":[]}}}}"#,

@@ -158,7 +158,9 @@ impl<'c> Merger<'c> {
             let flag = flag(self.command, &setting.name).filter(|_| !is_file);
             let is_added_up = setting.source == Source::Line
                 && flag.is_some_and(|it| matches!(it.get_action(), ArgAction::Append));
-            let is_replaced = settings[at + 1..].iter().any(|later| later.name == setting.name);
+            let is_replaced = settings[at + 1..]
+                .iter()
+                .any(|it| (it.source, &it.name) == (setting.source, &setting.name));
             if is_replaced && !is_added_up && setting.source != Source::Own {
                 self.merged
                     .warnings
@@ -259,113 +261,17 @@ fn written(command: &Command, flag: &Arg, value: &OsStr) -> Result<Option<OsStri
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
+    use clap::Args as _;
 
     use super::*;
-    use crate::cli::Cli;
-
-    /// Returns the merged line, and then the errors. `FILE` stands for the path of a file with a text.
-    fn merged(line: &str, variables: &str, file: &str) -> String {
-        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
-        std::fs::write(&path, file).unwrap();
-        let expand = |word: &str| OsString::from(word.replace("FILE", path.to_str().unwrap()));
-        let variables = variables.split(' ').filter_map(|it| it.split_once('='));
-        let variables = environment::read(variables.map(|(name, it)| (name.into(), expand(it))));
-        let line = ["etcd"].into_iter().chain(line.split_whitespace()).map(expand).collect();
-        let MergedSettings { line, errors, .. } = merge(&Cli::command(), line, variables);
-        let words = line[1..].iter().map(|it| it.to_string_lossy().into_owned());
-        words
-            .chain(errors.iter().map(|it| format!("! {it}")))
-            .join(" ")
-            .replace(path.to_str().unwrap(), "FILE")
-    }
+    use crate::cli::etcd_settings::EtcdArgs;
 
     #[test]
-    fn table_follows_exactly_the_names_that_have_a_flag() {
-        let command = Cli::command();
+    fn table_follows_each_flag_of_etcd() {
         assert!(table::rules().map(|it| it.name).all_unique());
-        for rule in table::rules().filter(|it| !["help", "version"].contains(&it.name)) {
-            assert_eq!(
-                flag(&command, rule.name).is_some(),
-                rule.fate == Fate::Followed,
-                "{rule:?}"
-            );
+        let command = EtcdArgs::augment_args(Command::new("etcd"));
+        for name in command.get_arguments().filter_map(Arg::get_long) {
+            assert_eq!(rule(name).map(|it| it.fate), Some(Fate::Followed), "{name}");
         }
-        for name in command.get_arguments().filter(|it| is_of_etcd(it)).filter_map(Arg::get_long) {
-            assert!(rule(name).is_some(), "{name}");
-        }
-    }
-
-    #[test]
-    fn flags_of_etcd_are_read_as_in_go() {
-        for (line, expected) in [
-            ("-name one -data-dir=a=b -dmy-data -v", "-dmy-data -v --name=one --data-dir=a=b"),
-            (
-                "-cert-file a --key-file=b --cert-file c --name a --name b",
-                "--key-file=b --cert-file=c --name=b",
-            ),
-            ("--client-cert-auth -cert-file a -cert-file=", "--client-cert-auth=true"),
-            ("--auto-tls=false -peer-auto-tls=True -version -help=0", "--peer-auto-tls --version"),
-            (
-                "--enable-pprof --logger zap --experimental-initial-corrupt-check=true -proxy=off -v",
-                "-v",
-            ),
-            (
-                "--experimental-watch-progress-notify-interval=1.5s --max-txn-ops 0x100",
-                "--watch-progress=1500ms --max-txn-ops=256",
-            ),
-            (
-                "--experimental-name=a -m 1 -m 2 --data-dir -v --cert-file",
-                "--experimental-name=a -m 1 -m 2 --data-dir -v --cert-file",
-            ),
-        ] {
-            assert_eq!(merged(line, "", ""), expected);
-        }
-    }
-
-    #[test]
-    fn flag_overrides_environment_and_environment_overrides_toml() {
-        let file = "\u{feff}client-port = 1\r\npeer-port = 2\r\nverbose = true\r\njoin = [\"a:1\", \"b:2\"]";
-        let variables =
-            "ETCD_CLIENT_PORT=8 ETCD_PEER_PORT=7 ETCD_NAME=/web/etcd ETCD_ROOT_PASSWORD=secret";
-        let expected = "-vc 9 --config FILE --peer-port=7 --root-password --join=a:1,b:2";
-        assert_eq!(merged("-vc 9 --config FILE", variables, file), expected);
-        let expected = "--config=FILE --client-port=1 --join=a:1,b:2 --peer-port=2";
-        assert_eq!(merged("", "ETCD_CONFIG=FILE ETCD_VERBOSE=0", file), expected);
-    }
-
-    #[test]
-    fn nested_settings_of_yaml_get_the_names_of_their_flags() {
-        let file = "name: 6\nname: 7\nwal-dir:\nwatch-progress-notify-interval: 5e+09\nsocket-options: {reuse-port: true}\n\
-            peer-transport-security: {cert-file: replaced}\nclient-transport-security: {Cert-File: a, auto-tls: false}\n\
-            peer-transport-security: {key-file: b, allowed-cn: [one, two]}\nquota-backend-bytes: 2.147483648e+09";
-        let expected = "--config-file=FILE --name=7 --watch-progress=5000ms --cert-file=a --peer-key-file=b \
-            --peer-cert-allowed-cn=one,two --quota-backend-bytes=2147483648";
-        assert_eq!(merged("--config-file FILE", "ETCD_NAME=8", file), expected);
-        let file = "watch-progress-notify-interval: 1\ndiscovery-config: {endpoints: [a]}";
-        let line = "--watch-progress 5s --config-file=FILE";
-        assert_eq!(merged(line, "", file), line);
-    }
-
-    #[test]
-    fn all_errors_are_reported_with_their_places() {
-        let errors = merged(
-            "--config FILE --wal-dir a",
-            "ETCD_NAME=a/b ETCD_VERBOSE=much",
-            "config = 'x'\nslow = 1.5",
-        );
-        let places: Vec<_> =
-            errors.split(" ! ").skip(1).map(|it| it.split(": ").take(2).join(": ")).collect();
-        let invalid = "ETCD_NAME: invalid value 'a/b' for '--name <NAME>'";
-        let expected = [
-            "--wal-dir: not supported (put --data-dir on that disk)",
-            invalid,
-            "ETCD_VERBOSE: expected true or false",
-            "FILE: config",
-            "FILE: slow",
-        ];
-        assert_eq!(places, expected);
-        let error = merged("--config-file FILE", "", "peer-transport-security: {allowd-cn: a}");
-        assert!(error.contains("! FILE: unknown setting allowd-cn"), "{error}");
     }
 }
