@@ -13,6 +13,7 @@ use serde::de::IgnoredAny;
 
 use crate::connection::{Connection, within};
 use crate::error::{ClientError, Fault};
+use crate::request::MAX_RESPONSE_BYTES;
 
 /// The part of a body that is still on its connection.
 #[derive(Debug)]
@@ -39,7 +40,7 @@ pub struct Lines {
 impl Lines {
     /// The maximum length of a line or an element. An event has a key of at most 4 MiB and two values
     /// of at most 50 MiB. JSON makes the key up to six times as long, and such a value half as long again.
-    pub const MAX_BYTES: usize = 192 << 20;
+    pub const MAX_BYTES: usize = MAX_RESPONSE_BYTES;
 
     pub(crate) fn new(
         url: String,

@@ -16,6 +16,9 @@ const ENCODED: &AsciiSet =
 /// The routes whose writes take effect only once with an `Idempotency-Key`.
 const ROUTES_WITH_KEYS: [&str; 3] = ["/v1/keys", "/v1/testAndSet", "/v1/restore"];
 
+/// The maximum length of a response, or of a line in one, by default.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 192 << 20;
+
 /// A request for a [`Client`](crate::Client).
 ///
 /// Every method but GET and HEAD is a write. If the outcome of a write is unknown, the client sends
@@ -46,7 +49,7 @@ impl Request {
             body: Bytes::new(),
             timeout: Duration::from_secs(8),
             retry_for: Duration::from_secs(10),
-            max_bytes: crate::Lines::MAX_BYTES,
+            max_bytes: MAX_RESPONSE_BYTES,
             is_streamed: false,
         }
     }

@@ -1,10 +1,11 @@
-//! How the settings of all sources become one command line.
+//! The command line as a whole, and how the settings of all sources become one.
 
 use std::ffi::{OsStr, OsString};
 
-use clap::CommandFactory as _;
+use clap::{CommandFactory as _, Parser as _, Subcommand as _};
 use itertools::Itertools as _;
 
+use super::keys::KeyCommand;
 use super::settings::{MergedSettings, merge};
 use super::{Cli, environment};
 
@@ -133,4 +134,53 @@ fn data_dir_of_the_environment_is_a_default() {
     }
     let fork = command().try_get_matches_from(["etcd", "log", "fork", "--at", "4"]);
     assert!(fork.is_err(), "the new directory is required");
+}
+
+#[test]
+fn command_line_is_consistent() {
+    Cli::command().debug_assert();
+}
+
+/// No line is longer than eighty columns.
+#[test]
+fn help_fits_on_a_screen() {
+    let mut commands = vec![Cli::command()];
+    while let Some(mut command) = commands.pop() {
+        let help = command.render_help().to_string();
+        let long = help.lines().find(|line| line.chars().count() > 80);
+        assert_eq!(long, None, "{}", command.get_name());
+        commands.extend(command.get_subcommands().cloned());
+    }
+}
+
+#[test]
+fn every_verb_of_the_log_has_an_example() {
+    let cli = Cli::command();
+    let log = cli.find_subcommand("log").unwrap();
+    assert!(log.has_subcommands());
+    for verb in log.get_subcommands() {
+        let (name, help) = (verb.get_name(), verb.get_after_help());
+        let help = help.map(ToString::to_string).unwrap_or_default();
+        assert!(help.contains(&format!("etcd log {name}")), "{name}: {help}");
+    }
+}
+
+#[test]
+fn every_command_for_keys_has_an_example() {
+    let cli = KeyCommand::augment_subcommands(clap::Command::new("etcd"));
+    assert!(cli.get_subcommands().count() >= 9);
+    for verb in cli.get_subcommands() {
+        let (name, help) = (verb.get_name(), verb.get_after_help());
+        let help = help.map(ToString::to_string).unwrap_or_default();
+        assert!(help.contains(&format!("  etcd {name} ")), "{name}: {help}");
+    }
+}
+
+#[test]
+fn flags_of_the_first_etcd_are_accepted() {
+    let line = "etcd -s 7002 -c 4002 -C 127.0.0.1:7001,127.0.0.1:7003 -d nodes/node2 -a 127.0.0.2 -n two -m 10 -i -v";
+    let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+    assert_eq!((cli.serve.peer_port, cli.serve.client_port), (7002, 4002));
+    assert_eq!(cli.serve.join, ["127.0.0.1:7001", "127.0.0.1:7003"]);
+    assert!(cli.serve.ignore && cli.serve.verbose);
 }
