@@ -52,6 +52,8 @@ struct Shared {
     requested: BTreeMap<u64, Cursor>,
     next: u64,
     unfillable: Vec<UnfillablePart>,
+    /// Whether a retry was asked for since the last part was chosen.
+    has_retry: bool,
 }
 
 /// A part of a gap.
@@ -167,6 +169,7 @@ impl Gaps {
     /// newest.
     pub(super) fn next(&self, parts: &[MissingPart], sources: Sources) -> Option<MissingPart> {
         let mut shared = lock(&self.shared);
+        shared.has_retry = false;
         shared.unfillable.retain(|part| part.sources == sources && part.is_current());
         let is_fillable =
             |part: &&MissingPart| shared.unfillable.iter().all(|other| other.range != part.range);
@@ -178,7 +181,9 @@ impl Gaps {
 
     /// Forgets which parts could not be filled, since the cause may be gone.
     pub(super) fn retry(&self) {
-        lock(&self.shared).unfillable.clear();
+        let mut shared = lock(&self.shared);
+        shared.unfillable.clear();
+        shared.has_retry = true;
     }
 
     /// Notes that more events are stored.
@@ -186,15 +191,18 @@ impl Gaps {
         self.progress.send_modify(|times| *times += 1);
     }
 
-    /// Notes that a part cannot be filled at the moment.
+    /// Notes that the last part cannot be filled at the moment, unless the cause may have gone meanwhile.
     pub(super) fn note_unfillable(
         &self,
         range: Range<Position>,
         why: Unfillable,
         sources: Sources,
     ) {
-        let since = Instant::now();
-        lock(&self.shared).unfillable.push(UnfillablePart { range, why, sources, since });
+        let mut shared = lock(&self.shared);
+        if !shared.has_retry {
+            shared.unfillable.push(UnfillablePart { range, why, sources, since: Instant::now() });
+        }
+        drop(shared);
         self.note_stored();
     }
 }
@@ -308,5 +316,19 @@ mod tests {
         gaps.note_unfillable(part.range, Unfillable::Store, sources);
         assert!(gaps.why_unfillable(Cursor::Index(Index(55)), sources).is_some());
         assert!(gaps.next(&parts(&[at(40)..at(60)], &[], at(60)), sources).is_none());
+    }
+
+    /// A repair can end between a replay that meets the damage and the note of its failure.
+    #[test]
+    fn failure_from_before_a_repair_does_not_count() {
+        let (gaps, sources) = (Gaps::default(), (RaftIndex(0), 0));
+        let range = Position::default()..OPEN;
+        let parts = [MissingPart { gap: range.clone(), from: None, range: range.clone() }];
+        assert!(gaps.next(&parts, sources).is_some());
+        gaps.retry();
+        gaps.note_unfillable(range.clone(), Unfillable::Store, sources);
+        assert!(gaps.next(&parts, sources).is_some());
+        gaps.note_unfillable(range, Unfillable::Store, sources);
+        assert!(gaps.next(&parts, sources).is_none());
     }
 }
