@@ -15,6 +15,7 @@ use openraft::{Raft, ReadPolicy};
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 
+use super::backlog::Backlog;
 use super::connection::Network;
 use super::incoming_checkpoints::IncomingCheckpoints;
 use super::leader_validation::LeaderValidation;
@@ -63,6 +64,7 @@ pub struct ConsensusParts {
     pub(super) validator: MessageValidator,
     /// Permits for appends that wait for the disk.
     pub(super) appends: Arc<Semaphore>,
+    pub(super) backlog: Backlog,
     /// Permits for heartbeats that wait behind these appends.
     pub(super) heartbeats: Arc<Semaphore>,
     /// Shared by all that adds entries to the log of a leader, and exclusive during a handover.

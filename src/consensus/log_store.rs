@@ -65,6 +65,10 @@ impl<L: LogStorage> LogStore<L> {
         [state.forgotten, purged].into_iter().flatten().max_by_key(|id| id.index)
     }
 
+    fn first_readable(&self) -> u64 {
+        self.purged().map_or(0, |id| id.index.0 + 1).max(self.log.first().0)
+    }
+
     /// Records the log format of entries in the data directory, before they are written.
     ///
     /// The state machine does this when it applies an upgrade. A follower may receive the first
@@ -107,6 +111,15 @@ impl<L: LogStorage> LogStore<L> {
         Ok(entries.iter().map(|entry| from_entry(entry)).collect())
     }
 
+    /// Reads some committed entries from this one on. Returns none if Raft cannot read it.
+    pub(super) fn committed_from(&self, next: u64) -> io::Result<Vec<EntryOf<TypeConfig>>> {
+        let end = self.log.state().committed.map_or(0, |id| id.index.0 + 1);
+        if !(self.first_readable()..end).contains(&next) {
+            return Ok(Vec::new());
+        }
+        self.read(next..end, MESSAGE_BYTES).map_err(|error| self.read_failed(error))
+    }
+
     /// Reads entries for another machine. Returns none if they are in a damaged sealed file.
     fn read_for_another(&self, range: Range<u64>) -> io::Result<Vec<EntryOf<TypeConfig>>> {
         let start = range.start;
@@ -128,7 +141,7 @@ impl<L: LogStorage> RaftLogReader<TypeConfig> for LogStore<L> {
         range: R,
     ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
         // openraft expects missing entries for what is no longer kept, not an error.
-        let first = self.purged().map_or(0, |id| id.index.0 + 1).max(self.log.first().0);
+        let first = self.first_readable();
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start + 1,

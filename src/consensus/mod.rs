@@ -14,6 +14,7 @@
 
 mod acknowledged;
 mod append;
+mod backlog;
 mod checkpoint_repair;
 mod connection;
 mod election;

@@ -45,6 +45,9 @@ impl Consensus {
         // Heartbeats are small, but their responses may wait for the disk as well.
         let permits = if entries.is_empty() { &self.heartbeats } else { &self.appends };
         let permit = Arc::clone(permits).try_acquire_owned().map_err(|_| PeerRefusal::NotReady)?;
+        if !entries.is_empty() {
+            self.until_backlog_is_small().await;
+        }
         let entries = if entries.len() > LONG_BYTES {
             // In another thread, so that progress signals are sent meanwhile.
             let entries = Bytes::clone(entries);
@@ -60,6 +63,12 @@ impl Consensus {
             self.apply_committed_first(&append, entry).await?;
         }
         self.append_validated(&append, permit).await.map(Response::Appended)
+    }
+
+    async fn until_backlog_is_small(&self) {
+        if let Some(due) = self.backlog.due(self.committed().map(|id| id.index)) {
+            drop(self.published.wait_for(|now| now.applied.map(|id| id.index) >= Some(due)).await);
+        }
     }
 
     /// Waits briefly for the previous entry, if this append may have overtaken it (`pipeline`).
@@ -133,7 +142,10 @@ impl Consensus {
             raft.append_entries(request).await
         });
         Ok(match appending.await.map_err(stopped)? {
-            Ok(_) => Appended::All,
+            Ok(_) => {
+                self.backlog.note(append.entries, self.published.applied().map(|id| id.index));
+                Appended::All
+            }
             Err(AppendError::Conflict { .. }) => Appended::Conflict,
             Err(AppendError::HigherVote(vote)) => Appended::NewerVote(to_vote(vote)),
         })

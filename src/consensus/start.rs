@@ -11,6 +11,7 @@ use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
 use tokio::sync::{RwLock, Semaphore, mpsc};
 use tokio::time::Instant;
 
+use super::backlog::{Backlog, apply_committed};
 use super::connection::{Connections, Network};
 use super::election::{self, Hints};
 use super::engine::{
@@ -53,16 +54,16 @@ impl Consensus {
     pub(crate) async fn start<L: LogStorage>(
         options: ConsensusOptions<L>,
     ) -> Result<Self, ConsensusError> {
-        let ConsensusOptions { identity, stored, peers, .. } = options;
+        let ConsensusOptions { identity, stored, peers, mut state_machine, .. } = options;
         let Environment { hints, timing, clock, .. } = options.environment;
         let (me, address) = (identity.machine.node, identity.machine.peer_address());
         let (log, unreadable) = (stored.log.clone(), Unreadable::default());
-        let unsynced = options.state_machine.unsynced.clone();
-        let permanent_failure = options.state_machine.permanent_failure.clone();
+        let unsynced = state_machine.unsynced.clone();
+        let permanent_failure = state_machine.permanent_failure.clone();
         check_stored_vote(&log.state())
             .map_err(|error| failed("continue from its stored vote", error, &permanent_failure))?;
         let disk = stored.disk.clone();
-        let checkpoints = options.state_machine.checkpoints.clone();
+        let checkpoints = state_machine.checkpoints.clone();
         let incoming_checkpoints =
             IncomingCheckpoints::new(checkpoints.store.clone(), disk.clone());
         let store = LogStore {
@@ -76,8 +77,10 @@ impl Consensus {
         };
         let network = Arc::new(Network::new(peers.clone(), clock, timing));
         let (config, connections) = (config(&timing), Connections(Arc::clone(&network)));
-        let distance = options.state_machine.writer.distance();
-        let raft = Raft::new(me.0, config, connections, store, options.state_machine).boxed().await;
+        let distance = state_machine.writer.distance();
+        let applied = apply_committed(&store, &mut state_machine).boxed().await;
+        applied.map_err(|error| failed("start", error, &permanent_failure))?;
+        let raft = Raft::new(me.0, config, connections, store, state_machine).boxed().await;
         let raft = raft.map_err(|error| failed("start", error, &permanent_failure))?;
         let compared = log.clone();
         // Entries that cannot be read are not compared. Their readers report the error.
@@ -97,6 +100,7 @@ impl Consensus {
             log_state: Box::new(move || log.state()),
             validator,
             appends: Arc::new(Semaphore::new(MAX_APPENDS)),
+            backlog: Backlog::default(),
             heartbeats: Arc::new(Semaphore::new(MAX_HEARTBEATS)),
             proposing: RwLock::default(),
             disk,

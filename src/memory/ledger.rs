@@ -38,6 +38,7 @@ pub(super) struct Ledger {
 #[derive(Debug, Default)]
 struct Account {
     used: AtomicU64,
+    waiting: AtomicUsize,
     /// Held by the reservation that has waited longest.
     turn: tokio::sync::Mutex<()>,
 }
@@ -51,7 +52,7 @@ pub struct Reservation {
 }
 
 /// Counts a reservation as waiting.
-struct Waiting<'l>(&'l Ledger);
+struct Waiting<'l>(&'l AtomicUsize);
 
 impl Memory {
     /// Returns the memory of a machine that has so much.
@@ -94,9 +95,14 @@ impl Memory {
         (own + self.spare().max(0).cast_unsigned()).min(plan.max(pool).saturating_sub(used))
     }
 
-    /// Returns whether a reservation in a pool waits, or would have to.
+    /// Returns whether a reservation in a pool waits.
+    pub(crate) fn is_awaited(&self, pool: Pool) -> bool {
+        self.account(pool).waiting.load(SeqCst) > 0
+    }
+
+    /// Returns whether one waits, or would have to.
     pub(crate) fn is_exhausted(&self, pool: Pool) -> bool {
-        self.account(pool).turn.try_lock().is_err() || self.room(pool) == 0
+        self.is_awaited(pool) || self.room(pool) == 0
     }
 
     /// Returns the most that a read can get, if it is alone.
@@ -126,8 +132,7 @@ impl Memory {
             return reservation;
         }
         let _turn = self.account(pool).turn.lock().await;
-        self.0.waiting.fetch_add(1, SeqCst);
-        let _waiting = Waiting(&self.0);
+        let _waiting = [&self.0.waiting, &self.account(pool).waiting].map(Waiting::begin);
         loop {
             let mut freed = pin!(self.0.freed.notified());
             freed.as_mut().enable();
@@ -237,8 +242,15 @@ impl Drop for Reservation {
     }
 }
 
+impl<'l> Waiting<'l> {
+    fn begin(count: &'l AtomicUsize) -> Self {
+        count.fetch_add(1, SeqCst);
+        Self(count)
+    }
+}
+
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.waiting.fetch_sub(1, SeqCst);
+        self.0.fetch_sub(1, SeqCst);
     }
 }

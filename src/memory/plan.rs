@@ -49,13 +49,15 @@ pub enum Pool {
     Watches,
     /// Events that were read for watches.
     WatchEvents,
+    /// Those of them that are too large for any number of watches.
+    LargeEvents,
     /// Recent commits, for the responses to writes and for streams of commits.
     Commits,
 }
 
 impl Pool {
     /// All pools, with their names in metrics.
-    pub const ALL: [(Self, &str); 15] = [
+    pub const ALL: [(Self, &str); 16] = [
         (Self::Program, "program"),
         (Self::Data, "data"),
         (Self::Copies, "copies"),
@@ -70,6 +72,7 @@ impl Pool {
         (Self::Responses, "responses"),
         (Self::Watches, "watches"),
         (Self::WatchEvents, "watch_events"),
+        (Self::LargeEvents, "large_events"),
         (Self::Commits, "commits"),
     ];
 }
@@ -93,7 +96,7 @@ impl MemoryPlan {
         let mut shares = Pool::ALL.map(|(pool, _)| match pool {
             Pool::Program => 40 * MIB,
             Pool::Data => (total.saturating_sub(192 * MIB) / 2).max(total / 8),
-            Pool::Copies => 0,
+            Pool::Copies | Pool::LargeEvents => 0,
             Pool::Reads => 3 * unit,
             Pool::Writes => Self::WRITE_BYTES as u64,
             Pool::Retries => etcd_projections::Requests::MAX_BYTES as u64,
@@ -138,7 +141,7 @@ impl MemoryPlan {
             Pool::Requests => memory / 4,
             Pool::WaitingRequests | Pool::Watches => memory / 8,
             Pool::Responses => (memory / 16).clamp(64 * MIB, 1024 * MIB),
-            Pool::WatchEvents | Pool::Commits => 256 * MIB,
+            Pool::WatchEvents | Pool::LargeEvents | Pool::Commits => 256 * MIB,
             _ => self.share(pool),
         }
     }

@@ -51,6 +51,7 @@ mod revert_query;
 mod revert_selection;
 mod revert_stages;
 mod revision;
+mod room;
 mod serve;
 mod throttle;
 mod timeline;

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::cursor::{Cursor, WatchError};
 use super::gaps::Unfillable;
 use super::handle::Past;
+use super::room::Room;
 use super::throttle::Throttle;
 use crate::memory::{Memory, Pool, Reservation};
 use crate::storage::events::{EventStore, Interest, RecordKind};
@@ -63,7 +64,7 @@ pub(super) struct ReadLimits {
     /// The permits for replays of the log, each of which needs a state of its own.
     pub(super) replays: Arc<Semaphore>,
     throttle: Throttle,
-    memory: Memory,
+    pub(super) memory: Memory,
 }
 
 impl ReadLimits {
@@ -83,6 +84,11 @@ impl ReadLimits {
         if self.revision_bytes() < REVISION_BYTES { SMALL_PART_BYTES } else { PART_BYTES }
     }
 
+    /// Returns whether a watch may hold old events of this size: they are small, or it gets room for them.
+    pub(super) fn admits(&self, bytes: u64, room: &mut Room) -> bool {
+        bytes <= 2 * self.max_bytes() as u64 || room.try_to_fit(&self.memory, bytes)
+    }
+
     /// Returns the size at which the changes of one revision are cut.
     pub(super) fn revision_bytes(&self) -> usize {
         match self.memory.room(Pool::WatchEvents) {
@@ -100,13 +106,15 @@ pub(super) struct Part {
     pub(super) changes: Vec<KeyChange>,
     /// The position up to which there are no others. Index and time are 0 if they are not known.
     pub(super) reached: Position,
-    _size: Reservation,
+    size: Reservation,
+    room: Room,
 }
 
 impl Part {
     pub(super) fn new(events: Vec<Arc<TreeEvent>>, reached: Position, limits: &ReadLimits) -> Self {
         let bytes = events.iter().map(|event| event.size()).sum();
-        Self { events, changes: Vec::new(), reached, _size: limits.count(bytes) }
+        let (size, room) = (limits.count(bytes), Room::default());
+        Self { events, changes: Vec::new(), reached, size, room }
     }
 }
 
@@ -159,6 +167,25 @@ pub(super) struct EventSource {
 impl EventSource {
     pub(super) fn new(past: Past, prefix: KeyPath, from: Index, wanted: Wanted) -> Self {
         Self { past, prefix, from, reached: None, lacked: None, free_at: None, wanted }
+    }
+
+    /// As [`Self::next`], with room for a large event, which comes alone. Several events get none: a client that
+    /// does not take the first would keep it for ever. A watch of changes holds several parts, so it has its own.
+    async fn next_with_room(&mut self, cursor: Cursor) -> Result<Part, WatchError> {
+        let (reached, mut room) = (self.reached, Room::default());
+        loop {
+            let mut part = self.next(cursor).await?;
+            let bytes = if part.events.len() == 1 { part.size.bytes() } else { 0 };
+            if self.past.limits.admits(bytes, &mut room) {
+                room.shrink_to(bytes);
+                part.size.set(part.size.bytes() - room.bytes());
+                part.room = room;
+                return Ok(part);
+            }
+            drop(part);
+            self.reached = reached;
+            room = Room::wait_for(&self.past.limits.memory, bytes).await;
+        }
     }
 
     /// Returns the next part from the cursor on, waiting for it if necessary.
@@ -298,7 +325,7 @@ impl OldEvents {
     pub(super) async fn next(&mut self, cursor: Cursor) -> Result<Part, WatchError> {
         if let Some(mut source) = self.source.take() {
             task::spawn_in(&mut self.reading, async move {
-                let part = source.next(cursor).await;
+                let part = source.next_with_room(cursor).await;
                 (source, part)
             });
         }

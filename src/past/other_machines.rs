@@ -190,10 +190,12 @@ impl OtherMachines {
         let mut receiving = Receiving { node, request, conversation, last: None };
         let first = ProgressTimeout::begin(SEARCH_TIMEOUT).wait(receiving.receive()).await;
         let mut item = first.map_err(|_| receiving.conversation.timed_out())??;
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let (mut events, mut bytes) = (Vec::<Arc<TreeEvent>>::new(), 0);
         loop {
             match item {
                 Item::End(reached) => return Ok((events, reached)),
+                // A large event comes alone, as from the local store.
+                Item::Event(event) if event.size() > MAX_BYTES && !events.is_empty() => break,
                 Item::Event(event) => {
                     bytes += event.size();
                     events.push(event);
@@ -207,11 +209,12 @@ impl OtherMachines {
                     if let Some(Err(error)) = failed {
                         log(&error, &self.warning_limit);
                     }
-                    let reached = events.last().map_or(EventNumber(0), |last| last.number);
-                    return Ok((events, reached));
+                    break;
                 }
             };
         }
+        let reached = events.last().map_or(EventNumber(0), |last| last.number);
+        Ok((events, reached))
     }
 }
 

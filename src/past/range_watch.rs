@@ -20,6 +20,7 @@ use super::error::PastError;
 use super::handle::Past;
 use super::old_events::{EventSource, OldEvents, Wanted};
 use super::revision::end_of;
+use super::room::Room;
 use crate::memory::Reservation;
 use crate::replica::Permit;
 use crate::state::watch_hub::Listener;
@@ -51,8 +52,9 @@ pub struct RangeWatch {
     read: Vec<KeyChange>,
     /// Whether the commit of the last of them has further ones; `None` if that is not known yet.
     has_more: Option<bool>,
-    /// Their size, and that of the returned ones until they are released.
+    /// Their size, and that of the returned ones until they are released; except for what is in the room.
     size: Reservation,
+    room: Room,
     /// The revision up to which there are no further changes.
     reached: Revision,
     /// Whether the last commit that was returned continues.
@@ -100,6 +102,7 @@ impl Past {
             read: Vec::new(),
             has_more: Some(false),
             size: self.limits.count(0),
+            room: Room::default(),
             reached: Revision(0),
             continues: false,
             is_at_end: false,
@@ -171,13 +174,16 @@ impl RangeWatch {
         self.is_at_end = false;
         loop {
             if let Some(changes) = self.take() {
+                if std::mem::take(&mut self.room.is_ahead) {
+                    self.room.shrink_to(size_of_all(&changes) + size_of_all(&self.read));
+                }
                 self.permit.check(&self.past.published)?;
                 return Ok(RangeLookup::Changes(changes));
             }
             self.listener.wake_at_next(waker);
             let Some(revision) = self.read_ring() else { return Ok(RangeLookup::Behind) };
             if self.read.is_empty() {
-                self.reached = revision;
+                (self.reached, self.room) = (revision, Room::default());
                 return Ok(RangeLookup::Nothing);
             }
         }
@@ -190,7 +196,11 @@ impl RangeWatch {
 
     /// Notes that the returned changes take no memory any more. Asking for the next ones does so too.
     pub fn release_returned(&mut self) {
-        self.size.set(self.read.iter().map(|change| change.event().size() as u64).sum());
+        let bytes = size_of_all(&self.read);
+        if !self.room.is_ahead {
+            self.room.shrink_to(bytes);
+        }
+        self.size.set(bytes.saturating_sub(self.room.bytes()));
     }
 
     /// Takes the changes of complete commits, until they are many, or a part of a commit that is too
@@ -198,7 +208,7 @@ impl RangeWatch {
     fn take(&mut self) -> Option<Vec<KeyChange>> {
         let limits = &self.past.limits;
         let (mut complete, mut bytes) = (0, 0);
-        self.continues = false;
+        let mut continues = false;
         for (at, change) in self.read.iter().enumerate() {
             bytes += change.event().size();
             let next = self.read.get(at + 1);
@@ -210,12 +220,13 @@ impl RangeWatch {
                 }
             } else if has_more == Some(true) && bytes >= limits.revision_bytes() {
                 if complete == 0 {
-                    (complete, self.continues) = (at + 1, true);
+                    (complete, continues) = (at + 1, true);
                 }
                 break;
             }
         }
         (complete > 0).then(|| {
+            self.continues = continues;
             let rest = self.read.split_off(complete);
             std::mem::replace(&mut self.read, rest)
         })
@@ -299,7 +310,24 @@ impl RangeWatch {
         self.cursor = Some(part.reached.event.next());
         let last = self.read.last().map(|last| (last.event().index, last.event().time));
         self.has_more = (last != Some((part.reached.index, part.reached.time))).then_some(false);
+        drop(part);
+        self.make_room().await;
         Ok(())
+    }
+
+    /// Gets room for the changes that were read. If there is none, it forgets them, and waits.
+    async fn make_room(&mut self) {
+        let bytes = size_of_all(&self.read);
+        // Within a revision, no other watch of the client's stream could send what it holds.
+        if self.past.limits.admits(bytes, &mut self.room) || self.continues {
+            return self.release_returned();
+        }
+        // If their revision may go on, the watch has to read the next part too before it returns them.
+        let bytes = if self.has_more == Some(false) { bytes } else { 2 * bytes };
+        self.cursor = self.read.first().map(|first| first.event().number);
+        (self.read, self.has_more, self.old_events) = (Vec::new(), Some(false), None);
+        self.size.set(0);
+        self.room = Room::wait_for(&self.past.limits.memory, bytes).await;
     }
 
     fn wants(&self, change: &KeyChange) -> bool {
@@ -312,6 +340,10 @@ impl RangeWatch {
         self.size.set(self.size.bytes() + change.event().size() as u64);
         self.read.push(change.clone());
     }
+}
+
+fn size_of_all(changes: &[KeyChange]) -> u64 {
+    changes.iter().map(|change| change.event().size() as u64).sum()
 }
 
 /// Returns whether two changes must be returned together. All changes from before log format 7 have the

@@ -190,6 +190,13 @@ impl Watch {
         }
     }
 
+    /// Notes that the returned event takes no memory any more. Asking for the next one does so too.
+    pub fn release_returned(&mut self) {
+        if let Some(behind) = self.behind.as_mut().filter(|behind| behind.waiting.is_empty()) {
+            behind.part = None;
+        }
+    }
+
     /// Returns whether the next event is older than the ring.
     pub fn is_behind(&self) -> bool {
         self.next_in(self.past.published.now().state.ring()).is_none()

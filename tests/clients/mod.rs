@@ -26,6 +26,7 @@ mod http2;
 mod jwt;
 mod kubernetes;
 mod large;
+mod large_values;
 mod leases;
 mod link;
 mod lock_command;

@@ -2,7 +2,6 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
-use std::thread;
 
 use etcd_follow::Follower;
 use etcd_projections::{Bookmark, Commit, ModelError, ReadModel};
@@ -10,10 +9,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, list, number, text};
-use crate::clients::grpc::{Grpc, TXN, field, number_field};
+use crate::clients::grpc::{Grpc, TXN, field};
 use crate::clients::take_over::restore;
 use crate::support::cluster::Cluster;
-use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_memory, eventually};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const TOO_LARGE: &str = "3 etcdserver: request is too large";
@@ -267,27 +266,4 @@ fn small_member_lowers_its_limits_and_those_of_the_others() {
     assert!(
         text(&read(cluster.server(1), &json!({"key": bytes("/a")}))["kvs"][0]["value"]) == value
     );
-}
-
-/// Together, their copies of the value would exceed the memory.
-#[test]
-fn many_watches_share_an_old_large_value() {
-    let dir = TempDir::new().unwrap();
-    let mut command = etcd_with_memory(384, &["-c", "0", "-s", "0", "-m", "1"]);
-    let server = Server::start_command(command.args(FLAGS).arg("-d").arg(dir.path()));
-    let value = "v".repeat(9 << 20);
-    write(&server, PUT, &put("/a", &value));
-    write(&server, PUT, &put("/a", &"w".repeat(9 << 20)));
-    write(&server, PUT, &put("/b", ""));
-    let watch = field(1, [field(1, "/a"), number_field(3, 2)].concat());
-    thread::scope(|scope| {
-        for _ in 0..24 {
-            scope.spawn(|| {
-                let mut grpc = Grpc::of(&server);
-                let mut call = grpc.begin("/etcdserverpb.Watch/Watch", &watch);
-                assert_eq!(grpc.read(&mut call, 2 * value.len()), None);
-                assert!(call.bytes >= 2 * value.len());
-            });
-        }
-    });
 }

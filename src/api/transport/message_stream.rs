@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::connection_state::ConnectionState;
 use super::grpc::{Code, Failure};
 use super::response::TruncatedBody;
-use super::slow_readers::{RESPONSE_TIMEOUT, until_read};
+use super::slow_readers::{PIECE_TIMEOUT, RESPONSE_TIMEOUT, until_read};
 use crate::memory::Pool;
 use crate::metrics::{CountedCall, MessageCounter};
 use crate::util::lock::lock;
@@ -174,6 +174,24 @@ impl MessageSender {
         ResponseSender { output: self, encode, counter: MessageCounter::default() }
     }
 
+    /// Sends whole messages. They may wait for ever, unless a watch waits for memory that this stream may hold.
+    async fn send_small(&self, bytes: Bytes) -> bool {
+        let is_wanted = async {
+            tokio::time::sleep(MESSAGE_TIMEOUT).await;
+            while !self.connection.memory.is_awaited(Pool::LargeEvents) {
+                tokio::time::sleep(PIECE_TIMEOUT).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            sent = self.sender.send(Sent::Small(bytes)) => sent.is_ok(),
+            () = is_wanted => {
+                self.is_unread.store(true, Ordering::Relaxed);
+                false
+            }
+        }
+    }
+
     /// Sends a message of this length in parts, and waits until the connection has taken all. Returns
     /// `false` if the client is gone, or reads nothing for `timeout`; the task must then end.
     pub(super) async fn send(
@@ -264,7 +282,7 @@ impl<M> ResponseSender<M> {
     /// Sends the responses that were gathered, if there are any.
     pub(in crate::api) async fn send_gathered(&self, gathered: &mut Gathered) -> bool {
         let bytes = Bytes::from(std::mem::take(&mut gathered.0));
-        bytes.is_empty() || self.output.sender.send(Sent::Small(bytes)).await.is_ok()
+        bytes.is_empty() || self.output.send_small(bytes).await
     }
 
     /// Makes a response of about this size when there is memory for it, and sends it.
@@ -352,6 +370,25 @@ mod tests {
         tokio::task::yield_now().await;
         assert!(matches!(next(&mut unread[0]).await, Ok(Part::End(Err(UNREAD)))));
         assert!(matches!(next(&mut unread[3]).await, Err(TruncatedBody)), "within a message");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_small_messages_wait_until_a_watch_needs_memory() {
+        timeout::begin();
+        let memory = Memory::of(0);
+        let held = memory.take(Pool::LargeEvents, 256 << 20);
+        let mut stream =
+            MessageStream::spawn(ConnectionState::new(memory.clone()), |output| async {
+                let responses = output.encoding(|length: &usize, _, out| out.resize(*length, 0));
+                while responses.send(1).await {}
+                drop(held);
+                Ok(())
+            });
+        tokio::time::sleep(10 * MESSAGE_TIMEOUT).await;
+        assert_eq!(memory.used(Pool::LargeEvents), 256 << 20);
+        memory.reserve(Pool::LargeEvents, 1).await;
+        assert!(matches!(next(&mut stream).await, Ok(Part::Piece { .. })));
+        assert!(matches!(next(&mut stream).await, Ok(Part::End(Err(UNREAD)))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -180,13 +180,17 @@ impl EventStream {
             }
             let event = match self.next_event().await? {
                 Ok(event) if event.size() > PIECE_BYTES => event,
-                Ok(event) => return Some(Ok(Frame::data(self.format.event(&event)))),
+                Ok(event) => {
+                    self.watch.release_returned();
+                    return Some(Ok(Frame::data(self.format.event(&event))));
+                }
                 Err(other) => return Some(Ok(Frame::data(other.into()))),
             };
             let line = {
                 let _room = Box::pin(connection.until_room(event.size())).await;
                 busy(event.size() > LARGE_BYTES, || self.format.event(&event))
             };
+            self.watch.release_returned();
             match counted(line, connection) {
                 Counted::Whole(line) => return Some(Ok(Frame::data(line))),
                 Counted::InPieces(pieces) => self.rest = Some(pieces),

@@ -115,7 +115,9 @@ impl EventReader {
     fn take(&mut self, max_bytes: usize) -> Chunk {
         let (mut stored, mut bytes) = (Vec::new(), 0);
         while bytes < max_bytes || stored.is_empty() {
-            let Some((reached, next)) = self.rest.pop_front() else { break };
+            // A large record comes alone, so that it never waits for a client to take others.
+            let fits = |(_, next): &mut (_, Record)| stored.is_empty() || next.size() <= max_bytes;
+            let Some((reached, next)) = self.rest.pop_front_if(fits) else { break };
             bytes += next.size();
             stored.push(next);
             self.reached = reached;

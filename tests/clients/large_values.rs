@@ -1,0 +1,82 @@
+//! Values that only `--max-request-bytes` permits, on a machine whose memory holds few of them.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::thread;
+
+use tempfile::TempDir;
+
+use crate::clients::grpc::{Grpc, field, number_field};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_memory};
+
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+
+const VALUE_BYTES: usize = 6 << 20;
+const MEMORY_MIB: u64 = 320;
+
+/// Together they exceed the memory.
+const VALUES: u8 = 56;
+
+/// No value stays in the watch ring.
+const FLAGS: [&str; 8] = ["-c", "0", "-s", "0", "-m", "1", "--max-request-bytes", "10000000"];
+
+fn start_small(dir: &TempDir) -> Server {
+    Server::start_command(etcd_with_memory(MEMORY_MIB, &FLAGS).arg("-d").arg(dir.path()))
+}
+
+/// Overwrites one key from revision 2 on, and then writes another.
+fn overwrite(server: &Server, values: u8) {
+    let mut grpc = Grpc::of(server);
+    for at in 0..values {
+        let value = char::from(b'@' + at).to_string().repeat(VALUE_BYTES);
+        assert!(grpc.put(["/a".to_owned()].into_iter(), &value));
+    }
+    assert!(grpc.put(["/b".to_owned()].into_iter(), ""));
+}
+
+/// Reads the value of a revision with a watch.
+fn watch(server: &Server, revision: u64) {
+    let mut grpc = Grpc::of(server);
+    let mut call =
+        grpc.begin(WATCH, &field(1, [field(1, "/a"), number_field(3, revision)].concat()));
+    assert_eq!(grpc.read(&mut call, VALUE_BYTES), None);
+    assert!(call.bytes >= VALUE_BYTES);
+}
+
+/// Reads the value of a command with a watch of the v1 API.
+fn watch_v1(server: &Server, index: u64) {
+    let url = format!("{}/v1/watch/a?index={index}&stream=true", server.url);
+    let response = server.agent(4 * WAIT_TIMEOUT).get(url).call().unwrap();
+    let mut start = std::io::Read::take(response.into_body().into_reader(), VALUE_BYTES as u64);
+    assert_eq!(std::io::copy(&mut start, &mut std::io::sink()).unwrap(), VALUE_BYTES as u64);
+}
+
+#[test]
+fn many_watches_get_one_old_value() {
+    let dir = TempDir::new().unwrap();
+    let server = start_small(&dir);
+    overwrite(&server, 2);
+    thread::scope(|scope| (0..24).for_each(|_| drop(scope.spawn(|| watch(&server, 2)))));
+}
+
+/// The log after the checkpoint exceeds the memory too.
+#[test]
+fn small_machine_replays_many_values_and_serves_a_watch_at_each() {
+    let dir = TempDir::new().unwrap();
+    let mut large = etcd(&FLAGS);
+    let server =
+        Server::start_command(large.args(["--checkpoint-bytes", "1GiB", "-d"]).arg(dir.path()));
+    overwrite(&server, VALUES);
+    let first = server.get("/v1/keys/b").number("x-etcd-index") - u64::from(VALUES);
+    drop(server);
+
+    let server = &start_small(&dir);
+    thread::scope(|scope| {
+        for at in 0..u64::from(VALUES) {
+            scope.spawn(move || match at % 4 {
+                0 => watch_v1(server, first + at),
+                _ => watch(server, 2 + at),
+            });
+        }
+    });
+    assert_eq!(server.put("/v1/keys/b", &[("value", "1")]).status, 200);
+}
