@@ -4,13 +4,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::port::kept_address;
-use crate::support::require::{ETCD_3_7, require};
+use crate::support::require::{ETCD_3_7, releases, require};
 use crate::support::{Server, WAIT_TIMEOUT, agent, eventually, program};
 
 /// Settings with which only etcd starts. The manual gives the reason for the first flag of each.
@@ -260,4 +261,34 @@ fn manual_lists_the_settings_with_which_only_etcd_starts() {
         let name = flags.split([' ', '=']).next().unwrap();
         assert!(manual.split("\n#").next().unwrap().contains(&format!("`{name}`")), "{name}");
     }
+}
+
+/// Each flag of etcd is tried with values that Go refuses, too: the last release has read some, and ignored others.
+#[test]
+#[ignore = "builds etcd 3.7 and the last release"]
+fn what_starts_the_last_release_starts_this_version() {
+    let (Some([etcd, own]), Some(released)) = (programs(), releases().next()) else { return };
+    let with_value = |odd: Option<&str>| {
+        let host = Host::new();
+        // Without these, the program would listen on its usual ports.
+        let keeps_ports = |name: &str| odd.is_none() || !name.starts_with("listen-");
+        let lines = flags(&etcd, &host).into_iter().filter(|(name, _)| keeps_ports(name));
+        let lines = lines.map(|(name, value)| format!("--{name}={}", odd.unwrap_or(&value)));
+        let others = DIFFERENCES.iter().chain(&ODD).filter(|_| odd.is_none());
+        let failures = lines.chain(others.map(ToString::to_string)).filter_map(|line| {
+            let start = |path| {
+                let dir = TempDir::new().unwrap();
+                host.start(&mut host.plain(path, &dir, &line))
+            };
+            let (_, error) = start(&own).err()?;
+            start(released).is_ok().then(|| format!("{line}: {error}"))
+        });
+        failures.collect::<Vec<_>>()
+    };
+    let failures: Vec<_> = thread::scope(|scope| {
+        let values = [None, Some(""), Some("x"), Some("0800")];
+        let threads = values.map(|odd| scope.spawn(move || with_value(odd)));
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(failures.is_empty(), "{failures:#?}");
 }

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
 use etcd::peers::{CallError, Connect, Connecting, PeerRefusal, Peers, Request};
@@ -22,7 +22,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
+    ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
+    SupportedProtocolVersion,
 };
 use tempfile::TempDir;
 use tokio_rustls::TlsConnector;
@@ -157,7 +158,7 @@ fn sequence(fields: &[&[u8]]) -> Vec<u8> {
     Sequence::new(fields.concat().into()).to_der_vec().unwrap()
 }
 
-/// The certificate of a client with its intermediates, and the key with which it signs, in DER.
+/// A certificate with its intermediates, and the key with which it signs, in DER.
 pub(super) struct Shown {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: Vec<u8>,
@@ -173,16 +174,32 @@ impl Shown {
         self
     }
 
-    fn config(&self, version: &'static SupportedProtocolVersion, ca: &Party) -> Arc<ClientConfig> {
+    fn resolver(&self) -> Arc<SingleCertAndKey> {
         let key = any_supported_type(&self.key.clone().try_into().unwrap()).unwrap();
-        let own = CertifiedKey::new(self.chain.clone(), key);
+        Arc::new(CertifiedKey::new(self.chain.clone(), key).into())
+    }
+
+    /// Returns whether a machine with these files sends its request to join to a server that shows this.
+    fn is_joined(&self, dir: &TempDir) -> bool {
+        let config = ServerConfig::builder_with_provider(default_provider().into());
+        let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        let tls = ServerConnection::new(config.with_cert_resolver(self.resolver()).into());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let flags = format!("-c 0 -s 0 {FOR_PEERS} --join {}", listener.local_addr().unwrap());
+        let _joining = Server::launch(&mut command(dir, &flags));
+        let (socket, _) = listener.accept().unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        StreamOwned::new(tls.unwrap(), socket).read_exact(&mut [0]).is_ok()
+    }
+
+    fn config(&self, version: &'static SupportedProtocolVersion, ca: &Party) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(ca.certificate.der().clone()).unwrap();
         let config = ClientConfig::builder_with_provider(default_provider().into())
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots)
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+            .with_client_cert_resolver(self.resolver());
         config.into()
     }
 
@@ -227,6 +244,7 @@ fn version_1_needs_a_valid_issuer_key_and_date() {
     let dir = ca.issue(VALID).files(&[&expired, &no_ca, &ca]);
     assert!(!ca.issue_v1(VALID).is_served(&start(&dir, OWN), &ca));
     let mut server = start(&dir, OF_ETCD);
+    assert!(server.startup_log.iter().any(|line| line.contains("X.509 v1 are accepted")));
     assert!(ca.issue_v1(VALID).is_served(&server, &ca));
     assert!(!ca.issue_v1(VALID).with_other_key().is_served(&server, &ca));
     for issuer in [&expired, &unknown, &no_ca] {
@@ -337,6 +355,13 @@ fn revocation_list_in_der_or_pem_applies_to_both_versions() {
             assert_eq!(ca.issue_v1(change).is_served(&server, &ca), is_served);
         }
     }
+    // As in etcd, only the serial numbers of a list in DER count: it can lock out, but let no one in.
+    let unknown = Party::authority(VALID);
+    fs::write(dir.path().join("list"), unknown.revocation_list().der()).unwrap();
+    let server = start(&dir, &format!("{OF_ETCD} --client-crl-file list"));
+    let clients = [ca.issue(VALID), ca.issue(LISTED), unknown.issue(VALID)];
+    assert_eq!(clients.map(|it| it.shown().is_served(&server, &ca)), [true, false, false]);
+    drop(server);
     let mut own = command(&dir, &format!("-c 0 -s 0 {OWN} --client-crl list"));
     Server::launch(&mut own).wait_for_log("no revocation list in the file");
     // A second list must not be overlooked.
@@ -398,6 +423,16 @@ fn expired_ca_stays_trusted_with_a_warning() {
         log.iter()
             .any(|it| it.contains("WARN TLS for clients: a CA in trusted expired at 2001-01-01"))
     });
+}
+
+#[test]
+fn certificate_of_a_ca_is_a_server_only_if_it_is_in_the_file() {
+    let [ca, expired, unknown] = [VALID, EXPIRED, VALID].map(Party::authority);
+    let is_joined = |shown: Shown| shown.is_joined(&ca.files(&[&ca, &expired]));
+    assert!(is_joined(ca.shown()));
+    for refused in [ca.shown().with_other_key(), expired.shown(), unknown.shown()] {
+        assert!(!is_joined(refused));
+    }
 }
 
 #[test]
