@@ -42,6 +42,12 @@ const WAKEUP_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a stream searches for its first event before the headers are sent.
 const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The size of the largest event that a thread keeps. Nothing counts that memory, and there are many threads.
+const MAX_KEPT_BYTES: usize = 256 << 10;
+
+/// How often the memory for an event is needed while it is formatted: its buffer doubles, and is copied.
+const COPIES: usize = 3;
+
 thread_local! {
     /// The last event that this thread has serialized. An event wakes all its watches, and is
     /// serialized once for them.
@@ -99,15 +105,21 @@ impl StreamFormat {
 
     /// Formats an event.
     fn event(self, event: &Arc<TreeEvent>) -> Bytes {
+        if event.size() > MAX_KEPT_BYTES {
+            return self.serialize(event);
+        }
         SERIALIZED.with_borrow_mut(|written| match written {
             Some((of, format, line)) if Arc::ptr_eq(of, event) && *format == self => line.clone(),
             _ => {
-                let line = self.line_at(event.number, &json::streamed_event(event));
-                let line = Bytes::from(line);
+                let line = self.serialize(event);
                 *written = Some((Arc::clone(event), self, line.clone()));
                 line
             }
         })
+    }
+
+    fn serialize(self, event: &TreeEvent) -> Bytes {
+        self.line_at(event.number, &json::streamed_event(event)).into()
     }
 
     /// Formats a bookmark; `None` if the stream has none.
@@ -187,7 +199,7 @@ impl EventStream {
                 Err(other) => return Some(Ok(Frame::data(other.into()))),
             };
             let line = {
-                let _room = Box::pin(connection.until_room(event.size())).await;
+                let _room = Box::pin(connection.until_room(COPIES * event.size())).await;
                 busy(event.size() > LARGE_BYTES, || self.format.event(&event))
             };
             self.watch.release_returned();
