@@ -17,22 +17,22 @@
 //!   ballast        disk space that is released when the disk is nearly full
 //! ```
 
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use chrono::Utc;
 use etcd_log::{IoError, LogFormat, sync_dir, write_durably};
 
-use super::etcd_guard::{self, GUARDED, MEMBER};
+use super::etcd_guard;
 use super::forced::FORCED;
 use super::identity::{self, NewerLogFormat};
 use super::lock::{lock_now, lock_to_read};
-use super::other_etcd::OtherEtcd;
 use super::unstarted::UNSTARTED;
-use crate::util::files::{if_found, paths_in};
+use crate::util::files::if_found;
 
+pub use super::data_dir_error::DataDirError;
+pub use super::etcd_guard::check_other_etcd;
 pub use super::identity::Identity;
 
 /// Returns the path of the admin socket, which gives the directory's owner root access.
@@ -42,9 +42,6 @@ pub fn admin_socket_path(dir: &Path) -> PathBuf {
 
 /// The file that makes a machine use TLS between machines, whatever its flags are.
 const TLS_REQUIRED: &str = "tls-required";
-
-/// How the names of the subdirectories with data that was moved aside begin.
-pub(super) const ASIDE_PREFIX: &str = "replaced-";
 
 /// The entries that [`DataDir::move_aside`] moves, besides those of another etcd.
 pub(super) const CONTENTS: [&str; 12] = [
@@ -61,75 +58,6 @@ pub(super) const CONTENTS: [&str; 12] = [
     UNSTARTED,
     FORCED,
 ];
-
-/// The reason why a data directory cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum DataDirError {
-    /// Another process has locked it.
-    #[error("{} is in use by another process; stop it, or choose another directory", .0.display())]
-    InUse(PathBuf),
-    /// There is no such file or directory.
-    #[error("{} does not exist", .0.display())]
-    Missing(PathBuf),
-    /// It contains no data of a machine.
-    #[error("{} holds no data of a machine: node.json and archive/ are missing", .0.display())]
-    Empty(PathBuf),
-    /// It already contains data.
-    #[error("{} already holds the data of a machine", .0.display())]
-    NotEmpty(PathBuf),
-    /// It contains the data of another etcd.
-    #[error("{}: found {found}, which this program cannot read", dir.display())]
-    OtherEtcd {
-        /// The directory.
-        dir: PathBuf,
-        /// The data that was found.
-        found: OtherEtcd,
-    },
-    /// Data of etcd was put beside that of its machine.
-    #[error("{}: member/ has data of etcd, which this program cannot read; it would serve the earlier data beside it", .0.display())]
-    MemberReplaced(PathBuf),
-    /// It is new, and directly inside or above one that was restored and never started.
-    #[error("refusing to create an empty cluster in {}: {} was restored and never started", dir.display(), restored.display())]
-    NextToRestored {
-        /// The new directory.
-        dir: PathBuf,
-        /// The restored one.
-        restored: PathBuf,
-    },
-    /// It was restored for another member of the cluster, which has this name.
-    #[error("{dir} was restored for member {1}, which is not the name of this machine", dir = .0.display())]
-    RestoredForOther(PathBuf, String),
-    /// A later version wrote it.
-    #[error("{}: format {found} is newer than {known}, the newest that this program reads", path.display())]
-    NewerFormat {
-        /// The directory's `node.json`.
-        path: PathBuf,
-        /// Its format.
-        found: u32,
-        /// The newest format that this version reads completely.
-        known: u32,
-    },
-    /// Its log is in a later format than this program reads.
-    #[error("{}: {too_new}", path.display())]
-    NewerLogFormat {
-        /// The directory's `node.json`.
-        path: PathBuf,
-        /// The two formats.
-        too_new: NewerLogFormat,
-    },
-    /// Its `node.json` is malformed.
-    #[error("{}: not a valid machine identity", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// The parse error.
-        source: serde_json::Error,
-    },
-    /// A file operation failed.
-    #[error(transparent)]
-    Io(#[from] IoError),
-}
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
@@ -211,28 +139,6 @@ impl DataDir {
                 return;
             }
         }
-    }
-
-    /// Keeps etcd from starting on a directory that has passed [`check_other_etcd`].
-    ///
-    /// # Errors
-    ///
-    /// If a file cannot be moved or written.
-    pub fn keep_etcd_out(&self) -> Result<(), DataDirError> {
-        let member = self.path.join(MEMBER);
-        if member.is_dir() {
-            let aside = self.move_to_subdirectory(&[MEMBER])?;
-            tracing::warn!(
-                "moved member/ to {}: it has data of etcd, which this machine has never served",
-                aside.display()
-            );
-        } else if !member.exists() && etcd_guard::was_written(&self.path) {
-            tracing::warn!(
-                "{} was removed, but this machine still has its data; to start without it, use -i",
-                member.display()
-            );
-        }
-        Ok(etcd_guard::write(&self.path)?)
     }
 
     /// Checks that this process reads a log format in use in the directory.
@@ -332,16 +238,6 @@ impl DataDir {
         self.clear_pending_join()
     }
 
-    /// Changes the owner of the machine's files to the owner of the directory. Files that root
-    /// creates here must be readable for the user that runs the machine. Only root can do this, and
-    /// only root needs to.
-    pub fn restore_ownership(&self) {
-        let Ok(owner) = fs::metadata(&self.path) else { return };
-        for name in CONTENTS.iter().chain(&["LOCK", MEMBER, GUARDED]) {
-            restore_ownership(&self.path.join(name), &owner);
-        }
-    }
-
     /// Deletes the identity under which a join was pending.
     ///
     /// # Errors
@@ -372,74 +268,6 @@ impl DataDir {
     /// If it cannot be written.
     pub fn save_pending_join(&self, identity: &Identity) -> Result<(), DataDirError> {
         identity::write(&self.path.join("joining.json"), identity)
-    }
-
-    /// Moves the directory's contents, including data of another etcd, into a subdirectory, so that
-    /// a new machine can start. Returns the subdirectory; `None` if there was nothing to move.
-    ///
-    /// # Errors
-    ///
-    /// If a file cannot be moved.
-    pub fn move_aside(&self) -> Result<Option<PathBuf>, DataDirError> {
-        let mut present = CONTENTS.to_vec();
-        present.retain(|name| self.path.join(name).exists());
-        present.extend(OtherEtcd::find(&self.path).into_iter().flat_map(|other| other.names));
-        if present.is_empty() {
-            return Ok(None);
-        }
-        self.move_to_subdirectory(&present).map(Some)
-    }
-
-    /// Creates a subdirectory for data that is moved aside.
-    pub(super) fn create_aside(&self) -> Result<PathBuf, IoError> {
-        let time = Utc::now().format("%Y%m%dT%H%M%S%.3fZ");
-        let aside = self.path.join(format!("{ASIDE_PREFIX}{time}"));
-        fs::create_dir(&aside).map_err(IoError::at("create", &aside))?;
-        sync_dir(&self.path)?;
-        Ok(aside)
-    }
-
-    fn move_to_subdirectory(&self, names: &[&str]) -> Result<PathBuf, DataDirError> {
-        let aside = self.create_aside()?;
-        for name in names {
-            let path = self.path.join(name);
-            fs::rename(&path, aside.join(name)).map_err(IoError::at("move", &path))?;
-        }
-        sync_dir(&aside)?;
-        sync_dir(&self.path)?;
-        Ok(aside)
-    }
-
-    /// Undoes [`Self::move_aside`] after a start that failed.
-    ///
-    /// # Errors
-    ///
-    /// If a file cannot be moved.
-    pub fn undo_move_aside(&self, aside: &Path) -> Result<(), DataDirError> {
-        for from in paths_in(aside)? {
-            let to = self.path.join(from.file_name().unwrap_or_default());
-            fs::rename(&from, &to).map_err(IoError::at("move back", &from))?;
-        }
-        fs::remove_dir(aside).map_err(IoError::at("remove", aside))?;
-        Ok(sync_dir(&self.path)?)
-    }
-}
-
-/// Checks that a directory does not contain data of another etcd, unless its machine has been running
-/// beside that.
-///
-/// # Errors
-///
-/// If there is such data.
-pub fn check_other_etcd(dir: &Path) -> Result<(), DataDirError> {
-    match OtherEtcd::find(dir) {
-        Some(found) if !dir.join("node.json").exists() => {
-            Err(DataDirError::OtherEtcd { dir: dir.to_owned(), found })
-        }
-        Some(_) if dir.join(MEMBER).is_dir() && etcd_guard::was_written(dir) => {
-            Err(DataDirError::MemberReplaced(dir.to_owned()))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -474,19 +302,6 @@ fn missing_dirs(path: &Path) -> Vec<PathBuf> {
 fn is_same(file: &File, path: &Path) -> bool {
     let (Ok(open), Ok(named)) = (file.metadata(), fs::metadata(path)) else { return false };
     (open.dev(), open.ino()) == (named.dev(), named.ino())
-}
-
-fn restore_ownership(path: &Path, owner: &Metadata) {
-    let Ok(metadata) = fs::symlink_metadata(path) else { return };
-    if (metadata.uid(), metadata.gid()) != (owner.uid(), owner.gid()) {
-        // On failure, the machine's start reports the file that it cannot read.
-        let _given = lchown(path, Some(owner.uid()), Some(owner.gid()));
-    }
-    if metadata.is_dir() {
-        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-            restore_ownership(&entry.path(), owner);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -18,6 +18,9 @@ use std::path::{Path, PathBuf};
 
 use etcd_log::{IoError, write_durably};
 
+use super::data_dir::{DataDir, DataDirError};
+use super::other_etcd::OtherEtcd;
+
 /// The name of etcd's directory, and of the file in its place.
 pub(super) const MEMBER: &str = "member";
 
@@ -34,6 +37,48 @@ const FILES: [(&str, &str); 2] = [
     ),
     (GUARDED, "This machine does not ignore a directory that has replaced the file named member."),
 ];
+
+/// Checks that a directory does not contain data of another etcd, unless its machine has been running
+/// beside that.
+///
+/// # Errors
+///
+/// If there is such data.
+pub fn check_other_etcd(dir: &Path) -> Result<(), DataDirError> {
+    match OtherEtcd::find(dir) {
+        Some(found) if !dir.join("node.json").exists() => {
+            Err(DataDirError::OtherEtcd { dir: dir.to_owned(), found })
+        }
+        Some(_) if dir.join(MEMBER).is_dir() && was_written(dir) => {
+            Err(DataDirError::MemberReplaced(dir.to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl DataDir {
+    /// Keeps etcd from starting on a directory that has passed [`check_other_etcd`].
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be moved or written.
+    pub fn keep_etcd_out(&self) -> Result<(), DataDirError> {
+        let member = self.path().join(MEMBER);
+        if member.is_dir() {
+            let aside = self.move_to_subdirectory(&[MEMBER])?;
+            tracing::warn!(
+                "moved member/ to {}: it has data of etcd, which this machine has never served",
+                aside.display()
+            );
+        } else if !member.exists() && was_written(self.path()) {
+            tracing::warn!(
+                "{} was removed, but this machine still has its data; to start without it, use -i",
+                member.display()
+            );
+        }
+        Ok(write(self.path())?)
+    }
+}
 
 /// Writes the files that are missing, durably.
 pub(super) fn write(dir: &Path) -> Result<(), IoError> {

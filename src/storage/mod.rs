@@ -1,10 +1,12 @@
 //! The files of a data directory other than the log itself, the log as a stream, and the files of etcd.
 
 pub(crate) mod adoption;
+mod aside;
 pub mod backfill;
 pub mod checkpoint;
 pub mod clock_file;
 pub mod data_dir;
+mod data_dir_error;
 pub mod disk_space;
 pub(crate) mod etcd_guard;
 pub mod etcd_member;
@@ -19,6 +21,7 @@ pub mod lock;
 pub mod log_stream;
 pub mod machine_storage;
 pub mod other_etcd;
+mod ownership;
 pub mod recovery;
 pub mod restored_file;
 mod stocktaking;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use etcd_log::{IoError, sync_dir, write_durably};
 
-use super::data_dir::ASIDE_PREFIX;
+use super::aside::ASIDE_PREFIX;
 use super::restored_file::RestoredFile;
 use crate::util::files::{if_found, paths_in};
 
