@@ -100,6 +100,8 @@ fn member<'r>(response: &'r Value, id: &Value) -> &'r Value {
 #[test]
 fn added_learner_keeps_its_id_and_is_promoted() {
     let mut cluster = Cluster::listed(2);
+    // Each step of the handover may take an election timeout.
+    cluster.change_own_args(|_| ["--election", "5000-9000"].map(String::from).into());
     cluster.listed = vec![0];
     cluster.launch(0, &[]);
     cluster.wait(0);

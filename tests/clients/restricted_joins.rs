@@ -79,7 +79,9 @@ fn stranger_is_refused_until_it_is_added() {
     // Without authentication, any machine joins. This one's settings alone would restrict nothing.
     let through = format!("-C 127.0.0.1:{}", hosts.ports[0]);
     let [second] = hosts.start([1], &through);
-    assert_eq!(first.post("/v1/machines/m1/lead", &[]).status, 204);
+    eventually("the second machine leads", || {
+        first.post("/v1/machines/m1/lead", &[]).status == 204
+    });
     let [root, _] = Caller::of(&second.url).enable_auth();
 
     let listing = hosts.listing(3);

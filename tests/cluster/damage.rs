@@ -81,7 +81,7 @@ fn history_is_fetched_from_a_machine_with_undamaged_files() {
 /// Harms the checkpoint of a leader whose only follower needs one, so that no write causes another.
 fn follower_catches_up_despite(harm: impl Fn(&Path)) {
     let mut cluster = Cluster::start(3, &ARGS);
-    cluster.machine("lead", 0, 0).unwrap();
+    cluster.make_leader(0, 0);
     cluster.kill(2);
     let is_written = |cluster: &Cluster, bytes| {
         cluster.server(0).post("/v1/keys/k", &[("value", &"v".repeat(bytes))]).status == 200

@@ -3,13 +3,18 @@
 use crate::support::cluster::Cluster;
 use crate::support::writers::Writers;
 
+/// Each step of a handover may take an election timeout. With this one, a slow fsync does not end it, and
+/// an ordinary election in its place would fail writes.
+const LONG_ELECTION: [&str; 2] = ["--election", "5000-9000"];
+
 #[test]
 fn rolling_restart_fails_no_write() {
-    let mut cluster = Cluster::start(3, &[]);
+    // No step of a handover times out before the 1.5 s that a stopping machine waits for it.
+    let mut cluster = Cluster::start(3, &["--election", "1500-3000"]);
     let written = Writers::during(&mut cluster, 3, |cluster, writers| {
         for at in 0..3 {
             // The machine leads at its first stop, and follows at its second.
-            cluster.machine("lead", at, at).unwrap();
+            cluster.make_leader(at, at);
             let log = cluster.restart(at);
             assert!(log.iter().any(|line| line.contains("handed the leadership over")), "{log:?}");
             writers.go_on();
@@ -23,7 +28,7 @@ fn rolling_restart_fails_no_write() {
 
 #[test]
 fn chosen_machine_leads_at_once() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &LONG_ELECTION);
     let written = Writers::during(&mut cluster, 3, |cluster, _| {
         for (at, through) in [(1, 0), (2, 0), (2, 2), (0, 0), (1, 2)] {
             let output = cluster.machine("lead", at, through).unwrap();
@@ -41,9 +46,9 @@ fn chosen_machine_leads_at_once() {
 
 #[test]
 fn leader_hands_over_before_its_removal() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &LONG_ELECTION);
     for (leader, through) in [(0, 0), (1, 2)] {
-        cluster.machine("lead", leader, through).unwrap();
+        cluster.make_leader(leader, through);
         cluster.machine("remove", leader, through).unwrap();
         let mut removed = cluster.servers[leader].take().unwrap();
         assert_eq!(removed.wait().code(), Some(3));

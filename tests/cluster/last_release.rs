@@ -131,7 +131,7 @@ fn unfinished_upgrade_from_0_5_hands_over_where_it_can_and_is_undone() {
         cluster.launch(old, &[]);
         cluster.wait(old);
         for at in [one, other] {
-            cluster.machine("lead", at, at).unwrap();
+            cluster.make_leader(at, at);
             writers.go_on();
         }
         assert!(

@@ -69,7 +69,7 @@ fn replica_leads_only_after_its_promotion() {
     assert_eq!(cluster.machine("promote", REPLICA, REPLICA).unwrap(), "promoted machine node2\n");
     // The flag does not take the vote away.
     cluster.restart(REPLICA);
-    cluster.machine("lead", REPLICA, 0).unwrap();
+    cluster.make_leader(REPLICA, 0);
     assert_eq!(roles(&cluster), ["follower", "leader"]);
 }
 

@@ -222,6 +222,13 @@ impl Cluster {
         if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
     }
 
+    /// Makes a machine the leader, through another one. The leader refuses that while a disk is slow.
+    pub fn make_leader(&self, at: usize, through: usize) {
+        eventually("the chosen machine leads", || {
+            self.machine("lead", at, through).is_ok() && self.leader() == at
+        });
+    }
+
     /// Adds a machine, and removes the oldest one once the new one is `complete`.
     pub fn replace_oldest(&mut self, complete: impl Fn(&Server)) {
         let new = self.servers.len();
