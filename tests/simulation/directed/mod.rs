@@ -6,6 +6,7 @@ mod full_disk;
 mod handover;
 mod history;
 mod integrity;
+mod large_writes;
 mod latency;
 mod leases;
 mod members;
