@@ -1,12 +1,10 @@
 //! gRPC calls over HTTP/2 as no client library sends them.
 
 use std::convert::Infallible;
-use std::io::Read as _;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, Bytes};
 use flate2::Compression;
-use flate2::bufread::GzEncoder;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
@@ -17,7 +15,8 @@ use tempfile::TempDir;
 
 use crate::clients::caller::{Caller, bytes, list, number};
 use crate::clients::http2::{
-    KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, connect, connect_with, framed, request, status,
+    KEEP_ALIVE, KEY, RANGE, WATCH, WATCH_ALL, WITH_GZIP, compressed, connect, connect_with, framed,
+    request, status,
 };
 use crate::support::cluster::Cluster;
 use crate::support::{Server, WAIT_TIMEOUT, eventually, time_waiting_for_cpu, timeout};
@@ -30,12 +29,7 @@ async fn malformed_calls_have_their_status() {
     let mut client = connect(&server).await;
     // A value of 2 MiB less 16 KiB, whose length has three bytes.
     let large_put = [KEY, b"\x12\x80\x80\x7f", &vec![b'x'; 127 << 14]].concat();
-    let gzip = |message: &[u8]| {
-        let mut compressed = Vec::new();
-        GzEncoder::new(message, Compression::fast()).read_to_end(&mut compressed).unwrap();
-        [&[1], &framed(&compressed)[1..]].concat()
-    };
-    let with_gzip = [("grpc-encoding", "gzip")];
+    let gzip = |message: &[u8]| compressed(message, Compression::fast());
     for (name, path, headers, body, expected) in [
         ("a valid one", RANGE, &[][..], framed(KEY), "0"),
         ("unknown method", "/etcdserverpb.KV/None", &[], framed(KEY), "12"),
@@ -43,9 +37,9 @@ async fn malformed_calls_have_their_status() {
         ("truncated", RANGE, &[], framed(KEY)[..6].to_vec(), "13"),
         ("not protobuf", RANGE, &[], framed(b"\xff\xff\xff"), "13"),
         ("compressed", RANGE, &[], [&[1], &framed(KEY)[1..]].concat(), "12"),
-        ("gzip", RANGE, &with_gzip, gzip(KEY), "0"),
-        ("too long without gzip", RANGE, &with_gzip, gzip(&vec![0; 3 << 20]), "8"),
-        ("watch, too long without gzip", WATCH, &with_gzip, gzip(&vec![0; 65 << 10]), "8"),
+        ("gzip", RANGE, &WITH_GZIP, gzip(KEY), "0"),
+        ("too long without gzip", RANGE, &WITH_GZIP, gzip(&vec![0; 3 << 20]), "8"),
+        ("watch, too long without gzip", WATCH, &WITH_GZIP, gzip(&vec![0; 65 << 10]), "8"),
         ("too long", RANGE, &[], framed(&vec![0; 3 << 20]), "8"),
         ("larger than etcd allows", "/etcdserverpb.KV/Put", &[], framed(&large_put), "3"),
         ("long time limit", RANGE, &[("grpc-timeout", "99999999H")], framed(KEY), "0"),

@@ -2,8 +2,11 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::convert::Infallible;
+use std::io::Read as _;
 
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::bufread::GzEncoder;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -22,6 +25,10 @@ pub(crate) const WATCH_ALL: &[u8] = b"\x0a\x08\x0a\x01\0\x12\x01\0\x18\x02";
 
 /// A message with the key `a`.
 pub(crate) const KEY: &[u8] = b"\x0a\x01a";
+
+/// The headers of a call whose messages are [`compressed`].
+pub(crate) const WITH_GZIP: [(&str, &str); 2] =
+    [("grpc-encoding", "gzip"), ("grpc-timeout", "60S")];
 
 pub(crate) async fn connect<B>(server: &Server) -> SendRequest<B>
 where
@@ -58,6 +65,13 @@ pub(crate) fn request(
 pub(crate) fn framed(message: &[u8]) -> Vec<u8> {
     let length = u32::try_from(message.len()).unwrap().to_be_bytes();
     [&[0], &length[..], message].concat()
+}
+
+/// Compresses a message, and puts the frame of gRPC around it.
+pub(crate) fn compressed(message: &[u8], level: Compression) -> Vec<u8> {
+    let mut gzip = Vec::new();
+    GzEncoder::new(message, level).read_to_end(&mut gzip).unwrap();
+    [&[1], &framed(&gzip)[1..]].concat()
 }
 
 /// Reads the response to a call, and returns its status.

@@ -1,18 +1,32 @@
 //! `--max-request-bytes` and `--max-txn-ops`: what one member accepts, all others and all tools can handle.
+//!
+//! That a large request causes no election depends on time: see `tests/simulation/directed/large_writes.rs`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::convert::Infallible;
 use std::path::Path;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use etcd_follow::Follower;
 use etcd_projections::{Bookmark, Commit, ModelError, ReadModel};
+use flate2::Compression;
+use futures_util::{StreamExt as _, stream};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::sync::Barrier;
 
-use crate::clients::caller::{Caller, bytes, list, number, text};
-use crate::clients::grpc::{Grpc, TXN, field};
+use crate::clients::caller::{Caller, bytes, list, number, revision, text};
+use crate::clients::etcdctl::Etcdctl;
+use crate::clients::grpc::{Grpc, TXN, field, number_field};
+use crate::clients::http2::{self, WITH_GZIP, compressed, connect, request};
 use crate::clients::take_over::restore;
 use crate::support::cluster::Cluster;
-use crate::support::{Server, WAIT_TIMEOUT, etcd, eventually};
+use crate::support::etcd3::Etcd;
+use crate::support::require::{ETCD_3_4, require};
+use crate::support::{Server, WAIT_TIMEOUT, etcd, etcd_with_memory, eventually, timeout};
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const TOO_LARGE: &str = "3 etcdserver: request is too large";
@@ -53,13 +67,18 @@ fn write(server: &Server, method: &str, message: &[u8]) {
     });
 }
 
-fn read(server: &Server, request: &Value) -> Value {
+/// Repeats a call of the gateway until it succeeds.
+fn succeed(url: &str, method: &str, request: &Value) -> Value {
     let mut response = (0, Value::Null);
-    eventually("a read", || {
-        response = Caller::of(&server.url).call("kv/range", request);
+    eventually(method, || {
+        response = Caller::of(url).call(method, request);
         response.0 == 200
     });
     response.1
+}
+
+fn read(server: &Server, request: &Value) -> Value {
+    succeed(&server.url, "kv/range", request)
 }
 
 fn run(args: &[&str], paths: &[&Path]) -> Vec<u8> {
@@ -187,6 +206,28 @@ fn copy(data: &Data) {
 }
 
 #[test]
+fn large_values_of_etcd_are_restored_whole() {
+    let (dir, Some(folder)) = (TempDir::new().unwrap(), require(&ETCD_3_4)) else { return };
+    let [data, file, into] = ["first", "keys.db", "ours"].map(|name| dir.path().join(name));
+    let first = Etcd::start_with(folder, &data, &["--max-request-bytes", "20000000"]);
+    // No page of the database has a multiple of these 13 bytes, so a misplaced one shows.
+    let values = [200_000, 1 << 20].map(|times| "0123456789abc".repeat(times));
+    assert!(values[1].len() > FORMAT_9_BYTES);
+    let revisions = values.each_ref().map(|value| {
+        let put = json!({"key": bytes("/large"), "value": bytes(value)});
+        revision(&succeed(&first.url, "kv/put", &put))
+    });
+    Etcdctl(first.url.clone()).run(&format!("snapshot save {}", file.display()));
+
+    restore(&file, &into, "").unwrap();
+    let server = Server::start(&into);
+    for (value, at) in [(&values[0], revisions[0]), (&values[1], 0)] {
+        let response = read(&server, &json!({"key": bytes("/large"), "revision": at}));
+        assert!(text(&response["kvs"][0]["value"]) == *value, "at revision {at}");
+    }
+}
+
+#[test]
 fn what_needs_format_10_waits_for_it() {
     let dir = TempDir::new().unwrap();
     let args = [&["-c", "0", "-s", "0", "--plays-format", "9"], &FLAGS[..]].concat();
@@ -234,6 +275,55 @@ fn large_body_needs_no_announced_length() {
     let response =
         request.header("Grpc-Timeout", "60S").send(ureq::SendBody::from_reader(&mut body));
     assert_eq!(response.unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn raised_limit_applies_after_decompression() {
+    timeout::begin();
+    let limit: usize = 3 << 20;
+    let dir = TempDir::new().unwrap();
+    let args = ["-c", "0", "-s", "0", "--max-request-bytes", &limit.to_string()];
+    let server = Server::start_with(dir.path(), &args);
+    let mut client = connect(&server).await;
+    // As in etcd, a message that is far too large is not even read, and has another status.
+    for (length, expected) in [(limit - 100, "0"), (limit, "3"), (limit + (1 << 20), "8")] {
+        let body = compressed(&put("/a", &"v".repeat(length)), Compression::fast());
+        assert!(body.len() < limit / 10);
+        let response = client.send_request(request(&server, PUT, &WITH_GZIP, body)).await;
+        assert_eq!(http2::status(response.unwrap()).await, expected, "{length} bytes");
+    }
+    let value = text(&read(&server, &json!({"key": bytes("/a")}))["kvs"][0]["value"]);
+    assert!(value == "v".repeat(limit - 100));
+}
+
+/// Each holds 30 of the 80 MiB for bodies when it has arrived, and needs another 30 to be decompressed.
+#[tokio::test]
+async fn compressed_requests_do_not_wait_for_each_other() {
+    timeout::begin();
+    let dir = TempDir::new().unwrap();
+    let mut command = etcd_with_memory(320, &["-c", "0", "-s", "0"]);
+    let server = Server::start_command(command.args(FLAGS).arg("-d").arg(dir.path()));
+    // Only a comparison of the value: a write could be shed for other reasons.
+    let value = field(7, "v".repeat((10 << 20) - 100));
+    let txn = field(1, [field(3, "/a"), number_field(2, 3), value].concat());
+    let body = compressed(&txn, Compression::none());
+    let in_step = Arc::new(Barrier::new(2));
+    let call = async || {
+        let pieces: Vec<_> = body.chunks(64 << 10).map(Bytes::copy_from_slice).collect();
+        let in_step = Arc::clone(&in_step);
+        let frames = stream::iter(pieces).then(move |piece| {
+            let in_step = Arc::clone(&in_step);
+            async move {
+                in_step.wait().await;
+                Ok::<_, Infallible>(Frame::data(piece))
+            }
+        });
+        let request = request(&server, TXN, &WITH_GZIP, Vec::new());
+        let request = request.map(|_| StreamBody::new(frames.boxed()));
+        let mut client = connect(&server).await;
+        http2::status(client.send_request(request).await.unwrap()).await
+    };
+    assert_eq!(<[_; 2]>::from(tokio::join!(call(), call())), ["0", "0"]);
 }
 
 #[test]
