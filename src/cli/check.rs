@@ -1,10 +1,10 @@
 //! The arguments of `etcd check`, and how it reads the settings of another process as those of a machine.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::OsString;
 use std::path::{PathBuf, absolute};
 
+use clap::builder::Resettable;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, CommandFactory as _, FromArgMatches as _};
 
@@ -12,6 +12,7 @@ use super::Cli;
 use super::environment;
 use super::home_dir::PathResolver;
 use super::output::wait;
+use super::serve::ServeArgs;
 use super::settings::{MergedSettings, merge};
 use super::tls_args::current_flag;
 use super::trust_args::{CONNECTION, TrustArgs, first_line, may_have_password};
@@ -116,31 +117,6 @@ fn connection(urls: Vec<String>, trust: &TrustArgs) -> Result<Connection, Box<dy
     })
 }
 
-/// Flags that can contradict each other. A start stops at the first contradiction, so to find all, each group is
-/// tried by itself.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum FlagGroup {
-    /// Those whose names begin with this word.
-    Other(String),
-    Clients,
-    Peers,
-}
-
-impl FlagGroup {
-    fn of(flag: &str) -> Self {
-        let name = flag.trim_start_matches('-').split('=').next().unwrap_or_default();
-        let words: Vec<_> = name.split('-').collect();
-        let has = |all: &[&str]| words.iter().any(|word| all.contains(word));
-        if has(&["peer", "server", "cluster", "join", "replica"]) {
-            Self::Peers
-        } else if has(&["client", "cert", "key", "ca", "tls", "cipher", "metrics"]) {
-            Self::Clients
-        } else {
-            Self::Other(words[0].to_owned())
-        }
-    }
-}
-
 /// Reads settings as a start does, and reports all that it refuses. Returns the options that the others give, and
 /// whether the flags of the client port are among those.
 fn read_settings(invocation: Invocation, report: &mut Report) -> (Option<Options>, bool) {
@@ -154,49 +130,49 @@ fn read_settings(invocation: Invocation, report: &mut Report) -> (Option<Options
     for error in &errors {
         report.add(Level::Obstacle, Subject::Settings, ErrorChain(error));
     }
-    let options_of = |line: &[OsString], report: &mut Report| {
-        report.with_warnings(Subject::Settings, || options_of(command.clone(), line))
-    };
-    let whole = options_of(&line, report);
-    let is_accepted = errors.is_empty() && whole.is_ok();
-    let options = whole.or_else(|error| {
-        report.add(Level::Obstacle, Subject::Settings, error);
-        let mut accepted = line[..1].to_vec();
-        for flags in groups(&line[1..]).into_values() {
-            let tried = [&accepted[..], &flags].concat();
-            match options_of(&tried, report) {
-                Ok(_) => accepted = tried,
-                Err(error) => report.add(Level::Obstacle, Subject::Settings, error),
-            }
-        }
-        options_of(&accepted, report)
-    });
-    let options = options.ok();
-    // A default port may stand in the place of a refused setting.
-    let names_port = options.as_ref().is_some_and(|it| it.listen.clients_if_free.is_none());
-    (options, is_accepted || names_port)
-}
-
-/// Divides the words of a command line. A value belongs to the flag before it.
-fn groups(words: &[OsString]) -> BTreeMap<FlagGroup, Vec<OsString>> {
-    let (mut groups, mut group) = (BTreeMap::<_, Vec<_>>::new(), FlagGroup::of(""));
-    for word in words {
-        if word.as_encoded_bytes().starts_with(b"-") {
-            group = FlagGroup::of(&word.to_string_lossy());
-        }
-        groups.entry(group.clone()).or_default().push(word.clone());
+    let (flags, refusals) = parse_all(&command, &line);
+    for refusal in &refusals {
+        report.add(Level::Obstacle, Subject::Settings, refusal);
     }
-    groups
+    let Some(flags) = flags else { return (None, false) };
+    let (options, contradictions) =
+        report.with_warnings(Subject::Settings, || flags.into_options_and_errors());
+    for error in &contradictions {
+        report.add(Level::Obstacle, Subject::Settings, ErrorChain(&**error));
+    }
+    let is_complete = errors.is_empty() && refusals.is_empty();
+    // A default port may stand in the place of a refused setting.
+    let names_port = options.listen.clients_if_free.is_none();
+    (Some(options), is_complete || names_port)
 }
 
-/// Returns the options of a machine with this command line, or the error with which it would stop.
-fn options_of(command: clap::Command, line: &[OsString]) -> Result<Options, String> {
-    let parsed = command.try_get_matches_from(line).and_then(|it| Cli::from_arg_matches(&it));
-    let cli = parsed.map_err(|error| {
+/// Returns the flags that can be parsed together, and the errors of the others. clap stops at its first error, so
+/// after one, the flags are added one by one, and the missing ones are asked for at the end.
+fn parse_all(command: &clap::Command, line: &[OsString]) -> (Option<ServeArgs>, Vec<String>) {
+    if let Ok(flags) = parse(command, line) {
+        return (Some(flags), Vec::new());
+    }
+    let lenient = command.clone().mut_args(|flag| flag.requires(Resettable::Reset));
+    let (mut accepted, mut errors) = (line[..1].to_vec(), Vec::new());
+    // A value belongs to the flag before it.
+    for flag in line[1..].chunk_by(|_, next| !next.as_encoded_bytes().starts_with(b"-")) {
+        let tried = [&accepted[..], flag].concat();
+        match parse(&lenient, &tried) {
+            Ok(_) => accepted = tried,
+            Err(error) => errors.push(error),
+        }
+    }
+    errors.extend(parse(command, &accepted).err());
+    (parse(&lenient, &accepted).ok(), errors)
+}
+
+/// Returns the flags of a machine with this command line, or the error with which it would stop.
+fn parse(command: &clap::Command, line: &[OsString]) -> Result<ServeArgs, String> {
+    let matches = command.clone().try_get_matches_from(line);
+    matches.and_then(|it| Cli::from_arg_matches(&it)).map(|cli| cli.serve).map_err(|error| {
         // The paragraphs after the first one are about the usage.
         let text = error.to_string();
         let first = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
         format!("{}; see etcd --help", first.split_whitespace().collect::<Vec<_>>().join(" "))
-    })?;
-    cli.serve.into_options().map_err(|error| ErrorChain(&*error).to_string())
+    })
 }

@@ -333,8 +333,14 @@ impl ServeArgs {
     }
 
     pub(super) fn into_options(self) -> Result<Options, Box<dyn Error>> {
-        let (name, data_dir) = self.name_and_data_dir()?;
-        let (timing, listen) = (self.timing()?, self.listen_addresses());
+        let (options, errors) = self.into_options_and_errors();
+        errors.into_iter().next().map_or(Ok(options), Err)
+    }
+
+    /// Returns the options as far as they can be told, and every reason not to start with them.
+    pub(super) fn into_options_and_errors(self) -> (Options, Vec<Box<dyn Error>>) {
+        let (name, data_dir) = self.name_and_data_dir();
+        let (timing, listen) = (self.timing(), self.listen_addresses());
         let retain = self.retain.as_ref().map(|it| it.policy);
         if let Some(warning) = self.retain.as_ref().and_then(RetainArg::warning) {
             tracing::warn!("{warning}");
@@ -388,39 +394,33 @@ impl ServeArgs {
             start_empty: self.ignore,
             force_new_cluster: self.etcd.force_new_cluster == Some(true),
         };
-        self.etcd.apply(&mut options)?;
+        let has_client_urls = self.etcd.network.has_client_listeners();
+        let contradictions = self.etcd.apply(&mut options);
         if let Some(address) = self.advertise_client {
             let is_plain = options.listen.first_port().is_some_and(|(_, role)| role.is_plain);
             let has_tls = options.tls.is_for_clients() && !is_plain;
             let scheme = if has_tls { "https" } else { "http" };
             options.client_url = Some(format!("{scheme}://{address}"));
         }
-        check_advertised(&options)?;
-        Ok(options)
+        let errors = errors_in(&options, has_client_urls).map(Box::<dyn Error>::from);
+        let errors = contradictions.into_iter().map(Into::into).chain(errors).collect();
+        (options, errors)
     }
 
-    fn name_and_data_dir(&self) -> Result<(String, PathBuf), ServeError> {
+    fn name_and_data_dir(&self) -> (String, PathBuf) {
         let of_etcd = self.etcd.has_network().then(|| self.name.as_deref().unwrap_or(DEFAULT_NAME));
         let data_dir = self.data_dir.clone().unwrap_or_else(|| default_dir(of_etcd));
         let name = match self.name.as_deref().or(of_etcd) {
             Some(name) => name.to_owned(),
             None => default_name(&data_dir, (!self.join.is_empty()).then(host_name)),
         };
-        if machine_key(&name).is_some() {
-            Ok((name, data_dir))
-        } else {
-            Err(ServeError::Name(name))
-        }
+        (name, data_dir)
     }
 
-    fn timing(&self) -> Result<Timing, ServeError> {
+    fn timing(&self) -> Timing {
         let default = self.etcd.tuning.timing(self.etcd.has_network()).unwrap_or(TIMING);
         let heartbeat = self.heartbeat.map_or(default.heartbeat, Duration::from_millis);
-        let election = self.election.unwrap_or(default.election);
-        if election.0 < 3 * heartbeat {
-            return Err(ServeError::Election { heartbeat, min: election.0 });
-        }
-        Ok(Timing { heartbeat, election, ..default })
+        Timing { heartbeat, election: self.election.unwrap_or(default.election), ..default }
     }
 
     fn listen_addresses(&self) -> ListenAddresses {
@@ -440,13 +440,17 @@ impl ServeArgs {
     }
 }
 
-/// Checks that no address is announced that stands for all addresses.
-fn check_advertised(options: &Options) -> Result<(), ServeError> {
+/// Checks the name, the timing, and that no address is announced that stands for all addresses. With
+/// `has_client_urls`, the flags of etcd have an error of their own for that.
+fn errors_in(options: &Options, has_client_urls: bool) -> impl Iterator<Item = ServeError> {
+    let (name, Timing { heartbeat, election: (min, _), .. }) = (&options.name, options.timing);
+    let name = machine_key(name).is_none().then(|| ServeError::Name(name.clone()));
+    let election = (min < 3 * heartbeat).then_some(ServeError::Election { heartbeat, min });
     let peers = options.advertise_peer.is_none().then(|| options.listen.peers[0].ip());
     let clients = options.listen.first_port().filter(|_| options.client_url.is_none());
-    let unspecified =
-        peers.into_iter().chain(clients.map(|it| it.0.ip())).find(IpAddr::is_unspecified);
-    unspecified.map_or(Ok(()), |address| Err(ServeError::Unadvertised(address)))
+    let clients = clients.filter(|_| !has_client_urls).map(|it| it.0.ip());
+    let unspecified = peers.into_iter().chain(clients).find(IpAddr::is_unspecified);
+    [name, election, unspecified.map(ServeError::Unadvertised)].into_iter().flatten()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::clients::caller::{Caller, bytes, list, revision};
 use crate::clients::etcdctl::Etcdctl;
 use crate::clients::take_over::restore;
 use crate::support::certs::{Ca, CertSpec};
-use crate::support::port::kept_address;
+use crate::support::port::{kept_address, kept_port};
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
 use crate::support::{KillOnDrop, Server, etcd, eventually, program};
 
@@ -189,6 +189,49 @@ fn all_obstacles_are_reported_at_once() {
             "obstacle: sizes: the data…reaches --quota-backend-bytes",
             "obstacle: sizes: the disk of…enlarge the volume",
             "failed, 14 obstacles",
+        ],
+    );
+}
+
+#[test]
+fn each_contradiction_among_the_flags_of_one_port_is_reported() {
+    let (dir, port) = (TempDir::new().unwrap(), kept_port());
+    let has = |flags: &str, findings: &[&str]| {
+        let always = ["obstacle: directory: ", "unchecked: endpoint: "];
+        let line = format!("-u 127.0.0.1:{port} -- etcd {flags}");
+        check(dir.path(), &line).has(9, &[findings, &always].concat());
+    };
+    has(
+        "--listen-client-urls https://0.0.0.0:1 --listen-metrics-urls unixs://metrics --client-cert-auth \
+         --tls-min-version TLS1.3 --tls-max-version TLS1.2 --listen-peer-urls https://127.0.0.1:2 \
+         --peer-client-cert-auth --auth-token none --heartbeat 500 --election 600-700",
+        &[
+            "settings: https://0.0.0.0:1 needs --cert-file",
+            "settings: unixs://metrics needs --cert-file",
+            "settings: clients cannot use the address 0.0.0.0",
+            "settings: --client-cert-auth needs",
+            "settings: --tls-max-version is below",
+            "settings: https://127.0.0.1:2 needs --peer-cert-file",
+            "settings: --peer-client-cert-auth needs",
+            "settings: --auth-token",
+            "settings: …heartbeat",
+            "failed, 10 obstacles",
+        ],
+    );
+    has(
+        "-c 1 --listen-client-urls http://127.0.0.1:1 --advertise-client a:1 --advertise-client-urls http://a:1 \
+         --client-colour --client-size 1 --cert-file a.crt --key-file a.key --client-crl-file a.crl \
+         --peer-cert-file b.crt --peer-key-file b.key --listen-peer-urls http://127.0.0.1:2",
+        &[
+            "settings: …cannot be used with…--listen-client-urls",
+            "settings: …cannot be used with…--advertise-client-urls",
+            "settings: …--client-colour",
+            "settings: …--client-size",
+            "settings: …not provided…--trusted-ca-file",
+            "settings: …not provided…--peer-trusted-ca-file",
+            "settings: …http://127.0.0.1:2 has none",
+            "obstacle: certificates: …a.",
+            "obstacle: certificates: …b.",
         ],
     );
 }

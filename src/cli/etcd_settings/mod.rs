@@ -54,7 +54,7 @@ pub(super) struct EtcdArgs {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(super) force_new_cluster: Option<bool>,
     #[command(flatten)]
-    network: network::NetworkArgs,
+    pub(super) network: network::NetworkArgs,
     #[command(flatten)]
     tls: tls::EtcdTlsArgs,
     #[command(flatten)]
@@ -73,14 +73,17 @@ impl EtcdArgs {
         self.network.is_given()
     }
 
-    /// Changes the options that this program's own flags have set.
-    pub(super) fn apply(self, options: &mut Options) -> Result<(), Contradiction> {
+    /// Changes the options that this program's own flags have set. It goes on after a contradiction.
+    pub(super) fn apply(self, options: &mut Options) -> Vec<Contradiction> {
+        let mut errors = Vec::new();
         options.of_etcd.requires_stable_members =
             self.strict_reconfig_check.unwrap_or(self.has_network());
         options.of_etcd.awaits_authentication = self.root_password;
         let jwt = JwtKeys::open(self.auth_token.as_deref().unwrap_or_default());
         options.of_etcd.logins = LoginSettings {
-            jwt: jwt.map_err(|error| Contradiction(format!("--auth-token: {error}")))?,
+            jwt: jwt
+                .map_err(|error| errors.push(format!("--auth-token: {error}")))
+                .unwrap_or_default(),
             session_seconds: self.auth_token_ttl.unwrap_or_default(),
             hashes_for_etcd: self.has_network(),
             bcrypt_cost: self.bcrypt_cost,
@@ -89,9 +92,10 @@ impl EtcdArgs {
         options.metrics_policy.is_of_etcd = self.has_network();
         self.apply_to_joins(options);
         // Before the URLs, whose schemes must agree with it.
-        self.tls.apply(&mut options.tls, self.network.initial_cluster.is_some())?;
-        self.network.apply(options)?;
-        self.tuning.apply(options)
+        self.tls.apply(&mut options.tls, self.network.initial_cluster.is_some(), &mut errors);
+        self.network.apply(options, &mut errors);
+        self.tuning.apply(options, &mut errors);
+        errors.into_iter().map(Contradiction).collect()
     }
 
     /// Restricts joins, unless machines join in this program's own ways: by `-C`, or with a secret.

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 
 use clap::{Args, ValueEnum};
 
-use super::Contradiction;
 use super::values::{ClientUrl, List, Url, list, parse_member};
 use crate::api::{CLIENT_PORT, ETCD_PORT, ListenAddress, PortRole};
 use crate::cli::values::{parse_host, parse_own_host};
@@ -16,7 +15,7 @@ pub(in crate::cli) const HAS_NETWORK: &str = "network_of_etcd";
 
 #[derive(Debug, Args)]
 #[group(id = HAS_NETWORK)]
-pub(super) struct NetworkArgs {
+pub(in crate::cli) struct NetworkArgs {
     /// Serve clients at these URLs, also unix:// and unixs://
     #[arg(long, value_name = "URL,...", value_parser = list(ClientUrl::to_listen))]
     #[arg(conflicts_with_all = ["address", "client_port", "etcd_port"])]
@@ -82,6 +81,10 @@ impl NetworkArgs {
         clients.iter().any(|it| it.is_some()) || peers.iter().any(|it| it.is_some())
     }
 
+    pub(in crate::cli) fn has_client_listeners(&self) -> bool {
+        self.listen_client_urls.is_some()
+    }
+
     pub(super) fn is_given(&self) -> bool {
         self.has_own_urls()
             || self.listen_metrics_urls.is_some()
@@ -90,10 +93,10 @@ impl NetworkArgs {
             || self.host_whitelist.is_some()
     }
 
-    pub(super) fn apply(&self, options: &mut Options) -> Result<(), Contradiction> {
+    pub(super) fn apply(&self, options: &mut Options, errors: &mut Vec<String>) {
         options.logs_ready_line = self.is_given();
-        self.apply_to_clients(options)?;
-        self.apply_to_peers(options)?;
+        self.apply_to_clients(options, errors);
+        self.apply_to_peers(options, errors);
         let hosts: Option<Vec<_>> = items(self.host_whitelist.as_ref()).iter().cloned().collect();
         options.allowed_hosts.extend(hosts.unwrap_or_default());
         if options.listen.clients.iter().all(|(at, _)| at.is_local()) {
@@ -105,10 +108,9 @@ impl NetworkArgs {
                 }
             }
         }
-        Ok(())
     }
 
-    fn apply_to_clients(&self, options: &mut Options) -> Result<(), Contradiction> {
+    fn apply_to_clients(&self, options: &mut Options, errors: &mut Vec<String>) {
         let (has_tls, listen) = (options.tls.is_for_clients(), &mut options.listen);
         if self.listen_client_urls.is_some() {
             listen.clients.clear();
@@ -123,16 +125,16 @@ impl NetworkArgs {
         }
         let lists = [&self.listen_client_urls, &self.listen_client_http_urls];
         for url in lists.into_iter().flat_map(|list| items(list.as_ref())) {
-            let port = listener(url, true, has_tls)?;
+            let port = listener(url, true, has_tls, errors);
             if port.0.as_port().is_some_and(|at| at.port() == 0) || !listen.clients.contains(&port)
             {
                 listen.clients.push(port);
             }
         }
         for url in items(self.listen_metrics_urls.as_ref()) {
-            listen.monitoring.push(listener(url, false, has_tls)?);
+            listen.monitoring.push(listener(url, false, has_tls, errors));
         }
-        listen.check_tls(has_tls).map_err(Contradiction)?;
+        errors.extend(listen.check_tls(has_tls).err());
         let all = items(self.advertise_client_urls.as_ref()).iter().map(|it| match it {
             ClientUrl::Port(url) => url.to_string(),
             ClientUrl::Socket(path, has_tls) => ListenAddress::Socket(path.clone()).url(*has_tls),
@@ -141,30 +143,29 @@ impl NetworkArgs {
         let advertised = all.clone().find(|url| url.starts_with("http"));
         let first = listen.first_port().map_or(Ipv4Addr::LOCALHOST.into(), |(at, _)| at.ip());
         if self.listen_client_urls.is_some() && advertised.is_none() && first.is_unspecified() {
-            let text =
-                format!("clients cannot use the address {first}; set --advertise-client-urls");
-            return Err(Contradiction(text));
+            errors.push(format!(
+                "clients cannot use the address {first}; set --advertise-client-urls"
+            ));
         }
         options.client_url = advertised;
-        Ok(())
     }
 
-    fn apply_to_peers(&self, options: &mut Options) -> Result<(), Contradiction> {
+    fn apply_to_peers(&self, options: &mut Options, errors: &mut Vec<String>) {
         let listened = items(self.listen_peer_urls.as_ref());
         let advertised = items(self.initial_advertise_peer_urls.as_ref());
         let listed = items(self.initial_cluster.as_ref());
         let mut all = listened.iter().chain(advertised).chain(listed.iter().map(|(_, url)| url));
         if let Some(url) = all.find(|url| url.has_tls != options.tls.is_for_peers()) {
-            return Err(Contradiction(if url.has_tls {
+            errors.push(if url.has_tls {
                 format!(
                     "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls"
                 )
             } else {
                 format!("the machines are set to use TLS, but {url} has none; use https://")
-            }));
+            });
         }
         if !listened.is_empty() {
-            options.listen.peers = listened.iter().map(resolve).collect::<Result<_, _>>()?;
+            options.listen.peers = listened.iter().map(|url| resolve(url, errors)).collect();
         }
         let named =
             listed.iter().filter(|(name, _)| advertised.is_empty() && *name == options.name);
@@ -196,7 +197,6 @@ impl NetworkArgs {
             // It may be a copy of another machine's settings. Asking there tells.
             options.join.extend(asked);
         }
-        Ok(())
     }
 }
 
@@ -226,23 +226,23 @@ fn listener(
     url: &ClientUrl,
     is_etcd: bool,
     has_tls: bool,
-) -> Result<(ListenAddress, PortRole), Contradiction> {
+    errors: &mut Vec<String>,
+) -> (ListenAddress, PortRole) {
     let (address, needs_tls) = match url {
-        ClientUrl::Port(url) => (ListenAddress::Port(resolve(url)?), url.has_tls),
+        ClientUrl::Port(url) => (ListenAddress::Port(resolve(url, errors)), url.has_tls),
         ClientUrl::Socket(path, has_tls) => (ListenAddress::Socket(path.clone()), *has_tls),
     };
     if needs_tls && !has_tls {
         let url = address.url(true);
-        return Err(Contradiction(format!(
-            "{url} needs --cert-file and --key-file, or --auto-tls"
-        )));
+        errors.push(format!("{url} needs --cert-file and --key-file, or --auto-tls"));
     }
-    Ok((address, PortRole { is_etcd, is_plain: !needs_tls }))
+    (address, PortRole { is_etcd, is_plain: !needs_tls })
 }
 
-/// Returns the address to listen on. Like etcd, it prefers IPv4.
-fn resolve(url: &Url) -> Result<SocketAddr, Contradiction> {
+/// Returns the address to listen on, or after an error, one without a port. Like etcd, it prefers IPv4.
+fn resolve(url: &Url, errors: &mut Vec<String>) -> SocketAddr {
     let found =
         url.address().to_socket_addrs().ok().and_then(|it| it.min_by_key(SocketAddr::is_ipv6));
-    found.ok_or_else(|| Contradiction(format!("cannot listen at {url}: unknown host")))
+    errors.extend(found.is_none().then(|| format!("cannot listen at {url}: unknown host")));
+    found.unwrap_or((Ipv4Addr::LOCALHOST, 0).into())
 }

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use super::Contradiction;
 use super::values::{List, list, parse_switch};
 use crate::cli::values::parse_own_host;
 use crate::server::TlsOptions;
@@ -119,11 +118,7 @@ impl From<Version> for TlsVersion {
 
 impl EtcdTlsArgs {
     /// Changes the options. `has_members` is whether `--initial-cluster` is given.
-    pub(super) fn apply(
-        self,
-        tls: &mut TlsOptions,
-        has_members: bool,
-    ) -> Result<(), Contradiction> {
+    pub(super) fn apply(self, tls: &mut TlsOptions, has_members: bool, errors: &mut Vec<String>) {
         let names_users = self.client_cert_auth == Some(true);
         if let Some((cert, key)) = self.cert_file.zip(self.key_file) {
             let (ca, crl) = (self.trusted_ca_file, self.client_crl_file);
@@ -154,15 +149,16 @@ impl EtcdTlsArgs {
         (protocols.max, protocols.suites) =
             (self.tls_max_version.map(Into::into), self.cipher_suites);
 
-        let contradiction = if protocols.max.is_some_and(|max| max < protocols.min) {
-            "--tls-max-version is below the minimum version"
-        } else if names_users && tls.clients.as_ref().is_none_or(|files| files.ca.is_none()) {
-            "--client-cert-auth needs --cert-file, --key-file and --trusted-ca-file"
-        } else if self.peer_client_cert_auth == Some(true) && tls.peers.is_none() {
-            "--peer-client-cert-auth needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
-        } else {
-            return Ok(());
-        };
-        Err(Contradiction(contradiction.to_owned()))
+        if protocols.max.is_some_and(|max| max < protocols.min) {
+            errors.push("--tls-max-version is below the minimum version".to_owned());
+        }
+        if names_users && tls.clients.as_ref().is_none_or(|files| files.ca.is_none()) {
+            let text = "--client-cert-auth needs --cert-file, --key-file and --trusted-ca-file";
+            errors.push(text.to_owned());
+        }
+        if self.peer_client_cert_auth == Some(true) && tls.peers.is_none() {
+            let text = "--peer-client-cert-auth needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file";
+            errors.push(text.to_owned());
+        }
     }
 }

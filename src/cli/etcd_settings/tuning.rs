@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use tracing::level_filters::LevelFilter;
 
-use super::Contradiction;
 use crate::cli::values::parse_wait;
 use crate::consensus::Timing;
 use crate::node::AutoCompaction;
@@ -87,19 +86,18 @@ impl TuningArgs {
         }
     }
 
-    pub(super) fn apply(&self, options: &mut Options) -> Result<(), Contradiction> {
+    pub(super) fn apply(&self, options: &mut Options, errors: &mut Vec<String>) {
         // In etcd, 0 stands for the default, and a negative size for no quota.
         let quota = self.quota_backend_bytes.and_then(|bytes| u64::try_from(bytes).ok());
         options.quota = quota.filter(|bytes| *bytes > 0 && options.data_limit.is_none());
-        options.of_etcd.auto_compaction = self.auto_compaction()?;
+        options.of_etcd.auto_compaction = self.auto_compaction(errors);
         let limits = &mut options.of_etcd.request_limits;
         limits.bytes = self.max_request_bytes.unwrap_or(limits.bytes);
         limits.operations = self.max_txn_ops.unwrap_or(limits.operations);
-        Ok(())
     }
 
-    fn auto_compaction(&self) -> Result<Option<AutoCompaction>, Contradiction> {
-        let Some(text) = &self.auto_compaction_retention else { return Ok(None) };
+    fn auto_compaction(&self, errors: &mut Vec<String>) -> Option<AutoCompaction> {
+        let text = self.auto_compaction_retention.as_ref()?;
         let is_count = self.auto_compaction_mode == Some(CompactionMode::Revision);
         let policy = match (
             text.parse::<u64>(),
@@ -116,14 +114,13 @@ impl TuningArgs {
                 AutoCompaction::Count(count)
             }
             _ => {
-                return Err(Contradiction(
-                    "--auto-compaction-retention: expected a number, or a duration like 5m"
-                        .to_owned(),
-                ));
+                let text = "--auto-compaction-retention: expected a number, or a duration like 5m";
+                errors.push(text.to_owned());
+                return None;
             }
         };
         let is_off =
             matches!(policy, AutoCompaction::Count(0) | AutoCompaction::Age(Duration::ZERO));
-        Ok((!is_off).then_some(policy))
+        (!is_off).then_some(policy)
     }
 }
