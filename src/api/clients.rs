@@ -456,7 +456,9 @@ pub(super) async fn accept_tls(
     let stream = match stream {
         Accepted::Tcp(stream, _) => stream,
         Accepted::Unix(stream, _) => {
-            let (stream, session) = tls.handshake(stream, serves_http2).await?;
+            let accepted = tls.handshake(stream, serves_http2).await;
+            let (stream, session) =
+                accepted.inspect_err(|error| HandshakeAddresses::UNIX.log_failure(error))?;
             return Ok(Some((Socket::new(Wire::UnixTls(stream)), session)));
         }
     };

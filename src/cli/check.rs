@@ -67,7 +67,10 @@ pub(super) struct CheckArgs {
 impl CheckArgs {
     pub(super) fn run(self) -> Result<(), Box<dyn Error>> {
         // These paths must not depend on the working directory, which becomes that of the process.
-        let connection = connection(self.url, &self.trust)?;
+        let mut connection = connection(self.url, &self.trust)?;
+        if self.pid.is_some() {
+            connection.anchor_sockets()?;
+        }
         let clients = self.client.iter().chain(&self.trust.certificate).map(absolute);
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
         let snapshot = self.snapshot.map(absolute).transpose()?;

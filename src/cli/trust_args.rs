@@ -96,7 +96,7 @@ pub(super) fn may_have_password(url: &str) -> bool {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let port = address.trim_end_matches('/').rsplit_once(':').map(|(_, port)| port);
     let is_invalid = address.contains('@') || port.is_some_and(|it| it.parse::<u16>().is_err());
-    is_invalid && !url.starts_with("unix:")
+    is_invalid && !url.starts_with("unix:") && !url.starts_with("unixs:")
 }
 
 /// Reads a secret from the first line of a file.

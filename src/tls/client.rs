@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client};
 
 use super::etcd_rules::EtcdRules;
@@ -109,11 +109,11 @@ impl ClientTls {
     /// # Errors
     ///
     /// If the handshake fails, or the certificate is not issued for this host.
-    pub async fn connect(
+    pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         address: &str,
-        stream: TcpStream,
-    ) -> io::Result<Box<client::TlsStream<TcpStream>>> {
+        stream: S,
+    ) -> io::Result<Box<client::TlsStream<S>>> {
         let connector = TlsConnector::from(self.config());
         Ok(Box::new(connector.connect(host_of(address)?, stream).await?))
     }

@@ -9,11 +9,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 use tokio::net::TcpStream;
 
 use super::ALGORITHMS;
@@ -64,16 +64,26 @@ pub(crate) enum RefusalCause {
 /// The ends of an accepted connection. A failed handshake consumes the connection itself.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HandshakeAddresses {
-    /// The client's address and the local port; `None` if the client had already disconnected.
-    ends: Option<(SocketAddr, u16)>,
+    /// `None` if the client had already disconnected.
+    ends: Option<Ends>,
     kind: PortKind,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ends {
+    /// The client's address and the local port.
+    Tcp(SocketAddr, u16),
+    Unix,
+}
+
 impl HandshakeAddresses {
+    /// Those of a client at a Unix socket, which has no address.
+    pub(crate) const UNIX: Self = Self { ends: Some(Ends::Unix), kind: PortKind::Clients };
+
     /// Returns the ends of a connection to a port of this kind.
     pub(crate) fn of(stream: &TcpStream, kind: PortKind) -> Self {
-        let port = stream.local_addr().ok().map(|local| local.port());
-        Self { ends: stream.peer_addr().ok().zip(port), kind }
+        let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
+        Self { ends: ends.map(|(client, local)| Ends::Tcp(client, local.port())), kind }
     }
 
     /// Logs a refusal.
@@ -82,8 +92,14 @@ impl HandshakeAddresses {
     }
 
     /// Logs a failed handshake, unless the client has only disconnected.
-    pub(super) fn log_failure(self, error: &io::Error) {
+    pub(crate) fn log_failure(self, error: &io::Error) {
         match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
+            // At a port, the first byte has shown this before the handshake.
+            Some(Error::InvalidMessage(InvalidMessage::InvalidContentType))
+                if self.ends == Some(Ends::Unix) =>
+            {
+                self.log_refusal(RefusalCause::PlainOnTlsPort);
+            }
             Some(error) => self.log(RefusalCause::of(error), &format!(" ({error})")),
             None if error.kind() == io::ErrorKind::TimedOut => self.log(RefusalCause::Timeout, ""),
             None => {}
@@ -91,9 +107,15 @@ impl HandshakeAddresses {
     }
 
     fn log(self, cause: RefusalCause, detail: &str) {
-        let Some((client, port)) = self.ends else { return };
-        let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-        let admitted = lock(&LIMIT).admit((network(client.ip()), port, cause), Instant::now());
+        let (source, port, place) = match self.ends {
+            None => return,
+            Some(Ends::Tcp(client, port)) => {
+                let client = SocketAddr::new(client.ip().to_canonical(), client.port());
+                (network(client.ip()), port, format!("from {client} on port {port}"))
+            }
+            Some(Ends::Unix) => (Ipv4Addr::UNSPECIFIED.into(), 0, "on a Unix socket".to_owned()),
+        };
+        let admitted = lock(&LIMIT).admit((source, port, cause), Instant::now());
         let omitted = match admitted {
             None => return,
             Some(0) => String::new(),
@@ -104,9 +126,7 @@ impl HandshakeAddresses {
         let remedy = remedy.unwrap_or(cause.remedy(self.kind));
         let may_have_key = (cause, self.kind) == (RefusalCause::NoCertificate, PortKind::Clients);
         let (cause, more) = (cause.description(), if may_have_key { UNOFFERED_KEY } else { "" });
-        tracing::warn!(
-            "refused TLS handshake from {client} on port {port}{omitted}: {cause}{detail}; {remedy}{more}"
-        );
+        tracing::warn!("refused TLS handshake {place}{omitted}: {cause}{detail}; {remedy}{more}");
     }
 }
 

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use crate::clients::caller::{Caller, bytes, list, revision};
 use crate::clients::etcdctl::Etcdctl;
 use crate::clients::take_over::restore;
+use crate::program::etcd_settings::{command, start_all};
 use crate::support::certs::{Ca, CertSpec};
 use crate::support::port::{kept_address, kept_port};
 use crate::support::require::{ETCD_3_4, ETCD_3_7, require};
@@ -330,6 +331,29 @@ fn certificates_and_members_are_checked_over_tls_with_a_user() {
             "obstacle: members: …would announce 127.0.0.2:1",
         ],
     );
+}
+
+#[test]
+fn unix_socket_with_tls_has_the_name_of_its_file() {
+    let (ca, Some(folder)) = (Ca::new(), require(&ETCD_3_4)) else { return };
+    let own = ca.sign("own", &CertSpec::default());
+    let [authority, cert, key] = [ca.file(), own.cert, own.key].map(|it| it.display().to_string());
+    let tls = format!("--trusted-ca-file {authority} --cert-file {cert} --key-file {key}");
+    let (url, peer) = ("unixs://127.0.0.1:1", free_url());
+    let more = format!("--initial-cluster a={peer} {tls}");
+    let member = Member::launch(folder, ("a", &peer), url.to_owned(), &more);
+    eventually("etcd serves", || member.check_process("").status == 0);
+    member.check_process("").has(0, &[&format!("endpoint…{url}"), "keys…0"]);
+
+    // These are in another directory than the process, and belong to this store.
+    let dir = TempDir::new().unwrap();
+    let line = format!("-s 0 --listen-client-urls unixs://127.0.0.1,unixs://other.sock {tls}");
+    let _server = start_all([command(&dir, &line)]);
+    let at = |url| check(dir.path(), &format!("--pid {} -u {url}", member.process.0.id()));
+    for url in ["unixs://127.0.0.1", "unixs:./127.0.0.1"] {
+        at(url).has(0, &["members…default="]);
+    }
+    at("unixs://other.sock").has(6, &["unchecked: endpoint: …not valid for name…other.sock"]);
 }
 
 /// Moves the data of an etcd, and then changes it in every way.

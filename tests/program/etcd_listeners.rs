@@ -62,7 +62,7 @@ fn machine_with_only_unix_sockets_opens_no_port_for_clients() {
 fn unix_socket_with_tls_takes_the_certificate_as_the_user() {
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let line = format!("-s 0 --listen-client-urls unixs://etcd.sock {}", tls_flags(&ca));
-    let _server = start_all([command(&dir, &line)]);
+    let [mut server] = start_all([command(&dir, &line)]);
     let ([trust, root], [_, other]) = (curl_flags(&ca, "root"), curl_flags(&ca, "other"));
     let call = |flags: &str, call: &str| {
         curl(&dir, &format!("{flags} --unix-socket etcd.sock https://127.0.0.1/v3/{call}"))
@@ -70,7 +70,9 @@ fn unix_socket_with_tls_takes_the_certificate_as_the_user() {
     };
     let put = r#"kv/put -d {"key":"YQ=="}"#;
     assert!(call(&other, put) && !call(&trust, put));
+    server.wait_for_log("refused TLS handshake on a Unix socket: the client sent no certificate");
     assert_eq!(curl(&dir, "--unix-socket etcd.sock http://localhost/version"), None);
+    server.wait_for_log("refused TLS handshake on a Unix socket: the client does not use TLS");
     for request in [
         r#"auth/user/add -d {"name":"root","password":"secret"}"#,
         r#"auth/role/add -d {"name":"root"}"#,

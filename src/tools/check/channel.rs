@@ -65,22 +65,31 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// Connects to `http://HOST:PORT`, `https://HOST:PORT` or `unix://PATH`.
+    /// Connects to `http://HOST:PORT`, `https://HOST:PORT`, `unix://PATH` or `unixs://PATH`.
     pub(super) async fn open(url: &str, tls: Option<&ClientTls>) -> Result<Self, CallError> {
         let (scheme, address) = url.split_once("://").unwrap_or_default();
-        let connect = async {
-            if scheme == "unix" {
-                let stream = UnixStream::connect(address).await.map_err(transport)?;
-                return Self::start(stream, "http://localhost").await;
-            }
+        let port = async || {
             let stream = TcpStream::connect(address).await.map_err(transport)?;
-            stream.set_nodelay(true).map_err(transport)?;
+            stream.set_nodelay(true).map(|()| stream).map_err(transport)
+        };
+        let socket = async || UnixStream::connect(address).await.map_err(transport);
+        let connect = async {
             match (scheme, tls) {
-                ("http", _) => Self::start(stream, url).await,
+                ("http", _) => Self::start(port().await?, url).await,
+                ("unix", _) => Self::start(socket().await?, "http://localhost").await,
                 ("https", Some(tls)) => {
-                    Self::start(tls.connect(address, stream).await.map_err(transport)?, url).await
+                    let stream = tls.connect(address, port().await?).await;
+                    Self::start(stream.map_err(transport)?, url).await
                 }
-                _ => Err(CallError::Transport("expected http://, or https:// and a CA".to_owned())),
+                ("unixs", Some(tls)) => {
+                    // As for etcdctl, the name of the file is the `HOST` or `HOST:PORT` of the certificate.
+                    let name = address.rsplit('/').next().unwrap_or_default();
+                    let stream = tls.connect(name, socket().await?).await;
+                    Self::start(stream.map_err(transport)?, "https://localhost").await
+                }
+                _ => Err(CallError::Transport(
+                    "expected http:// or unix://, or with a CA, https:// or unixs://".to_owned(),
+                )),
             }
         };
         timeout(CONNECT_TIMEOUT, Box::pin(connect)).await.map_err(transport)?

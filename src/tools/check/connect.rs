@@ -1,7 +1,8 @@
 //! Finds the endpoint and its TLS files: those that are given, or else those of etcd's settings.
 
+use std::io;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{PathBuf, absolute};
 
 use super::channel::{CallError, code};
 use super::endpoint::{Endpoint, Login, Member};
@@ -25,6 +26,16 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Makes the paths of Unix sockets independent of the working directory.
+    pub(crate) fn anchor_sockets(&mut self) -> io::Result<()> {
+        for url in &mut self.urls {
+            if let Some((scheme, path)) = socket_of(url) {
+                *url = format!("{scheme}://{}", absolute(path)?.display());
+            }
+        }
+        Ok(())
+    }
+
     /// Returns an endpoint and the members of its cluster, or reports why there is none.
     pub(super) async fn open(
         &self,
@@ -34,7 +45,7 @@ impl Connection {
         let (tls, mut failures) = (self.tls(options), Vec::new());
         for url in self.urls(options) {
             let tls = match &tls {
-                Err(error) if url.starts_with("https://") => {
+                Err(error) if url.starts_with("https://") || url.starts_with("unixs://") => {
                     failures.push(format!("{url}: {}", ErrorChain(error)));
                     continue;
                 }
@@ -74,12 +85,14 @@ impl Connection {
             return options.map(urls_of).unwrap_or_default();
         }
         let complete = |url: &String| {
+            if let Some((scheme, path)) = socket_of(url) {
+                return format!("{scheme}://{path}");
+            }
             let implied = if self.authority.is_some() { "https" } else { "http" };
             let (scheme, address) = url.split_once("://").unwrap_or((implied, url));
             let address = address.trim_end_matches('/');
             let has_port = address.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
-            let port =
-                if has_port || scheme == "unix" { String::new() } else { format!(":{ETCD_PORT}") };
+            let port = if has_port { String::new() } else { format!(":{ETCD_PORT}") };
             format!("{scheme}://{address}{port}")
         };
         self.urls.iter().map(complete).collect()
@@ -91,6 +104,12 @@ impl Connection {
         let identity = self.identity.clone().or_else(|| identity_in(options?));
         trusted.map(|trusted| ClientTls::for_etcd(&trusted, identity)).transpose()
     }
+}
+
+/// Returns the scheme and the path of a Unix socket. As for etcdctl, `//` is optional.
+fn socket_of(url: &str) -> Option<(&str, &str)> {
+    let (scheme, path) = url.split_once(':')?;
+    matches!(scheme, "unix" | "unixs").then(|| (scheme, path.strip_prefix("//").unwrap_or(path)))
 }
 
 /// Reports a call that has failed, so that the rest is unchecked.
