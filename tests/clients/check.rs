@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -151,6 +153,30 @@ fn process_command_line_and_files_give_one_result_and_change_nothing() {
         }
     }
     assert_eq!(state(), before);
+}
+
+/// There are enough keys to narrow the ranges, also to prefixes that end with the highest byte.
+#[test]
+fn each_of_many_keys_is_read_once() {
+    let Some(folder) = require(&ETCD_3_4) else { return };
+    let member = Member::start(folder);
+    let (caller, path) = (Caller::of(&member.url), |name| member.dir.path().join(name));
+    let numbered = |prefix: &'static [u8]| {
+        (0..2400_u16).map(move |at| [prefix, &(at * 27).to_be_bytes()].concat())
+    };
+    let borders = [&b"\0"[..], b"a", b"a\xff", b"b", b"b\0", b"\xff", b"\xff\xff\xff\xff"];
+    let keys = numbered(b"a\xff").chain(numbered(b"\xff\xff")).chain(borders.map(Vec::from));
+    let puts: Vec<_> =
+        keys.map(|key| json!({"request_put": {"key": STANDARD.encode(key)}})).collect();
+    for puts in puts.chunks(128) {
+        caller.succeed("kv/txn", &json!({"success": puts}));
+    }
+    member.check_process("").has(0, &["keys…4807"]);
+
+    caller.save_snapshot(&path("keys.db"));
+    restore(&path("keys.db"), &path("ours"), "").unwrap();
+    let server = Server::start(&path("ours"));
+    member.check(&format!("--snapshot keys.db -u {}", server.url)).has(0, &["keys…4807"]);
 }
 
 #[test]

@@ -16,6 +16,9 @@ const MAX_PAGE_KEYS: u64 = 128;
 /// The size that a page should have.
 const PAGE_BYTES: u64 = 4 << 20;
 
+/// A range with more keys than this is narrowed.
+const MAX_COUNTED_KEYS: u64 = 16 * MAX_PAGE_KEYS;
+
 /// The first key, and as an end, none.
 const ZERO: &[u8] = b"\0";
 
@@ -66,9 +69,8 @@ impl Endpoint {
 
     /// Returns all keys at a revision, or with 0, each page as it is then.
     pub(super) fn pages(&self, revision: u64) -> Pages<'_> {
-        let (key, end, limit) = (ZERO.into(), ZERO.into(), FIRST_PAGE_KEYS);
-        let next = Some(RangeRequest { key, end, limit, revision, keys_only: false });
-        Pages { endpoint: self, next }
+        let (start, prefix) = (Some(ZERO.into()), Vec::new());
+        Pages { endpoint: self, revision, start, prefix, limit: FIRST_PAGE_KEYS }
     }
 
     /// Returns the first keys of a range at a revision, without values; `None` if that is compacted.
@@ -145,24 +147,49 @@ async fn log_in(
 }
 
 /// The keys of an endpoint, in their order.
+///
+/// For each page, etcd counts all keys up to the end of the range, so with an open end the time would be quadratic.
+/// Larger pages would have no bound in bytes. So a range ends with a prefix of its first key. The prefix grows by a
+/// byte while it has many keys, and shrinks when they have been read. That at most doubles the number of calls.
 pub(super) struct Pages<'e> {
     endpoint: &'e Endpoint,
-    next: Option<RangeRequest>,
+    revision: u64,
+    /// Where the next page begins; `None` after the last one.
+    start: Option<Vec<u8>>,
+    prefix: Vec<u8>,
+    limit: u64,
 }
 
 impl Pages<'_> {
-    /// Returns the next page. The sizes of values are not known beforehand, so it goes by those of the last one.
+    /// Returns the next page, which may be empty.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyRecord>>, CallError> {
-        let Some(request) = self.next.take() else { return Ok(None) };
-        let RangeResponse { records, more, .. } = self.endpoint.range(&request).await?;
+        let Some(key) = self.start.take() else { return Ok(None) };
+        let (after, limit, revision) = (key_after(&self.prefix), self.limit, self.revision);
+        let end = after.clone().unwrap_or_else(|| ZERO.into());
+        let request = RangeRequest { key, end, limit, revision, keys_only: false };
+        let RangeResponse { records, more, count, .. } = self.endpoint.range(&request).await?;
+        if let Some(last) = records.last().filter(|_| more) {
+            self.start = Some([&last.key, ZERO].concat());
+            if count > MAX_COUNTED_KEYS {
+                self.prefix.extend(last.key.get(self.prefix.len()));
+            }
+        } else if let Some(after) = after {
+            self.prefix.truncate(after.len() - 1);
+            self.start = Some(after);
+        }
+        // The sizes of values are not known beforehand, so the next page goes by those of this one.
         let bytes: usize = records.iter().map(Message::encoded_len).sum();
-        self.next = records.last().filter(|_| more).map(|last| {
-            let fitting = request.limit * PAGE_BYTES / bytes.max(1) as u64;
-            let limit = fitting.clamp(1, MAX_PAGE_KEYS.min(2 * request.limit));
-            RangeRequest { key: [&last.key, ZERO].concat(), limit, ..request }
-        });
+        if let Some(fitting) = (records.len() as u64 * PAGE_BYTES).checked_div(bytes as u64) {
+            self.limit = fitting.clamp(1, MAX_PAGE_KEYS.min(2 * limit));
+        }
         Ok(Some(records))
     }
+}
+
+/// Returns the first key after all that have a prefix, if there is one.
+fn key_after(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat())
 }
 
 // The messages, with only the fields that are needed. Names are bytes, since etcd 3.4 does not require UTF-8.
@@ -195,6 +222,9 @@ struct RangeResponse {
     records: Vec<KeyRecord>,
     #[prost(bool, tag = "3")]
     more: bool,
+    /// The number of keys in the whole range.
+    #[prost(uint64, tag = "4")]
+    count: u64,
 }
 
 #[derive(Message)]
