@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A machine that has a certificate authority uses it even without the option, so that a restart
-//! needs only the original command. So does a machine that was restored from a cluster with TLS.
+//! needs only the original command. A machine that was restored from a cluster with TLS creates one,
+//! unless its options have another kind of TLS.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -43,7 +44,9 @@ pub(super) async fn prepare(
     let (tls, known) = (&options.tls, authorities_of(data_dir.path())?);
     let is_restored = !options.start_empty && data_dir.tls_required().exists();
     let is_set = tls.has_own_authority();
-    if tls.peers.is_some() || !(is_set || known.is_some() || is_restored) {
+    // The automatic TLS of etcd has no CA, and members that join with its flags could not get one.
+    let lacks_tls = is_restored && !tls.is_for_peers();
+    if tls.peers.is_some() || !(is_set || known.is_some() || lacks_tls) {
         return Ok(None);
     }
     let identity = data_dir.identity()?;

@@ -73,7 +73,7 @@ impl PreviousTls {
         } else if self.peers {
             writeln!(
                 out,
-                "TLS between machines stays on: without --cluster-secret or --server-cert, the machine creates a new CA, and the others join with a new token from etcd join-token"
+                "TLS between machines stays on: without --cluster-secret, --server-cert or the TLS flags of etcd, the machine creates a new CA, and the others join with a new token from etcd join-token"
             )?;
         }
         if self.clients {

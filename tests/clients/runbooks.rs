@@ -242,6 +242,27 @@ fn new_cluster_is_not_forced_without_the_tls_of_its_members() {
 }
 
 #[test]
+fn member_with_automatic_tls_of_etcd_joins_after_a_recovery() {
+    const TLS: &str = "--peer-auto-tls --strict-reconfig-check=false";
+    let site = Site::with_scheme(&["a", "b"], "https");
+    let [a, b] = start_all(["a", "b"].map(|name| site.member(name, TLS)));
+    Caller::of(&a.url).put("/a", "kept");
+    drop((a, b));
+    assert!(site.ours("recover -d a --force-new-cluster").output().unwrap().status.success());
+    fs::remove_dir_all(site.path("b")).unwrap();
+
+    let [a] = start_all([site.member("a", TLS)]);
+    assert!(has_logged(&a, "does not authenticate") && !has_logged(&a, "created a new CA"));
+    Caller::of(&a.url).succeed("cluster/member/add", &json!({"peerURLs": [site.peer("b")]}));
+    let [b] = start_all([site.member("b", &format!("{TLS} --initial-cluster-state existing"))]);
+    assert_eq!(value(&b, "/a"), "kept");
+
+    // Without the flags of etcd, the machine still requires TLS, and authenticates the others.
+    drop((a, b));
+    Server::launch(&mut site.ours("-d a -c 0 -s 0")).wait_for_log("created a new CA");
+}
+
+#[test]
 fn maintenance_and_authentication_work_as_written() {
     let Some(_) = require(&ETCD_3_4) else { return };
     let site = Site::new(&["a"]);
