@@ -77,7 +77,10 @@ impl PreviousTls {
             )?;
         }
         if self.clients {
-            writeln!(out, "clients used TLS: keep --auto-tls or --client-cert among the flags")?;
+            writeln!(
+                out,
+                "clients used TLS: keep --auto-tls, --client-cert or --cert-file among the flags"
+            )?;
         }
         Ok(())
     }
