@@ -18,6 +18,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use support::kit::eventually;
 use support::sockets::Connections;
+use support::table::Table;
 use support::wrk::{self, Load, Sample};
 use support::{Server, command, program};
 use tempfile::TempDir;
@@ -52,9 +53,13 @@ fn writes_beside_an_erasure() {
         std::thread::sleep(ALONE);
     }
     let writes = |machine: usize| rounds.iter().map(|round| round[machine].rate).sum::<f64>();
-    println!("| rounds | all writes | a second | 99 %, ms | processor time, µs |");
-    println!("|--:|--:|--:|--:|--:|");
-    println!("| {} | **{:.2}** | {} |", rounds.len(), writes(0) / writes(1), wrk::cells(&rounds));
+    let table = Table { stores: &["the erasing machine", "the other"], figures: wrk::FIGURES };
+    println!("{}\n{}", table.header("request"), table.row("PUT, 64 connections", &rounds));
+    let share = writes(0) / writes(1);
+    println!(
+        "\nin {} rounds, the erasing machine has {share:.2} of the writes of the other",
+        rounds.len()
+    );
 }
 
 fn with_history(dir: &Path) -> Server {

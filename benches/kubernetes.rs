@@ -1,70 +1,124 @@
-//! The loads of Kubernetes on this store and on etcd 3.7 in turn, sent by the official Go client.
+//! The loads of Kubernetes, and the other methods of etcd v3, on this store and on etcd 3.7 in turn. The
+//! official Go client sends them.
 //!
 //! ```text
-//! cargo bench --bench kubernetes -- 3 3              3 rounds of 3 s for each row
-//! cargo bench --bench kubernetes -- 3 3 one pods     only one member (or `three`, `far`), and only this load
+//! cargo bench --bench kubernetes -- 3 3                  3 rounds of 3 s for each row; of 30 s for `steady`
+//! cargo bench --bench kubernetes -- 3 3 one pods get     only one member (or `three`, `far`), and only these loads
 //! ```
 //!
-//! Needs Go 1.26, with which it builds etcd and `kubernetes/load.go`. `ETCD_OTHER=PROGRAM` compares with
-//! another build of this store instead of etcd.
+//! `kubernetes/rows.rs` has the names of the loads. Needs Go 1.26, with which it builds etcd and
+//! `kubernetes/load/`. `ETCD_OTHER=PROGRAM` compares with another build of this store instead of etcd.
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 #[path = "kubernetes/cluster.rs"]
 mod cluster;
+#[path = "kubernetes/rows.rs"]
+mod rows;
 mod support;
 
+use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use cluster::{Cluster, Layout};
+use rows::{MANY_PUTS, ROWS, Row, STEADY};
 use support::kit::KillOnDrop;
-use support::{program, runs_and_seconds, shown_median};
+use support::table::{Better, Figure, Table};
+use support::{program, runs_and_seconds};
 use tempfile::TempDir;
 
-/// The names of the loads in `load.go`.
-const LOADS: [&str; 8] =
-    ["put-1", "put-256", "get", "leases", "pods", "list", "put-with-lists", "watches"];
+/// The clusters: the name on the command line, the title, the members, and the loads that they get.
+const CLUSTERS: [(&str, &str, Layout, &[Row]); 3] = [
+    ("one", "one member", Layout { members: 1, delay: None }, ROWS),
+    ("three", "three members", Layout { members: 3, delay: None }, ROWS),
+    ("far", "three members, 10 ms apart", Layout { members: 3, delay: Some(FAR) }, &[MANY_PUTS]),
+];
 
-/// The clusters, and the loads that each gets.
-const CLUSTERS: [(&str, Layout, &[&str]); 3] = [
-    ("one", Layout { members: 1, delay: None }, &LOADS),
-    ("three", Layout { members: 3, delay: None }, &LOADS),
-    ("far", Layout { members: 3, delay: Some(Duration::from_millis(10)) }, &["put-256"]),
+const FAR: Duration = Duration::from_millis(10);
+
+/// A round of `STEADY` is this many times as long as the others, to include compactions and rare stalls.
+const STEADY_LENGTH: usize = 10;
+
+/// The figures of the three tables. Only `STEADY` has a row in the last one.
+const SPEED: &[Figure<Sample>] = &[
+    Figure { name: "rate", unit: "1/s", better: Better::Higher, read: |it| it.rate },
+    Figure { name: "99 % latency", unit: "ms", better: Better::Lower, read: |it| it.p99_ms },
+];
+const COST: &[Figure<Sample>] = &[
+    Figure { name: "processor time", unit: "µs/op", better: Better::Lower, read: |it| it.micros },
+    Figure { name: "peak memory", unit: "MiB", better: Better::Lower, read: |it| it.peak_mib },
+];
+const LATENCY: &[Figure<Sample>] = &[
+    Figure { name: "median latency", unit: "ms", better: Better::Lower, read: |it| it.median_ms },
+    Figure { name: "99.9 % latency", unit: "ms", better: Better::Lower, read: |it| it.p999_ms },
+    Figure { name: "maximum latency", unit: "ms", better: Better::Lower, read: |it| it.max_ms },
 ];
 
 fn main() {
+    let (clusters, loads) =
+        (CLUSTERS.map(|it| it.0), ROWS.iter().map(|it| it.0).collect::<Vec<_>>());
+    for word in std::env::args().skip(1).filter(|it| it.starts_with(char::is_alphabetic)) {
+        let is_known = clusters.contains(&word.as_str()) || loads.contains(&word.as_str());
+        assert!(
+            is_known,
+            "unknown name {word}: the clusters are {clusters:?}, the loads {loads:?}"
+        );
+    }
+    let sources =
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/benches/kubernetes/load"));
+    let load = build("load", sources.unwrap().map(|file| file.unwrap().path()));
+    let other = if std::env::var_os("ETCD_OTHER").is_some() { "the other" } else { "etcd" };
+    let stores = ["this store", other];
+    let [speed, cost, latency] =
+        [SPEED, COST, LATENCY].map(|figures| Table { stores: &stores, figures });
+    for (cluster, corner, layout, rows) in CLUSTERS {
+        let rows: Vec<_> = rows.iter().copied().filter(|it| is_selected(it.0, &loads)).collect();
+        if rows.is_empty() || !is_selected(cluster, &clusters) {
+            continue;
+        }
+        // The first table shows the progress. The others follow it.
+        println!("\n{}", speed.header(corner));
+        let (mut costs, mut latencies) = (vec![cost.header(corner)], None);
+        for (name, title) in rows {
+            let rounds = measure(layout, &load, name);
+            println!("{}", speed.row(title, &rounds));
+            costs.push(cost.row(title, &rounds));
+            if name == STEADY.0 {
+                latencies = Some(latency.row(title, &rounds));
+            }
+        }
+        println!("\n{}", costs.join("\n"));
+        if let Some(row) = latencies {
+            println!("\n{}\n{row}", latency.header(corner));
+        }
+    }
+}
+
+/// Runs all rounds of a load on new clusters of both stores.
+fn measure(layout: Layout, load: &Path, name: &str) -> Vec<Vec<Sample>> {
     let (rounds, seconds) = runs_and_seconds();
-    let load = build("load", concat!(env!("CARGO_MANIFEST_DIR"), "/benches/kubernetes/load.go"));
-    let start_other = |dir: &Path, layout| match std::env::var_os("ETCD_OTHER") {
+    let seconds = if name == STEADY.0 { seconds * STEADY_LENGTH } else { seconds };
+    let dir = TempDir::new().unwrap();
+    let this = Cluster::of_this_store(&program(), &dir.path().join("this"), layout);
+    let mut stores = [this, start_other(&dir.path().join("other"), layout)]
+        .map(|cluster| Loaded::new(cluster, load, name, seconds));
+    (0..rounds).map(|round| Vec::from(run_both(&mut stores, round))).collect()
+}
+
+fn start_other(dir: &Path, layout: Layout) -> Cluster {
+    match std::env::var_os("ETCD_OTHER") {
         Some(other) => Cluster::of_this_store(&other, dir, layout),
-        None => Cluster::of_etcd(build("etcd", "go.etcd.io/etcd/server/v3").as_ref(), dir, layout),
-    };
-    for (title, layout, loads) in selected(&CLUSTERS, |cluster| cluster.0) {
-        println!("\n| {title} | a second | 99 %, ms | processor time, µs | memory, MiB |");
-        println!("|---|--:|--:|--:|--:|");
-        for name in selected(loads, |name| name) {
-            let dir = TempDir::new().unwrap();
-            let this = Cluster::of_this_store(&program(), &dir.path().join("this"), layout);
-            let mut stores = [this, start_other(&dir.path().join("other"), layout)]
-                .map(|cluster| Loaded::new(cluster, &load, name, seconds));
-            let rounds: Vec<_> = (0..rounds).map(|round| run_both(&mut stores, round)).collect();
-            let cell = |figure: fn(&Round) -> f64| {
-                shown_median(rounds.iter().map(|it| it.iter().map(figure).collect()).collect())
-            };
-            let (rate, latency, time) =
-                (cell(|it| it.rate), cell(|it| it.ms), cell(|it| it.micros));
-            let peaks = stores.map(|it| u32::try_from(it.cluster.peak_mib()).unwrap().into());
-            let memory = shown_median(vec![peaks.into()]);
-            println!("| {name} | {rate} | {latency} | {time} | {memory} |");
+        None => {
+            Cluster::of_etcd(build("etcd", ["go.etcd.io/etcd/server/v3"]).as_ref(), dir, layout)
         }
     }
 }
 
 /// Runs a round on both stores. They take turns at being first.
-fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Round; 2] {
+fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Sample; 2] {
     if round.is_multiple_of(2) {
         return [this.run(), other.run()];
     }
@@ -72,31 +126,35 @@ fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Round; 2] {
     [this.run(), other]
 }
 
-/// Returns the choices that the command line names, or all if it names none.
-fn selected<T: Copy>(all: &[T], name: impl Fn(&T) -> &str) -> Vec<T> {
-    let is_named = |choice: &T| std::env::args().any(|argument| argument == name(choice));
-    let named: Vec<_> = all.iter().copied().filter(is_named).collect();
-    if named.is_empty() { all.to_vec() } else { named }
+/// Returns whether the command line names this choice, or none of its kind.
+fn is_selected(choice: &str, all: &[&str]) -> bool {
+    let is_named = |name: &str| std::env::args().any(|argument| argument == name);
+    is_named(choice) || !all.iter().copied().any(is_named)
 }
 
-/// Builds a Go program with the modules that the tests use.
-fn build(name: &str, source: &str) -> PathBuf {
+/// Builds a Go program from a package or from files, with the modules that the tests use.
+fn build(name: &str, sources: impl IntoIterator<Item = impl AsRef<OsStr>>) -> PathBuf {
     let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kubernetes").join(name);
     let module = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/reference");
     let mut go = Command::new("go");
     go.env("CGO_ENABLED", "0").args(["build", "-C", module, "-buildvcs=false", "-o"]);
-    assert!(go.arg(&program).arg(source).status().expect("Go is in PATH").success());
+    assert!(go.arg(&program).args(sources).status().expect("Go is in PATH").success());
     program
 }
 
-/// What one round of a load has measured.
-struct Round {
+/// What one round of a load has measured on one store.
+struct Sample {
     /// Operations a second.
     rate: f64,
-    /// The 99th percentile of their latency.
-    ms: f64,
+    /// Their latency: the median, the 99th and the 99.9th percentile, and the maximum.
+    median_ms: f64,
+    p99_ms: f64,
+    p999_ms: f64,
+    max_ms: f64,
     /// The processor time of all members for one of them, with the work that follows it.
     micros: f64,
+    /// The peak memory of the largest member, up to the end of the round.
+    peak_mib: f64,
 }
 
 /// A cluster with the keys of a load, and the program that sends it.
@@ -118,17 +176,31 @@ impl Loaded {
         Self { load, output, cluster }
     }
 
-    fn run(&mut self) -> Round {
+    fn run(&mut self) -> Sample {
+        assert_eq!(self.ask("prepare"), "ready");
         // What the other store has left in the page cache must not delay this one.
         rustix::fs::sync();
         let before = self.cluster.time_when_idle();
-        writeln!(self.load.0.stdin.as_ref().unwrap()).unwrap();
-        let line = self.output.next().expect("the load has no error").unwrap();
+        let line = self.ask("");
+        let time = self.cluster.time_when_idle().saturating_sub(before).as_secs_f64();
         let figures: Vec<f64> = line.split(' ').map(|word| word.parse().unwrap()).collect();
-        let [operations, seconds, latency] = figures[..] else {
+        let [operations, seconds, median, p99, p999, max] = figures[..] else {
             panic!("unexpected output: {line}")
         };
-        let time = self.cluster.time_when_idle().saturating_sub(before).as_secs_f64();
-        Round { rate: operations / seconds, ms: latency * 1e3, micros: time * 1e6 / operations }
+        Sample {
+            rate: operations / seconds,
+            median_ms: median * 1e3,
+            p99_ms: p99 * 1e3,
+            p999_ms: p999 * 1e3,
+            max_ms: max * 1e3,
+            micros: time * 1e6 / operations,
+            peak_mib: u32::try_from(self.cluster.peak_mib()).unwrap().into(),
+        }
+    }
+
+    /// Sends a line to the program, and returns its response.
+    fn ask(&mut self, line: &str) -> String {
+        writeln!(self.load.0.stdin.as_ref().unwrap(), "{line}").unwrap();
+        self.output.next().expect("the load has no error").unwrap()
     }
 }

@@ -9,6 +9,7 @@
 
 mod support;
 
+use support::table::Table;
 use support::wrk::{self, Load, Sample};
 use support::{Server, command, program, runs_and_seconds};
 use tempfile::TempDir;
@@ -23,12 +24,14 @@ fn main() {
         machine
     };
     let machines: Vec<_> = programs.enumerate().map(start).collect();
-    println!("| request | connections | a second | 99 %, ms | processor time, µs |");
-    println!("|---|--:|--:|--:|--:|");
+    let stores = ["this build", "the other"];
+    let table = Table { stores: &stores[..machines.len()], figures: wrk::FIGURES };
+    println!("{}", table.header("request"));
     for (method, connections) in [("PUT", 1), ("PUT", 64), ("GET", 1), ("GET", 64)] {
         let load = Load { method, connections, seconds };
         let rounds: Vec<_> = (0..rounds).map(|round| run_on_all(&load, &machines, round)).collect();
-        println!("| {method} | {connections} | {} |", wrk::cells(&rounds));
+        let plural = if connections == 1 { "" } else { "s" };
+        println!("{}", table.row(&format!("{method}, {connections} connection{plural}"), &rounds));
     }
 }
 

@@ -11,6 +11,7 @@ pub mod delay;
 #[path = "../../tests/support/mod.rs"]
 pub mod kit;
 pub mod sockets;
+pub mod table;
 pub mod wrk;
 
 use std::ffi::OsString;
@@ -50,17 +51,5 @@ pub fn thousands(number: u64) -> String {
     match number {
         0..1000 => number.to_string(),
         _ => format!("{},{:03}", thousands(number / 1000), number % 1000),
-    }
-}
-
-/// Shows the median of a figure in several rounds. If a round has that of another store after it, shows the
-/// round with the median ratio: the figure, the ratio, and the other one.
-pub fn shown_median(mut rounds: Vec<Vec<f64>>) -> String {
-    let rank = |round: &[f64]| round[0] / round.get(1).unwrap_or(&1.0);
-    rounds.sort_by(|one, other| rank(one).total_cmp(&rank(other)));
-    let short = |figure: f64| format!("{figure:.*}", usize::from(figure < 100.0));
-    match rounds[rounds.len() / 2][..] {
-        [this, other] => format!("{}: **{:.2}** of {}", short(this), this / other, short(other)),
-        ref alone => short(alone[0]),
     }
 }

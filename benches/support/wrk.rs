@@ -5,7 +5,8 @@ use std::time::Instant;
 use tempfile::NamedTempFile;
 
 use super::sockets::Connections;
-use super::{Server, command, shown_median};
+use super::table::{Better, Figure};
+use super::{Server, command};
 
 const KEYS: usize = 10_000;
 
@@ -34,13 +35,12 @@ pub fn fill(machine: &Server) {
     Connections::open(&machine.url, 64).send(paths, Some(&"v".repeat(256)));
 }
 
-/// Shows rate, latency and processor time as cells of a table. A round has a sample of each machine.
-pub fn cells(rounds: &[Vec<Sample>]) -> String {
-    let cell = |figure: fn(&Sample) -> f64| {
-        shown_median(rounds.iter().map(|samples| samples.iter().map(figure).collect()).collect())
-    };
-    [cell(|it| it.rate), cell(|it| it.ms), cell(|it| it.micros)].join(" | ")
-}
+/// The figures of a sample, for a table.
+pub const FIGURES: &[Figure<Sample>] = &[
+    Figure { name: "rate", unit: "1/s", better: Better::Higher, read: |it| it.rate },
+    Figure { name: "99 % latency", unit: "ms", better: Better::Lower, read: |it| it.ms },
+    Figure { name: "processor time", unit: "µs/op", better: Better::Lower, read: |it| it.micros },
+];
 
 /// What one round has measured on one machine.
 pub struct Sample {
