@@ -101,9 +101,6 @@ impl Client {
         self.permit_current(permit, timeout).await?;
         let Some(Lease { ttl, .. }) = self.lease_here(id) else { return Ok(None) };
         let until = Instant::now() + timeout;
-        if let Some(delay) = self.extension_delay(id) {
-            tokio::time::sleep(delay).await;
-        }
         let extended = loop {
             match self.change_lease(id, LeaseChange::KeepAlive, timeout).await {
                 // The leader has refused other commands with it.
@@ -124,7 +121,8 @@ impl Client {
         }
     }
 
-    fn extension_delay(&self, id: LeaseId) -> Option<Duration> {
+    /// Returns how long an extension for which no client waits should be delayed, to be written with others.
+    pub(crate) fn extension_delay(&self, id: LeaseId) -> Option<Duration> {
         let now = self.node.current();
         let tree = now.state.tree();
         extension_delay(tree.leases().get(id)?, tree.leases().len(), self.time(&now))

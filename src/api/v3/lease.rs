@@ -1,10 +1,12 @@
 //! The service `Lease`: lifetimes that keys share.
 
 use std::pin::pin;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use etcd_log::{LeaseId, Ttl};
 use futures_util::StreamExt as _;
+use tokio::time::Instant;
 
 use super::kv::{header, header_only};
 use super::range::signed;
@@ -18,8 +20,8 @@ use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
 use crate::api::transport::message_stream::ResponseSender;
-use crate::node::Client;
-use crate::node::ReadPermit;
+use crate::node::{Client, ReadPermit};
+use crate::util::lock::lock;
 
 /// The memory for a lease in a list, with its encoding.
 const LISTED_LEASE_BYTES: usize = 32;
@@ -32,6 +34,10 @@ const MAX_TTL: i64 = 9_000_000_000;
 
 /// How many extensions of one stream may wait for the log.
 const MAX_WAITING: usize = 1024;
+
+/// A stream that asks again after such a pause has a schedule, so its extension may wait for others. A client
+/// that opens a stream for it, or asks again at once, waits for the response.
+const ROUTINE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Converts the id of a lease.
 pub(super) fn lease_id(id: i64) -> LeaseId {
@@ -78,8 +84,13 @@ pub(super) async fn keep_alive(
     requests: Requests<LeaseKeepAliveRequest>,
     responses: ResponseSender<LeaseKeepAliveResponse>,
 ) -> Result<(), Failure> {
+    let responded = Mutex::new(None::<Instant>);
     let extend = async |request: Result<LeaseKeepAliveRequest, Failure>| {
         let id = request?.id;
+        let is_routine = lock(&responded).is_some_and(|at| at.elapsed() >= ROUTINE_PAUSE);
+        if let Some(delay) = is_routine.then(|| client.extension_delay(lease_id(id))).flatten() {
+            tokio::time::sleep(delay).await;
+        }
         let (revision, ttl) = match client.keep_lease_alive(lease_id(id), DEFAULT_TIMEOUT).await? {
             Some(kept) => (kept.revision, seconds(kept.ttl)),
             None => (client.revision(), 0),
@@ -89,6 +100,7 @@ pub(super) async fn keep_alive(
     // Clients send the extensions of all their leases at once, and one batch can have them all.
     let mut extended = pin!(requests.map(extend).buffered(MAX_WAITING));
     while let Some(response) = extended.next().await {
+        *lock(&responded) = Some(Instant::now());
         if !responses.send(response?).await {
             break;
         }
