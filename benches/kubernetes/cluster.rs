@@ -1,14 +1,19 @@
 //! A cluster of this store or of etcd, and what its processes use.
+#![allow(dead_code, reason = "each benchmark uses only a part")]
 
 use std::ffi::OsStr;
-use std::path::Path;
-use std::process::Stdio;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::support::delay::start_proxy;
-use crate::support::kit::eventually;
+use crate::support::kit::certs::{Ca, CertSpec};
 use crate::support::kit::port::kept_address;
-use crate::support::kit::process::{KillOnDrop, command, cpu_time, process_number};
+use crate::support::kit::process::{
+    KillOnDrop, command, cpu_time, process_number, reset_peak, signal,
+};
+use crate::support::kit::{WAIT_TIMEOUT, agent, agent_of, eventually};
 
 /// A cluster is idle if it uses less than a twentieth of a core for this long.
 const IDLE: Duration = Duration::from_millis(200);
@@ -20,17 +25,44 @@ pub(crate) struct Layout {
     pub(crate) delay: Option<Duration>,
 }
 
+impl Layout {
+    fn addresses(self) -> Vec<Addresses> {
+        let addresses = |_| {
+            let (client, peer) = (kept_address(), kept_address());
+            let advertised = self.delay.map_or(peer.clone(), |it| start_proxy(peer.clone(), it));
+            Addresses { http: client.clone(), client, peer, advertised }
+        };
+        (0..self.members).map(addresses).collect()
+    }
+}
+
 /// The addresses of a member.
 struct Addresses {
     client: String,
+    /// Where it serves health checks and metrics.
+    http: String,
     peer: String,
     /// Where the others reach `peer`.
     advertised: String,
 }
 
+struct Member {
+    command: Command,
+    process: KillOnDrop,
+    dir: PathBuf,
+    http_url: String,
+}
+
+impl Member {
+    fn pid(&self) -> u32 {
+        self.process.0.id()
+    }
+}
+
 /// The members of a cluster, which end with this value.
 pub(crate) struct Cluster {
-    members: Vec<KillOnDrop>,
+    members: Vec<Member>,
+    agent: ureq::Agent,
     /// Their URLs for clients.
     pub(crate) urls: Vec<String>,
 }
@@ -38,58 +70,111 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn of_this_store(program: &OsStr, dir: &Path, layout: Layout) -> Self {
         let port = |address: &str| address.rsplit_once(':').unwrap().1.to_owned();
-        Self::start(program, dir, layout, |own, all| {
-            let mut flags = vec![("-c", port(&own.client)), ("-s", port(&own.peer))];
+        let all = layout.addresses();
+        Self::start(program, dir, &all, "http", agent(WAIT_TIMEOUT), |number, command| {
+            let own = &all[number];
+            command.args(["-c", &port(&own.client), "-s", &port(&own.peer)]);
             if all.len() > 1 {
                 let all: Vec<_> = all.iter().map(|it| it.advertised.as_str()).collect();
-                flags.extend([("--advertise-peer", own.advertised.clone()), ("-C", all.join(","))]);
+                command.args(["--advertise-peer", &own.advertised, "-C", &all.join(",")]);
             }
-            flags
         })
     }
 
     pub(crate) fn of_etcd(program: &OsStr, dir: &Path, layout: Layout) -> Self {
-        Self::start(program, dir, layout, |own, all| {
-            let all =
-                all.iter().enumerate().map(|(at, it)| format!("m{at}={}", url(&it.advertised)));
-            vec![
-                ("--listen-client-urls", url(&own.client)),
-                ("--advertise-client-urls", url(&own.client)),
-                ("--listen-peer-urls", url(&own.peer)),
-                ("--initial-advertise-peer-urls", url(&own.advertised)),
-                ("--initial-cluster", all.collect::<Vec<_>>().join(",")),
-                ("--quota-backend-bytes", (8_u64 << 30).to_string()),
-            ]
+        let all = layout.addresses();
+        Self::start(program, dir, &all, "http", agent(WAIT_TIMEOUT), |number, command| {
+            command.args(etcd_flags("http", &all[number], &all));
         })
     }
 
-    /// `flags` gets the addresses of a member, and those of all.
+    /// Starts three members of either store with etcd's flags, and mutual TLS for clients and peers.
+    /// `configure` can add to the command of each.
+    pub(crate) fn with_mtls(
+        program: &OsStr,
+        dir: &Path,
+        ca: &Ca,
+        configure: impl Fn(usize, &mut Command),
+    ) -> Self {
+        let mut all = Layout { members: 3, delay: None }.addresses();
+        // On a port with TLS that also serves HTTP, etcd passes gRPC through a slower server.
+        for addresses in &mut all {
+            addresses.http = kept_address();
+        }
+        let signed = ca.sign("member", &CertSpec::default());
+        let agent = agent_of(WAIT_TIMEOUT, Some(&ca.trust(Some(&signed))), None);
+        Self::start(program, dir, &all, "https", agent, |number, command| {
+            command.args(etcd_flags("https", &all[number], &all));
+            command.arg(format!("--listen-client-http-urls=https://{}", all[number].http));
+            for port in ["--", "--peer-"] {
+                command.arg(format!("{port}cert-file")).arg(&signed.cert);
+                command.arg(format!("{port}key-file")).arg(&signed.key);
+                command.arg(format!("{port}trusted-ca-file")).arg(ca.file());
+                command.arg(format!("{port}client-cert-auth"));
+            }
+            configure(number, command);
+        })
+    }
+
     fn start(
         program: &OsStr,
         dir: &Path,
-        Layout { members, delay }: Layout,
-        flags: impl Fn(&Addresses, &[Addresses]) -> Vec<(&'static str, String)>,
+        all: &[Addresses],
+        scheme: &str,
+        agent: ureq::Agent,
+        configure: impl Fn(usize, &mut Command),
     ) -> Self {
-        let addresses = |_| {
-            let peer = kept_address();
-            let advertised = delay.map_or(peer.clone(), |delay| start_proxy(peer.clone(), delay));
-            Addresses { client: kept_address(), peer, advertised }
-        };
-        let all: Vec<_> = (0..members).map(addresses).collect();
         let start = |number: usize| {
             let (mut command, name) = (command(program), format!("m{number}"));
-            command.args(["--name", &name, "--data-dir"]).arg(dir.join(&name));
-            for (flag, value) in flags(&all[number], &all) {
-                command.args([flag, &value]);
-            }
-            KillOnDrop(command.stderr(Stdio::null()).spawn().unwrap())
+            let dir = dir.join(&name);
+            command.args(["--name", &name, "--data-dir"]).arg(&dir).stderr(Stdio::null());
+            configure(number, &mut command);
+            let process = KillOnDrop(command.spawn().unwrap());
+            Member { command, process, dir, http_url: format!("{scheme}://{}", all[number].http) }
         };
-        let members = (0..members).map(start).collect();
-        let urls: Vec<_> = all.iter().map(|it| url(&it.client)).collect();
-        for url in &urls {
-            eventually("the member is ready", || ureq::get(format!("{url}/readyz")).call().is_ok());
+        let members = (0..all.len()).map(start).collect();
+        let urls = all.iter().map(|it| format!("{scheme}://{}", it.client)).collect();
+        let cluster = Self { members, agent, urls };
+        cluster.wait_until_ready();
+        cluster
+    }
+
+    pub(crate) fn wait_until_ready(&self) {
+        for member in &self.members {
+            eventually("the member is ready", || self.get(member, "/readyz").is_some());
         }
-        Self { members, urls }
+    }
+
+    /// Returns the body of a successful response.
+    fn get(&self, member: &Member, path: &str) -> Option<String> {
+        let response = self.agent.get(format!("{}{path}", member.http_url)).call().ok()?;
+        response.status().is_success().then(|| response.into_body().read_to_string().ok())?
+    }
+
+    /// Returns the number of the member that leads.
+    pub(crate) fn leader(&self) -> usize {
+        let leads = |member: &Member| {
+            self.get(member, "/metrics").is_some_and(|it| it.contains("\netcd_server_is_leader 1"))
+        };
+        let mut leader = None;
+        eventually("a member leads", || {
+            leader = self.members.iter().position(leads);
+            leader.is_some()
+        });
+        leader.unwrap()
+    }
+
+    /// Stops a member with SIGTERM, and starts it again. Does not wait until it is ready.
+    pub(crate) fn restart(&mut self, number: usize) {
+        let member = &mut self.members[number];
+        signal(member.pid(), "-TERM");
+        eventually("the member has stopped", || member.process.0.try_wait().unwrap().is_some());
+        member.process = KillOnDrop(member.command.spawn().unwrap());
+    }
+
+    /// Returns the data directory of a member.
+    pub(crate) fn dir(&self, number: usize) -> &Path {
+        &self.members[number].dir
     }
 
     /// Waits until the members have finished their work in the background. Returns the processor time
@@ -104,17 +189,57 @@ impl Cluster {
         }
     }
 
-    fn time(&self) -> Duration {
-        self.members.iter().map(|member| cpu_time(member.0.id())).sum()
+    /// Returns a counter of the processor time of all members, which continues after a restart.
+    pub(crate) fn time(&self) -> Duration {
+        let running: Duration = self.members.iter().map(|member| cpu_time(member.pid())).sum();
+        running + time_of_ended_children()
+    }
+
+    /// Returns such a counter of the bytes that they write to the disk.
+    pub(crate) fn bytes_written(&self) -> u64 {
+        // Linux adds the bytes of a child that has ended to those of its parent.
+        let pids = self.members.iter().map(Member::pid).chain([std::process::id()]);
+        pids.map(|pid| process_number(pid, "io", "write_bytes:")).sum()
     }
 
     /// Returns the peak resident memory of the largest member, in MiB.
     pub(crate) fn peak_mib(&self) -> u64 {
-        let peak = |member: &KillOnDrop| process_number(member.0.id(), "status", "VmHWM:") >> 10;
+        let peak = |member: &Member| process_number(member.pid(), "status", "VmHWM:") >> 10;
         self.members.iter().map(peak).max().unwrap()
+    }
+
+    pub(crate) fn reset_peaks(&self) {
+        self.members.iter().map(Member::pid).for_each(reset_peak);
+    }
+
+    /// Returns the disk space of the largest data directory, in bytes.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.members.iter().map(|member| disk_bytes(&member.dir)).max().unwrap()
     }
 }
 
-fn url(address: &str) -> String {
-    format!("http://{address}")
+fn etcd_flags(scheme: &str, own: &Addresses, all: &[Addresses]) -> [String; 6] {
+    let all = all.iter().enumerate().map(|(at, it)| format!("m{at}={scheme}://{}", it.advertised));
+    [
+        format!("--listen-client-urls={scheme}://{}", own.client),
+        format!("--advertise-client-urls={scheme}://{}", own.client),
+        format!("--listen-peer-urls={scheme}://{}", own.peer),
+        format!("--initial-advertise-peer-urls={scheme}://{}", own.advertised),
+        format!("--initial-cluster={}", all.collect::<Vec<_>>().join(",")),
+        format!("--quota-backend-bytes={}", 8_u64 << 30),
+    ]
+}
+
+/// Returns the sum of `cutime` and `cstime` of this process, which count hundredths of a second.
+fn time_of_ended_children() -> Duration {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+    let times = stat.rsplit_once(") ").unwrap().1.split(' ').skip(13).take(2);
+    times.map(|ticks| Duration::from_millis(10) * ticks.parse::<u32>().unwrap()).sum()
+}
+
+/// Returns the space of a file, or of a directory with all below it. Files may vanish meanwhile.
+fn disk_bytes(path: &Path) -> u64 {
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let below: u64 = entries.map(|entry| disk_bytes(&entry.path())).sum();
+    below + path.metadata().map_or(0, |it| it.blocks() * 512)
 }
