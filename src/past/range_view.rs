@@ -71,6 +71,11 @@ impl RangeView {
         self
     }
 
+    /// Returns whether it has one key at most, which is read already.
+    pub(super) fn is_at_hand(&self) -> bool {
+        self.range.is_one_key() && !matches!(self.since, Since::Keys(..))
+    }
+
     /// Returns the memory of the reader.
     pub(crate) fn hold(&self) -> Hold {
         self.view.hold()

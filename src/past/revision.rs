@@ -41,7 +41,7 @@ impl Past {
                 RangeView::at(reader, view, range, (revision, last.event))
             });
             let keys = looking.await?;
-            busy(true, || read(keys))
+            busy(!keys.is_at_hand(), || read(keys))
         };
         self.once_stored(deadline, attempt).await
     }

@@ -4,12 +4,13 @@
 //! The header and the filter have one checksum, the body has another. So a reader that skips a
 //! block because of its filter has verified what it relied on without reading the body.
 
+use std::cell::RefCell;
 use std::io;
 
 use etcd_log::{EventNumber, Index, LogTime, Revision};
 use etcd_projections::Position;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-use zstd::bulk::Compressor;
+use zstd::bulk::{Compressor, Decompressor};
 
 use super::decoded::DecodedBlock;
 use super::encoding;
@@ -57,6 +58,11 @@ const MAX_RAW_BYTES: u32 = 256 << 20;
 
 /// The capacity that a buffer keeps after a block with large values.
 const KEPT_BYTES: usize = 4 << 20;
+
+thread_local! {
+    /// Making one takes a third as long as decompressing a block.
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
 
 /// The location of a block in its file, and the positions that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +176,7 @@ impl BlockHeader {
     /// Verifies and decodes a body. The error is the reason.
     pub(super) fn decode(&self, body: &[u8]) -> Result<DecodedBlock, String> {
         self.check_body(body)?;
-        let raw = zstd::bulk::decompress(body, self.raw as usize);
+        let raw = DECOMPRESSOR.with_borrow_mut(|it| it.decompress(body, self.raw as usize));
         let raw = raw.map_err(|error| format!("cannot decompress block: {error}"))?;
         let block = DecodedBlock::new(raw, self.place.before).map_err(|_| "cannot read records")?;
         let count = block.heads().len();
@@ -254,23 +260,27 @@ impl BlockBuilder {
 
     /// Completes the block for writing at an offset. Returns its bytes and its location.
     pub(super) fn finish(&mut self, offset: u64) -> io::Result<(&[u8], BlockPlace)> {
-        let body = self.compressor.compress(&self.raw)?;
         let out = &mut self.bytes;
         out.clear();
         out.resize(HEAD, 0);
         self.keys.write(out);
         let filter = length(out.len() - HEAD)?;
-        let header = [filter, length(body.len())?, length(self.raw.len())?, length(self.count)?];
+        let start = out.len();
+        out.reserve(zstd::zstd_safe::compress_bound(self.raw.len()));
+        let mut end = io::Cursor::new(&mut *out);
+        end.set_position(start as u64);
+        let body = self.compressor.compress_to_buffer(&self.raw, &mut end)?;
+        let header = [filter, length(body)?, length(self.raw.len())?, length(self.count)?];
         for (at, number) in (8..).step_by(4).zip(header) {
             out[at..at + 4].copy_from_slice(&number.to_le_bytes());
         }
-        out[24..32].copy_from_slice(&xxh3_64(&body).to_le_bytes());
+        let body_sum = xxh3_64(&out[start..]);
+        out[24..32].copy_from_slice(&body_sum.to_le_bytes());
         out[32..56].copy_from_slice(&position_bytes(self.before));
         out[56..80].copy_from_slice(&position_bytes(self.after));
         out[80..HEAD].copy_from_slice(&self.revisions.to_bytes());
-        let sum = xxh3_64_with_seed(&out[8..], offset);
+        let sum = xxh3_64_with_seed(&out[8..start], offset);
         out[..8].copy_from_slice(&sum.to_le_bytes());
-        out.extend_from_slice(&body);
         let (before, after) = (self.before, self.after);
         let (length, layout, revisions) =
             (length(out.len())?, Layout::WithRevisions, self.revisions);

@@ -120,8 +120,8 @@ impl EventStore {
             let (_turn, OpenBlock { decoded, .. }) =
                 self.open_in_turn(file, place, &self.large.referring)?;
             let heads = decoded.heads().iter().enumerate();
-            let mut changes = heads.filter(|(_, head)| {
-                head.revision == reference.revision && head.key.as_ref() == Some(&reference.key)
+            let mut changes = heads.filter(|(at, head)| {
+                head.revision == reference.revision && decoded.key(*at) == reference.key.as_bytes()
             });
             changes.find_map(|(at, _)| decoded.entry(at).value().filter(|it| reference.is_to(it)))
         })

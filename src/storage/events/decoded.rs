@@ -2,11 +2,13 @@
 //!
 //! Readers share it (`block_cache.rs`). Each makes records of only the entries that it wants.
 
+use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use etcd_log::{KeyPath, KeyRange, Revision};
 use etcd_projections::Position;
+use itertools::Itertools as _;
 
 use super::decoding::{Entry, Malformed, Records};
 use super::index::Impact;
@@ -21,6 +23,8 @@ pub(super) struct DecodedBlock {
     raw: Vec<u8>,
     before: Position,
     heads: Vec<Head>,
+    /// The key of each, once a reader has needed them as paths. The read of one value does not.
+    paths: OnceLock<Vec<Option<KeyPath>>>,
     scans: AtomicU32,
     /// The records that have a key, by their places in `heads`, in the byte order of the keys.
     by_key: OnceLock<Vec<usize>>,
@@ -33,8 +37,8 @@ pub(super) struct Head {
     start: usize,
     /// The position after it.
     pub(super) position: Position,
-    /// The key of a change or a refresh.
-    pub(super) key: Option<KeyPath>,
+    /// Where the body has the key of a change or a refresh; empty for other records.
+    key: Range<usize>,
     /// The revision after a change.
     pub(super) revision: Revision,
     pub(super) impact: Impact,
@@ -48,14 +52,27 @@ impl DecodedBlock {
             let start = raw.len() - records.left();
             let entry = records.next()?;
             let (position, revision, impact) = (entry.position, entry.revision(), entry.impact());
-            heads.push(Head { start, position, key: entry.into_key(), revision, impact });
+            let key = entry.key().and_then(|key| place_in(&raw, key)).unwrap_or_default();
+            heads.push(Head { start, position, key, revision, impact });
         }
         heads.shrink_to_fit();
-        Ok(Self { raw, before, heads, scans: AtomicU32::new(0), by_key: OnceLock::new() })
+        let (paths, scans, by_key) = Default::default();
+        Ok(Self { raw, before, heads, paths, scans, by_key })
     }
 
     pub(super) fn heads(&self) -> &[Head] {
         &self.heads
+    }
+
+    /// Returns the key of a record; empty unless it is a change or a refresh.
+    pub(super) fn key(&self, at: usize) -> &[u8] {
+        &self.raw[self.heads[at].key.clone()]
+    }
+
+    /// Returns the keys of all records as paths.
+    pub(super) fn paths(&self) -> &[Option<KeyPath>] {
+        let path = |at| KeyPath::from_bytes(self.key(at));
+        self.paths.get_or_init(|| (0..self.heads.len()).map(path).collect())
     }
 
     /// Returns the position before a record.
@@ -73,10 +90,10 @@ impl DecodedBlock {
     pub(super) fn select(&self, interest: &Interest) -> Vec<usize> {
         match interest {
             Interest::All => (0..self.heads.len()).collect(),
-            Interest::Below(top) => self.scan(|key| top.covers(key)),
+            Interest::Below(top) => self.below(top),
             Interest::Range { range, .. } => self.within(range),
             Interest::Refreshes(top) => {
-                let mut found = self.scan(|key| top.covers(key));
+                let mut found = self.below(top);
                 found.retain(|at| self.heads[*at].impact == Impact::Refresh);
                 found
             }
@@ -88,30 +105,37 @@ impl DecodedBlock {
         if self.by_key.get().is_none()
             && self.scans.fetch_add(1, Ordering::Relaxed) < SCANS_BEFORE_SORT
         {
-            return self.scan(|key| range.holds(key));
+            return self.scan(|key| range.holds_bytes(key));
         }
-        let key = |at: usize| self.heads[at].key.as_ref().map(KeyPath::as_bytes);
         let sorted = self.by_key.get_or_init(|| {
             let mut sorted = self.scan(|_| true);
-            sorted.sort_unstable_by_key(|at| key(*at));
+            sorted.sort_unstable_by_key(|at| self.key(*at));
             sorted
         });
-        let first_from = |bound: &[u8]| sorted.partition_point(|at| key(*at) < Some(bound));
+        let first_from = |bound: &[u8]| sorted.partition_point(|at| self.key(*at) < bound);
         let end = range.end().map_or(sorted.len(), first_from);
         let mut found = sorted[first_from(range.start())..end].to_vec();
         found.sort_unstable();
         found
     }
 
-    fn scan(&self, wants: impl Fn(&KeyPath) -> bool) -> Vec<usize> {
-        let is_wanted = |at: &usize| self.heads[*at].key.as_ref().is_some_and(&wants);
+    fn below(&self, top: &KeyPath) -> Vec<usize> {
+        self.paths().iter().positions(|key| key.as_ref().is_some_and(|it| top.covers(it))).collect()
+    }
+
+    fn scan(&self, wants: impl Fn(&[u8]) -> bool) -> Vec<usize> {
+        let is_wanted = |at: &usize| !self.key(*at).is_empty() && wants(self.key(*at));
         (0..self.heads.len()).filter(is_wanted).collect()
     }
 
     /// Returns the approximate memory use.
     pub(super) fn size(&self) -> usize {
-        let keys = self.heads.iter().filter_map(|head| head.key.as_ref());
-        let keys: usize = keys.map(|key| key.as_bytes().len()).sum();
-        self.raw.len() + self.heads.len() * (size_of::<Head>() + size_of::<usize>()) + keys
+        let each = size_of::<Head>() + size_of::<KeyPath>() + size_of::<usize>();
+        self.raw.len() + self.heads.iter().map(|head| each + head.key.len()).sum::<usize>()
     }
+}
+
+/// Returns the range at which some bytes have a part of them.
+fn place_in(whole: &[u8], part: &[u8]) -> Option<Range<usize>> {
+    whole.element_offset(part.first()?).map(|start| start..start + part.len())
 }

@@ -130,7 +130,10 @@ impl<'a> Records<'a> {
         time: LogTime,
         [form, prev_form]: [Form<'a>; 2],
     ) -> Result<Parts<'a>, Malformed> {
-        let key = KeyPath::from_bytes(self.bytes()?).ok_or(Malformed)?;
+        let key = self.bytes()?;
+        if !(1..=KeyPath::MAX_RAW_BYTES).contains(&key.len()) {
+            return Err(Malformed);
+        }
         let kind = tag & KIND;
         let is_set = kind == SET;
         let value = StoredValue { bytes: if is_set { self.bytes()? } else { &[] }, form };
@@ -215,8 +218,8 @@ impl<'a> Entry<'a> {
     }
 
     /// Returns the key of a change or a refresh.
-    pub(super) fn into_key(self) -> Option<KeyPath> {
-        if let Content::Event(parts) = self.content { Some(parts.key) } else { None }
+    pub(super) fn key(&self) -> Option<&'a [u8]> {
+        self.parts().map(|parts| parts.key)
     }
 
     /// Returns the revision after a change.
@@ -244,7 +247,7 @@ impl<'a> Entry<'a> {
     /// Returns the reference to the previous value, if that is left out.
     pub(super) fn previous(&self) -> Option<ValueRef> {
         let (hash, revision) = (self.previous?, self.revisions.replaced.modified);
-        Some(ValueRef { revision, key: self.parts()?.key.clone(), hash })
+        Some(ValueRef { revision, key: KeyPath::from_bytes(self.key()?)?, hash })
     }
 
     /// Makes the record. If the previous value is left out, `previous` takes its place.
@@ -292,7 +295,7 @@ impl StoredValue<'_> {
 
 /// The parts of an event.
 struct Parts<'a> {
-    key: KeyPath,
+    key: &'a [u8],
     kind: u8,
     value: StoredValue<'a>,
     prev: Option<StoredValue<'a>>,
@@ -308,7 +311,8 @@ impl Parts<'_> {
         revisions: EventRevisions,
         prev: Option<Value>,
     ) -> Result<RecordKind, Malformed> {
-        let Self { key, deadline, undo, .. } = self;
+        let Self { deadline, undo, .. } = self;
+        let key = KeyPath::from_bytes(self.key).ok_or(Malformed)?;
         let by = self.by.map(str::parse).transpose().map_err(|_| Malformed)?;
         let change = match (self.kind, prev, deadline) {
             (SET, prev, deadline) => {

@@ -23,7 +23,6 @@ pub(super) enum StoredPart {
 struct EventHead {
     position: Position,
     revision: Revision,
-    is_internal: bool,
 }
 
 impl StoredPart {
@@ -32,6 +31,14 @@ impl StoredPart {
             Self::Memory(batch) => batch.after.event,
             Self::File(block, limit) => block.place.after.event.min(*limit),
         }
+    }
+
+    fn span(&self) -> EventSpan {
+        let before = match self {
+            Self::Memory(batch) => batch.before,
+            Self::File(block, _) => block.place.before,
+        };
+        EventSpan { after: before.event, upto: self.last_event() }
     }
 
     /// Visits the changes of a range among some events, in order. Returns
@@ -59,11 +66,37 @@ impl StoredPart {
             Self::File(block, _) => {
                 for at in block.decoded.within(range) {
                     let head = &block.decoded.heads()[at];
-                    visit(head.key.as_ref(), head.position, head.impact);
+                    visit(block.decoded.paths()[at].as_ref(), head.position, head.impact);
                 }
             }
         }
         span.upto
+    }
+
+    fn head(&self, number: EventNumber) -> Option<EventHead> {
+        let at = self.find(number);
+        Some(match self {
+            Self::Memory(batch) => {
+                let change = batch.records()[at].change()?;
+                EventHead { position: change.event().position(), revision: change.revision() }
+            }
+            Self::File(block, _) => {
+                let head = &block.decoded.heads()[at];
+                EventHead { position: head.position, revision: head.revision }
+            }
+        })
+    }
+
+    /// Returns whether clients of etcd v3 do not see an event.
+    fn is_internal(&self, number: EventNumber) -> bool {
+        let at = self.find(number);
+        match self {
+            Self::Memory(batch) => batch.records()[at].change().is_none_or(KeyChange::is_internal),
+            Self::File(OpenBlock { decoded, .. }, _) => {
+                !matches!(decoded.heads()[at].impact, Impact::File(..))
+                    || decoded.paths()[at].as_ref().is_some_and(is_reserved)
+            }
+        }
     }
 
     /// Returns the place of an event's record.
@@ -135,7 +168,12 @@ impl EventStore {
         let (earlier, later) = self.files().around_revision(revision, compared);
         let mut low = earlier.map_or(oldest.event, |event| event.max(oldest.event)).0;
         let (EventNumber(mut high), mut high_revision) = later.map_or(newest, |it| it.min(newest));
-        let mut is_estimate = true;
+        let (mut is_estimate, mut part) = (true, None);
+        let mut head = |number| {
+            let number = EventNumber(number);
+            let last = part.take().filter(|it: &StoredPart| it.span().contains(number));
+            part.insert(last.or_else(|| self.part_with(number, Caching::Use))?).head(number)
+        };
         while low + 1 < high {
             let middle = if is_estimate {
                 // Each of the revisions in between has at least one event, and most have only that.
@@ -143,7 +181,7 @@ impl EventStore {
             } else {
                 low.midpoint(high)
             };
-            let found = self.event_head(EventNumber(middle))?.revision;
+            let found = head(middle)?.revision;
             if found <= revision {
                 // If the estimate was right, the next one confirms it.
                 (low, is_estimate) =
@@ -155,31 +193,14 @@ impl EventStore {
         if low == oldest.event.0 {
             return Some(oldest);
         }
-        Some(self.event_head(EventNumber(low))?.position)
+        Some(head(low)?.position)
     }
 
     /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
     /// not in the store. It must be the first of its command.
     pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
-        let EventHead { revision, is_internal, .. } = self.event_head(number)?;
-        Some(if is_internal { revision.next() } else { revision })
-    }
-
-    fn event_head(&self, number: EventNumber) -> Option<EventHead> {
         let part = self.part_with(number, Caching::Use)?;
-        let at = part.find(number);
-        let (position, revision, is_internal) = match &part {
-            StoredPart::Memory(batch) => {
-                let change = batch.records()[at].change()?;
-                (change.event().position(), change.revision(), change.is_internal())
-            }
-            StoredPart::File(block, _) => {
-                let head = &block.decoded.heads()[at];
-                let is_internal = !matches!(head.impact, Impact::File(..))
-                    || head.key.as_ref().is_some_and(is_reserved);
-                (head.position, head.revision, is_internal)
-            }
-        };
-        Some(EventHead { position, revision, is_internal })
+        let revision = part.head(number)?.revision;
+        Some(if part.is_internal(number) { revision.next() } else { revision })
     }
 }
