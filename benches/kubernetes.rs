@@ -8,6 +8,7 @@
 //!
 //! `kubernetes/rows.rs` has the names of the loads. Needs Go 1.26, with which it builds etcd and
 //! `kubernetes/load/`. `ETCD_OTHER=PROGRAM` compares with another build of this store instead of etcd.
+//! `ETCD_REFERENCE=PROGRAM` names an existing build of etcd.
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot run stops")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
@@ -17,9 +18,8 @@ mod cluster;
 mod rows;
 mod support;
 
-use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use cluster::{Cluster, Layout};
 use rows::{MANY_PUTS, ROWS, Row, STEADY};
 use support::kit::KillOnDrop;
 use support::table::{Better, Figure, Table};
-use support::{program, runs_and_seconds};
+use support::{go, program, runs_and_seconds};
 use tempfile::TempDir;
 
 /// The clusters: the name on the command line, the title, the members, and the loads that they get.
@@ -67,9 +67,7 @@ fn main() {
             "unknown name {word}: the clusters are {clusters:?}, the loads {loads:?}"
         );
     }
-    let sources =
-        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/benches/kubernetes/load"));
-    let load = build("load", sources.unwrap().map(|file| file.unwrap().path()));
+    let load = go::program_in("kubernetes/load");
     let other = if std::env::var_os("ETCD_OTHER").is_some() { "the other" } else { "etcd" };
     let stores = ["this store", other];
     let [speed, cost, latency] =
@@ -111,9 +109,7 @@ fn measure(layout: Layout, load: &Path, name: &str) -> Vec<Vec<Sample>> {
 fn start_other(dir: &Path, layout: Layout) -> Cluster {
     match std::env::var_os("ETCD_OTHER") {
         Some(other) => Cluster::of_this_store(&other, dir, layout),
-        None => {
-            Cluster::of_etcd(build("etcd", ["go.etcd.io/etcd/server/v3"]).as_ref(), dir, layout)
-        }
+        None => Cluster::of_etcd(&go::etcd(), dir, layout),
     }
 }
 
@@ -130,16 +126,6 @@ fn run_both([this, other]: &mut [Loaded; 2], round: usize) -> [Sample; 2] {
 fn is_selected(choice: &str, all: &[&str]) -> bool {
     let is_named = |name: &str| std::env::args().any(|argument| argument == name);
     is_named(choice) || !all.iter().copied().any(is_named)
-}
-
-/// Builds a Go program from a package or from files, with the modules that the tests use.
-fn build(name: &str, sources: impl IntoIterator<Item = impl AsRef<OsStr>>) -> PathBuf {
-    let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kubernetes").join(name);
-    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/reference");
-    let mut go = Command::new("go");
-    go.env("CGO_ENABLED", "0").args(["build", "-C", module, "-buildvcs=false", "-o"]);
-    assert!(go.arg(&program).args(sources).status().expect("Go is in PATH").success());
-    program
 }
 
 /// What one round of a load has measured on one store.

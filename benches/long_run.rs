@@ -24,7 +24,6 @@ mod table;
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
-use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -32,7 +31,7 @@ use cluster::Cluster;
 use run::{Event, Plan, Requests, Run, Sample};
 use support::kit::KillOnDrop;
 use support::kit::certs::{Ca, CertSpec};
-use support::{command, program};
+use support::{command, go, program};
 use tempfile::TempDir;
 
 /// The directory of the results.
@@ -76,9 +75,7 @@ fn parse(arguments: &[String]) -> Option<(Plan, &'static [&'static str])> {
 /// Starts a cluster of a store, fills it, and follows the plan.
 fn measure(store: &str, plan: Plan) -> Run {
     let is_this = store == "this";
-    let etcd = || build("etcd", &["go.etcd.io/etcd/server/v3"]).into();
-    let server =
-        if is_this { program() } else { std::env::var_os("ETCD_REFERENCE").unwrap_or_else(etcd) };
+    let server = if is_this { program() } else { go::etcd() };
     let (dir, ca) = (TempDir::new().unwrap(), Ca::new());
     let mut cluster = Cluster::with_mtls(&server, dir.path(), &ca, |number, command| {
         command.stderr(File::create(format!("{RESULTS}/{store}-m{number}.log")).unwrap());
@@ -144,9 +141,7 @@ struct Load {
 impl Load {
     /// Starts it, and waits until it has created the objects.
     fn prepare(plan: Plan, ca: &Ca, urls: &[String]) -> Self {
-        let sources = ["main", "objects", "requests", "watch"]
-            .map(|name| format!("{}/benches/long_run/{name}.go", env!("CARGO_MANIFEST_DIR")));
-        let mut load = Command::new(build("load", &sources.each_ref().map(String::as_str)));
+        let mut load = Command::new(go::program_in("long_run"));
         load.arg(format!("-nodes={}", plan.nodes));
         load.args([format!("-period={}s", plan.period()), format!("-step={}s", plan.step())]);
         let signed = ca.sign("client", &CertSpec::default());
@@ -166,14 +161,4 @@ impl Load {
         drop(self.process.0.stdin.take());
         serde_json::from_str(&self.output.next().expect("the load has no error").unwrap()).unwrap()
     }
-}
-
-/// Builds a Go program with the modules that the tests use.
-fn build(name: &str, sources: &[&str]) -> PathBuf {
-    let program = Path::new(RESULTS).join(name);
-    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/reference");
-    let mut go = Command::new("go");
-    go.env("CGO_ENABLED", "0").args(["build", "-C", module, "-buildvcs=false", "-o"]);
-    assert!(go.arg(&program).args(sources).status().expect("Go is in PATH").success());
-    program
 }

@@ -8,6 +8,7 @@
 
 pub mod callgrind;
 pub mod delay;
+pub mod go;
 #[path = "../../tests/support/mod.rs"]
 pub mod kit;
 pub mod sockets;
