@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rustix::fs::{major, minor};
+
 use crate::support::delay::start_proxy;
 use crate::support::kit::certs::{Ca, CertSpec};
 use crate::support::kit::port::kept_address;
@@ -195,11 +197,14 @@ impl Cluster {
         running + time_of_ended_children()
     }
 
-    /// Returns such a counter of the bytes that they write to the disk.
+    /// Returns a counter of the bytes that any process writes to their disk. That of a process is no use: for
+    /// each small synced write, it may count a whole unit of the page cache, of up to 2 MiB.
     pub(crate) fn bytes_written(&self) -> u64 {
-        // Linux adds the bytes of a child that has ended to those of its parent.
-        let pids = self.members.iter().map(Member::pid).chain([std::process::id()]);
-        pids.map(|pid| process_number(pid, "io", "write_bytes:")).sum()
+        let device = self.members[0].dir.metadata().unwrap().dev();
+        let path = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
+        let counters = std::fs::read_to_string(path).expect("TMPDIR is on a block device");
+        let sectors: u64 = counters.split_whitespace().nth(6).unwrap().parse().unwrap();
+        sectors * 512
     }
 
     /// Returns the peak resident memory of the largest member, in MiB.
