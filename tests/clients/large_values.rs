@@ -33,13 +33,13 @@ fn overwrite(server: &Server, values: u8) {
     assert!(grpc.put(["/b".to_owned()].into_iter(), ""));
 }
 
-/// Reads the value of a revision with a watch.
-fn watch(server: &Server, revision: u64) {
+/// Reads some values from a revision on with a watch.
+fn watch(server: &Server, revision: u64, values: usize) {
     let mut grpc = Grpc::of(server);
     let mut call =
         grpc.begin(WATCH, &field(1, [field(1, "/a"), number_field(3, revision)].concat()));
-    assert_eq!(grpc.read(&mut call, VALUE_BYTES), None);
-    assert!(call.bytes >= VALUE_BYTES);
+    assert_eq!(grpc.read(&mut call, values * VALUE_BYTES), None);
+    assert!(call.bytes >= values * VALUE_BYTES);
 }
 
 /// Reads the value of a command with a watch of the v1 API.
@@ -50,12 +50,13 @@ fn watch_v1(server: &Server, index: u64) {
     assert_eq!(std::io::copy(&mut start, &mut std::io::sink()).unwrap(), VALUE_BYTES as u64);
 }
 
+/// Together, their copies of the values would exceed the memory.
 #[test]
-fn many_watches_get_one_old_value() {
+fn many_watches_get_the_same_old_values() {
     let dir = TempDir::new().unwrap();
     let server = start_small(&dir);
-    overwrite(&server, 2);
-    thread::scope(|scope| (0..24).for_each(|_| drop(scope.spawn(|| watch(&server, 2)))));
+    overwrite(&server, 3);
+    thread::scope(|scope| (0..36).for_each(|_| drop(scope.spawn(|| watch(&server, 2, 3)))));
 }
 
 /// The log after the checkpoint exceeds the memory too.
@@ -74,7 +75,7 @@ fn small_machine_replays_many_values_and_serves_a_watch_at_each() {
         for at in 0..u64::from(VALUES) {
             scope.spawn(move || match at % 4 {
                 0 => watch_v1(server, first + at),
-                _ => watch(server, 2 + at),
+                _ => watch(server, 2 + at, 1),
             });
         }
     });
