@@ -270,6 +270,9 @@ fn what_starts_the_last_release_starts_this_version() {
     let (Some([etcd, own]), Some(released)) = (programs(), releases().next()) else { return };
     let with_value = |odd: Option<&str>| {
         let host = Host::new();
+        // Otherwise no difference could show.
+        let dir = TempDir::new().unwrap();
+        assert_eq!(host.start(&mut host.plain(released, &dir, "")), Ok(()));
         // Without these, the program would listen on its usual ports.
         let keeps_ports = |name: &str| odd.is_none() || !name.starts_with("listen-");
         let lines = flags(&etcd, &host).into_iter().filter(|(name, _)| keeps_ports(name));
