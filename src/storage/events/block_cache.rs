@@ -2,6 +2,10 @@
 //!
 //! A block that is being decoded is in the cache already, so other readers wait for it. The least
 //! recently used blocks are evicted when the cache is full, and all once nothing reads them.
+//!
+//! Reading one old key visits three blocks, and takes a value from only one. The cache keeps the outlines of
+//! the others, so their values displace nothing. Outlines save as much work in far less memory, so they are
+//! not evicted while they take less than a quarter of the cache.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -13,16 +17,21 @@ use crate::util::lock::lock;
 /// The approximate limit on a large machine, in bytes.
 const MAX_BYTES: usize = 32 << 20;
 
-/// Whether a read goes through the cache.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What the cache keeps of a block that is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Caching {
-    Use,
+    Whole,
+    /// For searches: the values that the block sets may be [left empty](DecodedBlock::into_outline).
+    Outline,
     /// For background work, which reads each block once.
     Bypass,
 }
 
 /// The id of a file, and the offset of a block in it.
 pub(super) type BlockId = (u64, u64);
+
+/// A block, and what is kept of it.
+type EntryId = (BlockId, Caching);
 
 /// A block once it is decoded; `None` if it cannot be read.
 type Slot = Arc<OnceLock<Option<Arc<DecodedBlock>>>>;
@@ -35,17 +44,24 @@ pub(super) struct BlockCache {
 
 #[derive(Debug, Default)]
 struct Shared {
-    blocks: HashMap<BlockId, Cached>,
-    /// The blocks by their last use.
-    by_use: BTreeMap<u64, BlockId>,
+    blocks: HashMap<EntryId, Cached>,
+    whole: Kept,
+    outlines: Kept,
     /// The number of uses so far.
     uses: u64,
     /// That number at the last call of `evict_unused`.
     swept: u64,
-    bytes: usize,
     memory: Option<Memory>,
     #[cfg(test)]
     misses: usize,
+}
+
+/// The entries of one kind.
+#[derive(Debug, Default)]
+struct Kept {
+    /// By their last use.
+    by_use: BTreeMap<u64, EntryId>,
+    bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -62,8 +78,8 @@ impl BlockCache {
     }
 
     /// Returns whether a block is cached, or being decoded.
-    pub(super) fn contains(&self, id: BlockId) -> bool {
-        lock(&self.shared).blocks.contains_key(&id)
+    pub(super) fn contains(&self, id: BlockId, caching: Caching) -> bool {
+        lock(&self.shared).find(id, caching).is_some()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -74,11 +90,18 @@ impl BlockCache {
     pub(super) fn get(
         &self,
         id: BlockId,
-        decode: impl FnOnce() -> Option<Arc<DecodedBlock>>,
+        caching: Caching,
+        decode: impl FnOnce() -> Option<DecodedBlock>,
     ) -> Option<Arc<DecodedBlock>> {
-        let slot = lock(&self.shared).touch(id);
+        let (id, slot) = {
+            let mut shared = lock(&self.shared);
+            let id = shared.find(id, caching).unwrap_or((id, caching));
+            (id, shared.touch(id))
+        };
         let fill = || {
-            let block = decode();
+            let is_outline = id.1 == Caching::Outline;
+            let block =
+                decode().map(|it| Arc::new(if is_outline { it.into_outline() } else { it }));
             let bytes = block.as_ref().map(|block| block.size());
             lock(&self.shared).filled(id, bytes);
             block
@@ -91,10 +114,10 @@ impl BlockCache {
         let mut shared = lock(&self.shared);
         let swept = shared.swept;
         shared.swept = shared.uses;
-        while let Some((_, id)) = shared.by_use.first_key_value().filter(|it| *it.0 <= swept) {
-            let id = *id;
+        while let Some((_, id)) = shared.oldest(true).filter(|(used, _)| *used <= swept) {
             shared.evict(id);
         }
+        shared.measure();
     }
 
     /// Returns the number of blocks that were decoded for the cache.
@@ -105,42 +128,75 @@ impl BlockCache {
 }
 
 impl Shared {
-    fn touch(&mut self, id: BlockId) -> Slot {
+    /// Returns the entry that serves a reader. An outline may lack nothing, and a whole block serves all.
+    fn find(&self, id: BlockId, caching: Caching) -> Option<EntryId> {
+        let is_whole =
+            |cached: &Cached| matches!(cached.slot.get(), Some(Some(it)) if it.is_whole());
+        let serves = |kept| {
+            let cached = self.blocks.get(&(id, kept));
+            cached.is_some_and(|it| kept == caching || kept == Caching::Whole || is_whole(it))
+        };
+        [Caching::Outline, Caching::Whole].into_iter().find(|it| serves(*it)).map(|it| (id, it))
+    }
+
+    fn kept(&mut self, (_, caching): EntryId) -> &mut Kept {
+        if caching == Caching::Outline { &mut self.outlines } else { &mut self.whole }
+    }
+
+    fn bytes(&self) -> usize {
+        self.whole.bytes + self.outlines.bytes
+    }
+
+    /// Returns the entry that was not used for longest, with its last use.
+    fn oldest(&self, may_be_outline: bool) -> Option<(u64, EntryId)> {
+        let outline = self.outlines.by_use.first_key_value().filter(|_| may_be_outline);
+        let firsts = outline.into_iter().chain(self.whole.by_use.first_key_value());
+        firsts.map(|(used, id)| (*used, *id)).min_by_key(|(used, _)| *used)
+    }
+
+    fn touch(&mut self, id: EntryId) -> Slot {
         self.uses += 1;
-        let cached = self.blocks.entry(id).or_default();
-        self.by_use.remove(&std::mem::replace(&mut cached.used, self.uses));
-        self.by_use.insert(self.uses, id);
-        Arc::clone(&cached.slot)
+        let (now, cached) = (self.uses, self.blocks.entry(id).or_default());
+        let (before, slot) = (std::mem::replace(&mut cached.used, now), Arc::clone(&cached.slot));
+        let by_use = &mut self.kept(id).by_use;
+        by_use.remove(&before);
+        by_use.insert(now, id);
+        slot
     }
 
     /// Counts a decoded block of some size, or forgets one that cannot be read.
-    fn filled(&mut self, id: BlockId, bytes: Option<usize>) {
+    fn filled(&mut self, id: EntryId, bytes: Option<usize>) {
         #[cfg(test)]
         {
             self.misses += 1;
         }
-        let (Some(bytes), Some(cached)) = (bytes, self.blocks.get_mut(&id)) else {
-            return self.evict(id);
-        };
-        let replaced = std::mem::replace(&mut cached.bytes, bytes);
-        self.set_bytes(self.bytes + bytes - replaced);
+        if let (Some(bytes), Some(cached)) = (bytes, self.blocks.get_mut(&id)) {
+            let replaced = std::mem::replace(&mut cached.bytes, bytes);
+            let kept = self.kept(id);
+            kept.bytes = kept.bytes + bytes - replaced;
+        } else {
+            self.evict(id);
+        }
         let max = self.memory.as_ref().map_or(MAX_BYTES, |memory| memory.share(Pool::Blocks));
-        while let Some(oldest) = self.by_use.values().next().filter(|_| self.bytes > max) {
-            self.evict(*oldest);
+        while self.bytes() > max
+            && let Some((_, oldest)) = self.oldest(self.outlines.bytes > max / 4)
+        {
+            self.evict(oldest);
         }
+        self.measure();
     }
 
-    fn evict(&mut self, id: BlockId) {
+    fn evict(&mut self, id: EntryId) {
         if let Some(cached) = self.blocks.remove(&id) {
-            self.by_use.remove(&cached.used);
-            self.set_bytes(self.bytes - cached.bytes);
+            let kept = self.kept(id);
+            kept.by_use.remove(&cached.used);
+            kept.bytes -= cached.bytes;
         }
     }
 
-    fn set_bytes(&mut self, bytes: usize) {
-        self.bytes = bytes;
+    fn measure(&self) {
         if let Some(memory) = &self.memory {
-            memory.measure(Pool::Blocks, bytes as u64);
+            memory.measure(Pool::Blocks, self.bytes() as u64);
         }
     }
 }
@@ -154,29 +210,73 @@ mod tests {
     use crate::storage::events::encoding::encode;
     use crate::storage::events::fixtures::{history, stored};
 
+    /// Reads a block that sets a value of this size. Returns the size of the value that it gets.
+    fn read(cache: &BlockCache, offset: u64, caching: Caching, bytes: usize) -> usize {
+        let decode = || {
+            let (key, value) = (KeyPath::clean("/a").unwrap(), "v".repeat(bytes).into());
+            let log = [Batch::new(LogTime(1), vec![Command::Set { key, value, ttl: None }])];
+            let (mut raw, mut before) = (Vec::new(), Position::default());
+            for record in stored(&history(&log)) {
+                encode(&mut raw, std::mem::replace(&mut before, record.position), &record, None);
+            }
+            DecodedBlock::new(raw, Position::default()).ok()
+        };
+        let block = cache.get((0, offset), caching, decode).unwrap();
+        let at = block.heads().len() - 1;
+        assert_eq!(block.key(at), b"/a");
+        block.entry(at).value().unwrap().len()
+    }
+
     #[test]
     fn cache_is_limited_and_emptied_when_unused() {
-        let (key, value) = (KeyPath::clean("/a").unwrap(), "v".repeat(1 << 20).into());
-        let log = [Batch::new(LogTime(1), vec![Command::Set { key, value, ttl: None }])];
-        let (mut raw, mut before) = (Vec::new(), Position::default());
-        for record in stored(&history(&log)) {
-            encode(&mut raw, std::mem::replace(&mut before, record.position), &record, None);
-        }
-        let block = Arc::new(DecodedBlock::new(raw, Position::default()).unwrap());
         let cache = BlockCache::default();
-        let get = |offset| cache.get((0, offset), || Some(Arc::clone(&block))).unwrap();
+        let get = |offset| read(&cache, offset, Caching::Whole, 1 << 20);
+        let contains = |offset| cache.contains((0, offset), Caching::Whole);
         for offset in 0..100 {
             get(offset);
             get(0);
         }
-        let cached: Vec<_> = (0..100).filter(|offset| cache.contains((0, *offset))).collect();
+        let cached: Vec<_> = (0..100).filter(|offset| contains(*offset)).collect();
         assert_eq!(cached, [0].into_iter().chain(70..100).collect::<Vec<_>>());
         assert_eq!(cache.misses(), 100);
         cache.evict_unused();
         get(99);
         cache.evict_unused();
-        assert!(cache.contains((0, 99)) && !cache.contains((0, 0)));
+        assert!(contains(99) && !contains(0));
         cache.evict_unused();
         assert!(cache.is_empty());
+    }
+
+    #[test]
+    fn searches_displace_no_values() {
+        let cache = BlockCache::default();
+        read(&cache, 0, Caching::Whole, 1 << 20);
+        for offset in (1..100).chain(1..100) {
+            assert_eq!(read(&cache, offset, Caching::Outline, 1 << 20), 0);
+        }
+        assert_eq!(read(&cache, 0, Caching::Outline, 1 << 20), 1 << 20);
+        assert_eq!(cache.misses(), 100);
+    }
+
+    #[test]
+    fn values_displace_outlines_only_beyond_their_share() {
+        let cache = BlockCache::default();
+        for offset in 0..100 {
+            read(&cache, offset, Caching::Outline, 1 << 20);
+            read(&cache, 100 + offset, Caching::Whole, 1 << 20);
+        }
+        assert!((0..100).all(|offset| cache.contains((0, offset), Caching::Outline)));
+        lock(&cache.shared).outlines.bytes += MAX_BYTES / 4;
+        read(&cache, 200, Caching::Whole, 1 << 20);
+        assert!(!cache.contains((0, 0), Caching::Outline));
+    }
+
+    #[test]
+    fn outline_serves_a_reader_of_values_only_if_it_has_them() {
+        for (bytes, misses) in [(100, 1), (100_000, 2)] {
+            let cache = BlockCache::default();
+            read(&cache, 0, Caching::Outline, bytes);
+            assert_eq!((read(&cache, 0, Caching::Whole, bytes), cache.misses()), (bytes, misses));
+        }
     }
 }

@@ -33,15 +33,15 @@ impl EventStore {
         place: &BlockPlace,
         caching: Caching,
     ) -> Option<OpenBlock> {
-        let decode = || self.or_discard(file, place, file.decode(place)).map(Arc::new);
+        let decode = || self.or_discard(file, place, file.decode(place));
         let decoded = match caching {
-            Caching::Use => {
+            Caching::Whole | Caching::Outline => {
                 if self.cache.is_empty() {
                     self.note_upkeep();
                 }
-                self.cache.get((file.id(), place.offset), decode)
+                self.cache.get((file.id(), place.offset), caching, decode)
             }
-            Caching::Bypass => decode(),
+            Caching::Bypass => decode().map(Arc::new),
         };
         Some(OpenBlock { file: file.clone(), place: *place, decoded: decoded? })
     }
@@ -53,10 +53,10 @@ impl EventStore {
         place: &BlockPlace,
         turn: &'t Mutex<()>,
     ) -> Option<(Option<MutexGuard<'t, ()>>, OpenBlock)> {
-        let is_large = !self.cache.contains((file.id(), place.offset))
+        let is_large = !self.cache.contains((file.id(), place.offset), Caching::Whole)
             && file.raw_length(place).is_ok_and(|length| length >= MIN_LARGE_BYTES);
         let early = is_large.then(|| lock(turn));
-        let block = self.open_block(file, place, Caching::Use)?;
+        let block = self.open_block(file, place, Caching::Whole)?;
         let late = || (block.decoded.size() >= MIN_LARGE_BYTES).then(|| lock(turn));
         Some((early.or_else(late), block))
     }
@@ -71,7 +71,7 @@ impl EventStore {
         between: Range<Position>,
     ) -> Option<Vec<(Position, Record)>> {
         if let Some(directory) = interest.directory()
-            && !self.may_hold(file, place, directory)?
+            && !self.may_hold(file, place, directory, Caching::Whole)?
         {
             return Some(Vec::new());
         }
@@ -116,7 +116,8 @@ impl EventStore {
     pub(super) fn value(&self, reference: &ValueRef) -> Option<Value> {
         let blocks = self.files().with_revision(reference.revision);
         blocks.iter().find_map(|(file, place)| {
-            self.may_hold(file, place, &reference.key).filter(|may_hold| *may_hold)?;
+            self.may_hold(file, place, &reference.key, Caching::Whole)
+                .filter(|may_hold| *may_hold)?;
             let (_turn, OpenBlock { decoded, .. }) =
                 self.open_in_turn(file, place, &self.large.referring)?;
             let heads = decoded.heads().iter().enumerate();
@@ -127,14 +128,16 @@ impl EventStore {
         })
     }
 
-    /// Returns whether a block may have events at or below a key; `None` if it is damaged.
+    /// Returns whether a block may have events at or below a key; `None` if it is damaged. One that its reader
+    /// finds in the cache is searched faster than its filter is read.
     pub(super) fn may_hold(
         &self,
         file: &EventFile,
         place: &BlockPlace,
         key: &KeyPath,
+        caching: Caching,
     ) -> Option<bool> {
-        if self.cache.contains((file.id(), place.offset)) {
+        if self.cache.contains((file.id(), place.offset), caching) {
             return Some(true);
         }
         self.or_discard(file, place, file.may_hold(place, key))

@@ -11,11 +11,15 @@ use etcd_projections::Position;
 use itertools::Itertools as _;
 
 use super::decoding::{Entry, Malformed, Records};
+use super::encoding::number_length;
 use super::index::Impact;
 use super::record::Interest;
 
 /// The number of scans for a range after which the keys are sorted, which costs about as much.
 const SCANS_BEFORE_SORT: u32 = 16;
+
+/// The size from which an outline lacks a value. Shorter ones take little more memory than their records.
+const LONG_VALUE_BYTES: usize = 512;
 
 /// A decoded block.
 #[derive(Debug)]
@@ -23,6 +27,8 @@ pub(super) struct DecodedBlock {
     raw: Vec<u8>,
     before: Position,
     heads: Vec<Head>,
+    /// Where the body has the long values that it sets; `None` in an outline that lacks them.
+    long_values: Option<Vec<Range<usize>>>,
     /// The key of each, once a reader has needed them as paths. The read of one value does not.
     paths: OnceLock<Vec<Option<KeyPath>>>,
     scans: AtomicU32,
@@ -48,16 +54,41 @@ impl DecodedBlock {
     /// Finds the records in a body that begins after a position.
     pub(super) fn new(raw: Vec<u8>, before: Position) -> Result<Self, Malformed> {
         let (mut records, mut heads) = (Records::new(&raw, before), Vec::new());
+        let mut long_values = Vec::new();
         while records.left() > 0 {
             let start = raw.len() - records.left();
             let entry = records.next()?;
             let (position, revision, impact) = (entry.position, entry.revision(), entry.impact());
             let key = entry.key().and_then(|key| place_in(&raw, key)).unwrap_or_default();
+            let value = entry.stored_value().filter(|it| it.len() >= LONG_VALUE_BYTES);
+            long_values.extend(value.and_then(|value| place_in(&raw, value)));
             heads.push(Head { start, position, key, revision, impact });
         }
         heads.shrink_to_fit();
         let (paths, scans, by_key) = Default::default();
-        Ok(Self { raw, before, heads, paths, scans, by_key })
+        Ok(Self { raw, before, heads, long_values: Some(long_values), paths, scans, by_key })
+    }
+
+    /// Leaves the long values empty that the records set, if they are most of the block. Previous values stay.
+    pub(super) fn into_outline(self) -> Self {
+        let values = self.long_values.as_deref().unwrap_or_default();
+        let rest = self.raw.len() - values.iter().map(Range::len).sum::<usize>();
+        if rest >= self.raw.len() / 2 {
+            return self;
+        }
+        let (mut raw, mut next) = (Vec::with_capacity(rest), 0);
+        for value in values {
+            raw.extend_from_slice(&self.raw[next..value.start - number_length(value.len() as u64)]);
+            raw.push(0);
+            next = value.end;
+        }
+        raw.extend_from_slice(&self.raw[next..]);
+        Self::new(raw, self.before).map_or(self, |outline| Self { long_values: None, ..outline })
+    }
+
+    /// Returns whether it has all of its values.
+    pub(super) fn is_whole(&self) -> bool {
+        self.long_values.is_some()
     }
 
     pub(super) fn heads(&self) -> &[Head] {

@@ -244,6 +244,11 @@ impl<'a> Entry<'a> {
         self.parts().filter(|parts| parts.kind == SET)?.value.decode().ok()
     }
 
+    /// Returns the bytes of that value in the block.
+    pub(super) fn stored_value(&self) -> Option<&'a [u8]> {
+        self.parts().map(|parts| parts.value.bytes)
+    }
+
     /// Returns the reference to the previous value, if that is left out.
     pub(super) fn previous(&self) -> Option<ValueRef> {
         let (hash, revision) = (self.previous?, self.revisions.replaced.modified);

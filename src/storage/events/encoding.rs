@@ -225,6 +225,11 @@ pub(super) fn number(out: &mut Vec<u8>, mut number: u64) {
     out.push(low_byte(number));
 }
 
+/// Returns how many bytes [`number`] writes.
+pub(super) fn number_length(number: u64) -> usize {
+    number.checked_ilog2().unwrap_or(0) as usize / 7 + 1
+}
+
 fn low_byte(number: u64) -> u8 {
     number.to_le_bytes()[0]
 }

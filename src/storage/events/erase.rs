@@ -122,7 +122,8 @@ impl<E: From<IoError>> FileEraser<'_, E> {
 
     /// Notes what the block before the last one needs; `None` if it is damaged.
     fn survey(&mut self, file: &EventFile, place: &BlockPlace, needed: &mut Needed) -> Option<()> {
-        let lacks = |directory| self.store.may_hold(file, place, directory) == Some(false);
+        let lacks =
+            |directory| self.store.may_hold(file, place, directory, Caching::Bypass) == Some(false);
         if self.directories.as_ref().is_some_and(|directories| directories.iter().all(lacks)) {
             return Some(());
         }

@@ -129,7 +129,7 @@ impl EventStore {
     /// store, or has created the key. Unless `needs_value`, the value may be left empty.
     pub fn replaced_by(&self, number: EventNumber, needs_value: bool) -> Option<KeyState> {
         let mask = self.mask();
-        let record = self.record_of(number, needs_value)?;
+        let record = self.record_of(number, Caching::Outline, needs_value)?;
         let change = record.change()?;
         match mask.of_event(change.event()) {
             Some(erasure) => change.erase(&erasure.command, false).before(),
@@ -141,13 +141,18 @@ impl EventStore {
     /// value may be left empty.
     pub fn change(&self, number: EventNumber, needs_previous: bool) -> Option<KeyChange> {
         let mask = self.mask();
-        let mut record = self.record_of(number, needs_previous)?;
+        let mut record = self.record_of(number, Caching::Whole, needs_previous)?;
         self.hide(&mask, &mut record).ok()?;
         if let RecordKind::Change(change) = record.kind { Some(change) } else { None }
     }
 
-    fn record_of(&self, number: EventNumber, needs_previous: bool) -> Option<Record> {
-        let part = self.part_with(number, Caching::Use)?;
+    fn record_of(
+        &self,
+        number: EventNumber,
+        caching: Caching,
+        needs_previous: bool,
+    ) -> Option<Record> {
+        let part = self.part_with(number, caching)?;
         let at = part.find(number);
         match &part {
             StoredPart::Memory(batch) => Some(batch.records()[at].clone()),
@@ -172,7 +177,7 @@ impl EventStore {
         let mut head = |number| {
             let number = EventNumber(number);
             let last = part.take().filter(|it: &StoredPart| it.span().contains(number));
-            part.insert(last.or_else(|| self.part_with(number, Caching::Use))?).head(number)
+            part.insert(last.or_else(|| self.part_with(number, Caching::Outline))?).head(number)
         };
         while low + 1 < high {
             let middle = if is_estimate {
@@ -199,7 +204,7 @@ impl EventStore {
     /// Returns the first revision whose changes all begin with an event or follow it; `None` if the event is
     /// not in the store. It must be the first of its command.
     pub(crate) fn first_revision_from(&self, number: EventNumber) -> Option<Revision> {
-        let part = self.part_with(number, Caching::Use)?;
+        let part = self.part_with(number, Caching::Outline)?;
         let revision = part.head(number)?.revision;
         Some(if part.is_internal(number) { revision.next() } else { revision })
     }

@@ -280,7 +280,7 @@ impl EventStore {
             return Some((before, batch.records()[at].position));
         }
         let (file, block) = find(&self.files())?;
-        let block = self.open_block(&file, &block, Caching::Use)?.decoded;
+        let block = self.open_block(&file, &block, Caching::Outline)?.decoded;
         let at = block.heads().partition_point(|head| !has_reached(&head.position));
         let position = block.heads().get(at)?.position;
         (position <= limit).then(|| (block.before(at), position))
@@ -303,7 +303,7 @@ impl EventStore {
             return Some(positions.take_while(is_then).last().unwrap_or(batch.before));
         }
         let (file, block) = self.files().at_time(time)?;
-        let block = self.open_block(&file, &block, Caching::Use)?.decoded;
+        let block = self.open_block(&file, &block, Caching::Outline)?.decoded;
         let last = block.before(block.heads().partition_point(|head| is_then(&head.position)));
         (last <= first).then_some(last)
     }

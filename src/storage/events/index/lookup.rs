@@ -208,7 +208,7 @@ impl EventStore {
                         span.after = last.min(end);
                         continue;
                     }
-                    let part = self.part_with(after.next(), Caching::Use);
+                    let part = self.part_with(after.next(), Caching::Outline);
                     let part = part.ok_or(LookupError::NotStored)?;
                     let upto = part.last_event().min(end);
                     (Source::Unindexed(part, EventSpan { after, upto }), upto)
@@ -233,7 +233,8 @@ impl EventStore {
             return None;
         }
         let (file, place) = self.files().at_event(event)?;
-        (!self.may_hold(&file, &place, directory)?).then(|| place.after.event.min(limit))
+        (!self.may_hold(&file, &place, directory, Caching::Outline)?)
+            .then(|| place.after.event.min(limit))
     }
 
     fn lookup_failed(&self, damaged: &DamagedRun) -> LookupError {
