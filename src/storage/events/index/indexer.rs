@@ -93,26 +93,26 @@ impl EventStore {
 
     /// Makes the run of some events; `None` if they are no longer stored.
     fn make_run(&self, span: EventSpan) -> Result<Option<Run>, IoError> {
-        let (mut rest, mut entries) = (span, Vec::new());
+        // The keys share one buffer, so that sorting them stays in the processor's cache.
+        let (mut rest, mut keys, mut entries) = (span, Vec::new(), Vec::new());
         while rest.after < rest.upto {
             let Some(part) = self.part_with(rest.after.next(), Caching::Bypass) else {
                 return Ok(None);
             };
             rest.after = part.visit_changes(rest, &KeyRange::all(), |key, event, impact| {
                 impact.visit_entries(key, |first, key, effect| {
-                    entries.push((first, key.clone(), event, effect));
+                    let start = keys.len();
+                    keys.push(first);
+                    keys.extend_from_slice(text(first, key));
+                    entries.push((start..keys.len(), event, effect));
                 });
             });
         }
-        entries.sort_unstable_by(|one, other| {
-            (one.0, text(one.0, &one.1), one.2).cmp(&(other.0, text(other.0, &other.1), other.2))
-        });
-        let (mut builder, mut joined) = (RunBuilder::create(&self.dir)?, Vec::new());
-        for (first, key, event, effect) in entries {
-            joined.clear();
-            joined.push(first);
-            joined.extend_from_slice(text(first, &key));
-            builder.push(&joined, event, effect)?;
+        // Stable, so the events of a key keep their order.
+        entries.sort_by_key(|(key, ..)| &keys[key.clone()]);
+        let mut builder = RunBuilder::create(&self.dir)?;
+        for (key, event, effect) in entries {
+            builder.push(&keys[key], event, effect)?;
         }
         builder.finish(self.cluster, span).map(Some)
     }
