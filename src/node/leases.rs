@@ -90,8 +90,10 @@ impl Client {
         timeout: Duration,
     ) -> Result<Option<KeptAlive>, TxnError> {
         // Otherwise each extension of a lease that has ended would write to the log.
-        if self.lease_here(id).is_none() {
-            drop(self.node.inner.reads.state(Freshness::Linearizable, timeout).await?);
+        let mut lease = self.lease_here(id);
+        if lease.is_none() {
+            let now = self.node.inner.reads.state(Freshness::Linearizable, timeout).await?;
+            lease = now.state.tree().leases().get(id);
         }
         // The log does not check this: up to format 8, it lets every user extend every lease.
         let permit = |state: &State| {
@@ -99,7 +101,7 @@ impl Client {
             state.permit_lease_write(self.author(state).as_ref(), id)
         };
         self.permit_current(permit, timeout).await?;
-        let Some(Lease { ttl, .. }) = self.lease_here(id) else { return Ok(None) };
+        let Some(Lease { ttl, .. }) = lease else { return Ok(None) };
         let until = Instant::now() + timeout;
         let extended = loop {
             match self.change_lease(id, LeaseChange::KeepAlive, timeout).await {

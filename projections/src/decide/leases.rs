@@ -9,7 +9,7 @@ use crate::keys::leases::{Lease, LeaseRecord, Leases};
 use crate::keys::tree::KeyTree;
 use crate::model::event::TreeChange;
 use crate::model::refusal::Refusal;
-use crate::model::system_keys::{lease_key, shifted_key};
+use crate::model::system_keys::shifted_key;
 use crate::model::unknown::unknown_variant;
 
 /// The maximum number of leases, and the first log format in which only the data limit bounds them.
@@ -25,12 +25,12 @@ pub(super) fn decide_lease(
 ) -> Result<Decision<'static>, Refusal> {
     let leases = tree.leases();
     let is_full = leases.len() >= MAX_LEASES && tree.format() < UNBOUNDED;
-    match (change, leases.record(id)) {
+    match (change, leases.keyed_record(id)) {
         (LeaseChange::Grant(_), Some(_)) => Err(Refusal::LeaseExists(id)),
         (LeaseChange::Grant(_), None) if is_full => Err(Refusal::TooManyLeases),
         (LeaseChange::Grant(ttl), None) => Ok(Decision::Change(leases.start(id, ttl, time))),
         (_, None) => Err(Refusal::LeaseNotFound(id)),
-        (LeaseChange::KeepAlive, Some(lease)) => {
+        (LeaseChange::KeepAlive, Some((key, lease))) => {
             let end = LeaseOffset::of(tree).recorded(time.plus_seconds(lease.ttl.get()));
             // The time of a batch can be behind the clock, and that of an earlier extension was not.
             let deadline = lease.deadline.max(end);
@@ -38,7 +38,7 @@ pub(super) fn decide_lease(
                 let lease = LeaseRecord { deadline, is_graced: false, ..lease };
                 return Ok(Decision::Change(leases.set(id, lease)));
             }
-            Ok(Decision::Refresh { key: lease_key(id), time, deadline })
+            Ok(Decision::Refresh { key: key.clone(), time, deadline })
         }
         (LeaseChange::Revoke, Some(_)) => Ok(Decision::EndLease(leases.end(id))),
         (change, _) => unknown_variant(&change),

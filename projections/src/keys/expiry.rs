@@ -11,7 +11,7 @@
 //!
 //! Not here: the clock. `State` expires a key when the logged time has reached its deadline.
 
-use etcd_log::{KeyPath, LogTime};
+use etcd_log::{KeyPath, LeaseId, LogTime};
 use imbl::{OrdMap, OrdSet};
 use itertools::Itertools as _;
 
@@ -25,18 +25,17 @@ use crate::model::system_keys::{LEASE_OFFSET_KEY, lease_of_key};
 #[derive(Clone, Debug, Default)]
 pub struct ExpiryIndex {
     pub(crate) position: Position,
-    by_time: OrdSet<(LogTime, KeyPath)>,
+    keys: Deadlines<KeyPath>,
     /// The keys of leases are apart, since the offset moves them all.
-    leases_by_time: OrdSet<(LogTime, KeyPath)>,
+    leases: Deadlines<LeaseId>,
     lease_offset: LeaseOffset,
-    by_key: OrdMap<KeyPath, LogTime>,
 }
 
 impl ExpiryIndex {
     /// Returns the earliest deadline and its key.
     pub fn next(&self) -> Option<(LogTime, &KeyPath)> {
-        let key = self.by_time.get_min().map(|(deadline, key)| (*deadline, key));
-        key.into_iter().chain(self.leases_by_time.get_min().map(|it| self.shifted(it))).min()
+        let key = self.keys.by_time.get_min().map(|(deadline, key)| (*deadline, key));
+        key.into_iter().chain(self.leases.by_time.get_min().map(|it| self.shifted(it))).min()
     }
 
     /// Returns the keys that are due at a time.
@@ -67,8 +66,8 @@ impl ExpiryIndex {
 
     /// Returns all deadlines, the earliest first.
     pub fn iter(&self) -> impl Iterator<Item = (LogTime, &KeyPath)> {
-        let keys = self.by_time.iter().map(|(deadline, key)| (*deadline, key));
-        keys.merge(self.leases_by_time.iter().map(|lease| self.shifted(lease)))
+        let keys = self.keys.by_time.iter().map(|(deadline, key)| (*deadline, key));
+        keys.merge(self.leases.by_time.iter().map(|lease| self.shifted(lease)))
     }
 
     fn shifted<'k>(&self, (recorded, key): &'k (LogTime, KeyPath)) -> (LogTime, &'k KeyPath) {
@@ -77,12 +76,12 @@ impl ExpiryIndex {
 
     /// Returns the number of keys with a deadline.
     pub fn len(&self) -> usize {
-        self.by_key.len()
+        self.keys.by_id.len() + self.leases.by_id.len()
     }
 
     /// Returns whether no key has a deadline.
     pub fn is_empty(&self) -> bool {
-        self.by_key.is_empty()
+        self.len() == 0
     }
 
     /// Returns the index of a tree.
@@ -99,25 +98,10 @@ impl ExpiryIndex {
     }
 
     fn set(&mut self, key: &KeyPath, deadline: Option<LogTime>) {
-        let before = match deadline {
-            Some(deadline) => self.by_key.insert(key.clone(), deadline),
-            // Most keys have no deadline. This check avoids copying the shared map.
-            None if self.by_key.is_empty() => None,
-            None => self.by_key.remove(key),
-        };
-        if before == deadline {
-            return;
+        match lease_of_key(key) {
+            Some(id) => self.leases.set(&id, key, deadline),
+            None => self.keys.set(key, key, deadline),
         }
-        let by_time =
-            if lease_of_key(key).is_some() { &mut self.leases_by_time } else { &mut self.by_time };
-        if let Some(before) = before {
-            by_time.remove(&(before, key.clone()));
-        }
-        if let Some(deadline) = deadline {
-            by_time.insert((deadline, key.clone()));
-        }
-        let count = self.by_time.len() + self.leases_by_time.len();
-        assert_eq!(count, self.by_key.len(), "a key has one deadline: {key}");
     }
 
     /// Applies an event or a refresh.
@@ -131,5 +115,39 @@ impl ExpiryIndex {
             TreeChange::Delete { .. } | TreeChange::Expire { .. } => self.set(&event.key, None),
             TreeChange::DeleteDir => {}
         }
+    }
+}
+
+/// The deadlines of some keys, each of which is found by a `K`.
+#[derive(Clone, Debug)]
+struct Deadlines<K: Ord> {
+    by_time: OrdSet<(LogTime, KeyPath)>,
+    by_id: OrdMap<K, LogTime>,
+}
+
+impl<K: Ord + Clone> Deadlines<K> {
+    fn set(&mut self, id: &K, key: &KeyPath, deadline: Option<LogTime>) {
+        let before = match deadline {
+            Some(deadline) => self.by_id.insert(id.clone(), deadline),
+            // Most keys have no deadline. This check avoids copying the shared map.
+            None if self.by_id.is_empty() => None,
+            None => self.by_id.remove(id),
+        };
+        if before == deadline {
+            return;
+        }
+        if let Some(before) = before {
+            self.by_time.remove(&(before, key.clone()));
+        }
+        if let Some(deadline) = deadline {
+            self.by_time.insert((deadline, key.clone()));
+        }
+        assert_eq!(self.by_time.len(), self.by_id.len(), "a key has one deadline: {key}");
+    }
+}
+
+impl<K: Ord> Default for Deadlines<K> {
+    fn default() -> Self {
+        Self { by_time: OrdSet::new(), by_id: OrdMap::new() }
     }
 }

@@ -26,7 +26,7 @@ impl LeaseOffset {
 
     /// Returns the offset of a state.
     pub fn of(tree: &KeyTree) -> Self {
-        Self::read(tree.value(&Self::key()))
+        tree.lease_offset
     }
 
     /// Reads the value of that key.

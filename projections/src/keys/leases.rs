@@ -9,7 +9,9 @@ use etcd_log::{KeyPath, KeyRange, LeaseId, LogTime, Ttl};
 use super::lease_offset::LeaseOffset;
 use super::tree::{KeyTree, TreeEntry};
 use crate::model::event::TreeChange;
-use crate::model::system_keys::{attached_key, lease_key, lease_of_key, leases_key};
+use crate::model::system_keys::{
+    attached_key, lease_key, lease_key_bytes, lease_of_key, leases_key,
+};
 
 /// The end of the value of a lease that has had a grace since its last keep-alive.
 const GRACED: &str = " graced";
@@ -71,7 +73,13 @@ impl<'t> Leases<'t> {
     }
 
     pub(crate) fn record(self, id: LeaseId) -> Option<LeaseRecord> {
-        LeaseRecord::read(self.tree.entry(&lease_key(id))?)
+        self.keyed_record(id).map(|(_, record)| record)
+    }
+
+    /// Returns a lease with its key.
+    pub(crate) fn keyed_record(self, id: LeaseId) -> Option<(&'t KeyPath, LeaseRecord)> {
+        let (key, entry) = self.tree.file(&lease_key_bytes(id))?;
+        Some((key, LeaseRecord::read(entry)?))
     }
 
     /// Returns all leases, sorted by id.

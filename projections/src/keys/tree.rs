@@ -29,6 +29,7 @@ use etcd_log::{Index, KeyPath, LogFormat, LogTime, Revision, Value};
 use crate::compat::LentNodes;
 use crate::keys::attachments::Attachments;
 use crate::keys::directories::Directories;
+use crate::keys::lease_offset::LeaseOffset;
 use crate::keys::revisions::RevisionCounter;
 use crate::keys::sorted_map::SortedMap;
 use crate::model::cluster_value::ClusterValue;
@@ -37,7 +38,7 @@ use crate::model::key_change::{KeyChange, Refresh, Undo};
 use crate::model::key_value::Key;
 use crate::model::position::Position;
 use crate::model::revisions::{EventRevisions, KeyRevisions};
-use crate::model::system_keys::{CLUSTER_KEY, is_reserved};
+use crate::model::system_keys::{CLUSTER_KEY, LEASE_OFFSET_KEY, is_reserved};
 
 pub use key_values::{KeyRef, client_ranges};
 
@@ -88,6 +89,8 @@ pub struct KeyTree {
     pub(super) attachments: Attachments,
     /// The active log format, as a key of the system has it.
     format: LogFormat,
+    /// The offset of the leases, likewise.
+    pub(super) lease_offset: LeaseOffset,
     /// What deprecated methods have lent out since the last change.
     pub(crate) lent: LentNodes,
 }
@@ -102,6 +105,11 @@ impl KeyTree {
     /// Returns the value of a key; `None` if it has none.
     pub fn value(&self, key: &KeyPath) -> Option<&Value> {
         self.files.get(key.as_bytes())?.node.value()
+    }
+
+    /// Returns a file with its key.
+    pub(crate) fn file(&self, key: &[u8]) -> Option<(&KeyPath, &TreeEntry)> {
+        self.files.get_key_value(key).map(|(key, file)| (&key.0, &file.node))
     }
 
     /// Returns whether a key is a directory. It can have a value, too.
@@ -203,7 +211,8 @@ impl KeyTree {
         let mut attachments = Attachments::default();
         tree.system_files().for_each(|(key, _)| attachments.add(key));
         let format = ClusterValue::of(&tree).map_or(LogFormat::FIRST, |value| value.format);
-        Self { attachments, format, ..tree }
+        let lease_offset = LeaseOffset::read(tree.value(&LeaseOffset::key()));
+        Self { attachments, format, lease_offset, ..tree }
     }
 
     /// Removes all files, and returns them in byte order. The directories stay.
@@ -267,6 +276,7 @@ impl KeyTree {
             TreeChange::DeleteDir => self.directories.remove(&event.key),
             TreeChange::Refresh { deadline } => undo = self.refresh(&event.key, Some(*deadline)),
         }
+        self.follow_lease_offset(&event.key);
         (undo, EventRevisions { revision, replaced, ..EventRevisions::default() })
     }
 
@@ -320,6 +330,14 @@ impl KeyTree {
             TreeChange::Refresh { .. } => {
                 self.refresh(key, undo.deadline);
             }
+        }
+        self.follow_lease_offset(key);
+    }
+
+    /// Reads the offset of the leases again if this key, which has changed, has it.
+    fn follow_lease_offset(&mut self, key: &KeyPath) {
+        if key.as_bytes() == LEASE_OFFSET_KEY.as_bytes() {
+            self.lease_offset = LeaseOffset::read(self.value(key));
         }
     }
 

@@ -221,8 +221,19 @@ pub(crate) fn leases_key() -> KeyPath {
 }
 
 /// Returns the key of a lease.
+#[expect(clippy::missing_panics_doc, reason = "the key has a fixed length")]
 pub fn lease_key(id: LeaseId) -> KeyPath {
-    leases_key().child(&id.to_string())
+    KeyPath::from_bytes(&lease_key_bytes(id)).expect("the system's keys are short")
+}
+
+/// Returns the bytes of that key, without an allocation: each keep-alive looks it up several times.
+pub(crate) fn lease_key_bytes(id: LeaseId) -> [u8; LEASES_KEY.len() + 17] {
+    let mut key = [b'/'; _];
+    key[..LEASES_KEY.len()].copy_from_slice(LEASES_KEY.as_bytes());
+    for (digit, shift) in key.iter_mut().rev().zip((0..u64::BITS).step_by(4)) {
+        *digit = b"0123456789abcdef"[(id.0 >> shift & 0xf) as usize];
+    }
+    key
 }
 
 /// Returns the key that records that a key has a lease; `None` if it would be too long.

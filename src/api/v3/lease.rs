@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use etcd_log::{LeaseId, Ttl};
-use futures_util::StreamExt as _;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::time::Instant;
 
 use super::kv::{header, header_only};
@@ -19,7 +19,7 @@ use super::wire::{
 use super::{DEFAULT_TIMEOUT, Reply, cap_timeout, error};
 use crate::api::transport::grpc::Failure;
 use crate::api::transport::grpc_request::Requests;
-use crate::api::transport::message_stream::ResponseSender;
+use crate::api::transport::message_stream::{Gathered, ResponseSender};
 use crate::node::{Client, ReadPermit};
 use crate::util::lock::lock;
 
@@ -98,12 +98,22 @@ pub(super) async fn keep_alive(
         Ok::<_, Failure>(LeaseKeepAliveResponse { header: header(&client, revision), id, ttl })
     };
     // Clients send the extensions of all their leases at once, and one batch can have them all.
-    let mut extended = pin!(requests.map(extend).buffered(MAX_WAITING));
-    while let Some(response) = extended.next().await {
+    let mut extended = pin!(requests.map(extend).buffered(MAX_WAITING).fuse());
+    let mut gathered = Gathered::default();
+    while let Some(mut ready) = extended.next().await {
         *lock(&responded) = Some(Instant::now());
-        if !responses.send(response?).await {
+        // The responses from one batch are sent together.
+        while let Ok(response) = &ready {
+            if !responses.gather(&mut gathered, response, &[]).await {
+                return Ok(());
+            }
+            let Some(Some(next)) = extended.next().now_or_never() else { break };
+            ready = next;
+        }
+        if !responses.send_gathered(&mut gathered).await {
             break;
         }
+        ready?;
     }
     Ok(())
 }
