@@ -104,6 +104,7 @@ pub use read_model::{BookmarkSearch, FLUSH_COMMITS, FeedError, ModelError, ReadM
 pub use redaction::{Redaction, Survey};
 pub use replay::ReplayError;
 pub use requests::Requests;
+pub use state::deletions::{deletes_many, deletions};
 pub use state::partial::{PartialState, ValueStore};
 pub use state::snapshot::{CheckpointItem, RestoreError, SnapshotHeader};
 pub use state::{ComparedPlaceholder, Diverged, State};

@@ -20,12 +20,11 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use etcd_log::{Command, LogFormat, NodeId};
-use etcd_projections::State;
+use etcd_projections::{State, deletes_many, deletions};
 use futures_util::future::join_all;
 
-use super::deletions::{BATCH_DELETIONS, deletes_many, deletions};
 use super::error::WriteError;
-use super::large_command;
+use super::large_command::{self, BATCH_DELETIONS};
 use super::shutdown::Shutdown;
 use crate::consensus::Consensus;
 use crate::memory::{CHANGE_BYTES, MemoryPlan, Pool};

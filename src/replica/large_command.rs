@@ -4,9 +4,12 @@
 //! flags and less memory, and must still apply whatever it proposes.
 
 use bytesize::ByteSize;
-use etcd_log::{Command, Txn, TxnStep};
+use etcd_log::Command;
 
 use crate::memory::{CHANGE_BYTES, COMMAND_COPIES, room_for_write};
+
+/// So many keys and directories can always be deleted at once. A command with more gets a batch of its own.
+pub(super) const BATCH_DELETIONS: usize = 20_000;
 
 /// Why a command is too large.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,14 +26,8 @@ pub(super) fn check(command: &Command, capacity: u64) -> Result<(), TooLarge> {
     if size > Command::MAX_BYTES as u64 {
         return Err(TooLarge::ForLog(ByteSize(size)));
     }
-    let steps = if let Command::Txn(txn) = command.inner() { steps(txn) } else { 0 };
+    let steps = if let Command::Txn(txn) = command.inner() { txn.step_count() as u64 } else { 0 };
     let needed = ByteSize(COMMAND_COPIES * size + CHANGE_BYTES * steps);
     let room = ByteSize(room_for_write(capacity));
     if needed > room { Err(TooLarge::ForMemory { needed, room }) } else { Ok(()) }
-}
-
-fn steps(txn: &Txn) -> u64 {
-    txn.steps()
-        .map(|step| if let TxnStep::Txn(nested) = step { 1 + steps(nested) } else { 1 })
-        .sum()
 }

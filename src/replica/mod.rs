@@ -2,7 +2,6 @@
 //! keys, and their errors. It knows neither members nor the past, which both build on it.
 
 pub(crate) mod data_limit;
-mod deletions;
 pub(crate) mod error;
 pub(crate) mod keep_alive;
 mod large_command;

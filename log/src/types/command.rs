@@ -474,7 +474,7 @@ impl Command {
     }
 
     /// Returns the maximum number of keys that the command changes.
-    pub(super) fn changes(&self) -> usize {
+    pub fn changes(&self) -> usize {
         match self.inner() {
             Self::Restore(restore) => restore.changes.len(),
             Self::Revert(revert) => revert.changes.len(),

@@ -153,6 +153,13 @@ impl Txn {
         self.then.iter().chain(&self.otherwise)
     }
 
+    /// Returns the number of steps in both branches, with those of nested transactions.
+    pub fn step_count(&self) -> usize {
+        let nested =
+            |step: &TxnStep| if let TxnStep::Txn(txn) = step { txn.step_count() } else { 0 };
+        self.steps().map(|step| 1 + nested(step)).sum()
+    }
+
     /// Returns the maximum number of keys that it changes.
     pub(super) fn changes(&self) -> usize {
         let of = |steps: &[TxnStep]| {

@@ -3,12 +3,13 @@
 use etcd_log::{Batch, Command, KeyPath, KeyRange, LeaseChange, LeaseId, UserName};
 
 use super::State;
+use super::deletions::{deletes_many, deletions};
 use crate::model::denied::{Denied, Permission};
 use crate::model::system_keys::lease_of_key;
 
 impl State {
-    /// Returns how many keys a batch changes, with those that expire before it; `max` or more if there
-    /// are many. It can be too high.
+    /// Returns about how many keys a batch changes, with those that expire before it; `max` or more if there
+    /// are many.
     pub fn changes_of(&self, batch: &Batch, max: usize) -> usize {
         let size = |id| self.tree.leases().key_count(id);
         let due = self.expiry.due_keys(batch.time).take(max + 1);
@@ -27,7 +28,19 @@ impl State {
                 0
             }
         };
-        due + batch.changes() + batch.commands.iter().map(more).sum::<usize>()
+        let own = |command: &Command| match command.inner() {
+            _ if !deletes_many(command) => command.changes(),
+            Command::Txn(txn) => txn.step_count() + deletions(&self.tree, command, max),
+            _ => 1 + deletions(&self.tree, command, max),
+        };
+        let mut count = due;
+        for command in &batch.commands {
+            if count > max {
+                break;
+            }
+            count += own(command) + more(command);
+        }
+        count
     }
 
     /// Checks whether a user may write all keys of a lease. Otherwise they could be deleted through
@@ -55,7 +68,8 @@ impl State {
         id: LeaseId,
         (on_range, on_key): (impl Fn(KeyRange) -> Permission, impl Fn(KeyPath) -> Permission),
     ) -> Result<(), Denied> {
-        let Some(span) = self.tree.leases().span(id) else { return Ok(()) };
+        let span = self.access.is_enabled().then(|| self.tree.leases().span(id));
+        let Some(span) = span.flatten() else { return Ok(()) };
         // Usually one permission covers all keys. Checking each would make n puts take n² checks.
         if self.access.permit(by, &on_range(span.clone())).is_ok() {
             return Ok(());

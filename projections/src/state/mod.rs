@@ -3,6 +3,7 @@
 //! Running machines, restarts, watches on old events and the log tools all use [`State::commit`], so
 //! there is only one implementation.
 
+pub(crate) mod deletions;
 mod digest;
 mod fold;
 mod footprint;

@@ -9,8 +9,8 @@ use super::queue::Queued;
 use super::recipient::{GroupSender, Recipient};
 use super::{BATCH_BYTES, BATCH_COMMANDS, Task};
 use crate::peers::{ProposalError, Response};
-use crate::replica::deletions::BATCH_DELETIONS;
 use crate::replica::error::{Unavailable, WriteError};
+use crate::replica::large_command::BATCH_DELETIONS;
 
 /// Commands, and those who wait for their commits.
 #[derive(Default)]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_log::{Command, Term};
+use etcd_projections::{deletes_many, deletions};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -19,9 +20,9 @@ use super::ticket::{QueueTicket, QueuedCommand, share};
 use super::written_size;
 use crate::memory::MemoryPlan;
 use crate::peers::{ProposalError, Response};
-use crate::replica::deletions::{BATCH_DELETIONS, deletes_many, deletions};
 use crate::replica::error::{Unavailable, WriteError};
 use crate::replica::keep_alive::is_renewal;
+use crate::replica::large_command::BATCH_DELETIONS;
 use crate::state::published::StateReader;
 use crate::util::blocking::{LONG_BYTES, busy_limited};
 

@@ -2,13 +2,11 @@
 //! every machine applies those of a batch at once.
 
 use etcd_log::{Command, KeyPath, KeyRange, Txn, TxnStep};
-use etcd_projections::KeyTree;
 
-/// So many keys and directories can always be deleted at once. A command with more gets a batch of its own.
-pub(super) const BATCH_DELETIONS: usize = 20_000;
+use crate::keys::tree::KeyTree;
 
 /// Returns whether a command may delete more keys than it names.
-pub(super) fn deletes_many(command: &Command) -> bool {
+pub fn deletes_many(command: &Command) -> bool {
     match command.inner() {
         Command::Txn(txn) => deletes_range(txn),
         other => matches!(other, Command::DeleteTree { .. }),
@@ -24,7 +22,7 @@ fn deletes_range(txn: &Txn) -> bool {
 }
 
 /// Returns the number of keys and directories that such a command deletes at most. It stops counting above `max`.
-pub(super) fn deletions(tree: &KeyTree, command: &Command, max: usize) -> usize {
+pub fn deletions(tree: &KeyTree, command: &Command, max: usize) -> usize {
     match command.inner() {
         Command::Txn(txn) => of_txn(tree, txn, max),
         Command::DeleteTree { key } => below(tree, key, max),
@@ -76,9 +74,9 @@ fn sum<T>(
 #[cfg(test)]
 mod tests {
     use etcd_log::{Batch, LogTime};
-    use etcd_projections::State;
 
     use super::*;
+    use crate::state::State;
 
     #[test]
     fn directories_and_the_larger_branch_count_up_to_a_bound() {
@@ -93,6 +91,9 @@ mod tests {
         let delete = |path| vec![TxnStep::Delete(KeyRange::below(&key(path)))];
         let txn = Command::Txn(Txn { otherwise: delete("/a"), ..Txn::of(delete("/a/1")) });
         assert_eq!([count(&txn, 100), count(&txn, 5)], [22, 6]);
+        let changes = |commands, max| state.changes_of(&Batch::new(LogTime(1), commands), max);
+        assert_eq!(changes(vec![txn.clone(), set(0)], 100), 25);
+        assert!(changes(vec![tree.clone(); 6], 100) > 100);
         assert!(deletes_many(&txn) && !deletes_many(&set(0)));
     }
 }
