@@ -94,6 +94,9 @@ pub async fn serve_peers(
                 report_failure(&error, &node, &mismatch);
             }
         });
+        // After a start or a pause, many connections wait that their machines have given up. They must end
+        // before they take all slots.
+        tokio::task::yield_now().await;
     }
     while connections.join_next().await.is_some() {}
 }

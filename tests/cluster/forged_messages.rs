@@ -266,6 +266,24 @@ fn connections_of_non_members_do_not_block_members() {
     drop(held);
 }
 
+/// While a machine starts or is paused, the others connect and give up again and again.
+#[test]
+fn abandoned_connections_cause_no_warning() {
+    let mut cluster = Cluster::start(1, &[]);
+    let (server, stranger) = (cluster.server(0), Forger::new(&cluster, 0, NodeId(7)));
+    server.signal("-STOP");
+    for _ in 0..60 {
+        TcpStream::connect(server.peer_url.trim_start_matches("http://")).unwrap();
+    }
+    server.signal("-CONT");
+    // Any response shows that the earlier connections were accepted.
+    let _response = stranger.ask(&Request::Process, &[]);
+    server.signal("-TERM");
+    let logged = server.remaining_log();
+    assert!(!logged.concat().contains("non-members"), "{logged:#?}");
+    cluster.kill(0);
+}
+
 /// Starts a copy of a machine's directory on other ports.
 fn start_copy(dir: &Path) -> Server {
     let mut command = etcd(&["-c", "0", "-s", "0", "-d"]);
