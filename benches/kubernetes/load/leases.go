@@ -65,13 +65,11 @@ func (l leases) keepAlives(workers int) load {
 }
 
 // streamedKeepAlives sends a batch of extensions, and waits for their responses. Each worker has a plain gRPC
-// stream, since the client's KeepAlive chooses its own pace.
+// stream, since the client's KeepAlive chooses its own pace. Each round has new streams: to this store, the pause
+// between rounds would look like a schedule.
 func (l leases) streamedKeepAlives(workers, batch int) load {
 	streams := make([]pb.Lease_LeaseKeepAliveClient, workers)
-	for worker := range streams {
-		streams[worker] = must(pb.NewLeaseClient(clientOf(worker).ActiveConnection()).LeaseKeepAlive(ctx))
-	}
-	return repeat(workers, func(_ *clientv3.Client, worker int) {
+	extending := repeat(workers, func(_ *clientv3.Client, worker int) {
 		for range batch {
 			check(streams[worker].Send(&pb.LeaseKeepAliveRequest{ID: int64(l.anyID())}))
 		}
@@ -79,6 +77,15 @@ func (l leases) streamedKeepAlives(workers, batch int) load {
 			require(must(streams[worker].Recv()).TTL > 0, "a lease has ended")
 		}
 	})
+	extending.restore = func() {
+		for worker, last := range streams {
+			if last != nil {
+				check(last.CloseSend())
+			}
+			streams[worker] = must(pb.NewLeaseClient(clientOf(worker).ActiveConnection()).LeaseKeepAlive(ctx))
+		}
+	}
+	return extending
 }
 
 // locks takes and releases a lock. The workers are spread over a number of locks.
