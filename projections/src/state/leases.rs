@@ -1,46 +1,41 @@
 //! What follows from the keys of leases: who may use a lease, and how large a batch can become.
 
-use etcd_log::{Batch, Command, KeyPath, KeyRange, LeaseChange, LeaseId, UserName};
+use etcd_log::{Batch, Command, KeyPath, KeyRange, LeaseChange, LeaseId, Txn, TxnStep, UserName};
 
 use super::State;
-use super::deletions::{deletes_many, deletions};
+use super::deletions::Deletions;
 use crate::model::denied::{Denied, Permission};
 use crate::model::system_keys::lease_of_key;
 
+/// Hashing so many bytes of a deleted value takes about as long as a change.
+const CHANGE_BYTES: usize = 4096;
+
 impl State {
     /// Returns about how many keys a batch changes, with those that expire before it; `max` or more if there
-    /// are many.
+    /// are many. Large values in a deleted range count as several.
     pub fn changes_of(&self, batch: &Batch, max: usize) -> usize {
-        let size = |id| self.tree.leases().key_count(id);
         let due = self.expiry.due_keys(batch.time).take(max + 1);
-        let due: usize = due.map(|key| 1 + lease_of_key(key).map_or(0, size)).sum();
-        let more = |command: &Command| {
-            if let Command::Lease { id, change: LeaseChange::Revoke, .. } = command.inner() {
-                size(*id)
-            } else if let Command::Txn(txn) = command.inner() {
-                // Each can compare many keys.
-                let ranges =
-                    txn.conditions.iter().filter(|condition| !condition.range.is_one_key());
-                max * ranges.count()
-            } else if matches!(command, Command::ExtendLeases { .. } | Command::ShiftLeases(_)) {
-                self.tree.leases().len()
-            } else {
-                0
-            }
-        };
-        let own = |command: &Command| match command.inner() {
-            _ if !deletes_many(command) => command.changes(),
-            Command::Txn(txn) => txn.step_count() + deletions(&self.tree, command, max),
-            _ => 1 + deletions(&self.tree, command, max),
-        };
-        let mut count = due;
-        for command in &batch.commands {
-            if count > max {
-                break;
-            }
-            count += own(command) + more(command);
+        let size = |key| 1 + lease_of_key(key).map_or(0, |id| self.tree.leases().key_count(id));
+        batch.commands.iter().fold(due.map(size).sum(), |count, command| {
+            count + max.checked_sub(count).map_or(0, |left| self.changes_by(command.inner(), left))
+        })
+    }
+
+    /// Counts the changes of a command, until they exceed `max`.
+    fn changes_by(&self, command: &Command, max: usize) -> usize {
+        let deletions = Deletions { tree: &self.tree, value_bytes: CHANGE_BYTES };
+        if let Command::Lease { id, change: LeaseChange::Revoke, .. } = command {
+            1 + self.tree.leases().key_count(*id)
+        } else if matches!(command, Command::ExtendLeases { .. } | Command::ShiftLeases(_)) {
+            1 + self.tree.leases().len()
+        } else if let Command::Txn(txn) = command {
+            let steps = txn.step_count() + if compares_range(txn) { max + 1 } else { 0 };
+            steps + max.checked_sub(steps).map_or(0, |left| deletions.of(command, left))
+        } else if let Command::DeleteTree { .. } = command {
+            1 + deletions.of(command, max)
+        } else {
+            command.changes()
         }
-        count
     }
 
     /// Checks whether a user may write all keys of a lease. Otherwise they could be deleted through
@@ -79,4 +74,10 @@ impl State {
             .unsorted_keys(id)
             .try_for_each(|key| self.access.permit(by, &on_key(key)))
     }
+}
+
+/// Returns whether a condition of a transaction can compare many keys.
+fn compares_range(txn: &Txn) -> bool {
+    txn.conditions.iter().any(|condition| !condition.range.is_one_key())
+        || txn.steps().any(|step| matches!(step, TxnStep::Txn(nested) if compares_range(nested)))
 }
