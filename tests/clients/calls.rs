@@ -207,6 +207,30 @@ async fn burst_of_small_messages_keeps_the_connection() {
 }
 
 #[tokio::test]
+async fn keep_alives_are_answered_in_order_before_a_malformed_one() {
+    timeout::begin();
+    let dir = TempDir::new().unwrap();
+    let server = Server::start(dir.path());
+    for id in [1, 2] {
+        Caller::of(&server.url).succeed("lease/grant", &json!({"ID": id, "TTL": 100 + id}));
+    }
+    // The lease 3 does not exist.
+    let ids: Vec<u8> = [1, 2, 3].into_iter().cycle().take(3000).collect();
+    let messages = ids.iter().map(|id| framed(&[8, *id])).chain([framed(b"\x08")]);
+    let call = request(&server, KEEP_ALIVE, &[], messages.flatten().collect());
+    let body = connect(&server).await.send_request(call).await.unwrap().collect().await.unwrap();
+    assert_eq!(body.trailers().unwrap()["grpc-status"], "13");
+    let mut rest = body.to_bytes();
+    for id in ids {
+        rest.advance(1);
+        let length = rest.get_u32() as usize;
+        let (response, fields) = (rest.split_to(length), [0x10, id, 0x18, 100 + id]);
+        assert!(response.ends_with(&fields[..if id == 3 { 2 } else { 4 }]), "{response:?}");
+    }
+    assert!(rest.is_empty());
+}
+
+#[tokio::test]
 async fn streamed_range_has_messages_of_a_megabyte() {
     timeout::begin();
     let dir = TempDir::new().unwrap();

@@ -19,7 +19,7 @@ use super::lease_offset::LeaseOffset;
 use super::tree::KeyTree;
 use crate::model::event::{TreeChange, TreeEvent};
 use crate::model::position::Position;
-use crate::model::system_keys::{LEASE_OFFSET_KEY, lease_of_key};
+use crate::model::system_keys::{LEASE_OFFSET_KEY, lease_key_bytes, lease_of_key};
 
 /// The deadlines of keys, in order.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,10 @@ impl ExpiryIndex {
 
     /// Returns the keys that are due at a time.
     pub(crate) fn due_keys(&self, time: LogTime) -> impl Iterator<Item = &KeyPath> {
-        self.iter().take_while(move |(deadline, _)| *deadline <= time).map(|(_, key)| key)
+        let is_due = move |(deadline, _): &(LogTime, &KeyPath)| *deadline <= time;
+        // Each batch asks, mostly in vain, and an iterator takes long to make.
+        let all = self.next().filter(is_due).map(|_| self.iter());
+        all.into_iter().flatten().take_while(is_due).map(|(_, key)| key)
     }
 
     /// Returns how many keys are due at a time, at most `max`.
@@ -98,7 +101,8 @@ impl ExpiryIndex {
     }
 
     fn set(&mut self, key: &KeyPath, deadline: Option<LogTime>) {
-        match lease_of_key(key) {
+        // A damaged checkpoint may spell an id in several ways.
+        match lease_of_key(key).filter(|id| key.as_bytes() == lease_key_bytes(*id)) {
             Some(id) => self.leases.set(&id, key, deadline),
             None => self.keys.set(key, key, deadline),
         }

@@ -128,7 +128,7 @@ impl BlockCache {
 }
 
 impl Shared {
-    /// Returns the entry that serves a reader. An outline may lack nothing, and a whole block serves all.
+    /// Returns the entry that serves a reader. A whole block serves all, as does an outline that lacks nothing.
     fn find(&self, id: BlockId, caching: Caching) -> Option<EntryId> {
         let is_whole =
             |cached: &Cached| matches!(cached.slot.get(), Some(Some(it)) if it.is_whole());

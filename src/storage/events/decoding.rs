@@ -244,7 +244,7 @@ impl<'a> Entry<'a> {
         self.parts().filter(|parts| parts.kind == SET)?.value.decode().ok()
     }
 
-    /// Returns the bytes of that value in the block.
+    /// Returns the bytes in the block of the value that it sets; they are empty for other events.
     pub(super) fn stored_value(&self) -> Option<&'a [u8]> {
         self.parts().map(|parts| parts.value.bytes)
     }
