@@ -79,7 +79,7 @@ impl Scale {
 
 pub(crate) fn draw(this: &Run, etcd: &Run) -> String {
     let panels = PANELS.into_iter().zip(0..).map(|((title, scale, line), number)| {
-        let (left, top) = (56 + number % 2 * 440, 92 + number / 2 * 186);
+        let (left, top) = (64 + number % 2 * 440, 92 + number / 2 * 186);
         let lines = lines(this.plan, scale, [("etcd", line(etcd)), ("this", line(this))]);
         format!(
             r#"<g transform="translate({left} {top})"><text class="title" y="-28">{title}</text>
@@ -90,14 +90,14 @@ pub(crate) fn draw(this: &Run, etcd: &Run) -> String {
     });
     let (title, panels) = (this.plan.title(), panels.collect::<Vec<_>>().join("\n"));
     format!(
-        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 896 610" width="896" role="img">
+        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 904 610" width="904" role="img">
 <title>This store and etcd under the load of Kubernetes: {title}</title>
 <style>{STYLE}</style>
-<rect width="896" height="610" rx="6"/>
-<text class="title" x="56" y="28">The load of Kubernetes: {title}</text>
-<path class="this" d="M496 24h24"/><text x="526" y="28">this store</text>
-<path class="etcd" d="M604 24h24"/><text x="634" y="28">etcd</text>
-<path class="dots" d="M694 17v15"/><text x="702" y="28">compaction</text>
+<rect width="904" height="610" rx="6"/>
+<text class="title" x="64" y="28">The load of Kubernetes: {title}</text>
+<path class="this" d="M504 24h24"/><text x="534" y="28">this store</text>
+<path class="etcd" d="M612 24h24"/><text x="642" y="28">etcd</text>
+<path class="dots" d="M702 17v15"/><text x="710" y="28">compaction</text>
 {panels}
 </svg>
 "#
