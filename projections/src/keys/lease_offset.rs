@@ -9,24 +9,17 @@
 
 use etcd_log::{KeyPath, LogTime, Value};
 
-use super::tree::KeyTree;
-use crate::model::event::TreeChange;
 use crate::model::system_keys::LEASE_OFFSET_KEY;
 
 /// The nanoseconds from the deadline of a lease's key to that of the lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeaseOffset(i64);
+pub struct LeaseOffset(pub(super) i64);
 
 impl LeaseOffset {
     /// Returns the key that has the offset.
     #[expect(clippy::missing_panics_doc, reason = "the key is a constant")]
     pub fn key() -> KeyPath {
         KeyPath::exact(LEASE_OFFSET_KEY).expect("the system's keys are short")
-    }
-
-    /// Returns the offset of a state.
-    pub fn of(tree: &KeyTree) -> Self {
-        tree.lease_offset
     }
 
     /// Reads the value of that key.
@@ -47,14 +40,5 @@ impl LeaseOffset {
     /// Returns the offset with which a deadline moves from one time to another.
     pub(crate) fn moved(self, from: LogTime, to: LogTime) -> Self {
         Self(self.0.saturating_add(to.0.wrapping_sub(from.0).cast_signed()))
-    }
-
-    /// Returns the change that gives a state this offset; `None` if it has it.
-    pub(crate) fn change(self, tree: &KeyTree) -> Option<(KeyPath, TreeChange)> {
-        match self.0 {
-            _ if self == Self::of(tree) => None,
-            0 => tree.deleting(Self::key()),
-            nanos => Some(tree.overwriting(Self::key(), nanos.to_string())),
-        }
     }
 }

@@ -60,6 +60,22 @@ impl KeyTree {
     }
 }
 
+impl LeaseOffset {
+    /// Returns the offset of a state.
+    pub fn of(tree: &KeyTree) -> Self {
+        tree.lease_offset
+    }
+
+    /// Returns the change that gives a state this offset; `None` if it has it.
+    pub(crate) fn change(self, tree: &KeyTree) -> Option<(KeyPath, TreeChange)> {
+        match self.0 {
+            _ if self == Self::of(tree) => None,
+            0 => tree.deleting(Self::key()),
+            nanos => Some(tree.overwriting(Self::key(), nanos.to_string())),
+        }
+    }
+}
+
 impl<'t> Leases<'t> {
     /// Returns a lease; `None` if it does not exist.
     pub fn get(self, id: LeaseId) -> Option<Lease> {
