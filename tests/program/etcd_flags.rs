@@ -38,7 +38,7 @@ const DIFFERENCES: [&str; 16] = [
 const ODD: [&str; 6] = [
     "--auto-compaction-mode revision --auto-compaction-retention 5m --quota-backend-bytes -1 --log-level dpanic",
     "--auto-compaction-retention 1.5h --watch-progress-notify-interval 0 --log-level WARNING --log-format console",
-    "--auto-compaction-retention -1s --watch-progress-notify-interval 1ns --heartbeat-interval 1 --election-timeout 5",
+    "--watch-progress-notify-interval 1ns --heartbeat-interval 1 --election-timeout 5",
     "--cors https://a.example:443,http://b.example:80 --host-whitelist a.example,*,127.0.0.1 --max-txn-ops 0 --max-request-bytes 1000",
     "-force -vv --snapshot=1 --peer-election-timeout=5 --version=false --name=a.b_c --initial-cluster=a.b_c=http://$PEER --",
     "--auth-token-ttl 0 --bcrypt-cost 99 --max-request-bytes 104857600 --max-txn-ops 1000000 --auth-token=",
@@ -231,6 +231,8 @@ fn both_start_with_all_flags_in_each_spelling() {
 fn both_start_with_odd_values() {
     let (Some(programs), host) = (programs(), Host::new()) else { return };
     let cases = programs.iter().flat_map(|path| ODD.map(|flags| (path, flags)));
+    // etcd accepts this too, but then compacts without a pause, and sometimes panics.
+    let cases = cases.chain([(&programs[1], "--auto-compaction-retention -1s")]);
     let failures = cases.filter_map(|(path, flags)| {
         let dir = TempDir::new().unwrap();
         Some((path, flags, host.start(&mut host.plain(path, &dir, flags)).err()?))
