@@ -39,6 +39,21 @@ const MAX_WAITING: usize = 1024;
 /// that opens a stream for it, or asks again at once, waits for the response.
 const ROUTINE_PAUSE: Duration = Duration::from_millis(200);
 
+/// When a stream of keep-alives was last answered.
+#[derive(Default)]
+struct LastResponse(Mutex<Option<Instant>>);
+
+impl LastResponse {
+    fn note(&self) {
+        *lock(&self.0) = Some(Instant::now());
+    }
+
+    /// Returns whether a request that arrives now follows a schedule.
+    fn is_long_ago(&self) -> bool {
+        lock(&self.0).is_some_and(|at| at.elapsed() >= ROUTINE_PAUSE)
+    }
+}
+
 /// Converts the id of a lease.
 pub(super) fn lease_id(id: i64) -> LeaseId {
     LeaseId(id.cast_unsigned())
@@ -84,10 +99,10 @@ pub(super) async fn keep_alive(
     requests: Requests<LeaseKeepAliveRequest>,
     responses: ResponseSender<LeaseKeepAliveResponse>,
 ) -> Result<(), Failure> {
-    let responded = Mutex::new(None::<Instant>);
+    let responded = LastResponse::default();
     let extend = async |request: Result<LeaseKeepAliveRequest, Failure>| {
         let id = request?.id;
-        let is_routine = lock(&responded).is_some_and(|at| at.elapsed() >= ROUTINE_PAUSE);
+        let is_routine = responded.is_long_ago();
         if let Some(delay) = is_routine.then(|| client.extension_delay(lease_id(id))).flatten() {
             tokio::time::sleep(delay).await;
         }
@@ -101,7 +116,7 @@ pub(super) async fn keep_alive(
     let mut extended = pin!(requests.map(extend).buffered(MAX_WAITING).fuse());
     let mut gathered = Gathered::default();
     while let Some(mut ready) = extended.next().await {
-        *lock(&responded) = Some(Instant::now());
+        responded.note();
         // The responses from one batch are sent together.
         while let Ok(response) = &ready {
             if !responses.gather(&mut gathered, response, &[]).await {
@@ -162,4 +177,24 @@ async fn permit_for(
 ) -> Result<Option<ReadPermit>, Failure> {
     let is_large = bytes > ResponseLimits::SMALL.bytes;
     Ok(if is_large { client.large_permit(bytes, timeout).await? } else { None })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_request_after_a_response_and_a_pause_may_be_delayed() {
+        let responded = LastResponse::default();
+        advance(ROUTINE_PAUSE).await;
+        assert!(!responded.is_long_ago(), "the first request, as of KeepAliveOnce");
+        for _ in 0..2 {
+            responded.note();
+            assert!(!responded.is_long_ago(), "a client that asks again at once");
+            advance(ROUTINE_PAUSE).await;
+            assert!(responded.is_long_ago());
+        }
+    }
 }
