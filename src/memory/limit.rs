@@ -5,6 +5,8 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
+use crate::util::os::total_memory;
+
 /// The assumed limit if the system does not report one.
 const UNKNOWN: u64 = 1 << 30;
 
@@ -20,7 +22,7 @@ const OTHER_THREADS: u64 = 16;
 /// Returns the memory limit of this process, in bytes: the lowest of the memory of the computer, the
 /// limits of its control group and the groups above it, `ulimit -d`, and what `ulimit -v` leaves.
 pub(super) fn limit() -> u64 {
-    let of_system = of_system(|path| fs::read_to_string(path).unwrap_or_default());
+    let of_system = of_system(total_memory(), |path| fs::read_to_string(path).unwrap_or_default());
     let of_data = getrlimit(Resource::Data).current;
     let of_addresses = getrlimit(Resource::As).current.map(|bytes| usable(bytes, arenas()));
     [of_data, of_addresses].into_iter().flatten().fold(of_system.unwrap_or(UNKNOWN), u64::min)
@@ -28,7 +30,7 @@ pub(super) fn limit() -> u64 {
 
 /// Returns the lowest of the memory of the computer, and the limits of the control groups of another process.
 pub(crate) fn limit_of_process(id: u32) -> Option<u64> {
-    of_system(|path| {
+    of_system(total_memory(), |path| {
         let own = path.strip_prefix("/proc/self");
         let path = own.map_or(path.into(), |file| Path::new(&format!("/proc/{id}")).join(file));
         fs::read_to_string(path).unwrap_or_default()
@@ -47,9 +49,9 @@ fn usable(addresses: u64, arenas: u64) -> u64 {
     addresses.saturating_sub(arenas * ARENA_BYTES).max(addresses / 8)
 }
 
-/// Returns the lowest limit of the computer and the control groups. `read` returns the text of a file,
-/// which is empty if there is none.
-fn of_system(read: impl Fn(&Path) -> String) -> Option<u64> {
+/// Returns the lowest of the `total` memory and the limits of the control groups. `read` returns the text
+/// of a file, which is empty if there is none.
+fn of_system(total: Option<u64>, read: impl Fn(&Path) -> String) -> Option<u64> {
     let memberships = read(Path::new("/proc/self/cgroup"));
     let group = |controller: &str| {
         memberships.lines().find_map(|line| {
@@ -69,14 +71,7 @@ fn of_system(read: impl Fn(&Path) -> String) -> Option<u64> {
         groups.map(move |group| Path::new(mount).join(group).join(file))
     });
     let of_groups = paths.filter_map(|path| read(&path).trim().parse().ok());
-    of_groups.chain(total(&read(Path::new("/proc/meminfo")))).min()
-}
-
-/// Parses the total memory from `/proc/meminfo`, in bytes.
-fn total(meminfo: &str) -> Option<u64> {
-    let kilobytes = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kilobytes: u64 = kilobytes.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kilobytes << 10)
+    of_groups.chain(total).min()
 }
 
 #[cfg(test)]
@@ -85,9 +80,8 @@ mod tests {
 
     /// Returns the limit on a computer with 1 MiB, and with these files in `/sys/fs/cgroup`.
     fn limit_with(memberships: &str, files: &[(&str, &str)]) -> Option<u64> {
-        of_system(|path| match path.to_str().unwrap() {
+        of_system(Some(1 << 20), |path| match path.to_str().unwrap() {
             "/proc/self/cgroup" => memberships.to_owned(),
-            "/proc/meminfo" => "MemFree:  1 kB\nMemTotal:    1024 kB\n".to_owned(),
             path => {
                 let name = path.strip_prefix("/sys/fs/cgroup/").unwrap();
                 let found = files.iter().find(|(file, _)| *file == name);
@@ -100,7 +94,7 @@ mod tests {
     fn computer_is_the_limit_without_a_lower_one() {
         assert_eq!(limit_with("0::/a\n", &[("a/memory.max", "max")]), Some(1 << 20));
         assert_eq!(limit_with("0::/a\n", &[("a/memory.max", "9999999")]), Some(1 << 20));
-        assert_eq!(of_system(|_| String::new()), None);
+        assert_eq!(of_system(None, |_| String::new()), None);
         assert!(limit() > 1 << 20);
     }
 

@@ -6,11 +6,11 @@ use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 
 use crate::tls::{ClientTls, ReloadableTls, peer_tls_flags};
+use crate::util::os::set_send_timeout;
 
 /// A byte stream between two machines.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -102,7 +102,7 @@ impl Connect for Sockets {
             // Frames are written whole, so waiting for more data would only delay them.
             stream.set_nodelay(true)?;
             // Without this timeout, TCP retransmits for minutes over a link that drops packets.
-            SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_TIMEOUT))?;
+            set_send_timeout(&stream, SEND_TIMEOUT)?;
             if let Self::Pinned(tls) = self {
                 return tls.connect(address, stream).await.map(|dialled| Box::new(dialled) as _);
             }

@@ -19,6 +19,8 @@ use ring::digest;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::oneshot;
 
+use crate::util::os::lower_thread_priority;
+
 /// The maximum number of passwords that wait to be hashed. More would time out.
 const WAITING: usize = 64;
 
@@ -59,8 +61,7 @@ static THREADS: LazyLock<SyncSender<Work>> = LazyLock::new(|| {
 pub struct Busy;
 
 fn run_thread(work: &Mutex<Receiver<Work>>) {
-    // Without the permission to change it, the normal priority is used.
-    let _nice = rustix::process::nice(NICE);
+    lower_thread_priority(NICE);
     loop {
         let next = work.lock().unwrap_or_else(PoisonError::into_inner).recv();
         match next {

@@ -8,10 +8,10 @@ pub(crate) mod files;
 #[cfg(test)]
 pub(crate) mod fuzz;
 pub(crate) mod go_syntax;
-pub(crate) mod host_name;
 pub mod key_pattern;
 pub(crate) mod lock;
 pub(crate) mod network;
+pub(crate) mod os;
 pub(crate) mod path_encoding;
 pub mod point_in_time;
 pub mod printable;

@@ -22,6 +22,7 @@ use super::error_code::{ErrorCode, X_ETCD_ERROR};
 use super::request_guard::RequestGuard;
 use crate::peers::Stream;
 use crate::util::lock::lock;
+use crate::util::os::set_send_timeout;
 
 /// TCP keepalive: the idle time before the first probe, the interval, and the number of probes. It
 /// also detects a client that has closed its sending side and then disappeared: its system forgets
@@ -163,9 +164,8 @@ pub(in crate::api) fn prepare(stream: &TcpStream) -> io::Result<()> {
     let (idle, interval, retries) = KEEPALIVE;
     let keepalive =
         TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(retries);
-    let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(SEND_TIMEOUT))
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)?;
+    set_send_timeout(stream, SEND_TIMEOUT)
 }
 
 impl AsyncRead for Socket {

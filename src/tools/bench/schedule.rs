@@ -1,17 +1,12 @@
 //! When a client sends its next request.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
-};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::util::os::Timer;
 
 /// The maximum number of different latencies of requests that were not sent. With more, a run with
 /// a rate that is far too high would take long to end.
@@ -51,6 +46,7 @@ pub(super) enum Schedule {
         /// When the next request is due.
         due: Instant,
         interval: Duration,
+        /// Many responses take less time than a timer of tokio is late.
         timer: Timer,
     },
 }
@@ -108,33 +104,6 @@ fn waiting(late: Duration, interval: Duration) -> impl Iterator<Item = (Duration
         let first = step * size;
         (Duration::from_nanos(late - first * interval), size.min(requests - first))
     })
-}
-
-/// A timer with the resolution of the kernel. Those of tokio are about a millisecond late, which is
-/// longer than many responses take.
-pub(super) struct Timer(AsyncFd<OwnedFd>);
-
-impl Timer {
-    #[expect(deprecated, reason = "its successor is unsafe, for types that are no `OwnedFd`")]
-    fn new() -> io::Result<Self> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        Ok(Self(AsyncFd::with_interest(timer, Interest::READABLE)?))
-    }
-
-    async fn wait_until(&self, due: Instant) {
-        let wait = due.saturating_duration_since(Instant::now());
-        if wait.is_zero() {
-            return;
-        }
-        let it_value = Timespec::try_from(wait).expect("requests are due within years");
-        let when = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };
-        // This also resets a timer that has fired, so that it need not be read.
-        let set = timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::empty(), &when);
-        set.expect("the time is valid");
-        let fired = self.0.readable().await;
-        fired.expect("the runtime runs as long as its tasks").clear_ready();
-    }
 }
 
 #[cfg(test)]

@@ -22,6 +22,8 @@ pub(crate) enum SourceError {
     Variable { path: PathBuf, line: usize },
     #[error("{} is a manifest of Kubernetes; name the process with --pid", .0.display())]
     Manifest(PathBuf),
+    #[error("only Linux shows the settings of a process; name its files or its command line")]
+    NotLinux,
     #[error("there is no process {0}")]
     NoProcess(u32),
     #[error("cannot read process {0}: {1}; run this as root, or as the user of that process")]
@@ -73,6 +75,7 @@ impl Process {
     /// Returns what it was started with, and changes to its working directory, to which its paths are relative.
     pub(crate) fn enter(self) -> Result<Invocation, SourceError> {
         let failed = |error: io::Error| match error.kind() {
+            _ if !cfg!(target_os = "linux") => SourceError::NotLinux,
             io::ErrorKind::NotFound => SourceError::NoProcess(self.0),
             _ => SourceError::Process(self.0, error),
         };

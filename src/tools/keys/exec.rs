@@ -10,7 +10,6 @@
 //! the last value, though not with each value in between.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{ExitStatus, Stdio};
@@ -20,7 +19,6 @@ use std::time::Duration;
 use etcd_follow::{Client, Events, Lines, Method, Request, Start};
 use etcd_log::{EventNumber, Index, KeyPath, decode_value};
 use etcd_projections::Event;
-use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
 use serde::de::Error as _;
 use tokio_stream::StreamExt as _;
@@ -31,6 +29,7 @@ use super::process::{Running, Signals, command, status_after};
 use super::read::is_hidden;
 use crate::tools::client::{follower, lines};
 use crate::util::error_chain::ErrorChain;
+use crate::util::os::unnamed_file;
 use crate::util::printable::Printable;
 
 /// The maximum number of keys, and of bytes in their values, that a command is run for at the start.
@@ -139,10 +138,10 @@ fn start(words: &[OsString], change: &KeyChange) -> Result<Running, KeyError> {
     Running::start(command)
 }
 
-/// Returns a standard input with these bytes. It is a file in memory, so that a command that does
+/// Returns a standard input with these bytes. It is a file, so that a command that does
 /// not read it stops nothing.
 fn input(value: &[u8]) -> io::Result<Stdio> {
-    let mut file = File::from(memfd_create("value", MemfdFlags::CLOEXEC)?);
+    let mut file = unnamed_file()?;
     file.write_all(value)?;
     file.rewind()?;
     Ok(file.into())

@@ -36,7 +36,7 @@ use self::acquire::acquire;
 use super::error::KeyError;
 use super::process::{Running, Signals, command, status_after, status_of};
 use crate::util::error_chain::ErrorChain;
-use crate::util::host_name::host_name;
+use crate::util::os::host_name;
 use crate::util::printable::Printable;
 
 /// The maximum TTL that is relied upon, in seconds: a year. A clock cannot count every number.

@@ -1,7 +1,6 @@
 //! A command that runs beside this program, and the signals that are passed on to it.
 
 use std::ffi::OsString;
-use std::fs;
 use std::future::poll_fn;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -16,6 +15,7 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::error::KeyError;
+use crate::util::os::children_of;
 
 /// The interval at which the end of child processes is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -135,10 +135,7 @@ fn send_to_all(processes: &[Pid], signal: Signal) {
 fn processes_below(id: Pid) -> Vec<Pid> {
     let (mut all, mut at) = (vec![id], 0);
     while let Some(id) = all.get(at).copied() {
-        // The file is missing if the process has ended.
-        let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children"));
-        let children = children.unwrap_or_default();
-        all.extend(children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)));
+        all.extend(children_of(id));
         at += 1;
     }
     all.split_off(1)

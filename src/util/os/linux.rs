@@ -1,0 +1,78 @@
+//! The services of Linux.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::process::Pid;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
+use socket2::SockRef;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+/// Returns the host name of this computer; an empty text if it is unknown.
+pub(crate) fn host_name() -> String {
+    fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
+}
+
+/// Returns the memory of this computer, in bytes.
+pub(crate) fn total_memory() -> Option<u64> {
+    let meminfo = fs::read_to_string("/proc/meminfo").ok()?;
+    let kilobytes = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kilobytes: u64 = kilobytes.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kilobytes << 10)
+}
+
+/// Returns the processes that a process has started; none if it has ended.
+pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
+    let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
+    children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
+}
+
+/// Creates a file without a name. It is in memory.
+pub(crate) fn unnamed_file() -> io::Result<File> {
+    Ok(memfd_create("value", MemfdFlags::CLOEXEC)?.into())
+}
+
+/// Raises the nice value of this thread, if that is permitted.
+pub(crate) fn lower_thread_priority(nice: i32) {
+    let _unchanged = rustix::process::nice(nice);
+}
+
+/// Ends a connection if sent data is not acknowledged for so long.
+pub(crate) fn set_send_timeout(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
+    SockRef::from(stream).set_tcp_user_timeout(Some(timeout))
+}
+
+/// A timer with the resolution of the kernel. Those of tokio are about a millisecond late.
+pub(crate) struct Timer(AsyncFd<OwnedFd>);
+
+impl Timer {
+    #[expect(deprecated, reason = "its successor is unsafe, for types that are no `OwnedFd`")]
+    pub(crate) fn new() -> io::Result<Self> {
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        Ok(Self(AsyncFd::with_interest(timer, Interest::READABLE)?))
+    }
+
+    pub(crate) async fn wait_until(&self, due: Instant) {
+        let wait = due.saturating_duration_since(Instant::now());
+        if wait.is_zero() {
+            return;
+        }
+        let it_value = Timespec::try_from(wait).expect("requests are due within years");
+        let when = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };
+        // This also resets a timer that has fired, so that it need not be read.
+        let set = timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::empty(), &when);
+        set.expect("the time is valid");
+        let fired = self.0.readable().await;
+        fired.expect("the runtime runs as long as its tasks").clear_ready();
+    }
+}

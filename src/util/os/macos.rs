@@ -1,0 +1,60 @@
+//! The services of macOS. Where only unsafe code could call the kernel, a program of the system is asked.
+
+use std::fs::File;
+use std::io;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::Pid;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until};
+
+/// Returns the host name of this computer; an empty text if it is unknown.
+pub(crate) fn host_name() -> String {
+    output_of("/bin/hostname", &[])
+}
+
+/// Returns the memory of this computer, in bytes.
+pub(crate) fn total_memory() -> Option<u64> {
+    output_of("/usr/sbin/sysctl", &["-n", "hw.memsize"]).parse().ok()
+}
+
+/// Returns the processes that a process has started; none if it has ended.
+pub(crate) fn children_of(id: Pid) -> Vec<Pid> {
+    let children = output_of("/usr/bin/pgrep", &["-P", &id.to_string()]);
+    children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
+}
+
+/// Creates a file without a name. It is in the temporary directory.
+pub(crate) fn unnamed_file() -> io::Result<File> {
+    tempfile::tempfile()
+}
+
+/// Does nothing, since all threads of a process have one nice value.
+pub(crate) fn lower_thread_priority(_nice: i32) {}
+
+/// Does nothing, so a connection whose data is not acknowledged lasts until TCP gives up.
+#[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
+pub(crate) fn set_send_timeout(_stream: &TcpStream, _timeout: Duration) -> io::Result<()> {
+    Ok(())
+}
+
+/// A timer of tokio, which is about a millisecond late.
+pub(crate) struct Timer;
+
+impl Timer {
+    #[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self)
+    }
+
+    pub(crate) async fn wait_until(&self, due: Instant) {
+        sleep_until(due).await;
+    }
+}
+
+/// Returns what a program prints; an empty text if it cannot be run.
+fn output_of(program: &str, arguments: &[&str]) -> String {
+    let output = Command::new(program).args(arguments).stderr(Stdio::null()).output();
+    output.map(|it| String::from_utf8_lossy(&it.stdout).trim().to_owned()).unwrap_or_default()
+}

@@ -1,0 +1,54 @@
+//! What differs between Linux and macOS. Both files have the same items.
+//!
+//! Not here: syncs. On macOS, `fsync` leaves the data in the cache of the drive, but `File::sync_all` and
+//! `File::sync_data` use `F_FULLFSYNC` there. This program and okaywal sync only with these two.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(not(target_os = "linux"))]
+mod macos;
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::{
+    Timer, children_of, host_name, lower_thread_priority, set_send_timeout, total_memory,
+    unnamed_file,
+};
+#[cfg(not(target_os = "linux"))]
+pub(crate) use macos::{
+    Timer, children_of, host_name, lower_thread_priority, set_send_timeout, total_memory,
+    unnamed_file,
+};
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Seek as _, Write as _};
+    use std::time::Duration;
+
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn computer_has_a_name_and_memory() {
+        assert!(!host_name().is_empty() && !host_name().contains('\n'));
+        assert!(total_memory().is_some_and(|bytes| bytes > 64 << 20));
+    }
+
+    #[test]
+    fn unnamed_file_keeps_its_bytes() {
+        let (mut file, mut text) = (unnamed_file().unwrap(), String::new());
+        file.write_all(b"value").and_then(|()| file.rewind()).unwrap();
+        file.read_to_string(&mut text).unwrap();
+        assert_eq!(text, "value");
+    }
+
+    #[tokio::test]
+    async fn timer_is_never_early() {
+        let timer = Timer::new().unwrap();
+        for micros in [300, 0, 2000] {
+            let due = Instant::now() + Duration::from_micros(micros);
+            timer.wait_until(due).await;
+            assert!(Instant::now() >= due);
+        }
+    }
+}
