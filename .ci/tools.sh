@@ -20,6 +20,17 @@ pypi() {
   [ -x "$python/$1" ] || { python3 -m venv "$target/python" && timeout 300 "$python/pip" install --quiet "${@:2}"; }
 }
 
+# Puts cargo-zigbuild and zig, which compile and link for other systems, on the PATH.
+zig_tools() {
+  pypi cargo-zigbuild cargo-zigbuild==0.24.1 ziglang==0.15.2
+  PATH="$python:$PATH"
+}
+
+cargo_deb() {
+  PATH="$PATH:$target/cargo-deb/bin"
+  cargo deb --version >/dev/null 2>&1 || cargo install --locked --debug --root "$target/cargo-deb" cargo-deb@3.8.0
+}
+
 page_tools() {
   [ -x "$node_modules/.bin/tsc" ] || timeout 300 npm install --prefix "$target/page" typescript@7.1.2 axe-core@4.14.1
 }

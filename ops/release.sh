@@ -1,42 +1,82 @@
 #!/usr/bin/env bash
-# Makes the files of a release for this kind of computer: an archive, the Debian package, and their checksums.
+# Writes a release into an empty directory: an archive and a Debian package for Linux on x86-64 and on arm64,
+# the list of dependencies with their licences, and the checksums of all these.
 #
-#   ops/release.sh DIR            builds the program. Requires cargo-deb
+#   ops/release.sh DIR            builds the programs. Requires Linux, rustup, cargo-zigbuild, zig and cargo-deb
 #   ops/release.sh DIR PROGRAM    takes a program that is built already, and makes no package
 set -euo pipefail
 
+architectures=(x86_64 aarch64)
+# The programs need only this glibc or a later one, which Cargo.toml repeats for the package. Static ones would
+# have musl, and be slower: see docs/benchmarks.md.
+glibc=2.17
+
+fail() {
+  echo "$0: $2" >&2
+  exit "$1"
+}
+
+# Makes the archive of a program for an architecture. Its layout is that of /usr/local.
+archive() {
+  local name="etcd-$version-linux-$2"
+  local share="$staging/$name/share"
+  install -D "$1" "$staging/$name/bin/etcd"
+  install -D -m 644 -t "$share/man/man1" "$generated"/man/*
+  install -D -m 644 "$generated/etcd.bash" "$share/bash-completion/completions/etcd"
+  install -D -m 644 -t "$share/zsh/site-functions" "$generated/_etcd"
+  install -D -m 644 -t "$share/doc/etcd" "$generated"/DEPENDENC*
+  cp -rL --parents LICENSE ./*.md docs tests/page/*.png ops/{alerts.yml,chart,dashboard.json,etcd.service,etcd.toml} "$share/doc/etcd"
+  tar -C "$staging" --sort=name --owner=0 --group=0 --mode=go+rX,go-w -czf "$out/$name.tar.gz" "$name"
+}
+
+# Prints the directory of the build for an architecture.
+built() { echo "${CARGO_TARGET_DIR:-target}/$1-unknown-linux-gnu/release"; }
+
+build() {
+  rustup target add "$1-unknown-linux-gnu"
+  CARGO_PROFILE_RELEASE_STRIP=symbols cargo zigbuild --release --locked --features s3,aws-lc-rs --target "$1-unknown-linux-gnu.$glibc"
+}
+
+package() {
+  rm -rf "$(built "$1")/generated"
+  cp -r "$generated" "$(built "$1")/generated"
+  cargo deb --no-build --no-strip --locked --variant portable --target "$1-unknown-linux-gnu" --output "$out/"
+}
+
 if (($# < 1 || $# > 2)) || [[ $1 == -* ]]; then
-  echo "usage: $0 DIR [PROGRAM]" >&2
-  exit 2
+  fail 2 "usage: $0 DIR [PROGRAM]"
 fi
+[ "$(uname -s)" = Linux ] || fail 1 'a release is made on Linux'
 mkdir -p "$1"
 out=$(realpath "$1")
-if [ -n "$(ls -A "$out")" ]; then
-  echo "$0: cannot write a release to $1: it is not empty" >&2
-  exit 1
-fi
-program=${2:+$(realpath -e "$2")}
+[ -z "$(ls -A "$out")" ] || fail 1 "cannot write a release to $1: it is not empty"
+given=${2:+$(realpath -e "$2")}
 cd "$(dirname "$0")/.."
-if [ -z "$program" ]; then
-  ops/deb.sh --output "$out/"
-  program="${CARGO_TARGET_DIR:-target}/release/etcd"
-fi
-
-version=$("$program" --version | awk 'NR == 1 { print $2 }')
-name="etcd-$version-$(uname -s | tr '[:upper:]' '[:lower:]')-$(uname -m)"
 staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
+generated="$staging/generated"
 
-# The layout is that of /usr/local.
-share="$staging/$name/share"
-mkdir -p "$share"/{bash-completion/completions,zsh/site-functions,doc/etcd/ops}
-install -D --strip "$program" "$staging/$name/bin/etcd"
-"$program" pages man "$share/man/man1"
-"$program" pages complete bash >"$share/bash-completion/completions/etcd"
-"$program" pages complete zsh >"$share/zsh/site-functions/_etcd"
-cp -r LICENSE README.md docs "$share/doc/etcd"
-cp ops/{alerts.yml,dashboard.json,etcd.service,etcd.toml} "$share/doc/etcd/ops"
-tar -C "$staging" --sort=name --owner=0 --group=0 -czf "$out/$name.tar.gz" "$name"
+if [ -n "$given" ]; then
+  program="$staging/etcd"
+  install --strip "$given" "$program"
+else
+  command -v cargo-zigbuild >/dev/null || fail 1 'cargo-zigbuild is missing; run pip install cargo-zigbuild, which brings zig'
+  cargo deb --version >/dev/null 2>&1 || fail 1 'cargo-deb is missing; run cargo install cargo-deb'
+  for architecture in "${architectures[@]}"; do build "$architecture"; done
+  program="$(built "$(uname -m)")/etcd"
+fi
+version=$("$program" --version | awk 'NR == 1 { print $2 }')
+ops/generate.sh "$program" "$generated"
+cp "$generated/DEPENDENCIES.txt" "$out"
+
+if [ -n "$given" ]; then
+  archive "$program" "$(uname -m)"
+else
+  for architecture in "${architectures[@]}"; do
+    archive "$(built "$architecture")/etcd" "$architecture"
+    package "$architecture"
+  done
+fi
 
 (cd "$out" && sha256sum -- *) >"$staging/SHA256SUMS"
 mv "$staging/SHA256SUMS" "$out"

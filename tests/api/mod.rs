@@ -22,7 +22,7 @@ mod selective_restores;
 mod streams;
 mod subtrees;
 mod tls;
-mod transcript;
+pub(crate) mod transcript;
 mod users;
 mod values;
 mod watches;

@@ -1,6 +1,8 @@
 //! The program installed from a Git repository or an archive, as users install it, and run outside the checkout.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod release;
+
 use std::env;
 use std::fs;
 use std::path::Path;
@@ -92,25 +94,42 @@ fn program_installed_from_git_runs_outside_the_checkout() {
     assert!(server.stop("-TERM").0.success());
 }
 
-#[test]
-#[ignore = "needs the GNU tools that make an archive"]
-fn archive_of_a_release_runs_the_first_example() {
-    let (checkout, outside) = (Path::new(env!("CARGO_MANIFEST_DIR")), TempDir::new().unwrap());
-    let outside = outside.path();
-    run(Command::new(checkout.join("ops/release.sh")).arg(outside).arg(env!("CARGO_BIN_EXE_etcd")));
-    let shell = |script: &str| run(Command::new("bash").args(["-ec", script]).current_dir(outside));
-    shell("sha256sum --check SHA256SUMS; tar -xf etcd-*.tar.gz --strip-components 1");
-    for file in ["man/man1/etcd-revert.1", "bash-completion/completions/etcd", "doc/etcd/LICENSE"] {
-        assert!(outside.join("share").join(file).is_file(), "{file}");
-    }
+/// Runs a script that must succeed in a directory, and returns its output.
+fn shell(dir: &Path, script: &str) -> String {
+    run(Command::new("bash").args(["-ec", script]).current_dir(dir))
+}
 
-    let mut command = program(&outside.join("bin/etcd"), &["-c", "0", "-s", "0"]);
-    let server = Server::start_command(command.current_dir(outside));
-    let readme = fs::read_to_string(outside.join("share/doc/etcd/README.md")).unwrap();
+/// Runs the first example of an installed README with the program below a prefix such as `/usr`.
+fn assert_first_example(prefix: &Path, readme: &str) {
+    let dir = TempDir::new().unwrap();
+    let mut command = program(&prefix.join("bin/etcd"), &["-c", "0", "-s", "0"]);
+    let server = Server::start_command(command.current_dir(dir.path()));
+    let readme = fs::read_to_string(prefix.join(readme)).unwrap();
     let example = blocks(&readme).into_iter().find(|block| block.language == "console").unwrap();
     let commands: Vec<_> =
         example.lines.iter().filter_map(|line| line.strip_prefix("$ ")).collect();
     let (url, commands) = (&server.url, commands.join("\n"));
-    let printed = shell(&format!("export PATH=$PWD/bin ETCD_CLI_URL={url}\n{commands}"));
+    let printed = shell(prefix, &format!("export PATH=$PWD/bin ETCD_CLI_URL={url}\n{commands}"));
     assert_eq!(printed.lines().last(), example.lines.last().copied());
+}
+
+#[test]
+#[ignore = "needs the GNU tools that make an archive"]
+fn archive_of_a_program_runs_the_first_example() {
+    let (checkout, outside) = (Path::new(env!("CARGO_MANIFEST_DIR")), TempDir::new().unwrap());
+    let outside = outside.path();
+    run(Command::new(checkout.join("ops/release.sh")).arg(outside).arg(env!("CARGO_BIN_EXE_etcd")));
+    shell(outside, "sha256sum --check SHA256SUMS; tar -xf etcd-*.tar.gz --strip-components 1");
+    for file in
+        ["man/man1/etcd-revert.1.gz", "bash-completion/completions/etcd", "doc/etcd/LICENSE"]
+    {
+        assert!(outside.join("share").join(file).is_file(), "{file}");
+    }
+    assert_eq!(
+        shell(outside, "grep ^okaywal DEPENDENCIES.txt"),
+        "okaywal v0.3.1 MIT OR Apache-2.0\n"
+    );
+    let texts = shell(outside, "zcat share/doc/etcd/DEPENDENCY-LICENSES.txt.gz");
+    assert!(texts.contains("---- zstd/LICENSE\n") && texts.contains("Mozilla Public License"));
+    assert_first_example(outside, "share/doc/etcd/README.md");
 }

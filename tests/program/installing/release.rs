@@ -1,0 +1,64 @@
+//! The files that `ops/release.sh` has written into the directory in `ETCD_RELEASE`, on Linux with x86-64.
+
+use std::path::Path;
+
+use tempfile::TempDir;
+
+use super::{assert_first_example, shell};
+use crate::api::transcript::assert_transcript;
+use crate::support::require::{Tool, named_by, require};
+use crate::support::{Server, program};
+
+static RELEASE: Tool = Tool::new("the step release of .ci/run", || named_by("ETCD_RELEASE"));
+
+/// Runs a script in a new directory, in which `release` leads to those files.
+fn unpack(script: &str) -> Option<TempDir> {
+    let dir = TempDir::new().unwrap();
+    std::os::unix::fs::symlink(require(&RELEASE)?, dir.path().join("release")).unwrap();
+    shell(dir.path(), script);
+    Some(dir)
+}
+
+#[test]
+#[ignore = "needs a release"]
+fn checksums_cover_all_files() {
+    let Some(release) = require(&RELEASE) else { return };
+    let checked = shell(release, "sha256sum --check SHA256SUMS | LC_ALL=C sort");
+    let expected = "DEPENDENCIES.txt: OK\n\
+        etcd-VERSION-linux-aarch64.tar.gz: OK\netcd-VERSION-linux-x86_64.tar.gz: OK\n\
+        etcd-first_VERSION-1_amd64.deb: OK\netcd-first_VERSION-1_arm64.deb: OK\n";
+    assert_eq!(checked.replace(env!("CARGO_PKG_VERSION"), "VERSION"), expected);
+}
+
+#[test]
+#[ignore = "needs a release"]
+fn programs_need_nothing_but_glibc_2_17() {
+    let Some(dir) = unpack("for it in release/*.tar.gz; do tar -xf $it; done") else { return };
+    let needed = |pattern| format!("readelf -dV etcd-*/bin/etcd | grep -o '{pattern}' | sort -uV");
+    assert_eq!(shell(dir.path(), &needed("GLIBC_[0-9.]*")).lines().last(), Some("GLIBC_2.17"));
+    let of_glibc = ["libc.so", "libdl.so", "libm.so", "libpthread.so", "librt.so"];
+    let libraries = shell(dir.path(), &needed(r"lib[a-z0-9_+-]*\.so"));
+    assert!(libraries.lines().all(|it| of_glibc.contains(&it)), "{libraries}");
+}
+
+/// The package is installed below a root of its own, so its scripts do not run.
+#[test]
+#[ignore = "needs a release"]
+fn package_runs_the_first_example() {
+    let Some(root) = unpack("dpkg-deb --extract release/*_amd64.deb .") else { return };
+    shell(root.path(), "ls etc/etcd.toml usr/share/doc/etcd-first/{CHANGELOG.md,DEPENDENCIES.txt}");
+    assert_first_example(&root.path().join("usr"), "share/doc/etcd-first/README.md");
+}
+
+#[test]
+#[ignore = "needs a release"]
+fn program_for_arm64_matches_the_transcript() {
+    let Some(dir) = unpack("tar -xf release/*-aarch64.tar.gz --strip-components 1") else { return };
+    let line = ["-L", "/usr/aarch64-linux-gnu", "bin/etcd", "-c", "0", "-s", "0"];
+    let mut emulator = program(Path::new("qemu-aarch64"), &line);
+    // Otherwise the program executes itself again, outside the emulator.
+    emulator.env("MALLOC_ARENA_MAX", "1").current_dir(dir.path());
+    let server = Server::start_command(&mut emulator);
+    assert_transcript(&server, 0);
+    assert!(server.stop("-TERM").0.success());
+}
