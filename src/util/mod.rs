@@ -19,6 +19,7 @@ pub(crate) mod rate_limit;
 #[cfg(test)]
 #[path = "../../tests/support/scripts_are_tests.rs"]
 pub(crate) mod scripts_are_tests;
+pub(crate) mod stride;
 pub(crate) mod task;
 pub(crate) mod text_file;
 #[cfg(test)]

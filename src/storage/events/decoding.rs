@@ -16,6 +16,7 @@ use super::origin::Origin;
 use super::record::{Record, RecordKind};
 use super::stored_revisions::{LEASES, REVISIONS, StoredRevisions, decode_leases};
 use super::value_ref::ValueRef;
+use super::writes::Written;
 
 /// Decodes the number at the start of some bytes, and removes it from them.
 pub(super) fn take_number(bytes: &mut &[u8]) -> Result<u64, Malformed> {
@@ -244,6 +245,12 @@ impl<'a> Entry<'a> {
         self.parts().filter(|parts| parts.kind == SET)?.value.decode().ok()
     }
 
+    /// Returns the key, the size and the user of a change, unless it is of a directory.
+    pub(super) fn written(&self) -> Option<Written<'a>> {
+        let parts = self.parts().filter(|parts| matches!(parts.kind, SET | DELETE | EXPIRE))?;
+        Some(Written { key: parts.key, value_bytes: parts.value.original_length(), by: parts.by })
+    }
+
     /// Returns the bytes in the block of the value that it sets; they are empty for other events.
     pub(super) fn stored_value(&self) -> Option<&'a [u8]> {
         self.parts().map(|parts| parts.value.bytes)
@@ -289,6 +296,15 @@ enum Form<'a> {
 }
 
 impl StoredValue<'_> {
+    /// Returns the length of the value before any erasure. Only placeholders and data URLs are decoded.
+    fn original_length(self) -> usize {
+        match self.form {
+            Form::Raw => self.bytes.len(),
+            Form::Text if !self.bytes.starts_with(b"data:") => self.bytes.len(),
+            Form::Text | Form::Erased(_) => self.decode().map_or(0, |it| it.original_lengths().0),
+        }
+    }
+
     fn decode(self) -> Result<Value, Malformed> {
         match self.form {
             Form::Text => str::from_utf8(self.bytes).map(Value::from).map_err(|_| Malformed),

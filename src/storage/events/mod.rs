@@ -77,6 +77,7 @@ mod upkeep;
 mod value_ref;
 mod verified;
 mod writer;
+mod writes;
 
 #[cfg(test)]
 mod damage;
@@ -99,6 +100,7 @@ pub use reader::{Chunk, EventReader, Gap};
 pub use record::{Interest, Record, RecordKind};
 pub use store::EventStore;
 pub use writer::EventWriter;
+pub(crate) use writes::Written;
 
 /// The approximate bytes of records in a block. A reader that seeks decodes one block.
 const BLOCK_BYTES: usize = 128 << 10;
